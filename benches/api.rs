@@ -31,27 +31,27 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use agent::{Agent, eventually, rest};
-use http_client::Wire;
+use agent::{Agent, eventually, pause};
+use http_client::HttpClient;
 use serde_json::json;
 use stead_sys::clock::monotonic;
-use table::{judge, row, show};
+use table::{check_budget, row, show};
 use times::{millis, quantile, ratio};
 
 /// Duration of one run.
-const LIMIT: Duration = Duration::from_secs(2);
+const RUN_DURATION: Duration = Duration::from_secs(2);
 /// Pause before each run.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// One workload and its measurements, one per round.
 struct Series {
     name: &'static str,
-    work: Work,
+    work: Workload,
     /// Nomad's previously recorded rate per second on comparable hardware.
     nomad: Option<f64>,
     /// Nomad's rate in each round of this run, if it was measured.
     nomad_rates: Vec<f64>,
-    least: Option<f64>,
+    min_rate: Option<f64>,
     rates: Vec<f64>,
     ms: Vec<f64>,
     /// Agent CPU time per operation, in microseconds. Largely unaffected by other load on the host.
@@ -59,7 +59,7 @@ struct Series {
 }
 
 #[derive(Clone, Copy)]
-enum Work {
+enum Workload {
     RawSqlite,
     /// This many clients register jobs back to back. The run ends when all jobs are evaluated.
     Register(usize),
@@ -74,26 +74,26 @@ fn main() {
     let rounds: usize = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(3);
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let agent = Agent::start(&parent);
-    let nomad = std::env::var_os("NOMAD_BINARY").map(|nomad| Agent::of(&nomad, &parent));
+    let nomad = std::env::var_os("NOMAD_BINARY").map(|nomad| Agent::start_program(&nomad, &parent));
     let mut all = series();
     let mut serial = 0;
     table::load("before");
     for round in 0..rounds {
         for one in &mut all {
-            rest(PAUSE);
+            pause(PAUSE);
             serial += 1;
             let run = |agent| match one.work {
-                Work::RawSqlite => raw_sqlite(&dir.path().join(format!("raw-{round}.db"))),
-                Work::Register(clients) => register(agent, clients, serial),
-                Work::RegisterAndWait => register_and_wait(agent, serial),
-                Work::Read(path, clients) => read(agent, path, clients),
+                Workload::RawSqlite => raw_sqlite(&dir.path().join(format!("raw-{round}.db"))),
+                Workload::Register(clients) => register(agent, clients, serial),
+                Workload::RegisterAndWait => register_and_wait(agent, serial),
+                Workload::Read(path, clients) => read(agent, path, clients),
             };
             let before = cpu_us(&agent);
             let (rate, ms) = run(&agent);
-            if !matches!(one.work, Work::RawSqlite) {
-                one.cpu_us.push((cpu_us(&agent) - before) / number(ms.len()));
+            if !matches!(one.work, Workload::RawSqlite) {
+                one.cpu_us.push((cpu_us(&agent) - before) / as_f64(ms.len()));
                 if let Some(nomad) = &nomad {
-                    rest(PAUSE);
+                    pause(PAUSE);
                     one.nomad_rates.push(run(nomad).0);
                 }
             }
@@ -116,24 +116,29 @@ fn main() {
 }
 
 fn series() -> Vec<Series> {
-    let one = |name, work, nomad, least| Series {
+    let one = |name, work, nomad, min_rate| Series {
         name,
         work,
         nomad,
         nomad_rates: Vec::new(),
-        least,
+        min_rate,
         rates: Vec::new(),
         ms: Vec::new(),
         cpu_us: Vec::new(),
     };
     let (own, nodes) = ("/v1/agent/self", "/v1/nodes");
     vec![
-        one("raw SQLite FULL, one job per commit", Work::RawSqlite, None, None),
-        one("register and evaluate, 1 client", Work::Register(1), Some(360.0), Some(2000.0)),
-        one("register and evaluate, 16 clients", Work::Register(16), Some(538.0), Some(5000.0)),
-        one("register, wait for its evaluation, 1 client", Work::RegisterAndWait, None, None),
-        one("GET /v1/agent/self, 1 client", Work::Read(own, 1), Some(1564.0), Some(5.0 * 1564.0)),
-        one("GET /v1/nodes, 8 clients", Work::Read(nodes, 8), Some(3471.0), Some(5.0 * 3471.0)),
+        one("raw SQLite FULL, one job per commit", Workload::RawSqlite, None, None),
+        one("register and evaluate, 1 client", Workload::Register(1), Some(360.0), Some(2000.0)),
+        one("register and evaluate, 16 clients", Workload::Register(16), Some(538.0), Some(5000.0)),
+        one("register, wait for its evaluation, 1 client", Workload::RegisterAndWait, None, None),
+        one(
+            "GET /v1/agent/self, 1 client",
+            Workload::Read(own, 1),
+            Some(1564.0),
+            Some(5.0 * 1564.0),
+        ),
+        one("GET /v1/nodes, 8 clients", Workload::Read(nodes, 8), Some(3471.0), Some(5.0 * 3471.0)),
     ]
 }
 
@@ -153,8 +158,8 @@ fn print(all: &[Series]) {
         let rate = quantile(&one.rates, 0.5);
         let nomad = quantile(&one.nomad_rates, 0.5).or(one.nomad);
         let to_raw = match one.work {
-            Work::Read(..) => None,
-            Work::RawSqlite | Work::Register(_) | Work::RegisterAndWait => {
+            Workload::Read(..) => None,
+            Workload::RawSqlite | Workload::Register(_) | Workload::RegisterAndWait => {
                 ratio(&one.rates, &all[0].rates)
             }
         };
@@ -167,7 +172,7 @@ fn print(all: &[Series]) {
             show(to_raw),
             show(nomad),
             show(rate.zip(nomad).map(|(own, nomad)| own / nomad)),
-            one.least.map(|least| judge('≥', least, rate)).unwrap_or_default(),
+            one.min_rate.map(|min_rate| check_budget('≥', min_rate, rate)).unwrap_or_default(),
         ]);
     }
 }
@@ -185,12 +190,12 @@ fn job(id: &str) -> String {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
-fn number(count: usize) -> f64 {
+fn as_f64(count: usize) -> f64 {
     count as f64
 }
 
-fn a_second(count: usize, took: Duration) -> f64 {
-    number(count) / took.as_secs_f64()
+fn per_second(count: usize, elapsed: Duration) -> f64 {
+    as_f64(count) / elapsed.as_secs_f64()
 }
 
 /// Returns the agent's total CPU time in microseconds (proc(5), fields 14 and 15 of `stat`).
@@ -210,22 +215,22 @@ fn raw_sqlite(path: &Path) -> (f64, Vec<f64>) {
     .unwrap();
     let body = job("raw");
     let mut insert = file.prepare("INSERT INTO log (body) VALUES (?1)").unwrap();
-    let (begun, mut ms) = (monotonic(), Vec::new());
-    while begun.elapsed() < LIMIT {
+    let (start, mut ms) = (monotonic(), Vec::new());
+    while start.elapsed() < RUN_DURATION {
         let one = monotonic();
         insert.execute([&body]).unwrap();
         ms.push(millis(one.elapsed()));
     }
-    (a_second(ms.len(), begun.elapsed()), ms)
+    (per_second(ms.len(), start.elapsed()), ms)
 }
 
 fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
-    let begun = monotonic();
-    let ms = together(clients, |client| {
+    let start = monotonic();
+    let ms = run_concurrently(clients, |client| {
         let (mut wire, mut ms, mut last) = (agent.wire(), Vec::new(), String::new());
         // Serialize the job only once, because the clients compete with the agent for CPU.
         let pattern = job(&format!("bench-{serial}-{client}-#"));
-        while begun.elapsed() < LIMIT {
+        while start.elapsed() < RUN_DURATION {
             let body = pattern.replace('#', &ms.len().to_string());
             let one = monotonic();
             last = submit(&mut wire, &body);
@@ -234,66 +239,66 @@ fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
         wait_for(&mut wire, &last);
         ms
     });
-    let mut took = begun.elapsed();
+    let mut elapsed = start.elapsed();
     // Each client's last job is evaluated. Time spent waiting for any other evaluation counts too.
     let mut wire = agent.wire();
     eventually("all evaluations are complete", || {
         let open = wire.get("/v1/evaluations?per_page=1&filter=Status!=%22complete%22").json();
         let is_done = open.as_array().is_none_or(Vec::is_empty);
         if !is_done {
-            took = begun.elapsed();
+            elapsed = start.elapsed();
         }
         is_done.then_some(())
     });
-    (a_second(ms.len(), took), ms)
+    (per_second(ms.len(), elapsed), ms)
 }
 
 /// Registers a job and returns its evaluation ID.
-fn submit(wire: &mut Wire<TcpStream>, body: &str) -> String {
-    wire.ask("PUT", "/v1/jobs", body).json()["EvalID"].as_str().unwrap().to_owned()
+fn submit(wire: &mut HttpClient<TcpStream>, body: &str) -> String {
+    wire.send("PUT", "/v1/jobs", body).json()["EvalID"].as_str().unwrap().to_owned()
 }
 
 /// Waits for an evaluation to complete, using blocking queries.
-fn wait_for(wire: &mut Wire<TcpStream>, eval: &str) {
+fn wait_for(wire: &mut HttpClient<TcpStream>, eval: &str) {
     let mut index = 0;
     loop {
-        let answer = wire.get(&format!("/v1/evaluation/{eval}?index={index}&wait=10s"));
-        if answer.json()["Status"] == "complete" {
+        let response = wire.get(&format!("/v1/evaluation/{eval}?index={index}&wait=10s"));
+        if response.json()["Status"] == "complete" {
             return;
         }
-        index = answer.index;
+        index = response.index;
     }
 }
 
 fn register_and_wait(agent: &Agent, serial: usize) -> (f64, Vec<f64>) {
     let (mut wire, mut ms) = (agent.wire(), Vec::new());
-    let begun = monotonic();
-    while begun.elapsed() < LIMIT {
+    let start = monotonic();
+    while start.elapsed() < RUN_DURATION {
         let body = job(&format!("bench-{serial}-{}", ms.len()));
         let one = monotonic();
         let eval = submit(&mut wire, &body);
         wait_for(&mut wire, &eval);
         ms.push(millis(one.elapsed()));
     }
-    (a_second(ms.len(), begun.elapsed()), ms)
+    (per_second(ms.len(), start.elapsed()), ms)
 }
 
 fn read(agent: &Agent, path: &str, clients: usize) -> (f64, Vec<f64>) {
-    let begun = monotonic();
-    let ms = together(clients, |_| {
+    let start = monotonic();
+    let ms = run_concurrently(clients, |_| {
         let (mut wire, mut ms) = (agent.wire(), Vec::new());
-        while begun.elapsed() < LIMIT {
+        while start.elapsed() < RUN_DURATION {
             let one = monotonic();
             assert_eq!(wire.get(path).status, 200, "{path}");
             ms.push(millis(one.elapsed()));
         }
         ms
     });
-    (a_second(ms.len(), begun.elapsed()), ms)
+    (per_second(ms.len(), start.elapsed()), ms)
 }
 
 /// Runs `work` on `clients` threads and concatenates their measurements.
-fn together(clients: usize, work: impl Fn(usize) -> Vec<f64> + Sync) -> Vec<f64> {
+fn run_concurrently(clients: usize, work: impl Fn(usize) -> Vec<f64> + Sync) -> Vec<f64> {
     std::thread::scope(|scope| {
         let work = &work;
         let threads: Vec<_> =

@@ -26,14 +26,14 @@ use std::time::Duration;
 
 use servers::{Kind, Servers, eventually, rest};
 use stead_sys::clock::monotonic;
-use table::{head, judge, row, show};
+use table::{check_budget, head, row, show};
 use times::{millis, quantile, ratio};
 
 /// Duration of one run.
-const LIMIT: Duration = Duration::from_secs(3);
+const RUN_DURATION: Duration = Duration::from_secs(3);
 const CLIENTS: [usize; 2] = [1, 64];
 /// Target: stead's throughput at 64 clients as a ratio of etcd's.
-const LEAST: f64 = 1.0;
+const MIN_RATIO_TO_ETCD: f64 = 1.0;
 
 /// Measurements of one system at one client count.
 #[derive(Default)]
@@ -49,44 +49,44 @@ fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let kinds: Vec<Kind> =
-        [Kind::Stead, Kind::Etcd].into_iter().filter(|kind| kind.is_there()).collect();
+        [Kind::Stead, Kind::Etcd].into_iter().filter(|kind| kind.is_installed()).collect();
     let mut all: Vec<Servers> = kinds
         .iter()
         .map(|kind| Servers::start(*kind, &dir.path().canonicalize().unwrap()))
         .collect();
-    let mut found: Vec<Vec<Series>> =
+    let mut results: Vec<Vec<Series>> =
         kinds.iter().map(|_| CLIENTS.iter().map(|_| Series::default()).collect()).collect();
     let mut gaps: Vec<Vec<f64>> = kinds.iter().map(|_| Vec::new()).collect();
     table::load("before");
     for round in 0..rounds {
-        for (servers, series) in all.iter().zip(&mut found) {
+        for (servers, series) in all.iter().zip(&mut results) {
             let leader = servers.leader();
             for (clients, series) in CLIENTS.iter().zip(series) {
-                rest(Duration::from_millis(500));
+                pause(Duration::from_millis(500));
                 let ms = runtime.block_on(write(servers, leader, *clients, round));
-                series.rates.push(number(ms.len()) / LIMIT.as_secs_f64());
+                series.rates.push(as_f64(ms.len()) / RUN_DURATION.as_secs_f64());
                 series.ms.extend(ms);
             }
         }
     }
     for _ in 0..rounds {
         for (servers, gaps) in all.iter_mut().zip(&mut gaps) {
-            rest(Duration::from_millis(500));
-            gaps.push(runtime.block_on(lose_leader(servers)));
+            pause(Duration::from_millis(500));
+            gaps.push(runtime.block_on(measure_failover(servers)));
         }
     }
     table::load("after");
-    print(&kinds, &found, &gaps);
+    print(&kinds, &results, &gaps);
 }
 
-fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
+fn print(kinds: &[Kind], results: &[Vec<Series>], gaps: &[Vec<f64>]) {
     head(&["", "per second", "p50 ms", "p99 ms", "ratio to etcd, same round", "budget"]);
     let etcd = kinds.iter().position(|kind| *kind == Kind::Etcd);
-    for (which, (kind, series)) in kinds.iter().zip(found).enumerate() {
+    for (which, (kind, series)) in kinds.iter().zip(results).enumerate() {
         for (at, (clients, one)) in CLIENTS.iter().zip(series).enumerate() {
-            let peer = etcd.filter(|etcd| *etcd != which).map(|etcd| &found[etcd][at].rates);
+            let peer = etcd.filter(|etcd| *etcd != which).map(|etcd| &results[etcd][at].rates);
             let to_etcd = peer.and_then(|peer| ratio(&one.rates, peer));
-            let is_judged = *kind == Kind::Stead && *clients == 64;
+            let has_budget = *kind == Kind::Stead && *clients == 64;
             row(&[
                 format!(
                     "{}, writes of {clients} client{}",
@@ -97,7 +97,11 @@ fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
                 show(quantile(&one.ms, 0.5)),
                 show(quantile(&one.ms, 0.99)),
                 show(to_etcd),
-                if is_judged { judge('≥', LEAST, to_etcd) } else { String::new() },
+                if has_budget {
+                    check_budget('≥', MIN_RATIO_TO_ETCD, to_etcd)
+                } else {
+                    String::new()
+                },
             ]);
         }
     }
@@ -109,7 +113,7 @@ fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
             show(quantile(gaps, 0.99)),
             String::new(),
             if *kind == Kind::Stead {
-                judge('≤', 2000.0, quantile(gaps, 0.99))
+                check_budget('≤', 2000.0, quantile(gaps, 0.99))
             } else {
                 String::new()
             },
@@ -118,7 +122,7 @@ fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
-fn number(count: usize) -> f64 {
+fn as_f64(count: usize) -> f64 {
     count as f64
 }
 
@@ -129,10 +133,10 @@ async fn write(servers: &Servers, leader: usize, clients: usize, round: usize) -
     for _ in 0..clients {
         writers.push(servers.writer(leader).await.unwrap());
     }
-    let begun = monotonic();
+    let start = monotonic();
     let each = writers.into_iter().enumerate().map(|(client, mut writer)| async move {
         let mut ms = Vec::new();
-        while begun.elapsed() < LIMIT {
+        while start.elapsed() < RUN_DURATION {
             let one = monotonic();
             let key = format!("bench/{round}/{client}/{}", ms.len() % 100);
             writer.put(&key).await.unwrap_or_else(|error| panic!("{key}: {error}"));
@@ -145,23 +149,23 @@ async fn write(servers: &Servers, leader: usize, clients: usize, round: usize) -
 
 /// Kills the leader and returns the milliseconds until another server accepts a write. Then
 /// restarts it.
-async fn lose_leader(servers: &mut Servers) -> f64 {
+async fn measure_failover(servers: &mut Servers) -> f64 {
     let leader = servers.leader();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     servers.kill(leader);
-    let begun = monotonic();
+    let start = monotonic();
     let gap = 'written: loop {
         for other in others {
-            let tried = async { servers.writer(other).await?.put("bench/lost").await };
+            let attempt = async { servers.writer(other).await?.put("bench/lost").await };
             // A server that is still waiting for a leader may hold the request.
-            let tried = tokio::time::timeout(Duration::from_millis(100), tried).await;
-            if matches!(tried, Ok(Ok(()))) {
-                break 'written millis(begun.elapsed());
+            let attempt = tokio::time::timeout(Duration::from_millis(100), attempt).await;
+            if matches!(attempt, Ok(Ok(()))) {
+                break 'written millis(start.elapsed());
             }
         }
-        assert!(begun.elapsed() < Duration::from_mins(1), "no leader was elected");
+        assert!(start.elapsed() < Duration::from_mins(1), "no leader was elected");
     };
     servers.launch(leader);
-    eventually("the killed server has rejoined", || servers.is_well().then_some(()));
+    eventually("the killed server has rejoined", || servers.is_healthy().then_some(()));
     gap
 }

@@ -25,18 +25,18 @@ use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use agent::{Agent, rest};
+use agent::{Agent, pause};
 use serde_json::json;
 use stead_sys::clock::monotonic;
-use table::{head, judge, load, row, show};
+use table::{check_budget, head, load, row, show};
 use times::{millis, quantile, ratio};
 
 /// Target: responses per second and core.
-const BUDGET: f64 = 20_000.0;
+const MIN_RESPONSES_PER_CORE_SECOND: f64 = 20_000.0;
 /// Number of queries in flight.
 const WINDOW: u16 = 64;
 /// Number of instances of the larger service.
-const MANY: usize = 20;
+const LARGE_SERVICE_INSTANCES: usize = 20;
 
 const A: u16 = 1;
 const SRV: u16 = 33;
@@ -47,15 +47,18 @@ fn main() {
     let parent = PathBuf::from(arguments.next().unwrap_or_else(|| ".".to_owned()));
     let seconds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(5);
     let agent = Agent::start(&parent);
-    for (id, count) in [("one", 1), ("many", MANY)] {
-        agent.wire().ask("PUT", "/v1/jobs", &job(id, count)).json();
+    for (id, count) in [("one", 1), ("many", LARGE_SERVICE_INSTANCES)] {
+        agent.wire().send("PUT", "/v1/jobs", &job(id, count)).json();
         wait_until_listed(&agent, id, count);
     }
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect("127.0.0.1:4653").unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
-    assert_eq!(ask(&socket, &question("many", SRV)).map(usize::from), Some(MANY));
-    let echo = echo(&question("one", A));
+    assert_eq!(
+        send_query(&socket, &query("many", SRV)).map(usize::from),
+        Some(LARGE_SERVICE_INSTANCES)
+    );
+    let echo = echo(&query("one", A));
     load("before");
     head(&[
         "asked",
@@ -66,23 +69,23 @@ fn main() {
         "p99",
         "ratio to UDP echo",
     ]);
-    for (what, name, kind) in [
+    for (label, name, kind) in [
         ("A, 1 instance", "one", A),
         ("SRV, 20 instances", "many", SRV),
         ("unknown name", "none", A),
     ] {
-        rest(Duration::from_millis(500));
-        let question = question(name, kind);
-        let alone = alone(&socket, &question);
-        let [rate, of_core] = rates(&agent, &socket, &question, Duration::from_secs(seconds));
+        pause(Duration::from_millis(500));
+        let query = query(name, kind);
+        let latencies = latencies(&socket, &query);
+        let [rate, per_core] = rates(&agent, &socket, &query, Duration::from_secs(seconds));
         row(&[
-            what.to_owned(),
+            label.to_owned(),
             show(rate),
-            show(of_core),
-            judge('≥', BUDGET, of_core),
-            show(quantile(&alone, 0.5)),
-            show(quantile(&alone, 0.99)),
-            show(ratio(&alone, &echo)),
+            show(per_core),
+            check_budget('≥', MIN_RESPONSES_PER_CORE_SECOND, per_core),
+            show(quantile(&latencies, 0.5)),
+            show(quantile(&latencies, 0.99)),
+            show(ratio(&latencies, &echo)),
         ]);
     }
     load("after");
@@ -101,17 +104,17 @@ fn wait_until_listed(agent: &Agent, name: &str, count: usize) {
 }
 
 /// Returns the latencies of sequential queries, in milliseconds.
-fn alone(socket: &UdpSocket, question: &[u8]) -> Vec<f64> {
+fn latencies(socket: &UdpSocket, query: &[u8]) -> Vec<f64> {
     let answer = |_| {
-        let begun = monotonic();
-        ask(socket, question).unwrap();
-        millis(begun.elapsed())
+        let start = monotonic();
+        send_query(socket, query).unwrap();
+        millis(start.elapsed())
     };
     (0..2000).map(answer).collect()
 }
 
 /// Returns the same latencies for a UDP echo thread.
-fn echo(question: &[u8]) -> Vec<f64> {
+fn echo(query: &[u8]) -> Vec<f64> {
     let server = UdpSocket::bind("127.0.0.1:0").unwrap();
     let client = UdpSocket::bind("127.0.0.1:0").unwrap();
     client.connect(server.local_addr().unwrap()).unwrap();
@@ -121,25 +124,25 @@ fn echo(question: &[u8]) -> Vec<f64> {
             server.send_to(&buffer[..length], from).unwrap();
         }
     });
-    let echo = alone(&client, question);
+    let echo = latencies(&client, query);
     client.send(&[]).unwrap();
     thread.join().unwrap();
     echo
 }
 
 /// Returns responses per second of wall time, and per second of agent CPU time.
-fn rates(agent: &Agent, socket: &UdpSocket, question: &[u8], time: Duration) -> [Option<f64>; 2] {
-    let (begun, before) = (monotonic(), processor_time(agent));
+fn rates(agent: &Agent, socket: &UdpSocket, query: &[u8], time: Duration) -> [Option<f64>; 2] {
+    let (start, before) = (monotonic(), cpu_seconds(agent));
     for _ in 0..WINDOW {
-        socket.send(question).unwrap();
+        socket.send(query).unwrap();
     }
     let (mut answers, mut buffer) = (0_u32, [0; 2048]);
-    while begun.elapsed() < time {
+    while start.elapsed() < time {
         // Send a new query even after a timeout, to replace the lost one.
         answers += u32::from(socket.recv(&mut buffer).is_ok());
-        socket.send(question).unwrap();
+        socket.send(query).unwrap();
     }
-    let (elapsed, ran) = (begun.elapsed().as_secs_f64(), processor_time(agent) - before);
+    let (elapsed, ran) = (start.elapsed().as_secs_f64(), cpu_seconds(agent) - before);
     for _ in 0..WINDOW {
         drop(socket.recv(&mut buffer));
     }
@@ -147,7 +150,7 @@ fn rates(agent: &Agent, socket: &UdpSocket, question: &[u8], time: Duration) -> 
 }
 
 /// Returns the agent's total CPU time in seconds.
-fn processor_time(agent: &Agent) -> f64 {
+fn cpu_seconds(agent: &Agent) -> f64 {
     let text = std::fs::read_to_string(format!("/proc/{}/stat", agent.child.id())).unwrap();
     let fields: Vec<&str> = text.rsplit(") ").next().unwrap().split(' ').collect();
     // `proc_pid_stat(5)`: fields 14 and 15, in hundredths of a second.
@@ -155,8 +158,8 @@ fn processor_time(agent: &Agent) -> f64 {
 }
 
 /// Sends a query and returns the number of answer records, or `None` on a timeout.
-fn ask(socket: &UdpSocket, question: &[u8]) -> Option<u16> {
-    socket.send(question).unwrap();
+fn send_query(socket: &UdpSocket, query: &[u8]) -> Option<u16> {
+    socket.send(query).unwrap();
     let mut answer = [0; 2048];
     let length = socket.recv(&mut answer).ok()?;
     assert!(length > 12 && matches!(answer[3] & 0x0f, 0 | NXDOMAIN), "{answer:?}");
@@ -164,7 +167,7 @@ fn ask(socket: &UdpSocket, question: &[u8]) -> Option<u16> {
 }
 
 /// Builds a query with EDNS, so that the response may exceed 512 bytes.
-fn question(service: &str, kind: u16) -> Vec<u8> {
+fn query(service: &str, kind: u16) -> Vec<u8> {
     let mut packet = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1];
     for label in [service, "default", "service", "stead"] {
         packet.push(u8::try_from(label.len()).unwrap());

@@ -32,32 +32,33 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use agent::{Agent, rest};
-use jobs::{Work, job, submit, wait_until};
+use agent::{Agent, pause};
+use jobs::{Workload, job, submit, wait_until};
 use peers::{Kind, Peer};
-use table::{judge, row, show};
+use table::{check_budget, row, show};
 
 /// Memory in megabytes, by program name.
 type Memory = BTreeMap<String, f64>;
 
 /// Memory by number of running tasks.
-type Found = BTreeMap<usize, Memory>;
+type MemoryByCount = BTreeMap<usize, Memory>;
 
-const PEER_MOST: usize = 20;
+const MAX_PEER_TASKS: usize = 20;
 
 fn main() {
     let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
     let parent = PathBuf::from(arguments.next().unwrap_or_else(|| ".".to_owned()));
-    let most = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(200);
-    let counts: Vec<usize> = [0, 1, PEER_MOST, 200].into_iter().filter(|n| *n <= most).collect();
+    let max_tasks = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(200);
+    let counts: Vec<usize> =
+        [0, 1, MAX_PEER_TASKS, 200].into_iter().filter(|n| *n <= max_tasks).collect();
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let path = dir.path().canonicalize().unwrap();
-    let image = image::make(&path);
+    let image = image::build(&path);
     table::load("before");
-    let container = own(&parent, Work::Container { image: &image.layout }, &counts);
-    let raw_exec = own(&parent, Work::Command { driver: "raw_exec" }, &counts);
-    let docker = Peer::start(Kind::Docker, &path, &image).map(|peer| beside(&peer, &counts));
-    let podman = Peer::start(Kind::Podman, &path, &image).map(|peer| beside(&peer, &counts));
+    let container = measure_stead(&parent, Workload::Container { image: &image.layout }, &counts);
+    let raw_exec = measure_stead(&parent, Workload::Command { driver: "raw_exec" }, &counts);
+    let docker = Peer::start(Kind::Docker, &path, &image).map(|peer| measure_peer(&peer, &counts));
+    let podman = Peer::start(Kind::Podman, &path, &image).map(|peer| measure_peer(&peer, &counts));
     table::load("after");
     let names: Vec<String> = counts.iter().map(|count| format!("{count} tasks, MB")).collect();
     let mut head = vec![""];
@@ -70,33 +71,37 @@ fn main() {
     print("podman, the same container", podman.as_ref(), &counts, None);
 }
 
-fn print(name: &str, found: Option<&Found>, counts: &[usize], each: Option<f64>) {
+fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Option<f64>) {
     let Some(found) = found else { return };
     let total = |count: &usize| {
         found.get(count).map(|memory| memory.values().fold(0.0, |sum, size| sum + size))
     };
-    let more = found.last_key_value().and_then(|(most, _)| {
+    let per_task = found.last_key_value().and_then(|(max_tasks, _)| {
         #[expect(clippy::cast_precision_loss, reason = "a small count")]
-        (*most > 0).then_some((total(most)? - total(&0)?) / *most as f64)
+        (*max_tasks > 0).then_some((total(max_tasks)? - total(&0)?) / *max_tasks as f64)
     });
     let parts = found.last_key_value().into_iter().flat_map(|(_, memory)| memory);
     let parts: Vec<String> =
         parts.map(|(program, size)| format!("{program} {}", show(Some(*size)))).collect();
     let budget = each.map(|each| {
-        format!("idle {}, each {}", judge('≤', 25.0, total(&0)), judge('≤', each, more))
+        format!(
+            "idle {}, each {}",
+            check_budget('≤', 25.0, total(&0)),
+            check_budget('≤', each, per_task)
+        )
     });
     let mut cells = vec![name.to_owned()];
     cells.extend(counts.iter().map(|count| show(total(count))));
-    cells.extend([show(more), parts.join(", "), budget.unwrap_or_default()]);
+    cells.extend([show(per_task), parts.join(", "), budget.unwrap_or_default()]);
     row(&cells);
 }
 
 /// Measures stead. Each workload gets a new agent, because memory retained from earlier tasks would
 /// count.
-fn own(parent: &Path, work: Work<'_>, counts: &[usize]) -> Found {
+fn measure_stead(parent: &Path, work: Workload<'_>, counts: &[usize]) -> MemoryByCount {
     let agent = Agent::start(parent);
     let mut wire = agent.wire();
-    let mut found = Found::new();
+    let mut found = MemoryByCount::new();
     for count in counts {
         if *count > 0 {
             submit(&mut wire, &job("bench", work, *count));
@@ -111,9 +116,9 @@ fn own(parent: &Path, work: Work<'_>, counts: &[usize]) -> Found {
     found
 }
 
-fn beside(peer: &Peer, counts: &[usize]) -> Found {
-    let (mut found, mut running) = (Found::new(), 0);
-    for count in counts.iter().filter(|count| **count <= PEER_MOST) {
+fn measure_peer(peer: &Peer, counts: &[usize]) -> MemoryByCount {
+    let (mut found, mut running) = (MemoryByCount::new(), 0);
+    for count in counts.iter().filter(|count| **count <= MAX_PEER_TASKS) {
         while running < *count {
             peer.run();
             running += 1;
@@ -127,7 +132,7 @@ fn beside(peer: &Peer, counts: &[usize]) -> Found {
 
 /// Waits for start-up processes and allocations to go away.
 fn settle() {
-    rest(Duration::from_secs(3));
+    pause(Duration::from_secs(3));
 }
 
 fn add(mut sum: Memory, (program, size): (String, f64)) -> Memory {
@@ -140,7 +145,7 @@ fn memory(pid: u32) -> Option<(String, f64)> {
     let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
     let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
     let kib: f64 = line.trim().trim_end_matches(" kB").parse().ok()?;
-    let first = words(pid).into_iter().next()?;
+    let first = cmdline(pid).into_iter().next()?;
     let program = Path::new(&first).file_name()?.to_string_lossy().into_owned();
     Some((program, kib * 1024.0 / 1e6))
 }
@@ -149,14 +154,14 @@ fn memory(pid: u32) -> Option<(String, f64)> {
 fn shims(dir: &Path) -> Vec<u32> {
     let dir = dir.canonicalize().unwrap();
     let is_ours = |pid: &u32| {
-        let words = words(*pid);
-        words.first().is_some_and(|word| word == "stead-shim")
-            && words.iter().any(|word| Path::new(word).starts_with(&dir))
+        let cmdline = cmdline(*pid);
+        cmdline.first().is_some_and(|word| word == "stead-shim")
+            && cmdline.iter().any(|word| Path::new(word).starts_with(&dir))
     };
     proc::all().into_iter().filter(is_ours).collect()
 }
 
-fn words(pid: u32) -> Vec<String> {
+fn cmdline(pid: u32) -> Vec<String> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     text.split('\0').map(str::to_owned).collect()
 }

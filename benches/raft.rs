@@ -27,12 +27,12 @@ use std::time::Duration;
 
 use serde_json::json;
 use stead_raft::{
-    Bootstrap, Leadership, Member, RaftConfig, RaftHandle, Retention, Storage, Timing, Unconnected,
-    open,
+    Bootstrap, Leadership, Member, NullTransport, RaftConfig, RaftHandle, Retention, Storage,
+    Timing, open,
 };
-use stead_state::{Intent, RowTable};
+use stead_state::{Operation, RowTable};
 use stead_sys::clock::monotonic;
-use table::{judge, row, show};
+use table::{check_budget, row, show};
 use times::{millis, quantile, ratio};
 
 /// One write method and its measurements, one per round.
@@ -42,31 +42,31 @@ struct Series {
     ms: Vec<f64>,
     note: String,
     /// Target throughput as a ratio of raw SQLite commits.
-    least: Option<f64>,
+    min_ratio: Option<f64>,
 }
 
 /// Result of one run: number of writes, total time and individual latencies.
 struct Run {
     count: u64,
-    took: Duration,
+    elapsed: Duration,
     ms: Vec<f64>,
     note: String,
 }
 
 impl Series {
-    fn new((name, least): (&'static str, Option<f64>)) -> Self {
-        Self { name, rates: Vec::new(), ms: Vec::new(), note: String::new(), least }
+    fn new((name, min_ratio): (&'static str, Option<f64>)) -> Self {
+        Self { name, rates: Vec::new(), ms: Vec::new(), note: String::new(), min_ratio }
     }
 
     fn add(&mut self, run: Run) {
-        self.rates.push(number(run.count) / run.took.as_secs_f64());
+        self.rates.push(as_f64(run.count) / run.elapsed.as_secs_f64());
         self.ms.extend(run.ms);
         self.note = run.note;
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
-fn number(count: u64) -> f64 {
+fn as_f64(count: u64) -> f64 {
     count as f64
 }
 
@@ -97,10 +97,10 @@ fn main() {
         all[1].add(raw_sqlite(dir.path(), 1, limit));
         all[2].add(raw_sqlite(dir.path(), 64, limit));
         for (series, writers) in all[3..].iter_mut().zip(WRITERS) {
-            rest();
+            pause();
             series.add(runtime.block_on(load(&server, writers, limit)));
         }
-        rest();
+        pause();
     }
     runtime.block_on(server.shutdown());
     let (server, reopened) = runtime.block_on(start(dir.path()));
@@ -119,7 +119,7 @@ fn main() {
     clippy::disallowed_methods,
     reason = "a fixed pause between runs, not a wait for a condition"
 )]
-fn rest() {
+fn pause() {
     std::thread::sleep(Duration::from_millis(300));
 }
 
@@ -134,7 +134,7 @@ fn print(all: &[Series]) {
             show(quantile(&one.ms, 0.5)),
             show(quantile(&one.ms, 0.99)),
             show(to_raw),
-            one.least.map(|least| judge('≥', least, to_raw)).unwrap_or_default(),
+            one.min_ratio.map(|min_ratio| check_budget('≥', min_ratio, to_raw)).unwrap_or_default(),
             one.note.clone(),
         ]);
     }
@@ -143,16 +143,16 @@ fn print(all: &[Series]) {
 /// Appends 4 KiB and syncs, repeatedly.
 fn synced_file(dir: &Path, limit: Duration) -> Run {
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join("synced")).unwrap();
-    let begun = monotonic();
+    let started = monotonic();
     let (mut count, mut ms) = (0, Vec::new());
-    while begun.elapsed() < limit {
+    while started.elapsed() < limit {
         let one = monotonic();
         file.write_all(&[7; 4096]).unwrap();
         file.sync_data().unwrap();
         ms.push(millis(one.elapsed()));
         count += 1;
     }
-    Run { count, took: begun.elapsed(), ms, note: String::new() }
+    Run { count, elapsed: started.elapsed(), ms, note: String::new() }
 }
 
 fn raw_sqlite(dir: &Path, rows: u64, limit: Duration) -> Run {
@@ -164,9 +164,9 @@ fn raw_sqlite(dir: &Path, rows: u64, limit: Duration) -> Run {
     )
     .unwrap();
     let body = serde_json::to_string(&write("key", 1)).unwrap();
-    let begun = monotonic();
+    let started = monotonic();
     let (mut count, mut ms) = (0, Vec::new());
-    while begun.elapsed() < limit {
+    while started.elapsed() < limit {
         let one = monotonic();
         let transaction = file.unchecked_transaction().unwrap();
         let mut insert = transaction.prepare_cached("INSERT INTO log (body) VALUES (?1)").unwrap();
@@ -178,27 +178,27 @@ fn raw_sqlite(dir: &Path, rows: u64, limit: Duration) -> Run {
         ms.push(millis(one.elapsed()));
         count += rows;
     }
-    Run { count, took: begun.elapsed(), ms, note: String::new() }
+    Run { count, elapsed: started.elapsed(), ms, note: String::new() }
 }
 
 async fn start(dir: &Path) -> (RaftHandle, Duration) {
-    let begun = monotonic();
+    let started = monotonic();
     let config = RaftConfig {
         storage: Storage::Directory(dir.join("server")),
         member: Member { name: "bench".to_owned(), ..Member::default() },
         bootstrap: Bootstrap::Alone,
         timing: Timing::default(),
         retention: Retention::default(),
-        transport: Arc::new(Unconnected),
+        transport: Arc::new(NullTransport),
     };
     let server = open(config).await.unwrap();
     drop(server.leadership().wait_for(Leadership::is_leader).await.unwrap());
     server.propose(write("first", 0)).await.unwrap();
-    (server, begun.elapsed())
+    (server, started.elapsed())
 }
 
-fn write(key: &str, value: u64) -> Intent {
-    Intent::PutRow {
+fn write(key: &str, value: u64) -> Operation {
+    Operation::PutRow {
         table: RowTable::ScalingPolicies,
         key: key.to_owned(),
         row: json!({ "Value": value, "Padding": "x".repeat(180) }),
@@ -208,15 +208,15 @@ fn write(key: &str, value: u64) -> Intent {
 
 async fn load(server: &RaftHandle, writers: u64, limit: Duration) -> Run {
     let before = server.stats();
-    let worked = cpu();
+    let cpu_before = cpu();
     let count = Arc::new(AtomicU64::new(0));
-    let begun = monotonic();
+    let started = monotonic();
     let mut tasks = tokio::task::JoinSet::new();
     for writer in 0..writers {
         let (server, count) = (server.clone(), Arc::clone(&count));
         tasks.spawn(async move {
             let (mut ms, mut value) = (Vec::new(), 0);
-            while begun.elapsed() < limit {
+            while started.elapsed() < limit {
                 let one = monotonic();
                 let key = format!("w{writer}-{}", value % 50);
                 server.propose(write(&key, value)).await.unwrap();
@@ -228,16 +228,17 @@ async fn load(server: &RaftHandle, writers: u64, limit: Duration) -> Run {
         });
     }
     let ms: Vec<f64> = tasks.join_all().await.concat();
-    let took = begun.elapsed();
+    let elapsed = started.elapsed();
     let written = count.load(Ordering::Relaxed);
     let after = server.stats();
     let synced = after.transactions - before.transactions;
-    let cpu_us = cpu().checked_sub(worked).unwrap().as_secs_f64() * 1e6 / number(written.max(1));
+    let cpu_us =
+        cpu().checked_sub(cpu_before).unwrap().as_secs_f64() * 1e6 / as_f64(written.max(1));
     let note = format!(
         "{:.1} writes per sync, {cpu_us:.0} µs of CPU per write",
-        number(written) / number(synced.max(1))
+        as_f64(written) / as_f64(synced.max(1))
     );
-    Run { count: written, took, ms, note }
+    Run { count: written, elapsed, ms, note }
 }
 
 /// Returns the total CPU time of this process.

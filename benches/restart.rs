@@ -27,17 +27,17 @@ mod times;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use agent::{Agent, launch, rest};
-use http_client::Wire;
+use agent::{Agent, launch, pause};
+use http_client::HttpClient;
 use jiff::Timestamp;
-use jobs::{Work, job, submit, wait_until};
+use jobs::{Workload, job, submit, wait_until};
 use serde_json::Value;
 use stead_sys::clock::monotonic;
-use table::{judge, row, show};
+use table::{check_budget, row, show};
 use times::{millis, quantile, ratio};
 
 /// Recorded times of Nomad 2.0.6 with 100 tasks on comparable hardware, in milliseconds.
-const NOMAD: [f64; 2] = [1580.0, 1750.0];
+const NOMAD_MS: [f64; 2] = [1580.0, 1750.0];
 
 fn main() {
     let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
@@ -45,37 +45,38 @@ fn main() {
     let tasks = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(200);
     let rounds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(5);
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
-    let image = image::make(&dir.path().canonicalize().unwrap());
+    let image = image::build(&dir.path().canonicalize().unwrap());
     // Only the Docker and Podman benchmarks need the archive.
     std::fs::remove_file(&image.archive).unwrap();
-    let works = [
-        ("raw_exec", Work::Command { driver: "raw_exec" }),
-        ("containers, bridge and port", Work::Container { image: &image.layout }),
+    let workloads = [
+        ("raw_exec", Workload::Command { driver: "raw_exec" }),
+        ("containers, bridge and port", Workload::Container { image: &image.layout }),
     ];
     table::load("before");
-    let found = works.map(|(name, work)| (name, measure(&parent, work, tasks, rounds)));
+    let found = workloads.map(|(name, work)| (name, measure(&parent, work, tasks, rounds)));
     table::load("after");
     println!("{tasks} running tasks, {rounds} restarts; measured from agent start");
     table::head(&["until", "tasks", "p50 ms", "most", "ratio to Nomad with 100 tasks", "budget"]);
     for (kind, found) in found {
         let names = ["the server is leader", "all tasks are reattached"];
-        for (((name, all), nomad), budget) in names.iter().zip(&found).zip(NOMAD).zip([50.0, 500.0])
+        for (((name, all), nomad), budget) in
+            names.iter().zip(&found).zip(NOMAD_MS).zip([50.0, 500.0])
         {
-            let middle = quantile(all, 0.5);
+            let median = quantile(all, 0.5);
             row(&[
                 (*name).to_owned(),
                 kind.to_owned(),
-                show(middle),
+                show(median),
                 show(quantile(all, 1.0)),
                 show(ratio(all, &vec![nomad; all.len()])),
-                judge('≤', budget, middle),
+                check_budget('≤', budget, median),
             ]);
         }
     }
 }
 
 /// Returns the milliseconds until leadership and until all tasks are reattached, for each round.
-fn measure(parent: &Path, work: Work<'_>, tasks: usize, rounds: usize) -> [Vec<f64>; 2] {
+fn measure(parent: &Path, work: Workload<'_>, tasks: usize, rounds: usize) -> [Vec<f64>; 2] {
     let mut agent = Agent::start(parent);
     let mut wire = agent.wire();
     submit(&mut wire, &job("bench", work, tasks));
@@ -84,7 +85,7 @@ fn measure(parent: &Path, work: Work<'_>, tasks: usize, rounds: usize) -> [Vec<f
     let ids: Vec<&str> = allocs.as_array().unwrap().iter().filter_map(id).collect();
     let mut found: [Vec<f64>; 2] = Default::default();
     for _ in 0..rounds {
-        rest(Duration::from_secs(2));
+        pause(Duration::from_secs(2));
         for (all, ms) in found.iter_mut().zip(restart(&mut agent, &ids)) {
             all.push(ms);
         }
@@ -101,34 +102,34 @@ fn id(alloc: &Value) -> Option<&str> {
 fn restart(agent: &mut Agent, ids: &[&str]) -> [f64; 2] {
     agent.child.kill().unwrap();
     agent.child.wait().unwrap();
-    let (began, begun) = (Timestamp::now(), monotonic());
+    let (wall_start, started) = (Timestamp::now(), monotonic());
     agent.child = launch(&agent::binary(), &agent.dir.path().canonicalize().unwrap());
-    let mut wire = until(|| Wire::tcp(&agent.address).ok());
+    let mut wire = until(|| HttpClient::tcp(&agent.address).ok());
     for id in ids {
         // This endpoint succeeds only once the allocation's runner is restored.
         let path = format!("/v1/client/allocation/{id}/checks");
         until(|| (wire.get(&path).status == 200).then_some(()));
     }
-    let in_hand = millis(begun.elapsed());
-    [leads(agent, began), in_hand]
+    let reattached_ms = millis(started.elapsed());
+    [leadership_ms(agent, wall_start), reattached_ms]
 }
 
 /// Returns the milliseconds until leadership. Reads the agent's log, because the API starts later.
-fn leads(agent: &Agent, began: Timestamp) -> f64 {
+fn leadership_ms(agent: &Agent, wall_start: Timestamp) -> f64 {
     let log = std::fs::read_to_string(agent.dir.path().join("agent.log")).unwrap();
     let line = log.lines().rfind(|line| line.contains("this server leads")).unwrap();
     let at: Timestamp = line.split(' ').next().unwrap().parse().unwrap();
-    at.duration_since(began).as_secs_f64() * 1e3
+    at.duration_since(wall_start).as_secs_f64() * 1e3
 }
 
 /// Polls at a very short interval, because the wait itself is being measured.
 fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
-    let begun = monotonic();
+    let started = monotonic();
     loop {
         if let Some(found) = check() {
             return found;
         }
-        assert!(begun.elapsed() < Duration::from_mins(1), "timed out after one minute");
-        rest(Duration::from_micros(500));
+        assert!(started.elapsed() < Duration::from_mins(1), "timed out after one minute");
+        pause(Duration::from_micros(500));
     }
 }

@@ -18,29 +18,29 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_gettime};
 use stead_model::node::DriverInfo;
 use stead_model::resources::AllocatedTaskResources;
-use stead_model::usage::NodeUse;
+use stead_model::usage::NodeUsage;
 use stead_model::{
     AllocId, Allocation, Constraint, Evaluation, Job, JobKey, NetworkResource, Node, NodeId,
     NodeStatus, Port, Spread, Task, TaskGroup, Timestamp,
 };
 use stead_scheduler::{Config, Input, Lookup, NodeSet, schedule};
-use table::{head, judge, row, show};
+use table::{check_budget, head, row, show};
 
 /// Target: placements per second without spread.
-const LEAST: f64 = 50_000.0;
+const MIN_PLACEMENTS_PER_SECOND: f64 = 50_000.0;
 
 #[derive(Debug, Default)]
-struct World {
+struct Cluster {
     nodes: HashMap<NodeId, Arc<Node>>,
-    usage: HashMap<NodeId, Arc<NodeUse>>,
+    usage: HashMap<NodeId, Arc<NodeUsage>>,
 }
 
-impl Lookup for World {
+impl Lookup for Cluster {
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
         self.nodes.get(id).cloned()
     }
 
-    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUsage> {
         self.usage.get(id).map(|usage| Cow::Borrowed(&**usage)).unwrap_or_default()
     }
 
@@ -61,8 +61,8 @@ impl Lookup for World {
     }
 }
 
-fn world(nodes: usize) -> World {
-    let mut world = World::default();
+fn cluster(nodes: usize) -> Cluster {
+    let mut cluster = Cluster::default();
     for i in 0..nodes {
         let mut node = Node {
             id: NodeId::from(format!("{i:08x}-0000-4000-8000-000000000000")),
@@ -82,9 +82,9 @@ fn world(nodes: usize) -> World {
         let driver = DriverInfo { detected: true, healthy: true, ..DriverInfo::default() };
         node.drivers.insert("container".into(), driver);
         node.computed_class = stead_scheduler::feasible::computed_class(&node);
-        world.nodes.insert(node.id.clone(), Arc::new(node));
+        cluster.nodes.insert(node.id.clone(), Arc::new(node));
     }
-    world
+    cluster
 }
 
 #[expect(clippy::fn_params_excessive_bools, reason = "a table of variants")]
@@ -123,20 +123,20 @@ fn job(count: i64, ports: bool, spread: bool) -> Job {
 }
 
 /// Returns the total CPU time of this thread, in seconds.
-fn worked() -> f64 {
+fn cpu_seconds() -> f64 {
     let time = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
     time.unwrap_or_default().as_secs_f64()
 }
 
 /// Schedules the job as new, repeatedly, for one second. Returns placements per second and
 /// microseconds per evaluation.
-fn measure(world: &mut World, nodes: &Arc<NodeSet>, job: &Job) -> (f64, f64) {
+fn measure(cluster: &mut Cluster, nodes: &Arc<NodeSet>, job: &Job) -> (f64, f64) {
     let (config, job) = (Config::default(), Arc::new(job.clone()));
     let eval =
         Evaluation { job_id: job.id.clone(), kind: "service".into(), ..Evaluation::default() };
     let (mut placed, mut evals) = (0usize, 0u32);
-    let start = worked();
-    while worked() - start < 1.0 {
+    let start = cpu_seconds();
+    while cpu_seconds() - start < 1.0 {
         evals += 1;
         let input = Input {
             eval: &eval,
@@ -146,18 +146,18 @@ fn measure(world: &mut World, nodes: &Arc<NodeSet>, job: &Job) -> (f64, f64) {
             nodes: Arc::clone(nodes),
             config: &config,
             snapshot_index: 1,
-            lookup: world,
+            lookup: cluster,
         };
         let outcome = schedule(&input, u64::from(evals), Timestamp(1));
         for (node, allocs) in &outcome.plan.node_allocation {
             placed += allocs.len();
-            let usage = Arc::make_mut(world.usage.entry(node.clone()).or_default());
+            let usage = Arc::make_mut(cluster.usage.entry(node.clone()).or_default());
             // Record only CPU usage, because ports would run out.
             usage.cpu += i64::try_from(allocs.len()).unwrap_or(0);
         }
         assert!(outcome.is_complete(), "{:?}", outcome.failed);
     }
-    let seconds = worked() - start;
+    let seconds = cpu_seconds() - start;
     #[expect(clippy::cast_precision_loss, reason = "counts are small")]
     let rate = placed as f64 / seconds;
     (rate, seconds / f64::from(evals) * 1e6)
@@ -182,11 +182,12 @@ fn main() {
             (1000, false, false),
             (10, false, true),
         ] {
-            let mut world = world(nodes);
-            let set = NodeSet::new(world.nodes.values(), "default", &["*".to_owned()]);
+            let mut cluster = cluster(nodes);
+            let set = NodeSet::new(cluster.nodes.values(), "default", &["*".to_owned()]);
             let job = job(count, ports, spread);
-            let (rate, each) = measure(&mut world, &Arc::new(set), &job);
-            let budget = (!spread).then(|| judge('≥', LEAST, Some(rate)));
+            let (rate, each) = measure(&mut cluster, &Arc::new(set), &job);
+            let budget =
+                (!spread).then(|| check_budget('≥', MIN_PLACEMENTS_PER_SECOND, Some(rate)));
             row(&[
                 nodes.to_string(),
                 count.to_string(),
@@ -207,8 +208,8 @@ fn unrelated() {
     println!();
     head(&["unrelated allocations on 100 nodes", "µs per evaluation, count 10 with ports"]);
     for others in [0usize, 10_000, 100_000] {
-        let mut world = world(100);
-        let ids: Vec<NodeId> = world.nodes.keys().cloned().collect();
+        let mut cluster = cluster(100);
+        let ids: Vec<NodeId> = cluster.nodes.keys().cloned().collect();
         for i in 0..others {
             let id = AllocId::from(format!("{i:036}"));
             let mut alloc = Allocation { id, ..Allocation::default() };
@@ -216,11 +217,11 @@ fn unrelated() {
                 .allocated_resources
                 .tasks
                 .insert("main".into(), AllocatedTaskResources::default());
-            let usage = world.usage.entry(ids[i % ids.len()].clone()).or_default();
+            let usage = cluster.usage.entry(ids[i % ids.len()].clone()).or_default();
             Arc::make_mut(usage).add(&alloc);
         }
-        let set = Arc::new(NodeSet::new(world.nodes.values(), "default", &["*".to_owned()]));
-        let (_, each) = measure(&mut world, &set, &job(10, true, false));
+        let set = Arc::new(NodeSet::new(cluster.nodes.values(), "default", &["*".to_owned()]));
+        let (_, each) = measure(&mut cluster, &set, &job(10, true, false));
         row(&[others.to_string(), show(Some(each))]);
     }
 }

@@ -35,22 +35,22 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use agent::{Agent, rest};
-use http_client::Wire;
-use jobs::{Work, job, submit, wait_until};
+use agent::{Agent, pause};
+use http_client::HttpClient;
+use jobs::{Workload, job, submit, wait_until};
 use peers::{Kind, Peer};
 use serde_json::json;
 use stead_sys::clock::monotonic;
-use table::{judge, row, show};
+use table::{check_budget, row, show};
 use times::{millis, quantile, ratio};
 
 /// Number of tasks started concurrently in the burst measurement.
-const CROWD: usize = 20;
+const BURST_SIZE: usize = 20;
 
 /// One way of running a task, and its measurements.
 struct Series<'a> {
     name: &'static str,
-    way: Way<'a>,
+    method: Method<'a>,
     /// Latencies of start, stop and burst start, in milliseconds. `budgets` has the matching
     /// targets.
     measured: [Vec<f64>; 3],
@@ -58,15 +58,15 @@ struct Series<'a> {
 }
 
 #[derive(Clone, Copy)]
-enum Way<'a> {
-    Own(Work<'a>),
-    Client(Kind),
+enum Method<'a> {
+    Stead(Workload<'a>),
+    Cli(Kind),
     DockerApi,
 }
 
 /// The runtimes under test.
-struct World {
-    wire: Wire<TcpStream>,
+struct Runtimes {
+    wire: HttpClient<TcpStream>,
     peers: Vec<Peer>,
     /// Number of jobs submitted so far, used for unique job IDs.
     serial: usize,
@@ -78,26 +78,26 @@ fn main() {
     let rounds: usize = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(30);
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let path = dir.path().canonicalize().unwrap();
-    let image = image::make(&path);
+    let image = image::build(&path);
     let kinds = [Kind::Docker, Kind::Podman];
     let peers = kinds.into_iter().filter_map(|kind| Peer::start(kind, &path, &image)).collect();
     let agent = Agent::start(&parent);
-    let mut world = World { wire: agent.wire(), peers, serial: 0 };
+    let mut runtimes = Runtimes { wire: agent.wire(), peers, serial: 0 };
     let mut all = series(&image.layout);
     table::load("before");
     for round in 0..=rounds {
         for one in &mut all {
-            let Some((begun, ended)) = world.once(one.way) else { continue };
+            let Some((start_latency, stop_latency)) = runtimes.once(one.method) else { continue };
             // The first round is a warm-up that pulls the image and fills caches.
             if round > 0 {
-                one.measured[0].push(millis(begun));
-                one.measured[1].push(millis(ended));
+                one.measured[0].push(millis(start_latency));
+                one.measured[1].push(millis(stop_latency));
             }
         }
     }
     for _ in 0..rounds.div_ceil(10) {
         for one in &mut all {
-            one.measured[2].extend(world.crowd(one.way).map(millis));
+            one.measured[2].extend(runtimes.burst(one.method).map(millis));
         }
     }
     table::load("after");
@@ -105,38 +105,46 @@ fn main() {
 }
 
 fn series(image: &str) -> Vec<Series<'_>> {
-    let one = |name, way, budgets| Series { name, way, measured: Default::default(), budgets };
-    let command = |driver| Way::Own(Work::Command { driver });
+    let one =
+        |name, method, budgets| Series { name, method, measured: Default::default(), budgets };
+    let command = |driver| Method::Stead(Workload::Command { driver });
     vec![
         one(
             "stead, container, bridge and port",
-            Way::Own(Work::Container { image }),
+            Method::Stead(Workload::Container { image }),
             [Some(60.0), Some(30.0), Some(700.0)],
         ),
-        one("docker, command line", Way::Client(Kind::Docker), [None; 3]),
-        one("docker, API", Way::DockerApi, [None; 3]),
-        one("podman, command line", Way::Client(Kind::Podman), [None; 3]),
+        one("docker, command line", Method::Cli(Kind::Docker), [None; 3]),
+        one("docker, API", Method::DockerApi, [None; 3]),
+        one("podman, command line", Method::Cli(Kind::Podman), [None; 3]),
         one("stead, raw_exec", command("raw_exec"), [Some(15.0), Some(30.0), None]),
         one("stead, exec", command("exec"), [Some(40.0), Some(30.0), None]),
     ]
 }
 
 fn print(all: &[Series<'_>]) {
-    table::head(&["", "times", "p50 ms", "p99 ms", "ratio to `docker`, same round", "budget of p50"]);
-    let crowd = format!("{CROWD} at once");
-    for (at, what) in ["start", "stop", &crowd].into_iter().enumerate() {
-        let docker = all.iter().find(|one| matches!(one.way, Way::Client(Kind::Docker)));
+    table::head(&[
+        "",
+        "times",
+        "p50 ms",
+        "p99 ms",
+        "ratio to `docker`, same round",
+        "budget of p50",
+    ]);
+    let burst = format!("{BURST_SIZE} at once");
+    for (at, phase) in ["start", "stop", &burst].into_iter().enumerate() {
+        let docker = all.iter().find(|one| matches!(one.method, Method::Cli(Kind::Docker)));
         for one in all.iter().filter(|one| !one.measured[at].is_empty()) {
             let own = &one.measured[at];
             let p50 = quantile(own, 0.5);
             let to_docker = docker.and_then(|docker| ratio(own, &docker.measured[at]));
             let mut budget: Vec<String> =
-                one.budgets[at].iter().map(|limit| judge('≤', *limit, p50)).collect();
-            if at == 0 && matches!(one.way, Way::Own(Work::Container { .. })) {
-                budget.push(format!("to docker {}", judge('≤', 0.2, to_docker)));
+                one.budgets[at].iter().map(|limit| check_budget('≤', *limit, p50)).collect();
+            if at == 0 && matches!(one.method, Method::Stead(Workload::Container { .. })) {
+                budget.push(format!("to docker {}", check_budget('≤', 0.2, to_docker)));
             }
             row(&[
-                format!("{what}: {}", one.name),
+                format!("{phase}: {}", one.name),
                 own.len().to_string(),
                 show(p50),
                 show(quantile(own, 0.99)),
@@ -147,76 +155,76 @@ fn print(all: &[Series<'_>]) {
     }
 }
 
-impl World {
+impl Runtimes {
     fn peer(&self, kind: Kind) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.kind == kind)
     }
 
     /// Starts and stops one task. Returns `None` if the peer is not installed.
-    fn once(&mut self, way: Way<'_>) -> Option<(Duration, Duration)> {
-        match way {
-            Way::Own(work) => Some(self.own(work, 1)),
-            Way::Client(kind) => self.peer(kind).map(by_command_line),
-            Way::DockerApi => self.peer(Kind::Docker).map(by_api),
+    fn once(&mut self, method: Method<'_>) -> Option<(Duration, Duration)> {
+        match method {
+            Method::Stead(work) => Some(self.own(work, 1)),
+            Method::Cli(kind) => self.peer(kind).map(by_command_line),
+            Method::DockerApi => self.peer(Kind::Docker).map(by_api),
         }
     }
 
     /// Starts many tasks concurrently, then removes them.
-    fn crowd(&mut self, way: Way<'_>) -> Option<Duration> {
-        match way {
-            Way::Own(work) => Some(self.own(work, CROWD).0),
-            Way::Client(kind) => self.peer(kind).map(crowd_by_command_line),
-            Way::DockerApi => None,
+    fn burst(&mut self, method: Method<'_>) -> Option<Duration> {
+        match method {
+            Method::Stead(work) => Some(self.own(work, BURST_SIZE).0),
+            Method::Cli(kind) => self.peer(kind).map(burst_by_command_line),
+            Method::DockerApi => None,
         }
     }
 
-    fn own(&mut self, work: Work<'_>, count: usize) -> (Duration, Duration) {
+    fn own(&mut self, work: Workload<'_>, count: usize) -> (Duration, Duration) {
         self.serial += 1;
         let id = format!("bench-{}", self.serial);
         let body = job(&id, work, count);
         let submitted = monotonic();
         submit(&mut self.wire, &body);
         wait_until(&mut self.wire, &id, "running", count);
-        let begun = submitted.elapsed();
+        let start_latency = submitted.elapsed();
         settle();
-        let asked = monotonic();
-        self.wire.ask("DELETE", &format!("/v1/job/{id}"), "").json();
+        let requested_at = monotonic();
+        self.wire.send("DELETE", &format!("/v1/job/{id}"), "").json();
         wait_until(&mut self.wire, &id, "complete", count);
-        (begun, asked.elapsed())
+        (start_latency, requested_at.elapsed())
     }
 }
 
 /// Gives a newly started task time to install its signal handler.
 fn settle() {
-    rest(Duration::from_millis(200));
+    pause(Duration::from_millis(200));
 }
 
 fn by_command_line(peer: &Peer) -> (Duration, Duration) {
-    let asked = monotonic();
+    let requested_at = monotonic();
     let id = peer.run();
-    let begun = asked.elapsed();
+    let start_latency = requested_at.elapsed();
     settle();
-    let asked = monotonic();
+    let requested_at = monotonic();
     peer.ok(&["stop", &id]);
-    let ended = asked.elapsed();
+    let stop_latency = requested_at.elapsed();
     peer.ok(&["rm", &id]);
-    (begun, ended)
+    (start_latency, stop_latency)
 }
 
-fn crowd_by_command_line(peer: &Peer) -> Duration {
-    let asked = monotonic();
+fn burst_by_command_line(peer: &Peer) -> Duration {
+    let requested_at = monotonic();
     std::thread::scope(|scope| {
-        for _ in 0..CROWD {
+        for _ in 0..BURST_SIZE {
             scope.spawn(|| peer.run());
         }
     });
-    let took = asked.elapsed();
+    let elapsed = requested_at.elapsed();
     peer.remove_all();
-    took
+    elapsed
 }
 
 fn by_api(docker: &Peer) -> (Duration, Duration) {
-    let mut wire = Wire::over(UnixStream::connect(docker.socket()).unwrap());
+    let mut wire = HttpClient::over(UnixStream::connect(docker.socket()).unwrap());
     let body = json!({
         "Image": image::NAME,
         "ExposedPorts": { "80/tcp": {} },
@@ -226,16 +234,20 @@ fn by_api(docker: &Peer) -> (Duration, Duration) {
         },
     });
     let body = body.to_string();
-    let asked = monotonic();
-    let made = wire.ask("POST", "/v1.41/containers/create", &body).json();
-    let path = format!("/v1.41/containers/{}", made["Id"].as_str().unwrap());
-    let started = wire.ask("POST", &format!("{path}/start"), "").status;
-    let begun = asked.elapsed();
+    let requested_at = monotonic();
+    let created = wire.send("POST", "/v1.41/containers/create", &body).json();
+    let path = format!("/v1.41/containers/{}", created["Id"].as_str().unwrap());
+    let started = wire.send("POST", &format!("{path}/start"), "").status;
+    let start_latency = requested_at.elapsed();
     settle();
-    let asked = monotonic();
-    let stopped = wire.ask("POST", &format!("{path}/stop"), "").status;
-    let ended = asked.elapsed();
-    let removed = wire.ask("DELETE", &path, "").status;
-    assert_eq!([started, stopped, removed], [204; 3], "start, stop and remove through Docker's API");
-    (begun, ended)
+    let requested_at = monotonic();
+    let stopped = wire.send("POST", &format!("{path}/stop"), "").status;
+    let stop_latency = requested_at.elapsed();
+    let removed = wire.send("DELETE", &path, "").status;
+    assert_eq!(
+        [started, stopped, removed],
+        [204; 3],
+        "start, stop and remove through Docker's API"
+    );
+    (start_latency, stop_latency)
 }

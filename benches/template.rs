@@ -27,25 +27,25 @@ use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use agent::wait::PATIENCE;
-use agent::{Agent, rest};
-use http_client::Wire;
+use agent::wait::WAIT_TIMEOUT;
+use agent::{Agent, pause};
+use http_client::HttpClient;
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::{Value, json};
 use stead_sys::clock::monotonic;
-use table::{judge, row, show};
+use table::{check_budget, row, show};
 use times::{millis, quantile};
 
 /// Recorded latency of Nomad 2.0.6 for a service template on comparable hardware, in milliseconds.
 /// Its `wait` is 5 s.
-const NOMAD: f64 = 5030.0;
+const NOMAD_LATENCY_MS: f64 = 5030.0;
 
 /// Argument that makes this process run as the task.
-const READER: &str = "--read";
+const READER_FLAG: &str = "--read";
 
 fn main() {
     if let [_, word, file, port] = &std::env::args().collect::<Vec<_>>()[..]
-        && word == READER
+        && word == READER_FLAG
     {
         read(file, port);
     }
@@ -55,33 +55,39 @@ fn main() {
     let agent = Agent::start(&parent);
     let mut wire = agent.wire();
     table::load("before");
-    let head =
-        ["templates", "p50 ms", "p99 ms", "ratio of Nomad's median to this", "budget p50", "budget p99"];
+    let head = [
+        "templates",
+        "p50 ms",
+        "p99 ms",
+        "ratio of Nomad's median to this",
+        "budget p50",
+        "budget p99",
+    ];
     table::head(&head);
     for templates in [1, 100] {
         let id = format!("reads-{templates}");
-        let heard = UdpSocket::bind("127.0.0.1:0").unwrap();
-        heard.set_read_timeout(Some(PATIENCE)).unwrap();
+        let reports = UdpSocket::bind("127.0.0.1:0").unwrap();
+        reports.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         put(&mut wire, 0);
-        let job = job(&id, templates, &heard, &json!([]));
-        wire.ask("PUT", "/v1/jobs", &job).json();
-        until(&heard, 0);
-        let mut took = Vec::new();
+        let job = job(&id, templates, &reports, &json!([]));
+        wire.send("PUT", "/v1/jobs", &job).json();
+        until(&reports, 0);
+        let mut latencies = Vec::new();
         for change in 1..=changes {
-            let begun = monotonic();
+            let started = monotonic();
             put(&mut wire, change);
-            until(&heard, change);
-            took.push(millis(begun.elapsed()));
+            until(&reports, change);
+            latencies.push(millis(started.elapsed()));
         }
-        wire.ask("DELETE", &format!("/v1/job/{id}?purge=true"), "").json();
-        let (median, tail) = (quantile(&took, 0.5), quantile(&took, 0.99));
+        wire.send("DELETE", &format!("/v1/job/{id}?purge=true"), "").json();
+        let (median, tail) = (quantile(&latencies, 0.5), quantile(&latencies, 0.99));
         row(&[
             templates.to_string(),
             show(median),
             show(tail),
-            show(median.map(|median| NOMAD / median)),
-            judge('≤', 20.0, median),
-            judge('≤', 50.0, tail),
+            show(median.map(|median| NOMAD_LATENCY_MS / median)),
+            check_budget('≤', 20.0, median),
+            check_budget('≤', 50.0, tail),
         ]);
     }
     println!();
@@ -102,16 +108,16 @@ fn read(file: &str, port: &str) -> ! {
     }
 }
 
-fn put(wire: &mut Wire<TcpStream>, value: u32) {
+fn put(wire: &mut HttpClient<TcpStream>, value: u32) {
     let body = json!({ "Path": "nomad/jobs", "Items": { "value": value.to_string() } });
-    wire.ask("PUT", "/v1/var/nomad/jobs", &body.to_string()).json();
+    wire.send("PUT", "/v1/var/nomad/jobs", &body.to_string()).json();
 }
 
 /// Waits until the task reports `value`.
-fn until(heard: &UdpSocket, value: u32) {
+fn until(reports: &UdpSocket, value: u32) {
     let mut text = [0; 32];
     loop {
-        let length = heard.recv(&mut text).unwrap();
+        let length = reports.recv(&mut text).unwrap();
         let text = std::str::from_utf8(&text[..length]).unwrap();
         if text.trim() == value.to_string() {
             return;
@@ -119,8 +125,8 @@ fn until(heard: &UdpSocket, value: u32) {
     }
 }
 
-fn job(id: &str, templates: usize, heard: &UdpSocket, services: &Value) -> String {
-    let port = heard.local_addr().unwrap().port();
+fn job(id: &str, templates: usize, reports: &UdpSocket, services: &Value) -> String {
+    let port = reports.local_addr().unwrap().port();
     let last = templates - 1;
     let program = std::env::current_exe().unwrap();
     let template = |number: usize| {
@@ -134,7 +140,7 @@ fn job(id: &str, templates: usize, heard: &UdpSocket, services: &Value) -> Strin
     let task = json!({
         "Name": "main",
         "Driver": "raw_exec",
-        "Config": { "command": program, "args": [READER, format!("local/{last}"), port.to_string()] },
+        "Config": { "command": program, "args": [READER_FLAG, format!("local/{last}"), port.to_string()] },
         "KillSignal": "SIGTERM",
         "Templates": (0..templates).map(template).collect::<Vec<_>>(),
         "Resources": { "CPU": 10, "MemoryMB": 16 },
@@ -144,10 +150,10 @@ fn job(id: &str, templates: usize, heard: &UdpSocket, services: &Value) -> Strin
 }
 
 /// Measures the agent's CPU usage while nothing changes.
-fn idle(agent: &Agent, wire: &mut Wire<TcpStream>) {
-    const WATCHED: Duration = Duration::from_secs(20);
-    let heard = UdpSocket::bind("127.0.0.1:0").unwrap();
-    heard.set_read_timeout(Some(PATIENCE)).unwrap();
+fn idle(agent: &Agent, wire: &mut HttpClient<TcpStream>) {
+    const IDLE_DURATION: Duration = Duration::from_secs(20);
+    let reports = UdpSocket::bind("127.0.0.1:0").unwrap();
+    reports.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let port = wire.get("/v1/agent/self").json()["config"]["Ports"]["HTTP"].clone();
     let check = |number: usize| {
         json!({
@@ -159,19 +165,20 @@ fn idle(agent: &Agent, wire: &mut Wire<TcpStream>) {
         "Name": "bench", "Provider": "nomad", "Address": "127.0.0.1", "PortLabel": port.to_string(),
         "Checks": (0..100).map(check).collect::<Vec<_>>(),
     }]);
-    wire.ask("PUT", "/v1/jobs", &job("idle", 100, &heard, &service)).json();
-    heard.recv(&mut [0; 32]).unwrap();
-    rest(Duration::from_secs(2));
-    let before = worked(agent.child.id());
-    rest(WATCHED);
-    let part = (worked(agent.child.id()) - before) / WATCHED.as_secs_f64() * 100.0;
+    wire.send("PUT", "/v1/jobs", &job("idle", 100, &reports, &service)).json();
+    reports.recv(&mut [0; 32]).unwrap();
+    pause(Duration::from_secs(2));
+    let before = cpu_seconds(agent.child.id());
+    pause(IDLE_DURATION);
+    let cpu_percent =
+        (cpu_seconds(agent.child.id()) - before) / IDLE_DURATION.as_secs_f64() * 100.0;
     table::head(&["100 templates and 100 checks at 10 s, idle", "budget"]);
-    row(&[format!("{part:.2} % of one core"), judge('≤', 1.0, Some(part))]);
+    row(&[format!("{cpu_percent:.2} % of one core"), check_budget('≤', 1.0, Some(cpu_percent))]);
 }
 
 /// Returns a process's total CPU time in seconds (proc(5), fields 14 and 15 of `stat`, in
 /// hundredths).
-fn worked(pid: u32) -> f64 {
+fn cpu_seconds(pid: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields = stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2);
     fields.map(|field| field.parse::<f64>().unwrap()).sum::<f64>() / 100.0

@@ -14,9 +14,9 @@ use std::process::Child;
 use serde_json::Value;
 use stead_sys::command::command;
 use tempfile::TempDir;
-pub(crate) use wait::{eventually, rest};
+pub(crate) use wait::{eventually, pause};
 
-use crate::http_client::Wire;
+use crate::http_client::HttpClient;
 
 /// A running agent with a temporary data directory.
 pub(crate) struct Agent {
@@ -29,11 +29,11 @@ impl Agent {
     /// Starts an agent with its data below `parent`, synced as in production, and waits until its
     /// node is ready.
     pub(crate) fn start(parent: &Path) -> Self {
-        Self::of(&binary(), parent)
+        Self::start_program(&binary(), parent)
     }
 
     /// Like [`Self::start`], for any program that reads Nomad's configuration.
-    pub(crate) fn of(program: &OsStr, parent: &Path) -> Self {
+    pub(crate) fn start_program(program: &OsStr, parent: &Path) -> Self {
         let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(parent).unwrap();
         let path = dir.path().canonicalize().unwrap();
         let free = || TcpListener::bind("127.0.0.1:0").unwrap();
@@ -56,33 +56,33 @@ impl Agent {
         std::fs::write(path.join("agent.json"), config.to_string()).unwrap();
         let agent = Self { child: launch(program, &path), dir, address };
         eventually("the node is ready", || {
-            let nodes = Wire::tcp(&agent.address).ok()?.get("/v1/nodes");
+            let nodes = HttpClient::tcp(&agent.address).ok()?.get("/v1/nodes");
             let is_ready = nodes.status == 200 && nodes.json()[0]["Status"] == "ready";
             is_ready.then_some(())
         });
         agent
     }
 
-    pub(crate) fn wire(&self) -> Wire<TcpStream> {
-        Wire::tcp(&self.address).unwrap()
+    pub(crate) fn wire(&self) -> HttpClient<TcpStream> {
+        HttpClient::tcp(&self.address).unwrap()
     }
 
     /// Purges every job with live allocations, waits for them to stop, and triggers garbage
     /// collection.
-    fn end(&mut self) -> std::io::Result<()> {
-        let mut wire = Wire::tcp(&self.address)?;
+    fn stop_jobs(&mut self) -> std::io::Result<()> {
+        let mut wire = HttpClient::tcp(&self.address)?;
         let alive =
             "/v1/allocations?filter=ClientStatus==%22running%22+or+ClientStatus==%22pending%22";
         let running = wire.get(alive).json();
         let jobs: BTreeSet<&str> = list(&running).filter_map(|one| one["JobID"].as_str()).collect();
         for id in jobs {
-            wire.ask("DELETE", &format!("/v1/job/{id}?purge=true"), "");
+            wire.send("DELETE", &format!("/v1/job/{id}?purge=true"), "");
         }
         eventually("the tasks have stopped", || {
             list(&wire.get(alive).json()).next().is_none().then_some(())
         });
         if list(&wire.get("/v1/allocations?per_page=1").json()).next().is_some() {
-            wire.ask("PUT", "/v1/system/gc", "");
+            wire.send("PUT", "/v1/system/gc", "");
         }
         Ok(())
     }
@@ -112,8 +112,8 @@ fn list(json: &Value) -> impl Iterator<Item = &Value> {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.end()));
-        if std::thread::panicking() || !matches!(ended, Ok(Ok(()))) {
+        let stopped = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.stop_jobs()));
+        if std::thread::panicking() || !matches!(stopped, Ok(Ok(()))) {
             let log = std::fs::read_to_string(self.dir.path().join("agent.log"));
             let log = log.unwrap_or_default();
             let from = log.floor_char_boundary(log.len().saturating_sub(4000));

@@ -7,19 +7,19 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 /// A blocking HTTP connection.
-pub(crate) struct Wire<S: Read + Write> {
+pub(crate) struct HttpClient<S: Read + Write> {
     stream: BufReader<S>,
 }
 
 /// An HTTP response.
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     /// The `X-Nomad-Index` header, or 0 if it is absent.
     pub(crate) index: u64,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     /// Parses the body as JSON. Panics with the server's message on an error status.
     pub(crate) fn json(&self) -> Value {
         let text = String::from_utf8_lossy(&self.body);
@@ -28,7 +28,7 @@ impl Answer {
     }
 }
 
-impl Wire<TcpStream> {
+impl HttpClient<TcpStream> {
     /// Connects to `host:port`.
     pub(crate) fn tcp(address: &str) -> std::io::Result<Self> {
         let stream = TcpStream::connect(address)?;
@@ -37,23 +37,23 @@ impl Wire<TcpStream> {
     }
 }
 
-impl<S: Read + Write> Wire<S> {
+impl<S: Read + Write> HttpClient<S> {
     pub(crate) fn over(stream: S) -> Self {
         Self { stream: BufReader::with_capacity(64 << 10, stream) }
     }
 
-    pub(crate) fn get(&mut self, path: &str) -> Answer {
-        self.ask("GET", path, "")
+    pub(crate) fn get(&mut self, path: &str) -> Response {
+        self.send("GET", path, "")
     }
 
-    pub(crate) fn ask(&mut self, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) fn send(&mut self, method: &str, path: &str, body: &str) -> Response {
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         );
         self.stream.get_mut().write_all(request.as_bytes()).unwrap();
-        self.answer()
+        self.read_response()
     }
 
     fn line(&mut self) -> String {
@@ -63,7 +63,7 @@ impl<S: Read + Write> Wire<S> {
         line
     }
 
-    fn answer(&mut self) -> Answer {
+    fn read_response(&mut self) -> Response {
         let first = self.line();
         let status = first.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap();
         let (mut index, mut length, mut is_chunked) = (0, 0, false);
@@ -85,7 +85,7 @@ impl<S: Read + Write> Wire<S> {
             body.resize(length, 0);
             self.stream.read_exact(&mut body).unwrap();
         }
-        Answer { status, index, body }
+        Response { status, index, body }
     }
 
     fn chunks(&mut self, body: &mut Vec<u8>) {

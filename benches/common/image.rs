@@ -18,19 +18,19 @@ pub(crate) struct Image {
 pub(crate) const NAME: &str = "localhost/bench:1";
 
 /// Builds the image in `dir` from Debian's busybox package.
-pub(crate) fn make(dir: &Path) -> Image {
+pub(crate) fn build(dir: &Path) -> Image {
     let files = dir.join("files");
     std::fs::create_dir_all(files.join("srv")).unwrap();
     std::fs::write(files.join("srv/index.html"), "here\n").unwrap();
     let (layout, archive) = (dir.join("image"), dir.join("image.tar"));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/image.sh");
-    let mut make = command("bash");
-    make.arg(script).arg(&layout).arg("1").arg(&files).arg(MAIN).arg("busybox-static");
+    let mut build = command("bash");
+    build.arg(script).arg(&layout).arg("1").arg(&files).arg(MAIN).arg("busybox-static");
     let layout = format!("oci:{}:1", layout.display());
     let mut convert = command("skopeo");
     convert.args(["--insecure-policy", "copy", "--quiet", &layout]);
     convert.arg(format!("docker-archive:{}:{NAME}", archive.display()));
-    for mut one in [make, convert] {
+    for mut one in [build, convert] {
         let out = one.output().unwrap_or_else(|error| panic!("{one:?}: {error}"));
         assert!(out.status.success(), "{one:?}: {}", String::from_utf8_lossy(&out.stderr));
     }

@@ -41,7 +41,7 @@ impl Peer {
             Kind::Docker => &["dockerd", "docker", "containerd"],
             Kind::Podman => &["podman", "conmon"],
         };
-        if let Some(missing) = needs.iter().find(|program| !is_there(program)) {
+        if let Some(missing) = needs.iter().find(|program| !is_installed(program)) {
             println!("skipped: {name} ({missing} is not installed: tests/packages.sh bench)");
             return None;
         }
@@ -55,8 +55,8 @@ impl Peer {
         let cgroup = format!("/stead-bench-{}", holder.id());
         let mut peer = Self { kind, dir, holder, cgroup, next_port: AtomicU16::new(10_000) };
         eventually(&format!("{name} is up"), || {
-            let ended = peer.holder.try_wait().unwrap();
-            assert!(ended.is_none(), "{name} exited:\n{}", peer.log());
+            let exit_status = peer.holder.try_wait().unwrap();
+            assert!(exit_status.is_none(), "{name} exited:\n{}", peer.log());
             peer.command(&["version"]).output().is_ok_and(|out| out.status.success()).then_some(())
         });
         peer.ok(&["load", "--quiet", "--input", &image.archive.to_string_lossy()]);
@@ -68,24 +68,24 @@ impl Peer {
     }
 
     /// Builds a CLI command that runs against this peer.
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let at = |name: &str| self.dir.join(name).to_string_lossy().into_owned();
-        let mut it = match self.kind {
+        let mut cli = match self.kind {
             Kind::Docker => {
-                let mut it = command("docker");
-                it.env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
-                it
+                let mut cli = command("docker");
+                cli.env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
+                cli
             }
             Kind::Podman => {
-                let mut it = command("nsenter");
-                it.arg("--net").arg("--mount").args(["--target", &self.holder.id().to_string()]);
-                it.args(["podman", "--cgroup-manager=cgroupfs", "--events-backend=none"]);
-                it.args(["--root", &at("root"), "--runroot", &at("run"), "--tmpdir", &at("tmp")]);
-                it
+                let mut cli = command("nsenter");
+                cli.arg("--net").arg("--mount").args(["--target", &self.holder.id().to_string()]);
+                cli.args(["podman", "--cgroup-manager=cgroupfs", "--events-backend=none"]);
+                cli.args(["--root", &at("root"), "--runroot", &at("run"), "--tmpdir", &at("tmp")]);
+                cli
             }
         };
-        it.env("HOME", &self.dir).args(words);
-        it
+        cli.env("HOME", &self.dir).args(args);
+        cli
     }
 
     /// Returns the path of the API socket.
@@ -94,10 +94,10 @@ impl Peer {
     }
 
     /// Runs a CLI command that must succeed, and returns its output.
-    pub(crate) fn ok(&self, words: &[&str]) -> String {
-        let out = self.command(words).output().unwrap();
+    pub(crate) fn ok(&self, args: &[&str]) -> String {
+        let out = self.command(args).output().unwrap();
         let err = String::from_utf8_lossy(&out.stderr);
-        assert!(out.status.success(), "{} {words:?}: {err}\n{}", self.kind.name(), self.log());
+        assert!(out.status.success(), "{} {args:?}: {err}\n{}", self.kind.name(), self.log());
         String::from_utf8(out.stdout).unwrap().trim().to_owned()
     }
 
@@ -105,20 +105,20 @@ impl Peer {
     pub(crate) fn run(&self) -> String {
         // Choose the port here: Podman sometimes gives the same one to two concurrent containers.
         let port = format!("{}:80", self.next_port.fetch_add(1, Ordering::Relaxed));
-        let mut words = vec!["run", "-d", "-p", &port, "--cgroup-parent", &self.cgroup];
+        let mut args = vec!["run", "-d", "-p", &port, "--cgroup-parent", &self.cgroup];
         if self.kind == Kind::Podman {
             // Podman's default limits may exceed the host's.
-            words.extend(["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024"]);
+            args.extend(["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024"]);
         }
-        words.push(NAME);
-        self.ok(&words)
+        args.push(NAME);
+        self.ok(&args)
     }
 
     pub(crate) fn remove_all(&self) {
         let all = self.ok(&["ps", "--all", "--quiet"]);
         if !all.is_empty() {
-            let words = ["rm", "--force"].into_iter().chain(all.split_whitespace());
-            self.ok(&words.collect::<Vec<_>>());
+            let args = ["rm", "--force"].into_iter().chain(all.split_whitespace());
+            self.ok(&args.collect::<Vec<_>>());
         }
     }
 
@@ -184,7 +184,7 @@ impl Kind {
     }
 }
 
-fn is_there(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join(program).exists())
 }

@@ -15,9 +15,9 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
 use stead_sys::command::command;
-pub(crate) use wait::{eventually, rest};
+pub(crate) use wait::{eventually, pause};
 
-const PAYLOAD: usize = 256;
+const PAYLOAD_BYTES: usize = 256;
 
 /// The system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Kind {
     }
 
     /// Whether the program is installed. Prints a skip notice if not.
-    pub(crate) fn is_there(self) -> bool {
+    pub(crate) fn is_installed(self) -> bool {
         let found = self == Self::Stead || command("etcd").arg("--version").output().is_ok();
         if !found {
             println!("skipped: etcd is not installed: tests/packages.sh bench");
@@ -59,11 +59,11 @@ impl Servers {
         if kind == Kind::Stead {
             servers.run(&["tls", "ca", "create"]);
             for number in 1..=3 {
-                let place = servers.dir.join(number.to_string());
-                std::fs::create_dir(&place).unwrap();
+                let server_dir = servers.dir.join(number.to_string());
+                std::fs::create_dir(&server_dir).unwrap();
                 servers.run(&["tls", "cert", "create", "-server"]);
                 for name in ["global-server-nomad.pem", "global-server-nomad-key.pem"] {
-                    std::fs::rename(servers.dir.join(name), place.join(name)).unwrap();
+                    std::fs::rename(servers.dir.join(name), server_dir.join(name)).unwrap();
                 }
             }
         }
@@ -75,7 +75,7 @@ impl Servers {
                 grow.output().unwrap().status.success().then_some(())
             });
         }
-        eventually("the servers form a cluster", || servers.is_well().then_some(()));
+        eventually("the servers form a cluster", || servers.is_healthy().then_some(()));
         servers
     }
 
@@ -99,12 +99,12 @@ impl Servers {
 
     /// Starts or restarts one server.
     pub(crate) fn launch(&mut self, at: usize) {
-        let place = self.dir.join((at + 1).to_string());
-        std::fs::create_dir_all(&place).unwrap();
-        let log = File::options().create(true).append(true).open(place.join("log")).unwrap();
+        let server_dir = self.dir.join((at + 1).to_string());
+        std::fs::create_dir_all(&server_dir).unwrap();
+        let log = File::options().create(true).append(true).open(server_dir.join("log")).unwrap();
         let mut server = match self.kind {
             Kind::Stead => {
-                let file = place.join("agent.json");
+                let file = server_dir.join("agent.json");
                 std::fs::write(&file, self.stead_config(at).to_string()).unwrap();
                 let mut server = stead(&["agent", "-config"]);
                 server.arg(file);
@@ -116,7 +116,7 @@ impl Servers {
                 let all: Vec<_> = (0..3).map(|at| format!("etcd{at}={}", peer(at))).collect();
                 let mut server = command("etcd");
                 server.args(["--name", &format!("etcd{at}"), "--log-level", "error"]);
-                server.arg("--data-dir").arg(place.join("data"));
+                server.arg("--data-dir").arg(server_dir.join("data"));
                 server.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
                 server.args(["--listen-peer-urls", &peer(at)]);
                 server.args(["--initial-advertise-peer-urls", &peer(at)]);
@@ -129,18 +129,18 @@ impl Servers {
     }
 
     fn stead_config(&self, at: usize) -> Value {
-        let place = self.dir.join((at + 1).to_string());
+        let server_dir = self.dir.join((at + 1).to_string());
         let first = self.address(0);
         serde_json::json!({
             "name": format!("bench-{}", at + 1),
-            "data_dir": place.join("data"),
+            "data_dir": server_dir.join("data"),
             "bind_addr": self.address(at),
             "acl": { "enabled": false },
             "tls": {
                 "rpc": true,
                 "ca_file": self.dir.join("nomad-agent-ca.pem"),
-                "cert_file": place.join("global-server-nomad.pem"),
-                "key_file": place.join("global-server-nomad-key.pem"),
+                "cert_file": server_dir.join("global-server-nomad.pem"),
+                "key_file": server_dir.join("global-server-nomad-key.pem"),
             },
             "server": { "enabled": true, "server_join": { "retry_join": if at == 0 { vec![] } else { vec![first] } } },
         })
@@ -156,28 +156,36 @@ impl Servers {
     /// Waits for a leader and returns its index.
     pub(crate) fn leader(&self) -> usize {
         eventually("a leader is elected", || {
-            (0..3).find(|at| self.says(*at).is_some_and(|leader| leader == Says::Itself))
+            (0..3).find(|at| {
+                self.reported_leader(*at).is_some_and(|leader| leader == ReportedLeader::Itself)
+            })
         })
     }
 
     /// Whether all three servers know a leader, and exactly one reports itself.
-    pub(crate) fn is_well(&self) -> bool {
-        let said: Vec<_> = (0..3).filter_map(|at| self.says(at)).collect();
-        said.len() == 3 && said.iter().filter(|one| **one == Says::Itself).count() == 1
+    pub(crate) fn is_healthy(&self) -> bool {
+        let reports: Vec<_> = (0..3).filter_map(|at| self.reported_leader(at)).collect();
+        reports.len() == 3
+            && reports.iter().filter(|one| **one == ReportedLeader::Itself).count() == 1
     }
 
     /// Returns whether a server reports itself or another as the leader, or `None` if it knows
     /// none.
-    fn says(&self, at: usize) -> Option<Says> {
+    fn reported_leader(&self, at: usize) -> Option<ReportedLeader> {
         let address = format!("http://{}", self.client_address(at));
         match self.kind {
             Kind::Stead => {
-                let mut asked = stead(&["operator", "api", "-address", &address]);
-                let out = asked.arg("/v1/status/leader").output().ok()?;
+                let mut query = stead(&["operator", "api", "-address", &address]);
+                let out = query.arg("/v1/status/leader").output().ok()?;
                 let leader: String = serde_json::from_slice(&out.stdout).ok()?;
                 let own = format!("{}:", self.address(at));
-                (!leader.is_empty())
-                    .then(|| if leader.starts_with(&own) { Says::Itself } else { Says::Another })
+                (!leader.is_empty()).then(|| {
+                    if leader.starts_with(&own) {
+                        ReportedLeader::Itself
+                    } else {
+                        ReportedLeader::Another
+                    }
+                })
             }
             Kind::Etcd => {
                 let status = format!("{address}/v3/maintenance/status");
@@ -185,7 +193,7 @@ impl Servers {
                 let status: Value = serde_json::from_slice(&out.ok()?.stdout).ok()?;
                 let leader = status["leader"].as_str().filter(|leader| *leader != "0")?;
                 let is_own = status["header"]["member_id"] == leader;
-                Some(if is_own { Says::Itself } else { Says::Another })
+                Some(if is_own { ReportedLeader::Itself } else { ReportedLeader::Another })
             }
         }
     }
@@ -193,19 +201,19 @@ impl Servers {
     /// Opens a client with its own connection.
     pub(crate) async fn writer(&self, at: usize) -> Result<Writer, String> {
         let address = self.client_address(at);
-        let told = |error: hyper::Error| error.to_string();
+        let to_text = |error: hyper::Error| error.to_string();
         let stream = tokio::net::TcpStream::connect(&address).await.map_err(|e| e.to_string())?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let io = TokioIo::new(stream);
         Ok(match self.kind {
             Kind::Stead => {
-                let (sender, connection) = http1::handshake(io).await.map_err(told)?;
+                let (sender, connection) = http1::handshake(io).await.map_err(to_text)?;
                 background(connection);
                 Writer::Stead { sender, address }
             }
             Kind::Etcd => {
-                let made = http2::handshake(TokioExecutor::new(), io).await;
-                let (sender, connection) = made.map_err(told)?;
+                let handshake = http2::handshake(TokioExecutor::new(), io).await;
+                let (sender, connection) = handshake.map_err(to_text)?;
                 background(connection);
                 Writer::Etcd { sender, address }
             }
@@ -214,7 +222,7 @@ impl Servers {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Says {
+enum ReportedLeader {
     Itself,
     Another,
 }
@@ -246,17 +254,17 @@ pub(crate) enum Writer {
 impl Writer {
     /// Writes a key and waits until it is committed.
     pub(crate) async fn put(&mut self, key: &str) -> Result<(), String> {
-        let value = "x".repeat(PAYLOAD);
-        let told = |error: hyper::Error| error.to_string();
+        let value = "x".repeat(PAYLOAD_BYTES);
+        let to_text = |error: hyper::Error| error.to_string();
         match self {
             Self::Stead { sender, address } => {
                 let body = format!(r#"{{"Items":{{"value":"{value}"}}}}"#);
                 let request = Request::put(format!("/v1/var/{key}")).header("host", &*address);
-                sender.ready().await.map_err(told)?;
-                let answer = sender.send_request(request.body(body.into()).unwrap()).await;
-                let answer = answer.map_err(told)?;
-                let status = answer.status();
-                let body = answer.into_body().collect().await.map_err(told)?.to_bytes();
+                sender.ready().await.map_err(to_text)?;
+                let response = sender.send_request(request.body(body.into()).unwrap()).await;
+                let response = response.map_err(to_text)?;
+                let status = response.status();
+                let body = response.into_body().collect().await.map_err(to_text)?.to_bytes();
                 let text = || format!("{status}: {}", String::from_utf8_lossy(&body));
                 if status.is_success() { Ok(()) } else { Err(text()) }
             }
@@ -264,13 +272,13 @@ impl Writer {
                 let request = Request::post(format!("http://{address}/etcdserverpb.KV/Put"))
                     .header("content-type", "application/grpc")
                     .header("te", "trailers");
-                sender.ready().await.map_err(told)?;
-                let answer = sender.send_request(request.body(grpc(key, &value)).unwrap()).await;
-                let answer = answer.map_err(told)?;
-                let refused = answer.headers().get("grpc-status").cloned();
-                let body = answer.into_body().collect().await.map_err(told)?;
+                sender.ready().await.map_err(to_text)?;
+                let response = sender.send_request(request.body(grpc(key, &value)).unwrap()).await;
+                let response = response.map_err(to_text)?;
+                let header_status = response.headers().get("grpc-status").cloned();
+                let body = response.into_body().collect().await.map_err(to_text)?;
                 let status = body.trailers().and_then(|end| end.get("grpc-status").cloned());
-                match refused.or(status) {
+                match header_status.or(status) {
                     Some(status) if status == "0" => Ok(()),
                     status => Err(format!("grpc-status {status:?}")),
                 }

@@ -13,7 +13,7 @@ pub(crate) fn show(figure: Option<f64>) -> String {
 }
 
 /// Formats `≤ 60 ok` or `≤ 60 **over**`. `sign` gives the direction of the budget.
-pub(crate) fn judge(sign: char, limit: f64, figure: Option<f64>) -> String {
+pub(crate) fn check_budget(sign: char, limit: f64, figure: Option<f64>) -> String {
     let word = match figure {
         None => "not measured",
         Some(figure) if (sign == '≤' && figure <= limit) || (sign == '≥' && figure >= limit) => {

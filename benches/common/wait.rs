@@ -5,25 +5,25 @@ use std::time::Duration;
 use stead_sys::clock::monotonic;
 
 /// Timeout of any wait in a benchmark.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Sleeps to let the system settle.
 #[expect(
     clippy::disallowed_methods,
     reason = "a fixed pause between runs, not a wait for a condition"
 )]
-pub(crate) fn rest(time: Duration) {
+pub(crate) fn pause(time: Duration) {
     std::thread::sleep(time);
 }
 
 /// Polls until `check` returns a value. Too coarse for measured intervals.
-pub(crate) fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let begun = monotonic();
+pub(crate) fn eventually<T>(condition: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let started = monotonic();
     loop {
         if let Some(value) = check() {
             return value;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what}: timed out after {PATIENCE:?}");
-        rest(Duration::from_millis(20));
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{condition}: timed out after {WAIT_TIMEOUT:?}");
+        pause(Duration::from_millis(20));
     }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use stead_network::port_owner::{self, HeldBy};
+use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 
 use super::config::{DATA_DIR, HTTP_PORT};
@@ -17,30 +17,34 @@ pub(crate) const LOCK: &str = "lock";
 
 /// Returns the admin socket address of the local agent, where the caller needs no token. Tries the
 /// default data directory first, then the agent on the default port.
-pub fn root_address() -> Option<String> {
-    let usual = Path::new(DATA_DIR).join(SOCKET);
+pub fn admin_address() -> Option<String> {
+    let default_socket = Path::new(DATA_DIR).join(SOCKET);
     let is_root = nix::unistd::geteuid().is_root();
-    if is_root && answers(&usual) { Some(address(&usual)) } else { usual_port_address() }
+    if is_root && is_listening(&default_socket) {
+        Some(address(&default_socket))
+    } else {
+        default_port_admin_address()
+    }
 }
 
 /// Returns the admin socket address of the agent that listens on the default HTTP port.
-pub fn usual_port_address() -> Option<String> {
-    with_usual_port().map(|path| address(&path))
+pub fn default_port_admin_address() -> Option<String> {
+    default_port_socket().map(|path| address(&path))
 }
 
 fn address(socket: &Path) -> String {
     format!("unix://{}", socket.display())
 }
 
-fn answers(path: &PathBuf) -> bool {
+fn is_listening(path: &PathBuf) -> bool {
     UnixStream::connect(path).is_ok()
 }
 
 /// Finds the socket of the agent on the default port, if it runs as the calling user. The socket is
 /// next to the lock file that the process holds open.
-fn with_usual_port() -> Option<PathBuf> {
+fn default_port_socket() -> Option<PathBuf> {
     let found = port_owner::find(Protocol::Tcp, Ipv4Addr::LOCALHOST.into(), HTTP_PORT);
-    let HeldBy::Process(holder) = found else { return None };
+    let PortOwnerInfo::Process(holder) = found else { return None };
     let process = PathBuf::from(format!("/proc/{}", holder.pid));
     let owner = std::fs::metadata(&process).ok()?.uid();
     if owner != nix::unistd::geteuid().as_raw() {
@@ -49,5 +53,5 @@ fn with_usual_port() -> Option<PathBuf> {
     let open = std::fs::read_dir(process.join("fd")).ok()?.flatten();
     let open = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
     let mut locks = open.filter(|file| file.file_name().is_some_and(|name| name == LOCK));
-    locks.find_map(|lock| Some(lock.with_file_name(SOCKET)).filter(answers))
+    locks.find_map(|lock| Some(lock.with_file_name(SOCKET)).filter(is_listening))
 }

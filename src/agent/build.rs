@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use stead_client::{Parts, Prepared, Running};
+use stead_client::{ClientDeps, ClientHandle, InitializedClient};
 use stead_driver::Drivers;
-use stead_http::{Context, Local, Router};
+use stead_http::{Context, NodeApi, Router};
 use stead_image::{Store, StoreConfig};
 use stead_network::port_owner;
 use stead_network::types::Protocol;
@@ -17,48 +17,48 @@ use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage};
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_server::{Server, ServerConfig};
 use stead_sys::clock;
-use stead_sys::error::Kind;
-use stead_sys::fs::{hold, listen_in};
-use stead_sys::tasks::{Stop, Tasks, blocking};
+use stead_sys::error::ErrorKind;
+use stead_sys::fs::{listen_in, try_lock_file};
+use stead_sys::tasks::{CancellationToken, TaskSet, blocking};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
 use super::admin_socket::{LOCK, SOCKET};
-use super::cluster::{self, Wire};
+use super::cluster::{self, Cluster};
 use super::config::{Config, ServerRole, TlsFiles};
-use super::https::{HttpsFiles, Secured};
-use super::node_api::OwnNode;
-use super::self_info::AgentFacts;
-use crate::cluster::pki::ca::{Authority, named_by, names_another};
-use crate::cluster::pki::reload::Renewed;
+use super::https::{HttpsFiles, TlsListener};
+use super::node_api::LocalNodeApi;
+use super::self_info::AgentInfo;
+use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
+use crate::cluster::pki::reload::Reloading;
 use crate::cluster::pki::tls::Tls;
 use crate::cluster::pki::{enroll, renew};
 
 /// Maximum wait at startup for a single server to elect itself.
-const LEAD: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time the client delays its startup so that a single server can elect itself first.
-const FIRST: Duration = Duration::from_millis(200);
+const ELECTION_HEAD_START: Duration = Duration::from_millis(200);
 
 /// A running agent.
 #[derive(Debug)]
-pub struct Built {
+pub struct Agent {
     /// URL of the HTTP API.
     pub http_address: String,
-    listener: Stop,
-    pub(crate) tasks: Tasks,
+    listener: CancellationToken,
+    pub(crate) tasks: TaskSet,
     server: Option<Server>,
-    client: Option<Running>,
-    fate: Fate,
+    client: Option<ClientHandle>,
+    mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,
     /// Lock that keeps other agents out of the data directory.
-    _claim: File,
+    _data_dir_lock: File,
 }
 
 /// Effect of an agent's shutdown on its tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum ShutdownMode {
     /// Tasks keep running, and the next agent reattaches to them.
     GoesOn,
     /// Tasks are stopped, and the next agent restarts them. Used when the host shuts down.
@@ -67,11 +67,11 @@ pub enum Fate {
     Ends,
 }
 
-impl Built {
+impl Agent {
     /// Sets the shutdown mode. By default a persistent agent leaves its tasks running and a `-dev`
     /// agent destroys them.
-    pub fn decide(&mut self, fate: Fate) {
-        self.fate = fate;
+    pub fn decide(&mut self, mode: ShutdownMode) {
+        self.mode = mode;
     }
 
     /// Stops all parts in reverse startup order.
@@ -80,10 +80,10 @@ impl Built {
         if let Some(server) = &self.server {
             server.retire(|_| true).await;
         }
-        match (self.fate, self.client.take()) {
-            (Fate::GoesOn, client) => self.client = client,
-            (Fate::Pauses, Some(client)) => client.halt().await,
-            (Fate::Ends, Some(client)) => client.destroy().await,
+        match (self.mode, self.client.take()) {
+            (ShutdownMode::GoesOn, client) => self.client = client,
+            (ShutdownMode::Pauses, Some(client)) => client.halt().await,
+            (ShutdownMode::Ends, Some(client)) => client.destroy().await,
             (_, None) => {}
         }
         if let Some(server) = &self.server {
@@ -115,69 +115,79 @@ pub(crate) fn rpc_address(config: &Config) -> Option<IpAddr> {
 }
 
 /// Builds and starts an agent. On failure, nothing is left running.
-pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
-    let tasks = Tasks::new("agent", stop);
+pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Result<Agent> {
+    let tasks = TaskSet::new("agent", stop);
     // Bind and lock first, so that a second agent on the same address or data directory fails
     // early.
     let listeners = listen(&config.http_bind, config.http_port).await?;
     let rpc_listeners = listen(rpc_address(&config).as_slice(), config.rpc_port).await?;
-    let claim = claim(&config)?;
-    cluster::rejoin(&mut config);
+    let data_dir_lock = data_dir_lock(&config)?;
+    cluster::extend_join_addresses(&mut config);
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
-        certify(&config, files, &tasks).await?;
+        ensure_certificate(&config, files, &tasks).await?;
     }
     let https = config.https.as_ref().map(HttpsFiles::acceptor).transpose()?;
     let is_server = config.server.is_some();
     let tls = config.tls.as_ref().map(|files| Tls::load(files, &config.region, is_server));
-    let wire = tls.transpose()?.map(|tls| Wire::new(&config, tls, tasks.clone()));
-    let preparing = prepare(&config, &claim)?;
+    let cluster = tls.transpose()?.map(|tls| Cluster::new(&config, tls, tasks.clone()));
+    let preparing = prepare(&config, &data_dir_lock)?;
     let server = match &config.server {
-        Some(role) => Some(start_server(&config, role, wire.as_ref(), stop).await?),
+        Some(role) => Some(start_server(&config, role, cluster.as_ref(), stop).await?),
         None => None,
     };
     let (node, mut client) = match preparing {
-        Some(node) => start_client(node, (server.as_ref(), wire.as_ref()), stop).await?,
+        Some(node) => start_client(node, (server.as_ref(), cluster.as_ref()), stop).await?,
         None => (None, None),
     };
-    let founding =
-        wire.as_ref().zip(server.as_ref()).map(|(wire, server)| wire.founding(&config, server));
-    let founding = founding.transpose()?;
+    let bootstrapper = cluster
+        .as_ref()
+        .zip(server.as_ref())
+        .map(|(cluster, server)| cluster.bootstrapper(&config, server));
+    let bootstrapper = bootstrapper.transpose()?;
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
-        local: node.clone().map(|node| own_node(node, &config, &tasks)),
-        others: wire.as_ref().map(|wire| wire.others(server.as_ref(), founding.clone())),
-        facts: Arc::new(AgentFacts::new(config.clone(), server.as_ref(), node.as_ref())),
+        local: node.clone().map(|node| node_api(node, &config, &tasks)),
+        others: cluster
+            .as_ref()
+            .map(|cluster| cluster.others(server.as_ref(), bootstrapper.clone())),
+        facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), node.as_ref())),
         acl: config.acl,
     });
-    if let Some(wire) = &wire {
-        wire.open(&config, (server.as_ref(), founding, rpc_listeners), node.as_ref(), &routes);
+    if let Some(cluster) = &cluster {
+        cluster.open(
+            &config,
+            (server.as_ref(), bootstrapper, rpc_listeners),
+            node.as_ref(),
+            &routes,
+        );
     }
     // Early requests wait in the listen backlog, so that they do not read state that lags the log.
     // A server with peers cannot bound that wait, so it serves immediately.
     if let Some(server) = &server
-        && is_alone(server)
-        && !server.wait_until_leading(LEAD).await
+        && is_single_server(server)
+        && !server.wait_until_leading(ELECTION_TIMEOUT).await
     {
         tracing::warn!("server has not become leader yet");
     }
-    if let Some(sockets) = client.as_mut().and_then(Running::task_sockets) {
+    if let Some(sockets) = client.as_mut().and_then(ClientHandle::task_sockets) {
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
     let listener = serve(&routes, (listeners, https), &tasks, stop);
-    let socket = own_socket(&config.data_dir)
-        .with_context(|| format!("failed to listen on {}", config.data_dir.join(SOCKET).display()))?;
-    let serving = stead_http::serve_root(routes, socket, server.clone(), listener.clone());
+    let socket = bind_admin_socket(&config.data_dir).with_context(|| {
+        format!("failed to listen on {}", config.data_dir.join(SOCKET).display())
+    })?;
+    let serving = stead_http::serve_admin_socket(routes, socket, server.clone(), listener.clone());
     tasks.spawn("admin http", serving);
-    Ok(Built {
+    Ok(Agent {
         http_address: config.http_url(),
         listener,
         tasks,
         server,
         client,
-        fate: if config.ephemeral { Fate::Ends } else { Fate::GoesOn },
+        mode: if config.ephemeral { ShutdownMode::Ends } else { ShutdownMode::GoesOn },
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
-        _claim: claim,
+        _data_dir_lock: data_dir_lock,
     })
 }
 
@@ -193,15 +203,15 @@ pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
 
 /// Returns a warning for each operator-supplied certificate that has expired or expires soon.
 /// Certificates from the built-in CA are renewed automatically.
-pub(crate) fn ending_certificates(config: &Config) -> Vec<String> {
-    const SOON: Duration = Duration::from_hours(14 * 24);
+pub(crate) fn certificate_expiry_warnings(config: &Config) -> Vec<String> {
+    const EXPIRY_WARNING_PERIOD: Duration = Duration::from_hours(14 * 24);
     let https = config.https.as_ref().map(|files| &files.cert);
     let rpc = config.tls.as_ref().filter(|files| !files.is_own).map(|files| &files.cert);
-    let ending = |cert: &PathBuf| {
+    let expiry_warning = |cert: &PathBuf| {
         // An unreadable certificate is reported when it is loaded.
         let left = renew::time_left(cert)?;
         let when = match left.as_secs() / (24 * 60 * 60) {
-            _ if left >= SOON => return None,
+            _ if left >= EXPIRY_WARNING_PERIOD => return None,
             _ if left.is_zero() => "has expired".to_owned(),
             days => format!("expires in {days} days"),
         };
@@ -211,59 +221,71 @@ pub(crate) fn ending_certificates(config: &Config) -> Vec<String> {
             cert.display()
         ))
     };
-    https.into_iter().chain(rpc).filter_map(ending).collect()
+    https.into_iter().chain(rpc).filter_map(expiry_warning).collect()
 }
 
 /// Creates the data directory if needed and locks it. Two servers would corrupt a shared Raft log.
-fn claim(config: &Config) -> anyhow::Result<File> {
-    make_dir(config)?;
+fn data_dir_lock(config: &Config) -> anyhow::Result<File> {
+    create_data_dir(config)?;
     let path = config.data_dir.join(LOCK);
-    let held = hold(&path).with_context(|| format!("failed to lock {}", path.display()))?;
-    held.with_context(|| {
+    let lock =
+        try_lock_file(&path).with_context(|| format!("failed to lock {}", path.display()))?;
+    lock.with_context(|| {
         let pid = std::fs::read_to_string(&path).unwrap_or_default();
         let data_dir = config.data_dir.display();
-        format!("another agent (pid {pid}) is using the data directory {data_dir}; hint: stop it, or \
-         choose another directory with -data-dir")
+        format!(
+            "another agent (pid {pid}) is using the data directory {data_dir}; hint: stop it, or \
+         choose another directory with -data-dir"
+        )
     })
 }
 
-fn own_node(node: stead_client::Local, config: &Config, tasks: &Tasks) -> Arc<dyn Local> {
+fn node_api(
+    node: stead_client::ClientEndpoint,
+    config: &Config,
+    tasks: &TaskSet,
+) -> Arc<dyn NodeApi> {
     let allows_exec = config.client.as_ref().is_none_or(|role| role.node.allows_exec);
-    Arc::new(OwnNode::new(node, tasks.clone(), allows_exec))
+    Arc::new(LocalNodeApi::new(node, tasks.clone(), allows_exec))
 }
 
 /// Maximum time to retry enrollment while no server is reachable.
-const JOINING: Duration = Duration::from_mins(1);
-const AGAIN: Duration = Duration::from_secs(1);
+const ENROLL_TIMEOUT: Duration = Duration::from_mins(1);
+const ENROLL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether `text` has the format of a token from `stead operator join-token`.
 pub fn is_join_token(text: &str) -> bool {
-    named_by(text).is_some()
+    token_ca_hash(text).is_some()
 }
 
 /// Returns whether `data_dir` holds an unexpired certificate from the cluster that issued `token`.
 pub fn is_member(data_dir: &Path, token: &str) -> bool {
     let files = TlsFiles::own(&data_dir.join("tls"));
-    !renew::valid_for(&files.cert).is_zero() && !names_another(token, &files)
+    !renew::valid_for(&files.cert).is_zero() && !is_from_another_ca(token, &files)
 }
 
 /// Ensures that the agent has a certificate from the built-in CA.
 ///
 /// Enrolls with a server if the certificate is missing or expired, or if a client moves to another
 /// cluster. A first server without a join token creates a new CA instead.
-async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Result<()> {
+async fn ensure_certificate(
+    config: &Config,
+    files: &TlsFiles,
+    tasks: &TaskSet,
+) -> anyhow::Result<()> {
     let (server, client) = (config.server.as_ref(), config.client.as_ref());
     // Written by `stead setup`.
     let left = config.data_dir.join("join-token");
     let token = config.join_token.clone().or_else(|| std::fs::read_to_string(&left).ok());
-    let is_there = files.cert.exists();
+    let has_cert = files.cert.exists();
     // A server with Raft state never changes clusters.
     let has_state = server.is_some() && config.data_dir.join("server/raft.db").exists();
-    let moves = !has_state && token.as_ref().is_some_and(|token| names_another(token, files));
+    let changes_cluster =
+        !has_state && token.as_ref().is_some_and(|token| is_from_another_ca(token, files));
     // A client certificate is not valid for a client that has since become a server.
-    let fits = is_there && Tls::load(files, &config.region, server.is_some()).is_ok();
-    if fits && !moves && !renew::valid_for(&files.cert).is_zero() {
-        if token.is_some_and(|token| names_another(&token, files)) {
+    let is_usable = has_cert && Tls::load(files, &config.region, server.is_some()).is_ok();
+    if is_usable && !changes_cluster && !renew::valid_for(&files.cert).is_zero() {
+        if token.is_some_and(|token| is_from_another_ca(&token, files)) {
             tracing::warn!(
                 "ignoring the join token: this server already belongs to another cluster; \
                  hint: stop the agent and delete `server` in its data directory (tasks keep \
@@ -275,11 +297,11 @@ async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Re
     let Some(token) = token else {
         // Start with the unusable certificate, so that tasks stay supervised and the log shows the
         // remedy. A server renews its own certificate.
-        if is_there {
+        if has_cert {
             return Ok(());
         }
         if server.is_some_and(|server| server.bootstrap_expect == 1) {
-            return Ok(Authority::found(files, &config.region)?);
+            return Ok(CertificateAuthority::create(files, &config.region)?);
         }
         bail!(
             "this agent has no certificate yet; hint: run `stead operator join-token` on a \
@@ -290,84 +312,87 @@ async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Re
         server.map(|server| &server.join).or_else(|| client.map(|client| &client.servers));
     let servers: Vec<&String> = servers.into_iter().flatten().collect();
     let role = (server.is_some(), config.region.as_str());
-    let began = clock::monotonic();
+    let started = clock::monotonic();
     loop {
-        let mut failure = anyhow::anyhow!("no server address to join; hint: pass one, such as `-join 10.0.0.1`");
-        let mut may_come = false;
+        let mut failure =
+            anyhow::anyhow!("no server address to join; hint: pass one, such as `-join 10.0.0.1`");
+        let mut is_retryable = false;
         for address in &servers {
-            match enroll::join(files, (address, &token), role, tasks).await {
+            match enroll::enroll(files, (address, &token), role, tasks).await {
                 Ok(()) => {
                     // The token is no longer needed.
                     drop(std::fs::remove_file(&left));
                     return Ok(());
                 }
                 Err(error) => {
-                    may_come |= error.kind == Kind::Unavailable;
-                    failure = anyhow::Error::new(error).context(format!("failed to join {address}"));
+                    is_retryable |= error.kind == ErrorKind::Unavailable;
+                    failure =
+                        anyhow::Error::new(error).context(format!("failed to join {address}"));
                 }
             }
         }
         // Retry, because hosts may boot together or a server may be restarting.
-        if !may_come || began.elapsed() > JOINING {
+        if !is_retryable || started.elapsed() > ENROLL_TIMEOUT {
             return Err(failure);
         }
         tracing::info!(error = format!("{failure:#}"), "no server is reachable yet; retrying");
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(ENROLL_RETRY_INTERVAL).await;
     }
 }
 
-fn is_alone(server: &Server) -> bool {
+fn is_single_server(server: &Server) -> bool {
     server.raft().members().len() == 1
 }
 
-type Preparing = JoinHandle<anyhow::Result<Prepared>>;
+type ClientInit = JoinHandle<anyhow::Result<InitializedClient>>;
 
 /// Fingerprints the host in the background while the server opens its state. The thread shares the
 /// data directory lock, so the next agent waits for it too.
-fn prepare(config: &Config, claim: &File) -> anyhow::Result<Option<Preparing>> {
+fn prepare(config: &Config, data_dir_lock: &File) -> anyhow::Result<Option<ClientInit>> {
     let Some(role) = config.client.clone() else { return Ok(None) };
-    let held = claim.try_clone().context("failed to duplicate the data directory lock")?;
+    let lock = data_dir_lock.try_clone().context("failed to duplicate the data directory lock")?;
     let images = config.data_dir.join("images");
     let work = move || {
-        let _held = held;
+        let _lock = lock;
         let store = StoreConfig { registry: role.registry, ..StoreConfig::default() };
         let images = Some(Store::open(&images, store)?);
-        let parts = Parts { drivers: Drivers::new(role.drivers), images };
-        Ok(Prepared::new(role.node, parts)?)
+        let parts = ClientDeps { drivers: Drivers::new(role.drivers), images };
+        Ok(InitializedClient::new(role.node, parts)?)
     };
     Ok(Some(tokio::task::spawn_blocking(work)))
 }
 
 async fn start_client(
-    preparing: Preparing,
-    (server, wire): (Option<&Server>, Option<&Wire>),
-    stop: &Stop,
-) -> anyhow::Result<(Option<stead_client::Local>, Option<Running>)> {
-    let upstream = cluster::upstream(server, wire)?;
+    preparing: ClientInit,
+    (server, cluster): (Option<&Server>, Option<&Cluster>),
+    stop: &CancellationToken,
+) -> anyhow::Result<(Option<stead_client::ClientEndpoint>, Option<ClientHandle>)> {
+    let upstream = cluster::upstream(server, cluster)?;
     let prepared = preparing.await.context("failed to fingerprint the host")??;
-    if let Some(server) = server.filter(|server| is_alone(server)) {
+    if let Some(server) = server.filter(|server| is_single_server(server)) {
         // Reattaching to tasks is CPU-heavy and every request needs a leader, so let the election
         // finish first.
-        server.wait_until_leading(FIRST).await;
+        server.wait_until_leading(ELECTION_HEAD_START).await;
     }
-    let (node, running) = Box::pin(stead_client::Local::start(prepared, upstream, stop)).await?;
+    let (node, running) =
+        Box::pin(stead_client::ClientEndpoint::start(prepared, upstream, stop)).await?;
     Ok((Some(node), Some(running)))
 }
 
 fn serve(
     routes: &Router,
-    (listeners, tls): (Vec<TcpListener>, Option<Arc<Renewed<TlsAcceptor>>>),
-    tasks: &Tasks,
-    stop: &Stop,
-) -> Stop {
+    (listeners, tls): (Vec<TcpListener>, Option<Arc<Reloading<TlsAcceptor>>>),
+    tasks: &TaskSet,
+    stop: &CancellationToken,
+) -> CancellationToken {
     let listening = stop.child_token();
     for listener in listeners {
         let (routes, stop) = (routes.clone(), listening.clone());
         match &tls {
             None => tasks.spawn("http", stead_http::serve(listener, routes, stop)),
             Some(tls) => {
-                let secured = Secured(listener, Arc::clone(tls));
-                tasks.spawn("https", stead_http::serve(secured, routes, stop));
+                let tls_listener = TlsListener(listener, Arc::clone(tls));
+                tasks.spawn("https", stead_http::serve(tls_listener, routes, stop));
             }
         }
     }
@@ -375,7 +400,7 @@ fn serve(
 }
 
 /// Binds the root-only API socket, replacing a stale one from an earlier agent.
-fn own_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
+fn bind_admin_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
     use std::os::unix::fs::PermissionsExt as _;
     let path = data_dir.join(SOCKET);
     match std::fs::remove_file(&path) {
@@ -396,10 +421,12 @@ async fn listen(ips: &[IpAddr], port: u16) -> anyhow::Result<Vec<TcpListener>> {
         let listener = match TcpListener::bind(address).await {
             Ok(listener) => listener,
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-                let who = port_owner::find(Protocol::Tcp, *ip, port);
-                bail!("failed to listen on {address}: the port is in use by {who}");
+                let owner = port_owner::find(Protocol::Tcp, *ip, port);
+                bail!("failed to listen on {address}: the port is in use by {owner}");
             }
-            Err(error) => return Err(error).with_context(|| format!("failed to listen on {address}")),
+            Err(error) => {
+                return Err(error).with_context(|| format!("failed to listen on {address}"));
+            }
         };
         listeners.push(listener);
     }
@@ -407,7 +434,7 @@ async fn listen(ips: &[IpAddr], port: u16) -> anyhow::Result<Vec<TcpListener>> {
 }
 
 /// Creates the data directory with mode 0711, so that task users can reach their own directories.
-fn make_dir(config: &Config) -> anyhow::Result<()> {
+fn create_data_dir(config: &Config) -> anyhow::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new()
         // A `-dev` directory is in the shared temporary directory, where another user could have
@@ -421,15 +448,17 @@ fn make_dir(config: &Config) -> anyhow::Result<()> {
 async fn start_server(
     config: &Config,
     role: &ServerRole,
-    wire: Option<&Wire>,
-    stop: &Stop,
+    cluster: Option<&Cluster>,
+    stop: &CancellationToken,
 ) -> anyhow::Result<Server> {
-    let raft = open_raft(config, role, wire).await?;
-    let server = Server::start(raft, server_config(config, role, wire)?, stop);
+    let raft = open_raft(config, role, cluster).await?;
+    let server = Server::start(raft, server_config(config, role, cluster)?, stop);
     if !config.ephemeral {
         let file = server.directory().join("management.token");
-        let kept = server.keep_management_token(file.clone());
-        kept.with_context(|| format!("failed to write the management token to {}", file.display()))?;
+        let written = server.keep_management_token(file.clone());
+        written.with_context(|| {
+            format!("failed to write the management token to {}", file.display())
+        })?;
     }
     Ok(server)
 }
@@ -437,48 +466,48 @@ async fn start_server(
 async fn open_raft(
     config: &Config,
     role: &ServerRole,
-    wire: Option<&Wire>,
+    cluster: Option<&Cluster>,
 ) -> anyhow::Result<RaftHandle> {
     let storage = if config.ephemeral {
         Storage::Memory
     } else {
         let directory = config.data_dir.join("server");
-        if let Some(wire) = wire {
-            wire.reconsider(&directory).await;
+        if let Some(cluster) = cluster {
+            cluster.recheck_recovery(&directory).await;
         }
         Storage::Directory(directory)
     };
     let bootstrap = if role.bootstrap_expect == 1 { Bootstrap::Alone } else { Bootstrap::Wait };
-    let alone = RaftConfig::in_memory();
-    let transport = wire.map_or(alone.transport, Wire::transport);
+    let defaults = RaftConfig::in_memory();
+    let transport = cluster.map_or(defaults.transport, Cluster::transport);
     let member = cluster::member(config);
-    Ok(stead_raft::open(RaftConfig { storage, member, bootstrap, transport, ..alone }).await?)
+    Ok(stead_raft::open(RaftConfig { storage, member, bootstrap, transport, ..defaults }).await?)
 }
 
 fn server_config(
     config: &Config,
     role: &ServerRole,
-    wire: Option<&Wire>,
+    cluster: Option<&Cluster>,
 ) -> anyhow::Result<ServerConfig> {
-    let usual = ServerConfig::default();
+    let defaults = ServerConfig::default();
     let (keyring, directory) = if config.ephemeral {
-        (usual.keyring, config.data_dir.clone())
+        (defaults.keyring, config.data_dir.clone())
     } else {
         let directory = config.data_dir.join("server");
         (Keyring::new(KeyEncryptionKey::open(&directory)?), directory)
     };
     Ok(ServerConfig {
-        workers: role.num_schedulers.unwrap_or(usual.workers),
+        workers: role.num_schedulers.unwrap_or(defaults.workers),
         pace: role.pace,
         keep: role.keep,
-        collect_every: role.collect_every.unwrap_or(usual.collect_every),
-        most_nodes: usual.most_nodes,
+        collect_every: role.collect_every.unwrap_or(defaults.collect_every),
+        most_nodes: defaults.most_nodes,
         keyring,
-        rotate_every: role.rotate_every.unwrap_or(usual.rotate_every),
+        rotate_every: role.rotate_every.unwrap_or(defaults.rotate_every),
         scheduler: role.scheduler.clone(),
         directory,
         issuer: role.oidc_issuer.clone(),
-        has_acl: config.acl.is_some() || wire.is_some_and(Wire::remembers_acl),
+        has_acl: config.acl.is_some() || cluster.is_some_and(Cluster::servers_have_acl),
         acl_reset_file: Some(config.data_dir.join("server/acl-bootstrap-reset")),
     })
 }

@@ -10,47 +10,47 @@ use stead_client::Upstream;
 use stead_http::Router;
 use stead_raft::{Member, Transport};
 use stead_server::Server;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
 use super::config::Config;
-use super::upstream::OwnServer;
-use crate::cluster::membership::bootstrap::{Founding, Secrets, Ways};
-use crate::cluster::membership::bootstrap_expect::Standing;
+use super::upstream::LocalUpstream;
+use crate::cluster::membership::bootstrap::{Bootstrapper, ClusterKeys, PeerDiscovery};
+use crate::cluster::membership::bootstrap_expect::BootstrapState;
 use crate::cluster::membership::{recovery_check, server_health};
-use crate::cluster::pki::ca::Authority;
-use crate::cluster::pki::renew::{Renewing, Signer};
+use crate::cluster::pki::ca::CertificateAuthority;
+use crate::cluster::pki::renew::{CertRenewer, Signer};
 use crate::cluster::pki::tls::Tls;
-use crate::cluster::rpc::forward::Others;
-use crate::cluster::rpc::node_conns::Nodes;
-use crate::cluster::rpc::node_endpoint::Proof;
-use crate::cluster::rpc::peers::Peers;
-use crate::cluster::rpc::registration_status::Welcome;
-use crate::cluster::rpc::remote_upstream::Servers;
-use crate::cluster::rpc::reverse::Asked;
-use crate::cluster::rpc::server::{self, Port};
+use crate::cluster::rpc::forward::RpcForwarder;
+use crate::cluster::rpc::node_conns::NodeConnections;
+use crate::cluster::rpc::node_endpoint::NodeCredentials;
+use crate::cluster::rpc::peers::PeerPool;
+use crate::cluster::rpc::registration_status::RegistrationStatus;
+use crate::cluster::rpc::remote_upstream::RemoteUpstream;
+use crate::cluster::rpc::reverse::ReverseDialer;
+use crate::cluster::rpc::server::{self, RpcServer};
 use crate::cluster::rpc::server_addresses::ServerAddresses;
-use crate::cluster::rpc::server_picker::{AnyServer, Leader, Way};
+use crate::cluster::rpc::server_picker::{FailoverPicker, LeaderPicker, ServerPicker};
 
 /// Resources for communicating with other agents. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Wire {
+pub(crate) struct Cluster {
     tls: Tls,
-    nodes: Nodes,
-    peers: Peers,
+    nodes: NodeConnections,
+    peers: PeerPool,
     /// Known server addresses. On a server, the addresses of its peers.
     servers: ServerAddresses,
     /// Whether the servers accepted this node.
-    welcome: Welcome,
-    tasks: Tasks,
+    registration: RegistrationStatus,
+    tasks: TaskSet,
 }
 
 /// Extends a server's join addresses with those in `peers.json`, and with its former peers if it
 /// lost its Raft data.
-pub(crate) fn rejoin(config: &mut Config) {
-    join_lost(config);
+pub(crate) fn extend_join_addresses(config: &mut Config) {
+    rejoin_after_data_loss(config);
     if let Some(role) = config.server.as_mut().filter(|_| !config.ephemeral) {
         role.join.extend(stead_raft::named(&config.data_dir.join("server")));
     }
@@ -58,21 +58,21 @@ pub(crate) fn rejoin(config: &mut Config) {
 
 /// Makes a server that lost its Raft data rejoin its former peers as a new member. Bootstrapping
 /// alone would run their jobs a second time.
-fn join_lost(config: &mut Config) {
-    let file = Wire::servers_file(config);
-    let named = config.client.as_ref().map(|client| client.servers.clone());
-    let is_lost = config.tls.is_some()
+fn rejoin_after_data_loss(config: &mut Config) {
+    let file = Cluster::servers_file(config);
+    let configured = config.client.as_ref().map(|client| client.servers.clone());
+    let has_lost_data = config.tls.is_some()
         && !config.ephemeral
-        && !stead_raft::belongs(&config.data_dir.join("server"));
-    let may_begin =
+        && !stead_raft::has_cluster(&config.data_dir.join("server"));
+    let standalone =
         config.server.as_mut().filter(|role| role.join.is_empty() && role.bootstrap_expect == 1);
-    let Some(role) = may_begin.filter(|_| is_lost) else { return };
-    let kept = ServerAddresses::new(named.unwrap_or_default(), Some(file.clone()));
-    let others = kept.told();
+    let Some(role) = standalone.filter(|_| has_lost_data) else { return };
+    let stored = ServerAddresses::new(configured.unwrap_or_default(), Some(file.clone()));
+    let others = stored.advertised();
     if others.is_empty() {
         // The server bootstraps a new cluster, so the ACL mode of an earlier cluster no longer
         // applies.
-        kept.note_acl(false);
+        stored.set_acl(false);
     } else {
         tracing::warn!(
             "this server lost its Raft data but had peers, so it joins {} as a new member; \
@@ -86,69 +86,83 @@ fn join_lost(config: &mut Config) {
 }
 
 /// File in the data directory that stores the known server addresses.
-pub(crate) const SERVERS: &str = "servers.json";
+pub(crate) const SERVERS_FILE: &str = "servers.json";
 
-impl Wire {
-    pub(crate) fn new(config: &Config, tls: Tls, tasks: Tasks) -> Self {
-        let named = config.client.as_ref().map(|client| client.servers.clone());
+impl Cluster {
+    pub(crate) fn new(config: &Config, tls: Tls, tasks: TaskSet) -> Self {
+        let configured = config.client.as_ref().map(|client| client.servers.clone());
         let file = (!config.ephemeral).then(|| Self::servers_file(config));
-        let servers = ServerAddresses::new(named.unwrap_or_default(), file);
-        let peers = Peers::new(tls.clone(), tasks.clone());
-        Self { tls, nodes: Nodes::default(), peers, servers, welcome: Welcome::new(), tasks }
+        let servers = ServerAddresses::new(configured.unwrap_or_default(), file);
+        let peers = PeerPool::new(tls.clone(), tasks.clone());
+        Self {
+            tls,
+            nodes: NodeConnections::default(),
+            peers,
+            servers,
+            registration: RegistrationStatus::new(),
+            tasks,
+        }
     }
 
     fn servers_file(config: &Config) -> PathBuf {
-        config.data_dir.join(SERVERS)
+        config.data_dir.join(SERVERS_FILE)
     }
 
     /// Returns whether the servers enforced ACLs at the last contact.
-    pub(crate) fn remembers_acl(&self) -> bool {
+    pub(crate) fn servers_have_acl(&self) -> bool {
         self.servers.have_acl()
     }
 
     /// Cancels a pending forced recovery if the lost peers are reachable again.
-    pub(crate) async fn reconsider(&self, directory: &Path) {
-        recovery_check::reconsider(directory, &self.peers).await;
+    pub(crate) async fn recheck_recovery(&self, directory: &Path) {
+        recovery_check::cancel_if_peers_returned(directory, &self.peers).await;
     }
 
     /// Returns the Raft transport.
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
-        Arc::new(self.peers.apart())
+        Arc::new(self.peers.with_separate_connections())
     }
 
-    fn to_leader(&self, server: &Server) -> Way {
-        Way::Leader(Leader::new(server.raft().clone(), self.peers.apart()))
+    fn to_leader(&self, server: &Server) -> ServerPicker {
+        ServerPicker::LeaderPicker(LeaderPicker::new(
+            server.raft().clone(),
+            self.peers.with_separate_connections(),
+        ))
     }
 
-    fn to_any(&self) -> Way {
-        Way::Any(AnyServer::new(self.servers.clone(), self.tls.clone(), self.tasks.clone()))
+    fn to_any(&self) -> ServerPicker {
+        ServerPicker::Any(FailoverPicker::new(
+            self.servers.clone(),
+            self.tls.clone(),
+            self.tasks.clone(),
+        ))
     }
 
     /// Returns the forwarder for HTTP API requests.
     pub(crate) fn others(
         &self,
         server: Option<&Server>,
-        founding: Option<Founding>,
-    ) -> Arc<dyn stead_http::Others> {
-        let way = match server {
+        bootstrapper: Option<Bootstrapper>,
+    ) -> Arc<dyn stead_http::Forwarder> {
+        let picker = match server {
             Some(server) => self.to_leader(server),
             None => self.to_any(),
         };
         let (nodes, servers) = (self.nodes.clone(), self.servers.clone());
-        Arc::new(Others { way, nodes, founding, servers, tasks: self.tasks.clone() })
+        Arc::new(RpcForwarder { picker, nodes, bootstrapper, servers, tasks: self.tasks.clone() })
     }
 
     /// Starts renewing the certificate, if the built-in CA issued it.
-    fn renew(&self, config: &Config, founding: Option<&Founding>) {
+    fn spawn_cert_renewer(&self, config: &Config, bootstrapper: Option<&Bootstrapper>) {
         let Some(files) = config.tls.clone().filter(|files| files.is_own) else { return };
-        let is_node = config.client.is_some() && founding.is_none();
-        let signer = match founding.and_then(Founding::signer) {
-            Some(authority) => Some(Signer::Own(authority)),
+        let is_node = config.client.is_some() && bootstrapper.is_none();
+        let signer = match bootstrapper.and_then(Bootstrapper::signer) {
+            Some(authority) => Some(Signer::Local(authority)),
             None => is_node.then(|| Signer::Server(Box::new(self.to_any()))),
         };
         if let Some(signer) = signer {
-            let renewing = Renewing { files, region: config.region.clone(), signer };
-            self.tasks.spawn("certificate", renewing.run(self.tasks.stop_token()));
+            let renewer = CertRenewer { files, region: config.region.clone(), signer };
+            self.tasks.spawn("certificate", renewer.run(self.tasks.stop_token()));
         }
     }
 
@@ -156,95 +170,116 @@ impl Wire {
     pub(crate) fn open(
         &self,
         config: &Config,
-        (server, founding, listeners): (Option<&Server>, Option<Founding>, Vec<TcpListener>),
-        node: Option<&stead_client::Local>,
+        (server, bootstrapper, listeners): (
+            Option<&Server>,
+            Option<Bootstrapper>,
+            Vec<TcpListener>,
+        ),
+        node: Option<&stead_client::ClientEndpoint>,
         routes: &Router,
     ) {
-        self.renew(config, founding.as_ref());
-        if let (Some(server), Some(role), Some(founding)) = (server, &config.server, founding) {
+        self.spawn_cert_renewer(config, bootstrapper.as_ref());
+        if let (Some(server), Some(role), Some(bootstrapper)) =
+            (server, &config.server, bootstrapper)
+        {
             if !config.ephemeral {
-                let (looking, stop) = (founding.clone(), self.tasks.stop_token());
-                self.tasks.spawn("founding", looking.run(role.join.clone(), stop));
-                let (leading, stop) = (founding.clone(), self.tasks.stop_token());
-                self.tasks.spawn(
-                    "server health",
-                    server_health::watch(leading, server.clone(), stop),
-                );
+                let (joiner, stop) = (bootstrapper.clone(), self.tasks.stop_token());
+                self.tasks.spawn("founding", joiner.run(role.join.clone(), stop));
+                let (prober, stop) = (bootstrapper.clone(), self.tasks.stop_token());
+                self.tasks
+                    .spawn("server health", server_health::watch(prober, server.clone(), stop));
             }
-            let leader = Leader::new(server.raft().clone(), self.peers.apart());
-            let port = Port {
+            let leader =
+                LeaderPicker::new(server.raft().clone(), self.peers.with_separate_connections());
+            let rpc_server = RpcServer {
                 server: server.clone(),
                 tls: self.tls.clone(),
                 nodes: self.nodes.clone(),
                 leader,
-                founding,
+                bootstrapper,
                 routes: routes.clone(),
                 tasks: self.tasks.clone(),
             };
             for listener in listeners {
-                let serving = server::serve(port.clone(), listener, self.tasks.stop_token());
+                let serving = server::serve(rpc_server.clone(), listener, self.tasks.stop_token());
                 self.tasks.spawn("rpc", serving);
             }
         }
-        let Some(node) = node.map(stead_client::Local::node) else { return };
-        let proof = Proof { node: node.id.clone(), secret: node.secret_id.clone() };
-        let asked = Asked::new(self.tls.clone(), proof, routes.clone(), self.tasks.clone());
+        let Some(node) = node.map(stead_client::ClientEndpoint::node) else { return };
+        let credentials = NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() };
+        let dialer =
+            ReverseDialer::new(self.tls.clone(), credentials, routes.clone(), self.tasks.clone());
         let stop = self.tasks.stop_token();
         if let Some(server) = server {
             let raft = server.raft().clone();
-            let news = raft.follow_members();
+            let changes = raft.follow_members();
             let others = move || {
                 let members = raft.members().into_iter().filter(|status| status.id != raft.id());
                 members.map(|status| status.member.address).collect()
             };
-            self.tasks.spawn("reverse connections to peers", by_each(asked, news, others, stop));
+            self.tasks.spawn(
+                "reverse connections to peers",
+                maintain_reverse_connections(dialer, changes, others, stop),
+            );
         } else {
             let servers = self.servers.clone();
-            let news = servers.follow();
+            let changes = servers.subscribe();
             let all = move || servers.all();
-            let asked = asked.noting(self.welcome.clone());
-            self.tasks.spawn("reverse connections to servers", by_each(asked, news, all, stop));
+            let dialer = dialer.with_registration(self.registration.clone());
+            self.tasks.spawn(
+                "reverse connections to servers",
+                maintain_reverse_connections(dialer, changes, all, stop),
+            );
         }
     }
 
     /// Builds the component that bootstraps or joins a cluster.
-    pub(crate) fn founding(&self, config: &Config, server: &Server) -> anyhow::Result<Founding> {
+    pub(crate) fn bootstrapper(
+        &self,
+        config: &Config,
+        server: &Server,
+    ) -> anyhow::Result<Bootstrapper> {
         let expect = config.server.as_ref().map_or(1, |role| role.bootstrap_expect);
-        let standing = match expect {
-            _ if config.ephemeral => Standing::KeepsNothing,
-            0 => Standing::Joins,
-            1 => Standing::Belongs,
-            expect => Standing::Waits { expect },
+        let state = match expect {
+            _ if config.ephemeral => BootstrapState::KeepsNothing,
+            0 => BootstrapState::Joins,
+            1 => BootstrapState::Belongs,
+            expect => BootstrapState::Waits { expect },
         };
         let (keyring, directory) = (server.keyring().clone(), config.data_dir.join("server"));
-        let authority = config.tls.as_ref().map(Authority::open).transpose()?.flatten();
-        let secrets = Secrets { keyring, authority: authority.map(Arc::new), directory };
-        let ways = Ways { lines: self.peers.apart(), companions: self.servers.clone() };
+        let authority = config.tls.as_ref().map(CertificateAuthority::open).transpose()?.flatten();
+        let keys = ClusterKeys { keyring, authority: authority.map(Arc::new), directory };
+        let discovery = PeerDiscovery {
+            peers: self.peers.with_separate_connections(),
+            peer_addresses: self.servers.clone(),
+        };
         let member = member(config);
-        Ok(Founding::new(server.raft().clone(), member, standing, (secrets, ways)))
+        Ok(Bootstrapper::new(server.raft().clone(), member, state, (keys, discovery)))
     }
 }
 
 /// Maintains one reverse connection to each server address, and follows changes to the list.
-async fn by_each<T: Send + Sync>(
-    asked: Asked,
-    mut news: watch::Receiver<T>,
+async fn maintain_reverse_connections<T: Send + Sync>(
+    dialer: ReverseDialer,
+    mut changes: watch::Receiver<T>,
     addresses: impl Fn() -> Vec<String> + Send,
-    stop: Stop,
+    stop: CancellationToken,
 ) {
-    let mut dialled: BTreeMap<String, DropGuard> = BTreeMap::new();
+    let mut connections: BTreeMap<String, DropGuard> = BTreeMap::new();
     loop {
-        news.mark_unchanged();
+        changes.mark_unchanged();
         let now = addresses();
-        dialled.retain(|address, _| now.contains(address));
+        connections.retain(|address, _| now.contains(address));
         for address in now {
-            dialled.entry(address).or_insert_with_key(|address| asked.by(address.clone()));
+            connections
+                .entry(address)
+                .or_insert_with_key(|address| dialer.connect_to(address.clone()));
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancel-safe: the next iteration reads the latest list.
-            changed = news.changed() => if changed.is_err() { return },
+            changed = changes.changed() => if changed.is_err() { return },
         }
     }
 }
@@ -263,13 +298,15 @@ pub(crate) fn member(config: &Config) -> Member {
 /// Returns the client's connection to the servers.
 pub(crate) fn upstream(
     server: Option<&Server>,
-    wire: Option<&Wire>,
+    cluster: Option<&Cluster>,
 ) -> anyhow::Result<Arc<dyn Upstream>> {
     if let Some(server) = server {
-        let others = wire.map(|wire| Servers::new(wire.to_leader(server)));
-        return Ok(Arc::new(OwnServer::new(server.clone(), others)));
+        let others = cluster.map(|cluster| RemoteUpstream::new(cluster.to_leader(server)));
+        return Ok(Arc::new(LocalUpstream::new(server.clone(), others)));
     }
-    let wire =
-        wire.context("failed to connect to the servers: RPC requires TLS certificates")?;
-    Ok(Arc::new(Servers::new(wire.to_any()).heeding(wire.welcome.clone())))
+    let cluster =
+        cluster.context("failed to connect to the servers: RPC requires TLS certificates")?;
+    Ok(Arc::new(
+        RemoteUpstream::new(cluster.to_any()).with_registration(cluster.registration.clone()),
+    ))
 }

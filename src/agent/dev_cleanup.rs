@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const PREFIX: &str = "stead-dev-";
 
 /// Returns the data directory for a `-dev` agent in this process.
-pub(crate) fn own() -> PathBuf {
+pub(crate) fn dev_dir() -> PathBuf {
     std::env::temp_dir().join(format!("{PREFIX}{}", std::process::id()))
 }
 
@@ -15,26 +15,26 @@ pub(crate) fn own() -> PathBuf {
 ///
 /// Any user can create such a name in the temporary directory. Only directories that this user owns
 /// and that other users cannot write count.
-pub(crate) fn beside(own: &Path) -> Vec<PathBuf> {
-    let Some(entries) = own.parent().and_then(|dir| std::fs::read_dir(dir).ok()) else {
+pub(crate) fn abandoned_dirs(dev_dir: &Path) -> Vec<PathBuf> {
+    let Some(entries) = dev_dir.parent().and_then(|dir| std::fs::read_dir(dir).ok()) else {
         return Vec::new();
     };
-    let is_left = |dir: &PathBuf| {
+    let is_abandoned = |dir: &PathBuf| {
         let name = dir.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let process = name.strip_prefix(PREFIX).and_then(|number| number.parse::<u32>().ok());
-        let is_over = process.is_some_and(|id| id == std::process::id() || !lives(id));
+        let has_exited = process.is_some_and(|id| id == std::process::id() || !is_running(id));
         let is_ours = std::fs::symlink_metadata(dir).is_ok_and(|found| {
             found.is_dir()
                 && found.uid() == nix::unistd::geteuid().as_raw()
                 && found.mode() & 0o022 == 0
         });
-        is_over && is_ours
+        has_exited && is_ours
     };
-    entries.flatten().map(|entry| entry.path()).filter(is_left).collect()
+    entries.flatten().map(|entry| entry.path()).filter(is_abandoned).collect()
 }
 
 /// Returns whether the process exists and is not a zombie (see `stat` in proc(5)).
-fn lives(id: u32) -> bool {
+fn is_running(id: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
     let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
     state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_this_user_left_counts() {
+    fn only_private_directories_of_exited_agents_count() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         // These PIDs exceed the kernel's maximum.
@@ -57,6 +57,6 @@ mod tests {
         }
         set_permissions(at("stead-dev-4000000002"), Permissions::from_mode(0o777)).unwrap();
         symlink(at("other"), at("stead-dev-4000000003")).unwrap();
-        assert_eq!(beside(&at("stead-dev-2")), [at("stead-dev-4000000001")]);
+        assert_eq!(abandoned_dirs(&at("stead-dev-2")), [at("stead-dev-4000000001")]);
     }
 }

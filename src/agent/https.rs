@@ -17,8 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use crate::cluster::pki::reload::Renewed;
-use crate::cluster::pki::tls::{TlsError, authorities, certified_key};
+use crate::cluster::pki::reload::Reloading;
+use crate::cluster::pki::tls::{TlsError, certified_key, load_ca_roots};
 
 /// PEM files for the HTTPS API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,14 +33,14 @@ pub struct HttpsFiles {
 
 impl HttpsFiles {
     /// Loads the files into an acceptor that reloads when they change.
-    pub(crate) fn acceptor(&self) -> Result<Arc<Renewed<TlsAcceptor>>, TlsError> {
+    pub(crate) fn acceptor(&self) -> Result<Arc<Reloading<TlsAcceptor>>, TlsError> {
         let files = self.clone();
         let paths = [&self.cert, &self.key].into_iter().chain(&self.clients);
-        Renewed::open(paths, move || files.read()).map(Arc::new)
+        Reloading::open(paths, move || files.read()).map(Arc::new)
     }
 
     fn read(&self) -> Result<TlsAcceptor, TlsError> {
-        let own = Arc::new(SingleCertAndKey::from(certified_key(&self.cert, &self.key)?));
+        let resolver = Arc::new(SingleCertAndKey::from(certified_key(&self.cert, &self.key)?));
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
@@ -52,31 +52,31 @@ impl HttpsFiles {
         let config = match &self.clients {
             None => config.with_no_client_auth(),
             Some(path) => {
-                let roots = authorities(path)?;
+                let roots = load_ca_roots(path)?;
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
                 config.with_client_cert_verifier(verifier.build().map_err(TlsError::Verifier)?)
             }
         };
-        let mut config = config.with_cert_resolver(own);
+        let mut config = config.with_cert_resolver(resolver);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 }
 
 /// TCP listener that wraps each connection in TLS.
-pub(crate) struct Secured(pub(crate) TcpListener, pub(crate) Arc<Renewed<TlsAcceptor>>);
+pub(crate) struct TlsListener(pub(crate) TcpListener, pub(crate) Arc<Reloading<TlsAcceptor>>);
 
-impl Listener for Secured {
+impl Listener for TlsListener {
     type Stream = Connection;
 
     async fn next(&self) -> io::Result<Connection> {
         let stream = Listener::next(&self.0).await?;
-        Ok(Connection::Shaking(Box::new(self.1.newest().accept(stream))))
+        Ok(Connection::Handshaking(Box::new(self.1.current().accept(stream))))
     }
 
     fn mark(connection: &Connection) -> Extensions {
         match connection {
-            Connection::Shaking(accept) => accept.get_ref().map(TcpListener::mark),
+            Connection::Handshaking(accept) => accept.get_ref().map(TcpListener::mark),
             Connection::Open(stream) => Some(TcpListener::mark(stream.get_ref().0)),
         }
         .unwrap_or_default()
@@ -85,19 +85,19 @@ impl Listener for Secured {
 
 /// TLS connection that performs its handshake on the first read or write.
 pub(crate) enum Connection {
-    Shaking(Box<Accept<TcpStream>>),
+    Handshaking(Box<Accept<TcpStream>>),
     Open(Box<TlsStream<TcpStream>>),
 }
 
 impl Connection {
     fn open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<TcpStream>>>> {
-        if let Self::Shaking(accept) = self {
+        if let Self::Handshaking(accept) = self {
             let stream = ready!(Pin::new(accept).poll(cx))?;
             *self = Self::Open(Box::new(stream));
         }
         match self {
             Self::Open(stream) => Poll::Ready(Ok(Pin::new(stream))),
-            Self::Shaking(_) => Poll::Pending,
+            Self::Handshaking(_) => Poll::Pending,
         }
     }
 }
@@ -124,7 +124,7 @@ impl AsyncWrite for Connection {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Open(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Shaking(_) => Poll::Ready(Ok(())),
+            Self::Handshaking(_) => Poll::Ready(Ok(())),
         }
     }
 
@@ -132,7 +132,7 @@ impl AsyncWrite for Connection {
         match self.get_mut() {
             Self::Open(stream) => Pin::new(stream).poll_shutdown(cx),
             // No application data was sent, and dropping the stream closes it.
-            Self::Shaking(_) => Poll::Ready(Ok(())),
+            Self::Handshaking(_) => Poll::Ready(Ok(())),
         }
     }
 }

@@ -8,28 +8,28 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use stead_client::Local as Node;
+use stead_client::ClientEndpoint as Node;
 use stead_client::endpoint::ImageUser as User;
 use stead_http::image_api::{
-    Archive, ImageEvent, ImageEvents, ImageInfo, ImageUser, Images, LayerProgress, LayerStage,
+    Archive, ImageApi, ImageEvent, ImageEvents, ImageInfo, ImageUser, LayerProgress, LayerStage,
     PullRequest, RemovedImages,
 };
-use stead_http::node_api::{LocalResult, NodeApiError};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{
     Auth, Digest, Event, Image, ImageError, Platform, Progress, PullPolicy, Reference, Removed,
     Request, Store, Summary,
 };
-use stead_sys::error::{self, Kind};
+use stead_sys::error::{self, ErrorKind};
 use tokio::sync::Notify;
 
 /// Minimum interval between progress events: smooth enough for a progress bar, at negligible cost.
-const PACE: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum length of an image ID prefix.
-const MIN_ID: usize = 6;
+const MIN_ID_PREFIX_LEN: usize = 6;
 
 /// Image API of the local client.
 #[derive(Debug, Clone)]
-pub(crate) struct OwnImages {
+pub(crate) struct LocalImageApi {
     pub(crate) node: Node,
     pub(crate) store: Store,
 }
@@ -39,17 +39,17 @@ fn failed(error: &ImageError) -> NodeApiError {
 }
 
 fn invalid(error: &(dyn std::error::Error + 'static)) -> NodeApiError {
-    NodeApiError { kind: Kind::Invalid, text: error::chain(error) }
+    NodeApiError { kind: ErrorKind::Invalid, text: error::chain(error) }
 }
 
-fn platform(text: &str) -> LocalResult<Option<Platform>> {
+fn platform(text: &str) -> NodeApiResult<Option<Platform>> {
     if text.is_empty() {
         return Ok(None);
     }
     text.parse().map(Some).map_err(|error| invalid(&error))
 }
 
-fn named(text: Option<&str>) -> LocalResult<Option<Reference>> {
+fn parse_reference(text: Option<&str>) -> NodeApiResult<Option<Reference>> {
     text.map(|text| text.parse().map_err(|error| invalid(&error))).transpose()
 }
 
@@ -74,7 +74,7 @@ fn removed(removed: &Removed) -> RemovedImages {
     RemovedImages { images, layers: removed.layers, bytes: removed.bytes }
 }
 
-impl OwnImages {
+impl LocalImageApi {
     fn infos(&self, wanted: impl Fn(&Digest) -> bool) -> Vec<ImageInfo> {
         let users = self.node.image_users();
         let found = self.store.list().into_iter().filter(|summary| wanted(&summary.id));
@@ -83,31 +83,33 @@ impl OwnImages {
 
     /// Resolves `text` as an image name, ID or ID prefix. An existing name takes precedence over a
     /// prefix.
-    fn find(&self, text: &str, platform: Option<Platform>) -> LocalResult<Request> {
-        let beginning = text.strip_prefix("sha256:").unwrap_or(text);
-        let is_id = beginning.len() >= MIN_ID && beginning.bytes().all(|b| b.is_ascii_hexdigit());
+    fn find(&self, text: &str, platform: Option<Platform>) -> NodeApiResult<Request> {
+        let prefix = text.strip_prefix("sha256:").unwrap_or(text);
+        let is_id =
+            prefix.len() >= MIN_ID_PREFIX_LEN && prefix.bytes().all(|b| b.is_ascii_hexdigit());
         let listed = self.store.list();
-        let is_called = |request: &Request| match &request.reference {
+        let exists = |request: &Request| match &request.reference {
             Reference::Id(id) => listed.iter().any(|image| image.id == *id),
             _ => self.store.find(request).is_some(),
         };
         let parsed = text.parse().map(|name| Request::new(name).for_platform(platform));
         match parsed {
-            Ok(request) if !is_id || is_called(&request) => return Ok(request),
+            Ok(request) if !is_id || exists(&request) => return Ok(request),
             Err(error) if !is_id => return Err(invalid(&error)),
             Ok(_) | Err(_) => {}
         }
-        let begins = |image: &&Summary| image.id.hex().starts_with(&beginning.to_ascii_lowercase());
-        let mut found = listed.iter().filter(begins);
+        let has_prefix =
+            |image: &&Summary| image.id.hex().starts_with(&prefix.to_ascii_lowercase());
+        let mut found = listed.iter().filter(has_prefix);
         match (found.next(), found.next()) {
             (Some(one), None) => Ok(Request::new(Reference::Id(one.id))),
             (Some(_), Some(_)) => {
-                let text = format!("image ID prefix `{beginning}` matches multiple images");
-                Err(NodeApiError { kind: Kind::Conflict, text })
+                let text = format!("image ID prefix `{prefix}` matches multiple images");
+                Err(NodeApiError { kind: ErrorKind::Conflict, text })
             }
             (None, _) => {
                 let text = format!("image `{text}` is not in the store");
-                Err(NodeApiError { kind: Kind::NotFound, text })
+                Err(NodeApiError { kind: ErrorKind::NotFound, text })
             }
         }
     }
@@ -121,7 +123,7 @@ impl OwnImages {
             users.iter().filter(|user| Some(user.image) == image.as_ref().map(|i| i.id));
         let Some(first) = users.next() else {
             text.push_str("a pull or a starting task; hint: retry shortly");
-            return NodeApiError { kind: Kind::Conflict, text };
+            return NodeApiError { kind: ErrorKind::Conflict, text };
         };
         // Writing to a String cannot fail.
         write!(
@@ -136,23 +138,23 @@ impl OwnImages {
             0 => {}
             more => write!(text, " and {more} more").unwrap_or_default(),
         }
-        NodeApiError { kind: Kind::Conflict, text }
+        NodeApiError { kind: ErrorKind::Conflict, text }
     }
 
     /// Runs `work` and streams its progress. A failure before the first event is returned as an
     /// error instead of a stream item.
-    async fn events<F, W>(&self, work: W) -> LocalResult<ImageEvents>
+    async fn events<F, W>(&self, work: W) -> NodeApiResult<ImageEvents>
     where
         W: FnOnce(Store, Progress) -> F,
         F: Future<Output = Result<Vec<Image>, ImageError>> + Send + 'static,
     {
-        let board = Arc::new(Board::default());
-        let told = Arc::clone(&board);
-        let progress = Progress::new(move |event| told.note(event));
+        let tracker = Arc::new(PullProgress::default());
+        let sink = Arc::clone(&tracker);
+        let progress = Progress::new(move |event| sink.record(event));
         let work = work(self.store.clone(), progress).boxed();
-        let own = self.clone();
-        let state = Telling { own, work: Some(work), board, waiting: VecDeque::new() };
-        let mut events = futures::stream::unfold(state, Telling::next).boxed();
+        let api = self.clone();
+        let state = PullStream { api, work: Some(work), tracker, queue: VecDeque::new() };
+        let mut events = futures::stream::unfold(state, PullStream::next).boxed();
         match events.next().await {
             Some(Ok(first)) => Ok(futures::stream::iter([Ok(first)]).chain(events).boxed()),
             Some(Err(error)) => Err(error),
@@ -163,20 +165,20 @@ impl OwnImages {
 
 /// Progress of a pull, updated by many threads and sampled periodically.
 #[derive(Debug, Default)]
-struct Board {
+struct PullProgress {
     /// Leaf lock: held briefly, and no other lock is taken under it.
-    state: Mutex<BoardState>,
+    state: Mutex<PullProgressState>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct BoardState {
+struct PullProgressState {
     layers: Option<usize>,
     progress: BTreeMap<Digest, LayerProgress>,
     changed: BTreeSet<Digest>,
 }
 
-impl BoardState {
+impl PullProgressState {
     /// Returns the layer's entry and marks it as changed.
     fn layer(&mut self, id: Digest) -> &mut LayerProgress {
         self.changed.insert(id);
@@ -189,12 +191,12 @@ impl BoardState {
     }
 }
 
-impl Board {
-    fn state(&self) -> MutexGuard<'_, BoardState> {
+impl PullProgress {
+    fn state(&self) -> MutexGuard<'_, PullProgressState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, event: Event) {
+    fn record(&self, event: Event) {
         {
             let mut state = self.state();
             match event {
@@ -227,24 +229,24 @@ impl Board {
 }
 
 /// State of an event stream. Dropping it cancels the work.
-struct Telling {
-    own: OwnImages,
+struct PullStream {
+    api: LocalImageApi,
     work: Option<BoxFuture<'static, Result<Vec<Image>, ImageError>>>,
-    board: Arc<Board>,
-    waiting: VecDeque<LocalResult<ImageEvent>>,
+    tracker: Arc<PullProgress>,
+    queue: VecDeque<NodeApiResult<ImageEvent>>,
 }
 
-impl Telling {
-    async fn next(mut self) -> Option<(LocalResult<ImageEvent>, Self)> {
+impl PullStream {
+    async fn next(mut self) -> Option<(NodeApiResult<ImageEvent>, Self)> {
         loop {
-            if let Some(event) = self.waiting.pop_front() {
+            if let Some(event) = self.queue.pop_front() {
                 return Some((event, self));
             }
             let work = self.work.as_mut()?;
-            let board = Arc::clone(&self.board);
+            let tracker = Arc::clone(&self.tracker);
             let paced = async {
-                board.changed.notified().await;
-                tokio::time::sleep(PACE).await;
+                tracker.changed.notified().await;
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
             };
             let done = tokio::select! {
                 biased;
@@ -252,7 +254,7 @@ impl Telling {
                 // Cancelling this branch loses nothing: the changes stay in `PullProgress`.
                 () = paced => None,
             };
-            self.waiting.extend(self.board.take().into_iter().map(Ok));
+            self.queue.extend(self.tracker.take().into_iter().map(Ok));
             if let Some(done) = done {
                 self.work = None;
                 let end = done.map(|images| {
@@ -260,20 +262,20 @@ impl Telling {
                     // Release the pins first, so that the response does not show the images as in
                     // use.
                     drop(images);
-                    ImageEvent::Images(self.own.infos(|id| ids.contains(id)))
+                    ImageEvent::Images(self.api.infos(|id| ids.contains(id)))
                 });
-                self.waiting.push_back(end.map_err(|error| failed(&error)));
+                self.queue.push_back(end.map_err(|error| failed(&error)));
             }
         }
     }
 }
 
-impl Images for OwnImages {
+impl ImageApi for LocalImageApi {
     fn list(&self) -> Vec<ImageInfo> {
         self.infos(|_| true)
     }
 
-    fn pull(&self, request: PullRequest) -> BoxFuture<'_, LocalResult<ImageEvents>> {
+    fn pull(&self, request: PullRequest) -> BoxFuture<'_, NodeApiResult<ImageEvents>> {
         async move {
             let reference: Reference =
                 request.reference.parse().map_err(|error| invalid(&error))?;
@@ -298,12 +300,12 @@ impl Images for OwnImages {
         &'a self,
         path: &'a str,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, LocalResult<ImageEvents>> {
+    ) -> BoxFuture<'a, NodeApiResult<ImageEvents>> {
         async move {
-            let (path, name) = (Path::new(path).to_owned(), named(name)?);
+            let (path, name) = (Path::new(path).to_owned(), parse_reference(name)?);
             if !path.is_absolute() {
                 let text = format!("path `{}` must be absolute", path.display());
-                return Err(NodeApiError { kind: Kind::Invalid, text });
+                return Err(NodeApiError { kind: ErrorKind::Invalid, text });
             }
             self.events(|store, progress| async move {
                 store.load(&path, name.as_ref(), &progress).await
@@ -317,16 +319,16 @@ impl Images for OwnImages {
         &'a self,
         mut archive: Archive,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, LocalResult<ImageEvents>> {
+    ) -> BoxFuture<'a, NodeApiResult<ImageEvents>> {
         async move {
-            let name = named(name)?;
+            let name = parse_reference(name)?;
             let mut upload = self.store.upload().map_err(|error| failed(&error))?;
-            while let Some(piece) = archive.next().await {
-                let piece = piece.map_err(|error| NodeApiError {
-                    kind: Kind::Invalid,
+            while let Some(chunk) = archive.next().await {
+                let chunk = chunk.map_err(|error| NodeApiError {
+                    kind: ErrorKind::Invalid,
                     text: format!("failed to receive the complete archive: {error}"),
                 })?;
-                upload.write(&piece).await.map_err(|error| failed(&error))?;
+                upload.write(&chunk).await.map_err(|error| failed(&error))?;
             }
             drop(archive);
             self.events(|store, progress| async move {
@@ -340,12 +342,12 @@ impl Images for OwnImages {
     fn remove<'a>(
         &'a self,
         image: &'a str,
-        of: Option<&'a str>,
-    ) -> BoxFuture<'a, LocalResult<RemovedImages>> {
+        platform_name: Option<&'a str>,
+    ) -> BoxFuture<'a, NodeApiResult<RemovedImages>> {
         async move {
-            let request = self.find(image, platform(of.unwrap_or_default())?)?;
+            let request = self.find(image, platform(platform_name.unwrap_or_default())?)?;
             match self.store.remove_for(&request).await {
-                Ok(gone) => Ok(removed(&gone)),
+                Ok(outcome) => Ok(removed(&outcome)),
                 Err(ImageError::InUse { .. }) => Err(self.in_use(&request)),
                 Err(error) => Err(failed(&error)),
             }
@@ -353,11 +355,11 @@ impl Images for OwnImages {
         .boxed()
     }
 
-    fn gc(&self) -> BoxFuture<'_, LocalResult<RemovedImages>> {
+    fn gc(&self) -> BoxFuture<'_, NodeApiResult<RemovedImages>> {
         async move {
             // Images in use are pinned, including those of tasks that are still being prepared.
-            let gone = self.store.gc(&BTreeSet::new(), Duration::ZERO).await;
-            gone.map(|gone| removed(&gone)).map_err(|error| failed(&error))
+            let outcome = self.store.gc(&BTreeSet::new(), Duration::ZERO).await;
+            outcome.map(|outcome| removed(&outcome)).map_err(|error| failed(&error))
         }
         .boxed()
     }

@@ -15,15 +15,15 @@ use tracing_subscriber::fmt::MakeWriter;
 use super::config::Config;
 
 /// Lines buffered for a slow subscriber. Older lines are dropped.
-const WAITING: usize = 512;
+const MONITOR_BUFFER_LINES: usize = 512;
 
 /// Process-wide, because all agents that a test runs in one process share the log.
 static LINES: LazyLock<broadcast::Sender<(Level, Bytes)>> =
-    LazyLock::new(|| broadcast::channel(WAITING).0);
+    LazyLock::new(|| broadcast::channel(MONITOR_BUFFER_LINES).0);
 
 /// Initializes logging. `STEAD_LOG` overrides the level with a full filter, such as
 /// `stead::client=debug`.
-pub(crate) fn begin(config: &Config) {
+pub(crate) fn init(config: &Config) {
     // Below `error`, openraft logs an unreachable peer several times a second.
     let level = format!("stead={},openraft=error,warn", config.log_level);
     let filter = std::env::var("STEAD_LOG").ok().and_then(|text| EnvFilter::try_new(text).ok());
@@ -44,11 +44,11 @@ pub(crate) fn begin(config: &Config) {
 }
 
 /// Streams new log lines of at least `min_level`. Lines below the agent's own level never appear.
-pub(crate) fn follow(least: Level) -> BoxStream<'static, Bytes> {
+pub(crate) fn follow(min_level: Level) -> BoxStream<'static, Bytes> {
     let lines = futures::stream::unfold(LINES.subscribe(), move |mut lines| async move {
         loop {
             match lines.recv().await {
-                Ok((level, line)) if level <= least => return Some((line, lines)),
+                Ok((level, line)) if level <= min_level => return Some((line, lines)),
                 Ok(_) => {}
                 Err(RecvError::Lagged(count)) => {
                     let note = format!("({count} log lines dropped: the reader is too slow)\n");
@@ -76,8 +76,8 @@ impl MakeWriter<'_> for Tee {
         Line(Level::ERROR)
     }
 
-    fn make_writer_for(&self, about: &Metadata<'_>) -> Line {
-        Line(*about.level())
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> Line {
+        Line(*metadata.level())
     }
 }
 
@@ -85,7 +85,7 @@ impl Write for Line {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if LINES.receiver_count() > 0 {
             // The last subscriber may have just disconnected.
-            let _gone = LINES.send((self.0, Bytes::copy_from_slice(line))).is_err();
+            let _no_subscribers = LINES.send((self.0, Bytes::copy_from_slice(line))).is_err();
         }
         io::stderr().write_all(line)?;
         Ok(line.len())

@@ -31,7 +31,7 @@ pub mod run;
 pub(crate) mod self_info;
 mod upstream;
 
-pub use admin_socket::{root_address, usual_port_address};
+pub use admin_socket::{admin_address, default_port_admin_address};
 pub use build::{is_join_token, is_member};
 pub use config::Options;
-pub use run::{Checked, check, run};
+pub use run::{ConfigReport, check, run};

@@ -9,41 +9,41 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use serde_json::{Value, json};
-use stead_client::Local as Node;
+use stead_client::ClientEndpoint as Node;
 use stead_driver::logs::Stream;
 use stead_driver::logs::follow::{AtEnd, Follow, Origin as LogOrigin};
 use stead_driver::{ExecEvent, ExecRequest as DriverRequest, TerminalSize};
-use stead_http::image_api::Images;
+use stead_http::image_api::ImageApi;
 use stead_http::node_api::{
-    AllocRequest, ExecInput, ExecOutput, ExecRequest, ExecSession, FileInfo, Local, LocalResult,
-    NodeApiError, NodeRequest, Origin, Piece, Pieces, ReadRequest,
+    AllocRequest, ExecInput, ExecOutput, ExecRequest, ExecSession, FileChunk, FileInfo, FileStream,
+    NodeApi, NodeApiError, NodeApiResult, NodeRequest, Origin, ReadRequest,
 };
 use stead_model::gauge::Gauge;
 use stead_model::{AllocId, NodeId};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use stead_sys::inotify::{Wanted, Watch};
-use stead_sys::tasks::{Tasks, blocking};
+use stead_sys::tasks::{TaskSet, blocking};
 use tokio::sync::mpsc;
 
-use super::images::OwnImages;
+use super::images::LocalImageApi;
 
 /// Bytes per file read.
-const PIECE: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Node API of the local client.
 #[derive(Debug, Clone)]
-pub(crate) struct OwnNode {
+pub(crate) struct LocalNodeApi {
     pub(crate) node: Node,
     /// `None` on a node without an image store.
-    pub(crate) images: Option<OwnImages>,
+    pub(crate) images: Option<LocalImageApi>,
     /// Owns the exec sessions.
-    pub(crate) tasks: Tasks,
+    pub(crate) tasks: TaskSet,
     /// False when `disable_remote_exec` is set.
     allows_exec: bool,
 }
 
-fn broken(what: &str, error: &std::io::Error) -> NodeApiError {
-    NodeApiError { kind: Kind::Internal, text: format!("failed to {what}: {error}") }
+fn io_error(action: &str, error: &std::io::Error) -> NodeApiError {
+    NodeApiError { kind: ErrorKind::Internal, text: format!("failed to {action}: {error}") }
 }
 
 fn info(file: stead_client::endpoint::FileInfo) -> FileInfo {
@@ -57,28 +57,32 @@ fn info(file: stead_client::endpoint::FileInfo) -> FileInfo {
     }
 }
 
-fn json<T: serde::Serialize>(value: &T) -> LocalResult<Value> {
+fn json<T: serde::Serialize>(value: &T) -> NodeApiResult<Value> {
     serde_json::to_value(value)
-        .map_err(|error| NodeApiError { kind: Kind::Internal, text: error.to_string() })
+        .map_err(|error| NodeApiError { kind: ErrorKind::Internal, text: error.to_string() })
 }
 
-impl OwnNode {
-    pub(crate) fn new(node: Node, tasks: Tasks, allows_exec: bool) -> Self {
+impl LocalNodeApi {
+    pub(crate) fn new(node: Node, tasks: TaskSet, allows_exec: bool) -> Self {
         let store = node.images().cloned();
-        let images = store.map(|store| OwnImages { node: node.clone(), store });
+        let images = store.map(|store| LocalImageApi { node: node.clone(), store });
         Self { node, images, tasks, allows_exec }
     }
 
     /// Fails with the message `missing` if the allocation has no such task.
-    fn check_task(&self, alloc: &AllocId, task: &str, missing: String) -> LocalResult<()> {
+    fn check_task(&self, alloc: &AllocId, task: &str, missing: String) -> NodeApiResult<()> {
         let tasks = self.node.tasks(alloc.as_str())?;
         if tasks.iter().any(|name| name == task) {
             return Ok(());
         }
-        Err(NodeApiError { kind: Kind::NotFound, text: missing })
+        Err(NodeApiError { kind: ErrorKind::NotFound, text: missing })
     }
 
-    async fn about_alloc(&self, id: &AllocId, request: AllocRequest) -> LocalResult<Value> {
+    async fn handle_alloc_request(
+        &self,
+        id: &AllocId,
+        request: AllocRequest,
+    ) -> NodeApiResult<Value> {
         let (node, id) = (&self.node, id.as_str());
         match request {
             AllocRequest::Ls { path } => {
@@ -97,7 +101,7 @@ impl OwnNode {
         }
     }
 
-    async fn about_itself(&self, request: NodeRequest) -> LocalResult<Value> {
+    async fn handle_node_request(&self, request: NodeRequest) -> NodeApiResult<Value> {
         match request {
             NodeRequest::Stats => json(&self.node.host_stats().await?),
             NodeRequest::Metadata(change) => {
@@ -108,13 +112,13 @@ impl OwnNode {
         }
     }
 
-    async fn open(&self, alloc: &AllocId, request: ReadRequest) -> LocalResult<Pieces> {
+    async fn open(&self, alloc: &AllocId, request: ReadRequest) -> NodeApiResult<FileStream> {
         match request {
             ReadRequest::File { path, offset, limit } => {
                 let opened = self.node.open(alloc.as_str(), &path).await?;
                 let file = Arc::new(opened.file);
-                let (at, left) = (offset, limit);
-                Ok(Reading { file, name: path, at, left, following: None }.pieces())
+                let (at, remaining) = (offset, limit);
+                Ok(FileReader { file, name: path, at, remaining, following: None }.chunks())
             }
             ReadRequest::Stream { path, origin, follow } => {
                 let opened = self.node.open(alloc.as_str(), &path).await?;
@@ -124,15 +128,15 @@ impl OwnNode {
                     Origin::End(offset) => size - offset.min(size),
                 };
                 let watch = follow.then(|| watch(&opened.file)).transpose();
-                let watch = watch.map_err(|error| broken("watch the file", &error))?;
-                let following = watch.map(|watch| Following {
+                let watch = watch.map_err(|error| io_error("watch the file", &error))?;
+                let following = watch.map(|watch| FollowState {
                     node: self.node.clone(),
                     alloc: alloc.clone(),
                     watch,
-                    is_stirred: false,
+                    saw_event: false,
                 });
                 let file = Arc::new(opened.file);
-                Ok(Reading { file, name: path, at, left: None, following }.pieces())
+                Ok(FileReader { file, name: path, at, remaining: None, following }.chunks())
             }
             ReadRequest::Log { task, stderr, origin, follow } => {
                 let stream = if stderr { Stream::Stderr } else { Stream::Stdout };
@@ -147,7 +151,7 @@ impl OwnNode {
         task: &str,
         (stream, origin): (Stream, Origin),
         follow: bool,
-    ) -> LocalResult<Pieces> {
+    ) -> NodeApiResult<FileStream> {
         self.check_task(alloc, task, format!("unknown task name \"{task}\""))?;
         let at_end = if follow {
             AtEnd::Wait(self.node.ended(alloc.as_str(), task)?.boxed())
@@ -159,25 +163,25 @@ impl OwnNode {
             Origin::Start(offset) => LogOrigin::Start(offset),
             Origin::End(offset) => LogOrigin::End(offset),
         };
-        let log = Follow::open(&dir, task, stream, origin, at_end)
-            .await
-            .map_err(|error| broken(&format!("open the log of task {task} in alloc {alloc}"), &error))?;
-        let pieces = futures::stream::try_unfold(log, |log: Follow| async move {
-            let next = log.next().await.map_err(|error| broken("read the log", &error))?;
-            Ok(next.map(|(piece, log)| {
-                let data = Bytes::from(piece.data);
-                let file = format!("alloc/logs/{}", piece.file);
-                (Piece { file, offset: piece.offset, data, event: String::new() }, log)
+        let log = Follow::open(&dir, task, stream, origin, at_end).await.map_err(|error| {
+            io_error(&format!("open the log of task {task} in alloc {alloc}"), &error)
+        })?;
+        let chunks = futures::stream::try_unfold(log, |log: Follow| async move {
+            let next = log.next().await.map_err(|error| io_error("read the log", &error))?;
+            Ok(next.map(|(chunk, log)| {
+                let data = Bytes::from(chunk.data);
+                let file = format!("alloc/logs/{}", chunk.file);
+                (FileChunk { file, offset: chunk.offset, data, event: String::new() }, log)
             }))
         });
-        Ok(pieces.boxed())
+        Ok(chunks.boxed())
     }
 
-    async fn open_exec(&self, alloc: &AllocId, request: ExecRequest) -> LocalResult<ExecSession> {
+    async fn open_exec(&self, alloc: &AllocId, request: ExecRequest) -> NodeApiResult<ExecSession> {
         self.check_task(alloc, &request.task, "task not found".to_owned())?;
         if !self.allows_exec {
             let text = "exec is disabled on this node (`client { disable_remote_exec = true }`)";
-            return Err(NodeApiError { kind: Kind::Denied, text: text.to_owned() });
+            return Err(NodeApiError { kind: ErrorKind::Denied, text: text.to_owned() });
         }
         let size = request.tty.then_some(TerminalSize { width: 80, height: 24 });
         let wanted = DriverRequest {
@@ -187,13 +191,13 @@ impl OwnNode {
             ..DriverRequest::default()
         };
         let session = self.node.exec(alloc.as_str(), &request.task, &wanted).await?;
-        let (input, mut told) = mpsc::channel(16);
-        let (tell, output) = mpsc::channel(16);
+        let (input, mut input_rx) = mpsc::channel(16);
+        let (output_tx, output) = mpsc::channel(16);
         let (mut to_task, mut from_task) = (session.input, session.output);
         let stop = self.tasks.stop_token();
         self.tasks.spawn("exec", async move {
             let pass_input = async move {
-                while let Some(input) = told.recv().await {
+                while let Some(input) = input_rx.recv().await {
                     let passed = match input {
                         ExecInput::Stdin(bytes) => to_task.write(&bytes).await,
                         ExecInput::Close => to_task.close().await,
@@ -206,7 +210,7 @@ impl OwnNode {
                     }
                 }
                 // Dropping the input closes the command's stdin. The output side reports the exit.
-                drop((told, to_task));
+                drop((input_rx, to_task));
                 std::future::pending::<()>().await;
             };
             let pass_output = async {
@@ -216,7 +220,7 @@ impl OwnNode {
                         ExecEvent::Stderr(bytes) => ExecOutput::Stderr(bytes.into()),
                         ExecEvent::Exited(code) => ExecOutput::Exited(code),
                     };
-                    if tell.send(Ok(output)).await.is_err() {
+                    if output_tx.send(Ok(output)).await.is_err() {
                         break;
                     }
                 }
@@ -226,7 +230,7 @@ impl OwnNode {
                 biased;
                 () = stop.cancelled() => {}
                 // The caller disconnected.
-                () = tell.closed() => {}
+                () = output_tx.closed() => {}
                 () = pass_output => {}
                 () = pass_input => {}
             }
@@ -236,37 +240,38 @@ impl OwnNode {
 }
 
 /// Streams a file in chunks.
-struct Reading {
+struct FileReader {
     file: Arc<File>,
     name: String,
     at: u64,
     /// Remaining byte limit.
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// `None` stops the stream at the end of the file.
-    following: Option<Following>,
+    following: Option<FollowState>,
 }
 
 /// State for following a file past its end.
-struct Following {
+struct FollowState {
     node: Node,
     alloc: AllocId,
     watch: Watch,
     /// Set after an inotify event. The rest of the file is read before checking whether it was
     /// replaced.
-    is_stirred: bool,
+    saw_event: bool,
 }
 
 /// Time a file may be missing while it is being replaced.
-const REPLACED: Duration = Duration::from_millis(250);
+const REPLACE_GRACE: Duration = Duration::from_millis(250);
 
-impl Reading {
-    fn pieces(self) -> Pieces {
+impl FileReader {
+    fn chunks(self) -> FileStream {
         futures::stream::try_unfold(self, Self::next).boxed()
     }
 
-    async fn next(mut self) -> LocalResult<Option<(Piece, Self)>> {
-        let wanted =
-            self.left.map_or(PIECE, |left| PIECE.min(usize::try_from(left).unwrap_or(PIECE)));
+    async fn next(mut self) -> NodeApiResult<Option<(FileChunk, Self)>> {
+        let wanted = self.remaining.map_or(CHUNK_BYTES, |remaining| {
+            CHUNK_BYTES.min(usize::try_from(remaining).unwrap_or(CHUNK_BYTES))
+        });
         loop {
             let (file, at) = (Arc::clone(&self.file), self.at);
             let read = blocking(move || {
@@ -275,25 +280,25 @@ impl Reading {
                 data.truncate(count);
                 Ok(data)
             });
-            let data = read.await.map_err(|error| broken("read the file", &error))?;
+            let data = read.await.map_err(|error| io_error("read the file", &error))?;
             if !data.is_empty() {
                 self.at += data.len() as u64;
-                self.left = self.left.map(|left| left - data.len() as u64);
+                self.remaining = self.remaining.map(|remaining| remaining - data.len() as u64);
                 let (file, data) = (self.name.clone(), data.into());
-                let piece = Piece { file, offset: self.at, data, event: String::new() };
-                return Ok(Some((piece, self)));
+                let chunk = FileChunk { file, offset: self.at, data, event: String::new() };
+                return Ok(Some((chunk, self)));
             }
             let Some(following) = &mut self.following else { return Ok(None) };
-            following.is_stirred = !following.is_stirred;
-            if following.is_stirred {
+            following.saw_event = !following.saw_event;
+            if following.saw_event {
                 let seen = following.watch.changed().await;
-                seen.map_err(|error| broken("watch the file", &error))?;
+                seen.map_err(|error| io_error("watch the file", &error))?;
                 continue;
             }
-            if let Some(event) = self.look_again().await? {
+            if let Some(event) = self.reopen().await? {
                 let (file, event) = (self.name.clone(), event.to_owned());
                 return Ok(Some((
-                    Piece { file, offset: self.at, data: Bytes::new(), event },
+                    FileChunk { file, offset: self.at, data: Bytes::new(), event },
                     self,
                 )));
             }
@@ -302,25 +307,25 @@ impl Reading {
 
     /// Reopens the path to detect deletion, truncation or replacement. Returns the file event to
     /// send, if any.
-    async fn look_again(&mut self) -> LocalResult<Option<&'static str>> {
-        let Some(Following { node, alloc, .. }) = &self.following else { return Ok(None) };
+    async fn reopen(&mut self) -> NodeApiResult<Option<&'static str>> {
+        let Some(FollowState { node, alloc, .. }) = &self.following else { return Ok(None) };
         let mut opened = node.open(alloc.as_str(), &self.name).await;
         if opened.is_err() {
-            tokio::time::sleep(REPLACED).await;
+            tokio::time::sleep(REPLACE_GRACE).await;
             opened = node.open(alloc.as_str(), &self.name).await;
         }
         let Ok(opened) = opened.map(|opened| opened.file) else {
             self.following = None;
             return Ok(Some("file deleted"));
         };
-        let failed = |error: std::io::Error| broken("stat the file", &error);
+        let failed = |error: std::io::Error| io_error("stat the file", &error);
         let (now, before) =
             (opened.metadata().map_err(failed)?, self.file.metadata().map_err(failed)?);
         if now.ino() == before.ino() && now.len() >= self.at {
             return Ok(None);
         }
-        let watch = watch(&opened).map_err(|error| broken("watch the file", &error))?;
-        self.following = self.following.take().map(|following| Following { watch, ..following });
+        let watch = watch(&opened).map_err(|error| io_error("watch the file", &error))?;
+        self.following = self.following.take().map(|following| FollowState { watch, ..following });
         (self.file, self.at) = (Arc::new(opened), 0);
         Ok(Some("file truncated"))
     }
@@ -333,7 +338,7 @@ fn watch(file: &File) -> std::io::Result<Watch> {
     Ok(watch)
 }
 
-impl Local for OwnNode {
+impl NodeApi for LocalNodeApi {
     fn is(&self, node: &NodeId) -> bool {
         self.node.node().id == *node
     }
@@ -342,15 +347,19 @@ impl Local for OwnNode {
         self.node.alloc(alloc.as_str()).is_ok()
     }
 
-    fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, LocalResult<Value>> {
-        async move { self.about_alloc(&id, request).await }.boxed()
+    fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
+        async move { self.handle_alloc_request(&id, request).await }.boxed()
     }
 
-    fn node(&self, request: NodeRequest) -> BoxFuture<'_, LocalResult<Value>> {
-        self.about_itself(request).boxed()
+    fn node(&self, request: NodeRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
+        self.handle_node_request(request).boxed()
     }
 
-    fn read(&self, alloc: AllocId, request: ReadRequest) -> BoxFuture<'_, LocalResult<Pieces>> {
+    fn read(
+        &self,
+        alloc: AllocId,
+        request: ReadRequest,
+    ) -> BoxFuture<'_, NodeApiResult<FileStream>> {
         async move { self.open(&alloc, request).await }.boxed()
     }
 
@@ -358,18 +367,18 @@ impl Local for OwnNode {
         &self,
         alloc: AllocId,
         request: ExecRequest,
-    ) -> BoxFuture<'_, LocalResult<ExecSession>> {
+    ) -> BoxFuture<'_, NodeApiResult<ExecSession>> {
         async move { self.open_exec(&alloc, request).await }.boxed()
     }
 
-    fn gauges(&self) -> BoxFuture<'_, LocalResult<Vec<Gauge>>> {
+    fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>> {
         async move { Ok(self.node.gauges().await?) }.boxed()
     }
 
-    fn images(&self) -> LocalResult<&dyn Images> {
-        let images = self.images.as_ref().map(|images| -> &dyn Images { images });
+    fn images(&self) -> NodeApiResult<&dyn ImageApi> {
+        let images = self.images.as_ref().map(|images| -> &dyn ImageApi { images });
         images.ok_or_else(|| NodeApiError {
-            kind: Kind::NotFound,
+            kind: ErrorKind::NotFound,
             text: "this node has no image store".to_owned(),
         })
     }

@@ -4,10 +4,10 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use stead_sys::command::command;
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 
 /// Sends `state`, such as `READY=1`.
-pub(crate) fn tell(state: &str) {
+pub(crate) fn send(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|socket| socket.send_to(state.as_bytes(), &path));
     if let Err(error) = sent {
@@ -19,29 +19,29 @@ pub(crate) fn tell(state: &str) {
 ///
 /// Tasks belong to no systemd unit. systemd would kill them last, after the network is down, and
 /// would wait in vain for processes that it must not kill.
-pub(crate) async fn machine_stops() -> bool {
+pub(crate) async fn is_host_shutting_down() -> bool {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return false;
     }
-    let mut asked = tokio::process::Command::from(command("systemctl"));
-    let asked = asked.arg("is-system-running").kill_on_drop(true).output();
-    let said = tokio::time::timeout(Duration::from_secs(5), asked).await;
-    said.is_ok_and(|said| said.is_ok_and(|said| said.stdout.starts_with(b"stopping")))
+    let mut query = tokio::process::Command::from(command("systemctl"));
+    let query = query.arg("is-system-running").kill_on_drop(true).output();
+    let output = tokio::time::timeout(Duration::from_secs(5), query).await;
+    output.is_ok_and(|output| output.is_ok_and(|output| output.stdout.starts_with(b"stopping")))
 }
 
 /// Pings the systemd watchdog twice per interval (`sd_watchdog_enabled(3)`). systemd restarts the
 /// agent if the runtime hangs and the pings stop.
-pub(crate) fn watch(tasks: &Tasks) {
-    let asked = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let Some(interval) = asked("WATCHDOG_USEC").filter(|interval| *interval > 0) else { return };
-    if asked("WATCHDOG_PID").is_some_and(|pid| pid != u64::from(std::process::id())) {
+pub(crate) fn spawn_watchdog(tasks: &TaskSet) {
+    let query = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let Some(interval) = query("WATCHDOG_USEC").filter(|interval| *interval > 0) else { return };
+    if query("WATCHDOG_PID").is_some_and(|pid| pid != u64::from(std::process::id())) {
         return;
     }
     let stop = tasks.stop_token();
     tasks.spawn("watchdog", async move {
         let half = Duration::from_micros(interval / 2);
         while stop.run_until_cancelled(tokio::time::sleep(half)).await.is_some() {
-            tell("WATCHDOG=1");
+            send("WATCHDOG=1");
         }
     });
 }

@@ -6,7 +6,7 @@ use stead_image::{Auth, Reference, docker_login};
 
 /// Registry credentials: a username and password, or a token.
 #[derive(Default)]
-pub struct Login {
+pub struct RegistryCredentials {
     /// Username for basic authentication.
     pub username: String,
     /// Password for basic authentication.
@@ -15,7 +15,7 @@ pub struct Login {
     pub token: String,
 }
 
-impl std::fmt::Debug for Login {
+impl std::fmt::Debug for RegistryCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Login").field("username", &self.username).finish_non_exhaustive()
     }
@@ -23,15 +23,20 @@ impl std::fmt::Debug for Login {
 
 /// Returns the credentials in docker's `config.json` for the registry of `image`. Returns `None` if
 /// there is no entry or the image is not from a registry.
-pub fn from_docker_config(config: &[u8], image: &str) -> anyhow::Result<Option<Login>> {
+pub fn from_docker_config(
+    config: &[u8],
+    image: &str,
+) -> anyhow::Result<Option<RegistryCredentials>> {
     let reference: Reference = image.parse()?;
     let Reference::Registry(name) = reference else { return Ok(None) };
     let found = docker_login(config, name.registry());
     Ok(match found.with_context(|| format!("registry {}", name.registry()))? {
         Auth::Configured | Auth::Anonymous => None,
         Auth::Basic { username, password } => {
-            Some(Login { username, password, token: String::new() })
+            Some(RegistryCredentials { username, password, token: String::new() })
         }
-        Auth::Bearer(token) => Some(Login { token, ..Login::default() }),
+        Auth::Bearer(token) => {
+            Some(RegistryCredentials { token, ..RegistryCredentials::default() })
+        }
     })
 }

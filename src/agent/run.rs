@@ -9,53 +9,55 @@ use std::time::Duration;
 use anyhow::Context as _;
 use stead_client::fingerprint;
 use stead_driver::become_subreaper;
-use stead_sys::tasks::{self, Stop};
+use stead_sys::tasks::{self, CancellationToken};
 use stead_sys::{open_files, remove_tree};
 use stead_template::InterfaceAddress;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::build::{self, Fate};
-use super::cluster::SERVERS;
-use super::config::{self, Config, Machine, Options};
+use super::build::{self, ShutdownMode};
+use super::cluster::SERVERS_FILE;
+use super::config::{self, Config, HostFacts, Options};
 use super::{dev_cleanup, logging, notify};
 
 /// Time each subsystem has to stop.
-const GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Minimum open file limit.
-const LEAST_FILES: u64 = 1024;
+const MIN_OPEN_FILES: u64 = 1024;
 
 /// Runs an agent until it receives a termination signal.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let mut config = settle(options)?;
+    let mut config = load_config(options)?;
     if options.end_tasks {
-        leave_foreign_addresses(&mut config);
+        drop_unavailable_addresses(&mut config);
     }
-    logging::begin(&config);
+    logging::init(&config);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    let most = open_files::raise_limit().context("failed to raise the open file limit")?;
+    let limit = open_files::raise_limit().context("failed to raise the open file limit")?;
     // An agent that runs out of descriptors would mistake running tasks for dead ones.
     anyhow::ensure!(
-        most >= LEAST_FILES,
-        "the open file limit is {most}, but the agent needs at least {LEAST_FILES}; hint: \
+        limit >= MIN_OPEN_FILES,
+        "the open file limit is {limit}, but the agent needs at least {MIN_OPEN_FILES}; hint: \
          raise it with `ulimit -n`, or `LimitNOFILE` in the systemd unit"
     );
     // Must precede the first thread. The task of a crashed shim is reparented to this process.
     become_subreaper().context("failed to become a child subreaper")?;
     let ephemeral = config.ephemeral.then(|| config.data_dir.clone());
     let runtime = tasks::runtime().context("failed to start the async runtime")?;
-    if ephemeral.as_ref().is_some_and(|own| end_left(own, options, &runtime) == Left::Interrupted) {
+    if ephemeral.as_ref().is_some_and(|dev_dir| {
+        clean_up_dev_agents(dev_dir, options, &runtime) == CleanupOutcome::Interrupted
+    }) {
         return Ok(());
     }
-    let result = runtime.block_on(live(config, options.end_tasks));
+    let result = runtime.block_on(run_until_signal(config, options.end_tasks));
     let result = if options.end_tasks {
         result.context("failed to stop the tasks of this node (its agent must not be running)")
     } else {
         result
     };
-    tasks::shut_down(runtime, GRACE);
+    tasks::shut_down(runtime, SHUTDOWN_GRACE);
     // The agent's own error takes precedence. An agent that failed to start may have created no
     // directory.
     result.and(ephemeral.map_or(Ok(()), |dir| {
@@ -65,30 +67,32 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 
 /// Result of cleaning up after killed `-dev` agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Left {
+enum CleanupOutcome {
     /// Everything was removed, or the failures were logged.
-    Settled,
+    Done,
     /// A termination signal arrived during the cleanup.
     Interrupted,
 }
 
 /// Stops the tasks and removes the directories of killed `-dev` agents.
-fn end_left(own: &Path, options: &Options, runtime: &Runtime) -> Left {
-    for dir in dev_cleanup::beside(own) {
+fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> CleanupOutcome {
+    for dir in dev_cleanup::abandoned_dirs(dev_dir) {
         tracing::info!(dir = %dir.display(), "stopping the tasks of a killed -dev agent");
-        let left = Options { data_dir: Some(dir.clone()), ..options.clone() };
-        let ended = settle(&left).and_then(|config| {
+        let dev_options = Options { data_dir: Some(dir.clone()), ..options.clone() };
+        let stopped = load_config(&dev_options).and_then(|config| {
             // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
             let config = Config { http_port: 0, rpc_port: 0, ..config };
-            runtime.block_on(live(config, true))
+            runtime.block_on(run_until_signal(config, true))
         });
-        match ended.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
-            Err(error) if error.is::<Interrupted>() => return Left::Interrupted,
-            Err(error) => tracing::warn!(error = %format!("{error:#}"), "failed to clean up after a killed -dev agent"),
+        match stopped.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
+            Err(error) if error.is::<Interrupted>() => return CleanupOutcome::Interrupted,
+            Err(error) => {
+                tracing::warn!(error = %format!("{error:#}"), "failed to clean up after a killed -dev agent");
+            }
             Ok(()) => {}
         }
     }
-    Left::Settled
+    CleanupOutcome::Done
 }
 
 /// A termination signal arrived while tasks were being stopped.
@@ -98,7 +102,7 @@ struct Interrupted;
 
 /// Summary of a valid configuration.
 #[derive(Debug, Clone)]
-pub struct Checked {
+pub struct ConfigReport {
     /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// Problems that would prevent startup on this host, but not necessarily on another.
@@ -110,44 +114,44 @@ pub struct Checked {
 }
 
 /// Validates the configuration without starting an agent.
-pub fn check(options: &Options) -> anyhow::Result<Checked> {
-    let config = settle(options)?;
+pub fn check(options: &Options) -> anyhow::Result<ConfigReport> {
+    let config = load_config(options)?;
     build::check_certificates(&config)?;
-    let (obstacles, around) = (foreign_addresses(&config), look_around(&config));
+    let (obstacles, warnings_for_host) = (unavailable_addresses(&config), host_warnings(&config));
     let Config { mut warnings, http_port, rpc_port, data_dir, .. } = config;
-    warnings.extend(around);
-    Ok(Checked { warnings, obstacles, ports: [http_port, rpc_port], data_dir })
+    warnings.extend(warnings_for_host);
+    Ok(ConfigReport { warnings, obstacles, ports: [http_port, rpc_port], data_dir })
 }
 
 /// Returns an error message for each bind address that this host does not have, such as after an IP
 /// change.
-fn foreign_addresses(config: &Config) -> Vec<String> {
+fn unavailable_addresses(config: &Config) -> Vec<String> {
     let wanted: BTreeSet<IpAddr> =
         config.http_bind.iter().copied().chain(build::rpc_address(config)).collect();
-    let told = |address| {
+    let message = |address| {
         format!(
             "this host has no address {address} to listen on; hint: change `bind_addr` or \
              `addresses`"
         )
     };
-    wanted.into_iter().filter(|address| is_foreign(*address)).map(told).collect()
+    wanted.into_iter().filter(|address| is_unavailable(*address)).map(message).collect()
 }
 
 /// Drops unavailable bind addresses, so that an agent can still stop its tasks after an IP change.
-fn leave_foreign_addresses(config: &mut Config) {
-    config.http_bind.retain(|address| !is_foreign(*address));
-    if is_foreign(config.rpc_bind) {
+fn drop_unavailable_addresses(config: &mut Config) {
+    config.http_bind.retain(|address| !is_unavailable(*address));
+    if is_unavailable(config.rpc_bind) {
         config.rpc_bind = Ipv4Addr::LOCALHOST.into();
     }
 }
 
-fn is_foreign(address: IpAddr) -> bool {
+fn is_unavailable(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0))
         .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
 /// Returns warnings for settings that conflict with the current state of the host.
-fn look_around(config: &Config) -> Vec<String> {
+fn host_warnings(config: &Config) -> Vec<String> {
     let Some(node) = config.client.as_ref().map(|client| &client.node) else { return Vec::new() };
     let missing = node.host_volumes.iter().filter(|(_, volume)| !volume.path.exists());
     let mut found: Vec<String> = missing
@@ -157,13 +161,13 @@ fn look_around(config: &Config) -> Vec<String> {
         .collect();
     let Some(network) = &node.network else { return found };
     let subnet = network.settings.subnet_v4;
-    let is_in_it = |address: &InterfaceAddress| match address.address {
+    let overlaps_subnet = |address: &InterfaceAddress| match address.address {
         IpAddr::V4(ip) => {
             address.interface != network.bridge && subnet.overlaps(ip, address.prefix)
         }
         IpAddr::V6(_) => false,
     };
-    found.extend(fingerprint::addresses().iter().filter(|one| is_in_it(one)).map(|one| {
+    found.extend(fingerprint::addresses().iter().filter(|one| overlaps_subnet(one)).map(|one| {
         format!(
             "interface `{}` has address {} in {subnet}, so bridge networking is unavailable; \
              hint: set a different `client {{ bridge_network_subnet }}`",
@@ -173,23 +177,23 @@ fn look_around(config: &Config) -> Vec<String> {
     found
 }
 
-fn settle(options: &Options) -> anyhow::Result<Config> {
+fn load_config(options: &Options) -> anyhow::Result<Config> {
     let files = config::read::read(&options.config)?;
     let hostname = nix::unistd::gethostname().context("failed to read the hostname")?;
     // Skip variables that are not valid UTF-8.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let machine = Machine {
+    let machine = HostFacts {
         hostname: hostname.to_string_lossy().into_owned(),
-        temporary: dev_cleanup::own(),
+        temporary: dev_cleanup::dev_dir(),
         environment,
         is_root: nix::unistd::geteuid().is_root(),
         addresses: LazyCell::new(fingerprint::addresses),
-        knows_servers: |data| data.join(SERVERS).exists(),
+        knows_servers: |data| data.join(SERVERS_FILE).exists(),
     };
-    let mut config = config::settle(&files, options, &machine)?;
-    config.warnings.extend(build::ending_certificates(&config));
+    let mut config = config::resolve(&files, options, &machine)?;
+    config.warnings.extend(build::certificate_expiry_warnings(&config));
     Ok(config)
 }
 
@@ -208,7 +212,7 @@ impl Hangup {
         Ok(Self(Some(signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?)))
     }
 
-    async fn heard(&mut self) {
+    async fn recv(&mut self) {
         match &mut self.0 {
             Some(signal) => {
                 signal.recv().await;
@@ -218,25 +222,25 @@ impl Hangup {
     }
 }
 
-async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
+async fn run_until_signal(config: Config, end_tasks: bool) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
     let mut hangup = Hangup::listen()?;
-    let stop = Stop::new();
+    let stop = CancellationToken::new();
     let has_run = config.client.as_ref().is_some_and(|client| client.node.state_dir.exists());
     if end_tasks && !has_run {
         tracing::info!("no tasks have run on this node");
         return Ok(());
     }
-    let is_kept = !config.ephemeral;
-    let begun = async {
+    let is_persistent = !config.ephemeral;
+    let startup = async {
         tokio::select! {
-            built = Box::pin(build::build(config, &stop)) => built.map(Some),
+            agent = Box::pin(build::build(config, &stop)) => agent.map(Some),
             _ = terminate.recv() => Ok(None),
             _ = interrupt.recv() => Ok(None),
         }
     };
-    let Some(mut built) = begun.await? else {
+    let Some(mut agent) = startup.await? else {
         // A partial startup looks like a crash, which the next agent recovers from.
         tracing::info!("interrupted during startup");
         stop.cancel();
@@ -244,23 +248,23 @@ async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
     };
     if end_tasks {
         tracing::info!("stopping all tasks on this node");
-        built.decide(Fate::Ends);
+        agent.decide(ShutdownMode::Ends);
         return tokio::select! {
             // Only a signal cancels the shutdown. The next run resumes it.
-            () = built.shutdown(GRACE) => Ok(()),
+            () = agent.shutdown(SHUTDOWN_GRACE) => Ok(()),
             _ = terminate.recv() => Err(Interrupted.into()),
             _ = interrupt.recv() => Err(Interrupted.into()),
         };
     }
-    tracing::info!(http = %built.http_address, "stead is running");
-    notify::tell("READY=1");
-    notify::watch(&built.tasks);
+    tracing::info!(http = %agent.http_address, "stead is running");
+    notify::send("READY=1");
+    notify::spawn_watchdog(&agent.tasks);
     let reason = loop {
         tokio::select! {
             _ = terminate.recv() => break "SIGTERM",
             _ = interrupt.recv() => break "SIGINT",
-            () = hangup.heard() => {
-                if !is_kept {
+            () = hangup.recv() => {
+                if !is_persistent {
                     // The terminal of a `-dev` agent was closed.
                     break "SIGHUP";
                 }
@@ -269,18 +273,18 @@ async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
             }
         }
     };
-    notify::tell("STOPPING=1");
-    let ends = if !is_kept {
+    notify::send("STOPPING=1");
+    let effect = if !is_persistent {
         "all tasks stop too"
-    } else if notify::machine_stops().await {
-        built.decide(Fate::Pauses);
+    } else if notify::is_host_shutting_down().await {
+        agent.decide(ShutdownMode::Pauses);
         "tasks stop now and restart when the host boots"
     } else {
         "tasks keep running"
     };
-    tracing::info!(reason, "stead is shutting down; {ends}");
+    tracing::info!(reason, "stead is shutting down; {effect}");
     tokio::select! {
-        () = built.shutdown(GRACE) => {}
+        () = agent.shutdown(SHUTDOWN_GRACE) => {}
         _ = terminate.recv() => tracing::warn!("received a second signal; exiting immediately"),
         _ = interrupt.recv() => tracing::warn!("received a second signal; exiting immediately"),
     }

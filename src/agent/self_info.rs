@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value, json};
 use stead_api::admission::JobLimits;
-use stead_client::Local;
-use stead_http::{Acl, Contact, Facts, Telemetry};
+use stead_client::ClientEndpoint;
+use stead_http::{Acl, AgentInfoSource, LeaderContact, Telemetry};
 use stead_model::{NOMAD_VERSION, NodeId};
 use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
 use stead_server::Server;
@@ -17,31 +17,35 @@ use super::config::Config;
 use super::logging;
 
 /// A server without contact for this long is reported as failed.
-const LOST: Duration = Duration::from_secs(5);
+const MEMBER_FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Describes the running agent to the HTTP API.
 #[derive(Debug)]
-pub(crate) struct AgentFacts {
+pub(crate) struct AgentInfo {
     config: Config,
     raft: Option<RaftHandle>,
     node: Option<NodeId>,
     /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
-    own: Mutex<Own>,
+    self_response: Mutex<CachedSelf>,
 }
 
 /// The cached response and the inputs it was built from.
 #[derive(Debug, Default)]
-struct Own {
+struct CachedSelf {
     members: Vec<MemberStatus>,
     leader: String,
-    answer: Option<Arc<Value>>,
+    response: Option<Arc<Value>>,
 }
 
-impl AgentFacts {
-    pub(crate) fn new(config: Config, server: Option<&Server>, node: Option<&Local>) -> Self {
+impl AgentInfo {
+    pub(crate) fn new(
+        config: Config,
+        server: Option<&Server>,
+        node: Option<&ClientEndpoint>,
+    ) -> Self {
         let raft = server.map(|server| server.raft().clone());
         let node = node.map(|node| node.node().id.clone());
-        Self { config, raft, node, own: Mutex::default() }
+        Self { config, raft, node, self_response: Mutex::default() }
     }
 
     fn host_port(address: &str) -> (String, u64) {
@@ -83,7 +87,7 @@ impl AgentFacts {
         self.raft.as_ref().map(RaftHandle::members).unwrap_or_default()
     }
 
-    fn own(&self, members: &[MemberStatus]) -> Value {
+    fn self_response(&self, members: &[MemberStatus]) -> Value {
         let c = &self.config;
         let (http, http_port) = Self::host_port(&c.http_advertise);
         let id = self.raft.as_ref().map(RaftHandle::id);
@@ -131,45 +135,46 @@ impl AgentFacts {
 /// Builds the `ACL` section as Nomad reports it by default: token TTL bounds of 0 and cache TTLs of
 /// 30 s.
 fn acl(acl: Option<Acl>) -> Value {
-    const REMEMBERED: i64 = 30_000_000_000;
+    const CACHE_TTL_NS: i64 = 30_000_000_000;
     json!({
         "Enabled": acl.is_some(),
-        "TokenTTL": REMEMBERED,
-        "PolicyTTL": REMEMBERED,
-        "RoleTTL": REMEMBERED,
+        "TokenTTL": CACHE_TTL_NS,
+        "PolicyTTL": CACHE_TTL_NS,
+        "RoleTTL": CACHE_TTL_NS,
         "TokenMinExpirationTTL": 0,
         "TokenMaxExpirationTTL": 0,
         "ReplicationToken": "",
     })
 }
 
-impl Facts for AgentFacts {
+impl AgentInfoSource for AgentInfo {
     fn agent_self(&self) -> Arc<Value> {
         let (members, leader) = (self.servers(), self.leader());
-        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answer) = &own.answer
-            && (&own.members, &own.leader) == (&members, &leader)
+        let mut self_response = self.self_response.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(response) = &self_response.response
+            && (&self_response.members, &self_response.leader) == (&members, &leader)
         {
-            return Arc::clone(answer);
+            return Arc::clone(response);
         }
-        let answer = Arc::new(self.own(&members));
-        *own = Own { members, leader, answer: Some(Arc::clone(&answer)) };
-        answer
+        let response = Arc::new(self.self_response(&members));
+        *self_response = CachedSelf { members, leader, response: Some(Arc::clone(&response)) };
+        response
     }
 
     fn members(&self) -> Value {
         // The leader tracks the last contact with each peer. Without a leader, replies to vote
         // requests show which peers are up.
         let progress = self.raft.as_ref().map(RaftHandle::progress).unwrap_or_default();
-        let is_lost = |id: u64| {
+        let is_failed = |id: u64| {
             let silence = progress.get(&id).map(|progress| progress.silence);
-            let is_silent = silence.is_some_and(|time| time.is_none_or(|time| time > LOST));
+            let is_silent =
+                silence.is_some_and(|time| time.is_none_or(|time| time > MEMBER_FAILURE_TIMEOUT));
             let raft = self.raft.as_ref().filter(|raft| raft.id() != id);
             raft.is_some_and(|raft| is_silent || progress.is_empty() && raft.is_away(id))
         };
-        let member = |one: &MemberStatus| {
-            let mut member = self.member(one);
-            if is_lost(one.id) {
+        let member = |status: &MemberStatus| {
+            let mut member = self.member(status);
+            if is_failed(status.id) {
                 member["Status"] = "failed".into();
             }
             member
@@ -195,10 +200,10 @@ impl Facts for AgentFacts {
         }
     }
 
-    fn contact(&self) -> Contact {
+    fn contact(&self) -> LeaderContact {
         let raft = self.raft.as_ref();
         let last = raft.map(RaftHandle::last_contact).unwrap_or_default();
-        Contact { is_leader_known: raft.is_some_and(RaftHandle::is_led), last }
+        LeaderContact { is_leader_known: raft.is_some_and(RaftHandle::is_led), last }
     }
 
     fn peers(&self) -> Vec<String> {
@@ -240,14 +245,14 @@ impl Facts for AgentFacts {
     }
 
     fn config_error(&self, driver: &str, config: &Map<String, Value>) -> Option<String> {
-        stead_driver::flaw(driver, config).map(|error| error.to_string())
+        stead_driver::static_config_error(driver, config).map(|error| error.to_string())
     }
 
     fn region(&self) -> String {
         self.config.region.clone()
     }
 
-    fn log(&self, least: tracing::Level) -> BoxStream<'static, Bytes> {
-        logging::follow(least)
+    fn log(&self, min_level: tracing::Level) -> BoxStream<'static, Bytes> {
+        logging::follow(min_level)
     }
 }

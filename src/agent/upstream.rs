@@ -4,46 +4,46 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use stead_client::upstream::{Question, Told};
-use stead_client::{Desired, Lease, Upstream, UpstreamError};
+use stead_client::upstream::{WatchQuery, WatchResult};
+use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_model::{Allocation, Index, Node, NodeId};
-use stead_server::{NodeAllocs, SeenAllocs, Server, ServerError};
+use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
 use stead_sys::error;
 
-use crate::cluster::rpc::remote_upstream::Servers;
-use crate::cluster::rpc::watch_endpoint::learn;
+use crate::cluster::rpc::remote_upstream::RemoteUpstream;
+use crate::cluster::rpc::watch_endpoint::watch;
 
 /// Calls the server in this process, and forwards writes to the leader when that server is a
 /// follower.
 #[derive(Debug)]
-pub(crate) struct OwnServer {
+pub(crate) struct LocalUpstream {
     server: Server,
     /// `None` if RPC is not configured.
-    others: Option<Servers>,
+    remote: Option<RemoteUpstream>,
     /// Cursor of the last response to the client. Never held across an await.
-    seen: Mutex<SeenAllocs>,
+    cursor: Mutex<AllocCursor>,
 }
 
-impl OwnServer {
-    pub(crate) fn new(server: Server, others: Option<Servers>) -> Self {
-        Self { server, others, seen: Mutex::default() }
+impl LocalUpstream {
+    pub(crate) fn new(server: Server, remote: Option<RemoteUpstream>) -> Self {
+        Self { server, remote, cursor: Mutex::default() }
     }
 
     /// Returns the connection to the leader, unless the local server is the leader.
-    fn leader(&self) -> Option<&Servers> {
-        self.others.as_ref().filter(|_| !self.server.is_leading())
+    fn leader(&self) -> Option<&RemoteUpstream> {
+        self.remote.as_ref().filter(|_| !self.server.is_leading())
     }
 }
 
-fn refused(error: &ServerError) -> UpstreamError {
+fn upstream_error(error: &ServerError) -> UpstreamError {
     UpstreamError { kind: error.kind(), reason: error::chain(error) }
 }
 
-impl Upstream for OwnServer {
+impl Upstream for LocalUpstream {
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
         async move {
-            if let Some(others) = &self.others {
-                others.know(&node);
+            if let Some(remote) = &self.remote {
+                remote.set_secret(&node);
             }
             if let Some(leader) = self.leader() {
                 return leader.register(node).await;
@@ -52,7 +52,7 @@ impl Upstream for OwnServer {
                 .server
                 .register_node(Node::clone(&node))
                 .await
-                .map_err(|error| refused(&error))?;
+                .map_err(|error| upstream_error(&error))?;
             Ok(Lease::from(lease))
         }
         .boxed()
@@ -64,7 +64,8 @@ impl Upstream for OwnServer {
             if let Some(leader) = self.leader() {
                 return leader.heartbeat(&node).await;
             }
-            let lease = self.server.heartbeat(&node).await.map_err(|error| refused(&error))?;
+            let lease =
+                self.server.heartbeat(&node).await.map_err(|error| upstream_error(&error))?;
             Ok(Lease::from(lease))
         }
         .boxed()
@@ -74,14 +75,14 @@ impl Upstream for OwnServer {
         &self,
         node: &NodeId,
         after: Index,
-    ) -> BoxFuture<'_, Result<Desired, UpstreamError>> {
+    ) -> BoxFuture<'_, Result<DesiredAllocs, UpstreamError>> {
         let node = node.clone();
         async move {
-            let seen = *self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-            let NodeAllocs { index, cluster, allocs, seen, term } =
-                self.server.node_allocs(&node, after, seen).await;
-            *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = seen;
-            Ok(Desired { index, cluster, allocs, term, epoch: 0 })
+            let cursor = *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
+            let NodeAllocs { index, cluster, allocs, seen: cursor, term } =
+                self.server.node_allocs(&node, after, cursor).await;
+            *self.cursor.lock().unwrap_or_else(PoisonError::into_inner) = cursor;
+            Ok(DesiredAllocs { index, cluster, allocs, term, epoch: 0 })
         }
         .boxed()
     }
@@ -89,13 +90,13 @@ impl Upstream for OwnServer {
     fn learn(
         &self,
         node: &NodeId,
-        question: Question,
+        query: WatchQuery,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, Told), UpstreamError>> {
+    ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
         let node = node.clone();
         async move {
-            let learned = learn(&self.server, &node, &question, after).await;
-            learned.map_err(|error| refused(&error))
+            let result = watch(&self.server, &node, &query, after).await;
+            result.map_err(|error| upstream_error(&error))
         }
         .boxed()
     }
@@ -110,7 +111,11 @@ impl Upstream for OwnServer {
             if let Some(leader) = self.leader() {
                 return leader.update(&node, allocs).await;
             }
-            self.server.update_allocs(allocs).await.map(drop).map_err(|error| refused(&error))
+            self.server
+                .update_allocs(allocs)
+                .await
+                .map(drop)
+                .map_err(|error| upstream_error(&error))
         }
         .boxed()
     }

@@ -21,15 +21,15 @@ use serde_json::{Map, Value};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodeError {
     path: Vec<String>,
-    why: String,
+    reason: String,
 }
 
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.path.is_empty() {
-            return f.write_str(&self.why);
+            return f.write_str(&self.reason);
         }
-        write!(f, "{}: {}", join(self.path.iter().rev()), self.why)
+        write!(f, "{}: {}", join(self.path.iter().rev()), self.reason)
     }
 }
 
@@ -37,12 +37,12 @@ impl std::error::Error for DecodeError {}
 
 impl de::Error for DecodeError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self { path: Vec::new(), why: message.to_string() }
+        Self { path: Vec::new(), reason: message.to_string() }
     }
 }
 
 impl DecodeError {
-    fn below(mut self, segment: Segment<'_>) -> Self {
+    fn with_parent(mut self, segment: Segment<'_>) -> Self {
         self.path.push(segment.to_string());
         self
     }
@@ -77,7 +77,7 @@ pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {
 }
 
 /// Decodes a JSON value and also returns the full path of each unknown key.
-pub fn from_value_noting<T: DeserializeOwned>(
+pub fn from_value_with_unknown_keys<T: DeserializeOwned>(
     value: Value,
 ) -> Result<(T, Vec<String>), DecodeError> {
     let dropped = RefCell::new(Vec::new());
@@ -136,7 +136,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns the values of the known fields, in the order of `fields`.
-    fn known(self, fields: &'static [&'static str]) -> Result<Entries<'a>, DecodeError> {
+    fn known_fields(self, fields: &'static [&'static str]) -> Result<Entries<'a>, DecodeError> {
         let (path, dropped) = (self.path, self.dropped);
         let object = self.object()?;
         let mut found: Vec<(usize, Value)> = Vec::with_capacity(object.len());
@@ -161,11 +161,11 @@ impl<'a> Decoder<'a> {
         found.dedup_by_key(|(slot, _)| *slot);
         let named = |(slot, value): (usize, Value)| (Cow::Borrowed(fields[slot]), value);
         let entries: Vec<Entry> = found.into_iter().map(named).collect();
-        Ok(Entries { left: entries.into_iter(), current: None, path, dropped })
+        Ok(Entries { remaining: entries.into_iter(), current: None, path, dropped })
     }
 }
 
-fn unexpected(value: &Value, wanted: &str) -> DecodeError {
+fn unexpected(value: &Value, expected: &str) -> DecodeError {
     let found = match value {
         Value::Null => "null",
         Value::Bool(_) => "a bool",
@@ -174,7 +174,7 @@ fn unexpected(value: &Value, wanted: &str) -> DecodeError {
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     };
-    de::Error::custom(format!("found {found}, expected {wanted}"))
+    de::Error::custom(format!("found {found}, expected {expected}"))
 }
 
 /// Decodes `null` as the zero value and delegates everything else to `serde_json`.
@@ -255,7 +255,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
             other => return Err(unexpected(&other, "a list")),
         };
         visitor.visit_seq(Items {
-            left: items.into_iter().enumerate(),
+            remaining: items.into_iter().enumerate(),
             path: self.path,
             dropped: self.dropped,
         })
@@ -282,7 +282,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
         let (path, dropped) = (self.path, self.dropped);
         let free = self.object()?.into_iter().map(|(key, value)| (Cow::Owned(key), value));
         let entries: Vec<Entry> = free.collect();
-        visitor.visit_map(Entries { left: entries.into_iter(), current: None, path, dropped })
+        visitor.visit_map(Entries { remaining: entries.into_iter(), current: None, path, dropped })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -291,7 +291,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        visitor.visit_map(self.known(fields)?)
+        visitor.visit_map(self.known_fields(fields)?)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -313,7 +313,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
 }
 
 struct Items<'a> {
-    left: std::iter::Enumerate<std::vec::IntoIter<Value>>,
+    remaining: std::iter::Enumerate<std::vec::IntoIter<Value>>,
     path: Option<&'a Path<'a>>,
     dropped: Option<&'a RefCell<Vec<String>>>,
 }
@@ -325,16 +325,16 @@ impl<'de> SeqAccess<'de> for Items<'_> {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, DecodeError> {
-        let Some((number, value)) = self.left.next() else { return Ok(None) };
+        let Some((number, value)) = self.remaining.next() else { return Ok(None) };
         let segment = Segment::Item(number);
         let path = Path { parent: self.path, segment };
         seed.deserialize(Decoder { value, path: Some(&path), dropped: self.dropped })
             .map(Some)
-            .map_err(|error| error.below(segment))
+            .map_err(|error| error.with_parent(segment))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.left.len())
+        Some(self.remaining.len())
     }
 }
 
@@ -342,7 +342,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
 type Entry = (Cow<'static, str>, Value);
 
 struct Entries<'a> {
-    left: std::vec::IntoIter<Entry>,
+    remaining: std::vec::IntoIter<Entry>,
     current: Option<Entry>,
     path: Option<&'a Path<'a>>,
     dropped: Option<&'a RefCell<Vec<String>>>,
@@ -355,7 +355,7 @@ impl<'de> MapAccess<'de> for Entries<'_> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, DecodeError> {
-        self.current = self.left.next();
+        self.current = self.remaining.next();
         let Some((key, _)) = &self.current else { return Ok(None) };
         let key: StrDeserializer<'_, DecodeError> = (&**key).into_deserializer();
         seed.deserialize(key).map(Some)
@@ -369,7 +369,7 @@ impl<'de> MapAccess<'de> for Entries<'_> {
         let segment = Segment::Key(&key);
         let path = Path { parent: self.path, segment };
         seed.deserialize(Decoder { value, path: Some(&path), dropped: self.dropped })
-            .map_err(|error| error.below(segment))
+            .map_err(|error| error.with_parent(segment))
     }
 }
 
@@ -420,14 +420,14 @@ mod tests {
     }
 
     #[test]
-    fn dropped_keys_are_told_with_their_path() {
+    fn unknown_keys_are_reported_with_their_path() {
         let body = json!({"Idd": 1, "Inner": [{}, {"Nmae": "x"}], "Meta": {"free": "x"}});
-        let (_, dropped) = from_value_noting::<Outer>(body).unwrap();
+        let (_, dropped) = from_value_with_unknown_keys::<Outer>(body).unwrap();
         assert_eq!(dropped, ["Idd", "Inner[1].Nmae"]);
     }
 
     #[test]
-    fn an_error_names_the_place() {
+    fn errors_include_the_path() {
         let error = from_value::<Outer>(json!({"inner": [{"count": "30s"}]})).unwrap_err();
         assert_eq!(error.to_string(), "Inner[0].Count: invalid type: string \"30s\", expected i64");
         let error = from_value::<Outer>(json!({"inner": {"a": 1}})).unwrap_err();

@@ -11,7 +11,7 @@ use regex::Regex;
 pub fn compile(text: &str) -> Result<Regex, String> {
     let prefix = "error parsing regexp";
     match Regex::new(text) {
-        Ok(regex) => match repeated_too_often(text) {
+        Ok(regex) => match excessive_repeat(text) {
             Some(repeat) => Err(format!("{prefix}: invalid repeat count: `{repeat}`")),
             None => Ok(regex),
         },
@@ -23,11 +23,13 @@ fn reason(text: &str, message: &str) -> String {
     let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
     match reason {
         "unclosed group" => format!("missing closing ): `{text}`"),
-        "unclosed character class" => format!("missing closing ]: `{}`", from(text, "[")),
+        "unclosed character class" => format!("missing closing ]: `{}`", suffix_from(text, "[")),
         "unopened group" => format!("unexpected ): `{text}`"),
         _ if text.contains("(?=") => "invalid or unsupported Perl syntax: `(?=`".to_owned(),
         _ if text.contains("(?!") => "invalid or unsupported Perl syntax: `(?!`".to_owned(),
-        _ if text.contains("(?<") => format!("invalid named capture: `{}`", from(text, "(?<")),
+        _ if text.contains("(?<") => {
+            format!("invalid named capture: `{}`", suffix_from(text, "(?<"))
+        }
         _ => match text.find('\\').and_then(|at| text.get(at..at + 2)) {
             Some(escape) if reason.contains("backreference") => {
                 format!("invalid escape sequence: `{escape}`")
@@ -37,12 +39,12 @@ fn reason(text: &str, message: &str) -> String {
     }
 }
 
-fn from<'a>(text: &'a str, mark: &str) -> &'a str {
-    text.rfind(mark).and_then(|at| text.get(at..)).unwrap_or(text)
+fn suffix_from<'a>(text: &'a str, marker: &str) -> &'a str {
+    text.rfind(marker).and_then(|at| text.get(at..)).unwrap_or(text)
 }
 
 /// Returns the first repetition whose count exceeds Go's limit of 1000.
-fn repeated_too_often(text: &str) -> Option<&str> {
+fn excessive_repeat(text: &str) -> Option<&str> {
     static REPEAT: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"\{([0-9]+)(,([0-9]*))?\}").expect("constant pattern is valid")
     });

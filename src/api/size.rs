@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn parses_decimal_and_binary_units() {
         for (text, bytes) in [
             ("1000", Some(1000)),
             ("100GB", Some(100_000_000_000)),

@@ -19,7 +19,7 @@ use stead_model::{Manifest, StoredRow};
 /// Format version. Token secrets are encrypted since version 2, node secrets since version 3.
 const FORMAT: u32 = 3;
 /// Maximum size of one line.
-const LONGEST: u64 = 256 * 1024 * 1024;
+const MAX_LINE_BYTES: u64 = 256 * 1024 * 1024;
 
 /// An unusable snapshot file.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,9 @@ pub enum SnapshotError {
     #[error("not a stead snapshot")]
     Other,
     /// The file was written by a newer version.
-    #[error("unsupported snapshot format {0}: this binary supports formats up to {FORMAT}; upgrade stead")]
+    #[error(
+        "unsupported snapshot format {0}: this binary supports formats up to {FORMAT}; upgrade stead"
+    )]
     Newer(u32),
     /// The file is truncated or modified.
     #[error("corrupt snapshot: {0}")]
@@ -122,7 +124,7 @@ impl<R: Read> Snapshot<R> {
         }
     }
 
-    fn end(&self, tally: Tally) -> Option<SnapshotError> {
+    fn verify(&self, tally: Tally) -> Option<SnapshotError> {
         if tally.tables != self.manifest.tables {
             return Some(damaged(&"row counts do not match the manifest"));
         }
@@ -137,7 +139,7 @@ impl<R: Read> Iterator for Snapshot<R> {
     fn next(&mut self) -> Option<Self::Item> {
         let mut tally = self.tally.take()?;
         let line = match next_line(&mut self.lines) {
-            Ok(line) if line.is_empty() => return self.end(tally).map(Err),
+            Ok(line) if line.is_empty() => return self.verify(tally).map(Err),
             Ok(line) => line,
             Err(error) => return Some(Err(damaged(&error))),
         };
@@ -154,7 +156,7 @@ impl<R: Read> Iterator for Snapshot<R> {
 /// Returns the next line with its newline, or an empty vector at the end of the file.
 fn next_line(lines: &mut impl io::BufRead) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
-    lines.take(LONGEST).read_until(b'\n', &mut line)?;
+    lines.take(MAX_LINE_BYTES).read_until(b'\n', &mut line)?;
     if line.last().is_some_and(|last| *last != b'\n') {
         return Err(io::Error::other("unterminated line"));
     }
@@ -168,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    fn written(rows: &[StoredRow]) -> Vec<u8> {
+    fn encode(rows: &[StoredRow]) -> Vec<u8> {
         let mut file = Vec::new();
         let manifest = Manifest { index: 7, ..Manifest::default() };
         write(&mut file, manifest, || rows.iter().cloned()).unwrap();
@@ -189,12 +191,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read_and_nothing_else(
+        fn round_trips_and_detects_corruption(
             keys in proptest::collection::vec(".*", 0..6),
             (at, flip) in (any::<prop::sample::Index>(), 1_u8..),
         ) {
             let rows: Vec<StoredRow> = keys.iter().map(|key| row(key)).collect();
-            let mut file = written(&rows);
+            let mut file = encode(&rows);
             prop_assert_eq!(&read(&file).unwrap(), &rows);
             let cut = at.index(file.len());
             prop_assert!(read(&file[..cut]).is_err(), "cut at {}", cut);
@@ -205,13 +207,16 @@ mod tests {
     }
 
     #[test]
-    fn it_tells_what_it_is_not() {
+    fn reports_foreign_newer_and_truncated_files() {
         let newer = |format| {
             let mut out = GzEncoder::new(Vec::new(), Compression::fast());
             writeln!(out, "{{\"Format\":{format}}}").unwrap();
             read(&out.finish().unwrap()).unwrap_err().to_string()
         };
-        assert_eq!(newer(9), "unsupported snapshot format 9: this binary supports formats up to 3; upgrade stead");
+        assert_eq!(
+            newer(9),
+            "unsupported snapshot format 9: this binary supports formats up to 3; upgrade stead"
+        );
         assert_eq!(newer(0), "not a stead snapshot");
         assert_eq!(read(b"hello").unwrap_err().to_string(), "not a stead snapshot");
         let mut out = GzEncoder::new(Vec::new(), Compression::fast());

@@ -55,26 +55,26 @@ impl Lock {
 
 impl Variable {
     /// Converts the metadata, without items. A lock that has expired at `now` is omitted.
-    pub fn metadata(of: &VariableMetadata, now: Timestamp) -> Self {
-        let lock = of.lock_at(now).map(|lock| Lock {
+    pub fn metadata(variable: &VariableMetadata, now: Timestamp) -> Self {
+        let lock = variable.lock_at(now).map(|lock| Lock {
             ttl: duration::format(lock.ttl),
             lock_delay: duration::format(lock.lock_delay),
             id: lock.id.clone(),
         });
         Self {
-            namespace: of.key.namespace.as_ref().to_owned(),
-            path: of.key.path.as_ref().to_owned(),
-            create_index: of.create_index,
-            modify_index: of.modify_index,
-            create_time: of.create_time.0,
-            modify_time: of.modify_time.0,
+            namespace: variable.key.namespace.as_ref().to_owned(),
+            path: variable.key.path.as_ref().to_owned(),
+            create_index: variable.create_index,
+            modify_index: variable.modify_index,
+            create_time: variable.create_time.0,
+            modify_time: variable.modify_time.0,
             items: None,
             lock,
         }
     }
 
     /// Converts a variable with its items. A lock that has expired at `now` is omitted.
-    pub fn whole(of: stead_model::Variable, now: Timestamp) -> Self {
-        Self { items: Some(of.items), ..Self::metadata(&of.metadata, now) }
+    pub fn whole(variable: stead_model::Variable, now: Timestamp) -> Self {
+        Self { items: Some(variable.items), ..Self::metadata(&variable.metadata, now) }
     }
 }

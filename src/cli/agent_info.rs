@@ -5,20 +5,20 @@ use serde_json::Value;
 use super::connection::{Connection, failed};
 use super::exit::Outcome;
 use super::output;
-use super::output_format::Form;
+use super::output_format::OutputFormat;
 
 /// Show status information about an agent
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let what = "Error querying agent info";
+    let context = "Error querying agent info";
     let agent: Value =
-        connection.client().get_json("/v1/agent/self", &[]).await.map_err(failed(what))?;
-    if let Some(text) = args.form.of(&agent)? {
+        connection.client().get_json("/v1/agent/self", &[]).await.map_err(failed(context))?;
+    if let Some(text) = args.form.render(&agent)? {
         output::line(text);
         return Ok(0);
     }

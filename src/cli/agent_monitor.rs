@@ -39,10 +39,10 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     query.extend(args.json.then_some(("log_json", "true")));
     query.extend((!node.is_empty()).then_some(("node_id", node.as_str())));
     query.extend(args.server_id.as_deref().map(|id| ("server_id", id)));
-    let what = "Error starting monitor";
-    let mut pieces = client.stream("/v1/agent/monitor", &query).await.map_err(failed(what))?;
-    while let Some(piece) = pieces.next().await.map_err(failed(what))? {
-        output::raw(&piece);
+    let context = "Error starting monitor";
+    let mut chunks = client.stream("/v1/agent/monitor", &query).await.map_err(failed(context))?;
+    while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
+        output::raw(&chunk);
     }
     Ok(0)
 }

@@ -6,15 +6,15 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 /// Flags that the listed commands accept and ignore, with a warning.
-struct Unused {
+struct IgnoredFlags {
     commands: &'static [&'static str],
     switches: &'static [&'static str],
     /// Flags that take a value.
     valued: &'static [&'static str],
 }
 
-const FLAGS: [Unused; 6] = [
-    Unused {
+const IGNORED_FLAGS: [IgnoredFlags; 6] = [
+    IgnoredFlags {
         commands: &["agent"],
         switches: &["log-include-location", "rejoin"],
         valued: &[
@@ -30,13 +30,13 @@ const FLAGS: [Unused; 6] = [
             "retry-max",
         ],
     },
-    Unused {
+    IgnoredFlags {
         commands: &["alloc fs", "alloc restart", "alloc signal", "fs", "operator api"],
         switches: &["verbose"],
         valued: &[],
     },
-    Unused { commands: &["deployment status"], switches: &["ui"], valued: &["wait"] },
-    Unused {
+    IgnoredFlags { commands: &["deployment status"], switches: &["ui"], valued: &["wait"] },
+    IgnoredFlags {
         commands: &[
             "alloc status",
             "eval list",
@@ -55,12 +55,16 @@ const FLAGS: [Unused; 6] = [
         switches: &["ui"],
         valued: &[],
     },
-    Unused { commands: &["job restart"], switches: &[], valued: &["on-error"] },
-    Unused { commands: &["var lock"], switches: &["verbose"], valued: &["backoff", "max-retry"] },
+    IgnoredFlags { commands: &["job restart"], switches: &[], valued: &["on-error"] },
+    IgnoredFlags {
+        commands: &["var lock"],
+        switches: &["verbose"],
+        valued: &["backoff", "max-retry"],
+    },
 ];
 
 /// Nomad's legacy hyphenated commands, which predate subcommands.
-const FORMER: [&str; 7] = [
+const LEGACY_COMMANDS: [&str; 7] = [
     "alloc-status",
     "eval-status",
     "node-drain",
@@ -71,7 +75,7 @@ const FORMER: [&str; 7] = [
 ];
 
 /// Nomad commands that stead does not implement.
-const ABSENT: [&str; 20] = [
+const UNIMPLEMENTED_COMMANDS: [&str; 20] = [
     "action",
     "auth-method",
     "binding-rule",
@@ -95,15 +99,15 @@ const ABSENT: [&str; 20] = [
 ];
 
 /// Returns the unknown subcommand in `error` if it is an unimplemented Nomad command.
-pub(super) fn absent(error: &clap::Error) -> Option<&str> {
+pub(super) fn unimplemented_command(error: &clap::Error) -> Option<&str> {
     match error.get(ContextKind::InvalidSubcommand)? {
-        ContextValue::String(name) if ABSENT.contains(&name.as_str()) => Some(name),
+        ContextValue::String(name) if UNIMPLEMENTED_COMMANDS.contains(&name.as_str()) => Some(name),
         _ => None,
     }
 }
 
 /// Docker commands and their stead equivalents.
-const ELSEWHERE: [(&str, &str); 7] = [
+const DOCKER_COMMANDS: [(&str, &str); 7] = [
     ("ps", "stead job status"),
     ("up", "stead job run FILE"),
     ("down", "stead job stop JOB"),
@@ -114,18 +118,18 @@ const ELSEWHERE: [(&str, &str); 7] = [
 ];
 
 /// Returns the stead equivalent of the unknown subcommand in `error` if it is a Docker command.
-pub(super) fn meant(error: &clap::Error) -> Option<&'static str> {
-    let ContextValue::String(said) = error.get(ContextKind::InvalidSubcommand)? else {
+pub(super) fn docker_equivalent(error: &clap::Error) -> Option<&'static str> {
+    let ContextValue::String(typed) = error.get(ContextKind::InvalidSubcommand)? else {
         return None;
     };
-    ELSEWHERE.iter().find(|(name, _)| name == said).map(|(_, here)| *here)
+    DOCKER_COMMANDS.iter().find(|(name, _)| name == typed).map(|(_, equivalent)| *equivalent)
 }
 
 /// Expands a legacy command in `args` (program name first), such as `node-status` to `node status`.
-pub(super) fn renamed(args: impl IntoIterator<Item = String>) -> Vec<String> {
+pub(super) fn expand_legacy_command(args: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut args: Vec<String> = args.into_iter().collect();
-    let former = args.get(1).filter(|name| FORMER.contains(&name.as_str()));
-    if let Some((noun, verb)) = former.and_then(|name| name.split_once('-')) {
+    let legacy = args.get(1).filter(|name| LEGACY_COMMANDS.contains(&name.as_str()));
+    if let Some((noun, verb)) = legacy.and_then(|name| name.split_once('-')) {
         let words = [noun.to_owned(), verb.to_owned()];
         args.splice(1..2, words);
     }
@@ -134,24 +138,24 @@ pub(super) fn renamed(args: impl IntoIterator<Item = String>) -> Vec<String> {
 
 /// Returns the ignored flags of the command at `path`, and whether each takes a value.
 fn flags(path: &str) -> impl Iterator<Item = (&'static str, bool)> {
-    let of_command = FLAGS.iter().filter(move |flags| flags.commands.contains(&path));
+    let of_command = IGNORED_FLAGS.iter().filter(move |flags| flags.commands.contains(&path));
     of_command.flat_map(|flags| {
         let switches = flags.switches.iter().map(|name| (*name, false));
         switches.chain(flags.valued.iter().map(|name| (*name, true)))
     })
 }
 
-fn below(path: &str, name: &str) -> String {
+fn subcommand_path(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path} {name}") }
 }
 
 /// Adds the ignored flags, hidden, to `command` (at `path`) and its subcommands.
-pub(super) fn taken(command: Command, path: &str) -> Command {
+pub(super) fn with_ignored_flags(command: Command, path: &str) -> Command {
     let names: Vec<String> =
         command.get_subcommands().map(|command| command.get_name().to_owned()).collect();
     let command = names.into_iter().fold(command, |command, name| {
-        let path = below(path, &name);
-        command.mut_subcommand(name, |command| taken(command, &path))
+        let path = subcommand_path(path, &name);
+        command.mut_subcommand(name, |command| with_ignored_flags(command, &path))
     });
     flags(path).fold(command, |command, (name, is_valued)| {
         let action = if is_valued { ArgAction::Append } else { ArgAction::SetTrue };
@@ -160,10 +164,10 @@ pub(super) fn taken(command: Command, path: &str) -> Command {
 }
 
 /// Returns the ignored flags that appear on the command line.
-pub(super) fn given(matches: &ArgMatches) -> Vec<&'static str> {
+pub(super) fn ignored_flags_in(matches: &ArgMatches) -> Vec<&'static str> {
     let (mut path, mut matches) = (String::new(), matches);
     while let Some((name, more)) = matches.subcommand() {
-        (path, matches) = (below(&path, name), more);
+        (path, matches) = (subcommand_path(&path, name), more);
     }
     let is_given = |name: &&str| matches.value_source(name) == Some(ValueSource::CommandLine);
     flags(&path).map(|(name, _)| name).filter(is_given).collect()
@@ -181,36 +185,42 @@ mod tests {
     }
 
     #[test]
-    fn each_belongs_to_a_command() {
-        for path in FLAGS.iter().flat_map(|flags| flags.commands) {
+    fn ignored_flags_belong_to_existing_commands() {
+        for path in IGNORED_FLAGS.iter().flat_map(|flags| flags.commands) {
             let program = Cli::command();
             let found =
                 path.split(' ').try_fold(&program, |command, name| command.find_subcommand(name));
             assert!(found.is_some(), "{path}");
         }
-        taken(Cli::command(), "").debug_assert();
+        with_ignored_flags(Cli::command(), "").debug_assert();
     }
 
     #[test]
-    fn what_has_no_effect_is_named() {
-        let given_of =
-            |text| given(&taken(Cli::command(), "").try_get_matches_from(words(text)).unwrap());
+    fn ignored_flags_are_detected() {
+        let given_of = |text| {
+            ignored_flags_in(
+                &with_ignored_flags(Cli::command(), "").try_get_matches_from(words(text)).unwrap(),
+            )
+        };
         let agent = "stead agent --dev --rejoin --encrypt x";
         assert_eq!(given_of(agent), ["rejoin", "encrypt"]);
         assert!(given_of("stead job run a.hcl").is_empty());
     }
 
     #[test]
-    fn commands_that_come_later_are_known() {
+    fn unimplemented_nomad_commands_are_recognized() {
         let error = |text| Cli::command().try_get_matches_from(words(text)).unwrap_err();
-        assert_eq!(absent(&error("stead volume status")), Some("volume"));
-        assert_eq!(absent(&error("stead operator debug")), Some("debug"));
-        assert_eq!(absent(&error("stead nonsense")), None);
+        assert_eq!(unimplemented_command(&error("stead volume status")), Some("volume"));
+        assert_eq!(unimplemented_command(&error("stead operator debug")), Some("debug"));
+        assert_eq!(unimplemented_command(&error("stead nonsense")), None);
     }
 
     #[test]
-    fn commands_of_before_are_understood() {
-        assert_eq!(renamed(words("stead node-status -self")), words("stead node status -self"));
-        assert_eq!(renamed(words("stead agent-info")), words("stead agent-info"));
+    fn legacy_commands_are_expanded() {
+        assert_eq!(
+            expand_legacy_command(words("stead node-status -self")),
+            words("stead node status -self")
+        );
+        assert_eq!(expand_legacy_command(words("stead agent-info")), words("stead agent-info"));
     }
 }

@@ -23,8 +23,8 @@ pub(super) struct ValidateArgs {
 pub(super) fn run(command: Command) -> Outcome {
     let Command::Validate(ValidateArgs { config }) = command;
     let options = agent::Options { config, ..agent::Options::default() };
-    let checked = agent::check(&options).map_err(|error| Failure::new(format!("{error:#}")))?;
-    for warning in checked.warnings.iter().chain(&checked.obstacles) {
+    let report = agent::check(&options).map_err(|error| Failure::new(format!("{error:#}")))?;
+    for warning in report.warnings.iter().chain(&report.obstacles) {
         output::note(format!("WARNING: {warning}"));
     }
     output::line("Configuration is valid!");

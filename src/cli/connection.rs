@@ -68,21 +68,21 @@ pub(super) struct Connection {
 }
 
 /// Spellings of the default agent address.
-const USUAL: [&str; 2] = ["http://127.0.0.1:4646", "http://localhost:4646"];
+const DEFAULT_ADDRESSES: [&str; 2] = ["http://127.0.0.1:4646", "http://localhost:4646"];
 
 /// Returns the first non-empty value of `STEAD_<name>` and `NOMAD_<name>`.
 pub(super) fn env(name: &str) -> Option<String> {
-    let said = |prefix| std::env::var(format!("{prefix}{name}")).ok();
-    ["STEAD_", "NOMAD_"].into_iter().filter_map(said).find(|value| !value.is_empty())
+    let lookup = |prefix| std::env::var(format!("{prefix}{name}")).ok();
+    ["STEAD_", "NOMAD_"].into_iter().filter_map(lookup).find(|value| !value.is_empty())
 }
 
 impl Connection {
     /// Warns if `secret` is about to be sent over the network without TLS.
-    pub(super) fn warn_of_open_way(&self, what: &str) {
+    pub(super) fn warn_if_unencrypted(&self, context: &str) {
         let address = self.client().config().address.clone();
         if !is_private(&address) {
             output::note(format!(
-                "warning: {what} is sent to {address} unencrypted\nhint: run this command on the agent's host, or use HTTPS or an `ssh -L` tunnel"
+                "warning: {context} is sent to {address} unencrypted\nhint: run this command on the agent's host, or use HTTPS or an `ssh -L` tunnel"
             ));
         }
     }
@@ -102,14 +102,14 @@ impl Connection {
         let pick = |flag: &Option<String>, name: &str| {
             flag.clone().or_else(|| env(name)).unwrap_or_default()
         };
-        let is_nobody = self.token.is_none() && env("TOKEN").is_none();
+        let has_no_token = self.token.is_none() && env("TOKEN").is_none();
         let mut address = pick(&self.address, "ADDR");
         if address.is_empty() {
-            address = agent::root_address().unwrap_or_else(|| USUAL[0].to_owned());
-        } else if is_nobody && USUAL.contains(&address.trim_end_matches('/')) {
+            address = agent::admin_address().unwrap_or_else(|| DEFAULT_ADDRESSES[0].to_owned());
+        } else if has_no_token && DEFAULT_ADDRESSES.contains(&address.trim_end_matches('/')) {
             // Nomad users often export the default address. Prefer the admin socket of the agent on
             // that port, where the agent's user needs no token.
-            address = agent::usual_port_address().unwrap_or(address);
+            address = agent::default_port_admin_address().unwrap_or(address);
         }
         Client::new(ClientConfig {
             address,
@@ -117,10 +117,10 @@ impl Connection {
             region: pick(&self.region, "REGION"),
             namespace: pick(&self.namespace, "NAMESPACE"),
             tls: self.tls(),
-            when_stale: Some(tell_stale),
-            when_troubled: Some(tell_trouble),
+            when_stale: Some(warn_stale),
+            when_troubled: Some(warn_unhealthy),
         })
-        .with_header("Authorization", basic(env("HTTP_AUTH")))
+        .with_header("Authorization", basic_auth(env("HTTP_AUTH")))
     }
 
     fn tls(&self) -> TlsConfig {
@@ -152,23 +152,25 @@ impl Connection {
 }
 
 /// Prints a server's health warning, once per process.
-fn tell_trouble(trouble: &str) {
-    static TOLD: Once = Once::new();
-    TOLD.call_once(|| output::note(format!("warning: {trouble}")));
+fn warn_unhealthy(problem: &str) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| output::note(format!("warning: {problem}")));
 }
 
 /// Warns, once per process, that the output comes from a stale read.
-fn tell_stale(why: &str) {
-    static TOLD: Once = Once::new();
-    TOLD.call_once(|| {
-        let why = why.trim();
-        output::note(format!("{why}\nwarning: showing this server's last known state, which may be stale"));
+fn warn_stale(message: &str) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        let message = message.trim();
+        output::note(format!(
+            "{message}\nwarning: showing this server's last known state, which may be stale"
+        ));
     });
 }
 
 /// Returns the HTTP Basic `Authorization` value for `user:password`, for a proxy in front of the
 /// agent.
-fn basic(user: Option<String>) -> String {
+fn basic_auth(user: Option<String>) -> String {
     user.map(|user| format!("Basic {}", STANDARD.encode(user))).unwrap_or_default()
 }
 
@@ -189,20 +191,25 @@ pub(super) async fn put(
     path: &str,
     query: &[(&str, &str)],
     body: &Value,
-    what: &str,
+    context: &str,
 ) -> Result<Value, Failure> {
     let body = Bytes::from(body.to_string());
-    let answer = client.send(Method::PUT, path, query, Some(body)).await.map_err(failed(what))?;
-    if answer.body.is_empty() { Ok(Value::Null) } else { answer.json().map_err(failed(what)) }
+    let response =
+        client.send(Method::PUT, path, query, Some(body)).await.map_err(failed(context))?;
+    if response.body.is_empty() {
+        Ok(Value::Null)
+    } else {
+        response.json().map_err(failed(context))
+    }
 }
 
 /// Returns a function that converts a request error to a failure prefixed with `context`, with a
 /// hint where one applies.
-pub(super) fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
+pub(super) fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| {
-        let failure = Failure::of(what, &error);
+        let failure = Failure::with_context(context, &error);
         match error {
-            ClientError::Connect { source, .. } => failure.hint(way_out(&chain(&*source))),
+            ClientError::Connect { source, .. } => failure.hint(connect_hint(&chain(&*source))),
             ClientError::Status { reason: Some(reason), .. } => failure.hint(reason),
             ClientError::Read { .. } => {
                 failure.hint("the agent closed the connection, or the token expired or was revoked")
@@ -213,18 +220,20 @@ pub(super) fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
 }
 
 /// Returns the hint for a connection error, chosen by its message.
-fn way_out(why: &str) -> &'static str {
-    if why.contains("Permission denied") {
+fn connect_hint(message: &str) -> &'static str {
+    if message.contains("Permission denied") {
         "only the agent's user can open its Unix socket; use sudo, or pass -address \
          http://127.0.0.1:4646 -token <token>"
-    } else if why.contains("certificate expired") {
+    } else if message.contains("certificate expired") {
         "the agent's certificate has expired; replace it (`stead tls cert create`) and the \
          agent reloads it without a restart"
-    } else if why.contains("UnknownIssuer") {
+    } else if message.contains("UnknownIssuer") {
         "pass the CA that signed the agent's certificate with -ca-cert"
-    } else if why.contains("invalid HTTP version") || why.contains("connection closed before") {
+    } else if message.contains("invalid HTTP version")
+        || message.contains("connection closed before")
+    {
         "if the agent serves HTTPS, use an https:// address with -address"
-    } else if why.contains("403 Forbidden") {
+    } else if message.contains("403 Forbidden") {
         "the token is not authorized: exec requires the `alloc-exec` capability in the \
          namespace, and `alloc-node-exec` for tasks without filesystem isolation"
     } else {
@@ -238,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_stays_on_the_machine_is_private() {
+    fn plain_http_is_private_only_on_loopback() {
         for address in [
             "unix:///run/stead.sock",
             "http://127.0.0.1:4646",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::exit::{Failure, Outcome};
 use super::output::line;
-use crate::setup::doctor::{State, examine};
+use crate::setup::doctor::{Severity, examine};
 
 /// Check this host for problems that affect stead
 ///
@@ -25,19 +25,21 @@ pub(super) fn run(args: &Args) -> Outcome {
     let findings = examine(args.config.as_deref());
     if args.json {
         let text = serde_json::to_string_pretty(&findings);
-        line(text.map_err(|error| Failure::of("failed to encode the findings as JSON", &error))?);
+        line(text.map_err(|error| {
+            Failure::with_context("failed to encode the findings as JSON", &error)
+        })?);
     } else {
         for finding in &findings {
             let mark = match finding.state {
-                State::Good => "ok     ",
-                State::Warning => "warning",
-                State::Bad => "ERROR  ",
+                Severity::Good => "ok     ",
+                Severity::Warning => "warning",
+                Severity::Bad => "ERROR  ",
             };
             line(format!("{mark}  {:9}  {}", finding.check, finding.found));
-            if let Some(cure) = &finding.cure {
-                line(format!("{:20}hint: {cure}", ""));
+            if let Some(hint) = &finding.cure {
+                line(format!("{:20}hint: {hint}", ""));
             }
         }
     }
-    Ok(u8::from(findings.iter().any(|finding| finding.state == State::Bad)))
+    Ok(u8::from(findings.iter().any(|finding| finding.state == Severity::Bad)))
 }

@@ -21,8 +21,8 @@ impl Failure {
     }
 
     /// Creates a failure with the message `<context>: <error>: <causes>`.
-    pub(super) fn of(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::new(format!("{what}: {}", error::chain(error)))
+    pub(super) fn with_context(context: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::new(format!("{context}: {}", error::chain(error)))
     }
 
     /// Sets the exit code.

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn one_dash_is_as_good_as_two() {
+    fn single_dash_flags_are_rewritten() {
         assert_eq!(
             rewritten("stead job run -detach -var a=b x.hcl"),
             "stead job run --detach --var a=b x.hcl"
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_task_is_to_run_is_left_alone() {
+    fn exec_command_is_not_rewritten() {
         assert_eq!(
             rewritten("stead alloc exec -task t ab ls -la"),
             "stead alloc exec --task t ab -- ls -la"

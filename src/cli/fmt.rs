@@ -34,17 +34,17 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Outcome {
     let mut files = Vec::new();
-    let here = [PathBuf::from(".")];
-    for path in if args.paths.is_empty() { &here[..] } else { &args.paths } {
+    let current_dir = [PathBuf::from(".")];
+    for path in if args.paths.is_empty() { &current_dir[..] } else { &args.paths } {
         if path.is_dir() {
-            gather(path, args.recursive, &mut files)?;
+            collect_files(path, args.recursive, &mut files)?;
         } else {
             files.push(path.clone());
         }
     }
     let (mut changes, mut failures) = (false, Vec::new());
     for file in &files {
-        match lay_out(file, args) {
+        match format_file(file, args) {
             Ok(changed) => changes |= changed,
             // Continue with the remaining files.
             Err(failure) => failures.push(failure),
@@ -59,17 +59,23 @@ pub(super) fn run(args: &Args) -> Outcome {
     Ok(u8::from(args.check && changes))
 }
 
-fn gather(directory: &Path, is_recursive: bool, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
-    let what = || format!("failed to read directory {}", directory.display());
-    let entries = std::fs::read_dir(directory).map_err(|error| Failure::of(&what(), &error))?;
+fn collect_files(
+    directory: &Path,
+    is_recursive: bool,
+    files: &mut Vec<PathBuf>,
+) -> Result<(), Failure> {
+    let context = || format!("failed to read directory {}", directory.display());
+    let entries =
+        std::fs::read_dir(directory).map_err(|error| Failure::with_context(&context(), &error))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths {
         let is_hidden =
             path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        let is_hcl = path.extension().is_some_and(|end| end == "hcl" || end == "nomad");
+        let is_hcl =
+            path.extension().is_some_and(|extension| extension == "hcl" || extension == "nomad");
         if path.is_dir() && is_recursive && !is_hidden && !path.is_symlink() {
-            gather(&path, true, files)?;
+            collect_files(&path, true, files)?;
         } else if is_hcl && path.is_file() {
             files.push(path);
         }
@@ -78,7 +84,7 @@ fn gather(directory: &Path, is_recursive: bool, files: &mut Vec<PathBuf>) -> Res
 }
 
 /// Formats one file. Returns whether its formatting differed.
-fn lay_out(file: &Path, args: &Args) -> Result<bool, Failure> {
+fn format_file(file: &Path, args: &Args) -> Result<bool, Failure> {
     let name = file.to_string_lossy();
     let source = read_source(&name).map_err(|error| Failure::new(error.to_string()))?;
     let text = formatted(&source).map_err(|error| Failure::new(error.to_string()))?;
@@ -97,8 +103,8 @@ fn lay_out(file: &Path, args: &Args) -> Result<bool, Failure> {
         output::line(&name);
     }
     if changes && !args.check {
-        let what = format!("failed to write {name}");
-        replace(file, &text).map_err(|error| Failure::of(&what, &error))?;
+        let context = format!("failed to write {name}");
+        replace(file, &text).map_err(|error| Failure::with_context(&context, &error))?;
     }
     Ok(changes)
 }
@@ -110,11 +116,11 @@ fn replace(file: &Path, text: &str) -> io::Result<()> {
     fs::write_atomic(&path, text.as_bytes(), before.mode() & 0o7777)?;
     let now = path.metadata()?;
     if (before.uid(), before.gid()) != (now.uid(), now.gid()) {
-        let kept = chown(&path, Some(before.uid()), Some(before.gid()));
+        let chown_result = chown(&path, Some(before.uid()), Some(before.gid()));
         // A user can only assign groups that they belong to, so failing to restore the group alone
         // is tolerated.
         if before.uid() != now.uid() {
-            kept?;
+            chown_result?;
         }
     }
     // The new file's mode was reduced by the umask.

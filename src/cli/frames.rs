@@ -13,8 +13,8 @@ pub(super) struct Frames {
 impl Frames {
     /// Appends received bytes and returns the data of each completed frame. Frames without data are
     /// heartbeats and are skipped.
-    pub(super) fn push(&mut self, piece: &[u8]) -> Vec<Vec<u8>> {
-        self.rest.extend_from_slice(piece);
+    pub(super) fn push(&mut self, chunk: &[u8]) -> Vec<Vec<u8>> {
+        self.rest.extend_from_slice(chunk);
         let mut stream = serde_json::Deserializer::from_slice(&self.rest).into_iter::<Value>();
         let mut found = Vec::new();
         let mut used = 0;
@@ -34,7 +34,7 @@ mod tests {
     use super::Frames;
 
     #[test]
-    fn frames_may_come_in_pieces() {
+    fn frames_may_span_chunks() {
         let mut frames = Frames::default();
         assert!(frames.push(b"{\"Data\":\"aG").is_empty());
         assert_eq!(frames.push(b"k=\"}{}"), [b"hi".to_vec()]);

@@ -163,24 +163,26 @@ enum Command {
 
 /// Runs the command line `args` (program name first) and returns its exit code.
 pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
-    let command = compat::taken(usage::nomads(Cli::command(), ""), "");
-    let args = flags::rewrite(compat::renamed(args), &command);
+    let command = compat::with_ignored_flags(usage::with_nomad_usage(Cli::command(), ""), "");
+    let args = flags::rewrite(compat::expand_legacy_command(args), &command);
     if matches!(args.get(1).map(String::as_str), Some("--version" | "-v")) {
         print_version();
         return ExitCode::SUCCESS;
     }
-    let wrong = wrong(&args, &command);
+    let usage_exit_code = usage_exit_code(&args, &command);
     let matches = match command.try_get_matches_from(&args) {
         Ok(matches) => matches,
-        Err(error) => return refused(&error, wrong),
+        Err(error) => return report_usage_error(&error, usage_exit_code),
     };
-    let unused = compat::given(&matches);
+    let unused = compat::ignored_flags_in(&matches);
     let cli = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli,
-        Err(error) => return refused(&error, wrong),
+        Err(error) => return report_usage_error(&error, usage_exit_code),
     };
     for name in unused {
-        output::note(format!("warning: -{name} is accepted for Nomad compatibility and has no effect"));
+        output::note(format!(
+            "warning: -{name} is accepted for Nomad compatibility and has no effect"
+        ));
     }
     match dispatch(cli) {
         Ok(code) => ExitCode::from(code),
@@ -196,7 +198,7 @@ pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
 
 /// Returns the exit code for a usage error. As in Nomad, it is 127 for an unknown top-level
 /// command, and 255 for `plan`, where 1 means that there are changes.
-fn wrong(args: &[String], command: &clap::Command) -> u8 {
+fn usage_exit_code(args: &[String], command: &clap::Command) -> u8 {
     let word = |at: usize| args.get(at).map_or("", String::as_str);
     match (word(1), word(2)) {
         ("plan", _) | ("job", "plan") => 255,
@@ -206,27 +208,27 @@ fn wrong(args: &[String], command: &clap::Command) -> u8 {
 }
 
 /// Prints a usage error, or the requested help, and returns the exit code.
-fn refused(error: &clap::Error, wrong: u8) -> ExitCode {
+fn report_usage_error(error: &clap::Error, usage_exit_code: u8) -> ExitCode {
     use clap::error::ErrorKind;
     if error.kind() == ErrorKind::DisplayHelp {
         output::line(error.render().to_string().trim_end());
         return ExitCode::SUCCESS;
     }
-    match compat::absent(error) {
+    match compat::unimplemented_command(error) {
         Some(name) => output::note(format!("Nomad's `{name}` command is not implemented in stead")),
         None => output::note(error.render().to_string().trim_end()),
     }
-    if let Some(meant) = compat::meant(error) {
-        output::note(format!("hint: the stead equivalent is `{meant}`"));
+    if let Some(equivalent) = compat::docker_equivalent(error) {
+        output::note(format!("hint: the stead equivalent is `{equivalent}`"));
     }
-    let is_word = matches!(
+    let is_command_error = matches!(
         error.kind(),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
             | ErrorKind::MissingSubcommand
             | ErrorKind::InvalidSubcommand
     );
     // 127 is reserved for unknown commands. An invalid flag before the command exits with 1.
-    ExitCode::from(if wrong == 127 && !is_word { 1 } else { wrong })
+    ExitCode::from(if usage_exit_code == 127 && !is_command_error { 1 } else { usage_exit_code })
 }
 
 fn print_version() {
@@ -248,14 +250,14 @@ fn dispatch(cli: Cli) -> Outcome {
         }
         other => other,
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| exit::Failure::of("failed to start the async runtime", &error))?;
-    runtime.block_on(perform(command, &connection))
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+            exit::Failure::with_context("failed to start the async runtime", &error)
+        })?;
+    runtime.block_on(run_async(command, &connection))
 }
 
-async fn perform(command: Command, connection: &Connection) -> Outcome {
+async fn run_async(command: Command, connection: &Connection) -> Outcome {
     match command {
         // Handled by `dispatch`, before the runtime starts.
         Command::Agent(_)

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 use stead_sys::clock;
 
-use super::alloc_failures::{self, Troubles};
+use super::alloc_failures::{self, FailureReporter};
 use super::connection::failed;
 use super::deployment::status as deployment;
 use super::exit::{Failure, Outcome};
@@ -27,7 +27,7 @@ fn step(message: &str) {
 
 /// Flags of commands that create an evaluation.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Follow {
+pub(super) struct MonitorArgs {
     /// Print the evaluation ID and exit without monitoring it
     #[arg(long)]
     pub(super) detach: bool,
@@ -36,10 +36,10 @@ pub(super) struct Follow {
     pub(super) verbose: bool,
 }
 
-impl Follow {
+impl MonitorArgs {
     /// Monitors the evaluation named in a write response, or prints its ID if detached.
-    pub(super) async fn changed(self, client: &Client, answer: &Value) -> Outcome {
-        match text(answer, "EvalID") {
+    pub(super) async fn monitor_response(self, client: &Client, response: &Value) -> Outcome {
+        match text(response, "EvalID") {
             "" => Ok(0),
             id if self.detach => {
                 output::line(format!("Evaluation ID: {id}"));
@@ -53,7 +53,7 @@ impl Follow {
 /// Exit code when all allocations were placed but the deployment did not succeed.
 pub(super) const NOT_DEPLOYED: u8 = 1;
 /// Maximum number of one-second blocking queries spent waiting for a rollback deployment.
-const LOOKS: usize = 5;
+const MAX_ROLLBACK_POLLS: usize = 5;
 
 /// Monitors evaluation `id`, its follow-up evaluations and then its deployment.
 ///
@@ -66,7 +66,7 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
         let (eval, placed) = one_evaluation(client, &id, verbose).await?;
         if !placed {
             let blocked = text(&eval, "BlockedEval");
-            if !blocked.is_empty() && waits_for_an_end(&eval) {
+            if !blocked.is_empty() && waits_for_stopping_alloc(&eval) {
                 step("Waiting for the stopping allocation to release its port");
                 blocked.clone_into(&mut id);
                 continue;
@@ -87,7 +87,7 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
 
 /// Whether every failed placement is waiting for a port held by a stopping allocation, as when
 /// `job run` follows `job stop`.
-fn waits_for_an_end(eval: &Value) -> bool {
+fn waits_for_stopping_alloc(eval: &Value) -> bool {
     let groups = eval["FailedTGAllocs"].as_object();
     let waits = |metric: &Value| {
         let lacks = metric["DimensionExhausted"].as_object();
@@ -109,12 +109,12 @@ async fn one_evaluation(
     let mut first = true;
     loop {
         let wait = index.to_string();
-        let answer = client
+        let response = client
             .get(&path, &[("namespace", "*"), ("index", wait.as_str())])
             .await
             .map_err(failed("Error reading evaluation"))?;
-        index = answer.index;
-        let eval: Value = answer.json().map_err(failed("Error reading evaluation"))?;
+        index = response.index;
+        let eval: Value = response.json().map_err(failed("Error reading evaluation"))?;
         if std::mem::take(&mut first) {
             match (text(&eval, "NodeID"), text(&eval, "JobID")) {
                 ("", job) => step(&format!("Evaluation triggered by job \"{job}\"")),
@@ -158,8 +158,8 @@ fn finished(eval: &Value, id: &str, verbose: bool) -> bool {
                 self::metric(metric, "      ")
             ));
         }
-        for cure in alloc_failures::cures(groups.values()) {
-            output::note(format!("hint: {cure}"));
+        for hint in alloc_failures::placement_hints(groups.values()) {
+            output::note(format!("hint: {hint}"));
         }
         let blocked = text(eval, "BlockedEval");
         if !blocked.is_empty() {
@@ -200,9 +200,9 @@ async fn allocations(
             None => {
                 // An allocation older than the evaluation was updated in place.
                 let is_new = number(alloc, "CreateIndex") >= number(eval, "CreateIndex");
-                let what = if is_new { "created" } else { "modified" };
+                let context = if is_new { "created" } else { "modified" };
                 step(&format!(
-                    "Allocation \"{}\" {what}: node \"{node}\", group \"{group}\"",
+                    "Allocation \"{}\" {context}: node \"{node}\", group \"{group}\"",
                     short(id)
                 ));
             }
@@ -221,12 +221,12 @@ async fn allocations(
 /// Monitors deployment `id` until it finishes, and then its rollback deployment if it has one.
 /// Returns 0 if `id` was successful.
 pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outcome {
-    let ended = follow(client, id, verbose).await?;
-    if text(&ended, "Status") == "successful" {
+    let finished_deployment = follow(client, id, verbose).await?;
+    if text(&finished_deployment, "Status") == "successful" {
         return Ok(0);
     }
-    if text(&ended, "StatusDescription").contains("rolling back")
-        && let Some(next) = successor(client, &ended).await?
+    if text(&finished_deployment, "StatusDescription").contains("rolling back")
+        && let Some(next) = successor(client, &finished_deployment).await?
     {
         follow(client, &next, verbose).await?;
     }
@@ -235,18 +235,24 @@ pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outc
 
 /// Returns the ID of the job's next deployment after `finished`. A rollback deployment is created
 /// immediately or not at all.
-async fn successor(client: &Client, ended: &Value) -> Result<Option<String>, Failure> {
-    let what = "Error reading deployment";
-    let path = format!("/v1/job/{}/deployment", escape(text(ended, "JobID")));
+async fn successor(
+    client: &Client,
+    finished_deployment: &Value,
+) -> Result<Option<String>, Failure> {
+    let context = "Error reading deployment";
+    let path = format!("/v1/job/{}/deployment", escape(text(finished_deployment, "JobID")));
     let mut index = 0;
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_ROLLBACK_POLLS {
         let since = index.to_string();
-        let query =
-            [("namespace", text(ended, "Namespace")), ("index", since.as_str()), ("wait", "1s")];
-        let answer = client.get(&path, &query).await.map_err(failed(what))?;
-        index = answer.index;
-        let latest: Value = answer.json().map_err(failed(what))?;
-        if number(&latest, "CreateIndex") > number(ended, "CreateIndex") {
+        let query = [
+            ("namespace", text(finished_deployment, "Namespace")),
+            ("index", since.as_str()),
+            ("wait", "1s"),
+        ];
+        let response = client.get(&path, &query).await.map_err(failed(context))?;
+        index = response.index;
+        let latest: Value = response.json().map_err(failed(context))?;
+        if number(&latest, "CreateIndex") > number(finished_deployment, "CreateIndex") {
             return Ok(Some(text(&latest, "ID").to_owned()));
         }
     }
@@ -254,7 +260,7 @@ async fn successor(client: &Client, ended: &Value) -> Result<Option<String>, Fai
 }
 
 /// Idle time before health checks are polled, and the timeout of each poll.
-const PATIENT: Duration = Duration::from_secs(5);
+const CHECK_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether the allocation is running but not yet healthy.
 fn is_awaited(alloc: &Value) -> bool {
@@ -263,44 +269,44 @@ fn is_awaited(alloc: &Value) -> bool {
 
 /// Monitors deployment `id` until it finishes, and returns its final state.
 async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failure> {
-    let what = "Error reading deployment";
+    let context = "Error reading deployment";
     output::line(format!("==> {}: Monitoring deployment \"{}\"", now(), format::id(id, verbose)));
     let path = format!("/v1/deployment/{}", escape(id));
     let allocs_path = format!("/v1/deployment/allocations/{}", escape(id));
     let (mut index, mut allocs_index) = (0, 0);
     let mut shown = String::new();
-    let (mut troubles, mut awaited) = (Troubles::default(), Vec::<String>::new());
+    let (mut reporter, mut awaited) = (FailureReporter::default(), Vec::<String>::new());
     loop {
         let (since, allocs_since) = (index.to_string(), allocs_index.to_string());
         let query = [("namespace", "*"), ("index", since.as_str())];
         let allocs_query = [("namespace", "*"), ("index", allocs_since.as_str())];
         // The blocking query that loses the race is dropped, and reissued with the same index.
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             allocs = client.get(&allocs_path, &allocs_query) => {
-                let allocs = allocs.map_err(failed(what))?;
+                let allocs = allocs.map_err(failed(context))?;
                 allocs_index = allocs.index;
-                let allocs: Vec<Value> = allocs.json().map_err(failed(what))?;
-                troubles.find(&allocs, verbose).iter().for_each(|line| step(line));
+                let allocs: Vec<Value> = allocs.json().map_err(failed(context))?;
+                reporter.find(&allocs, verbose).iter().for_each(|line| step(line));
                 awaited = allocs.iter().filter(|alloc| is_awaited(alloc)).map(|alloc| text(alloc, "ID").to_owned()).collect();
                 continue;
             }
             // Failing checks produce no event, so without polling the user would see nothing until
             // the deployment's deadline.
-            () = tokio::time::sleep(PATIENT), if !awaited.is_empty() => {
+            () = tokio::time::sleep(CHECK_POLL_INTERVAL), if !awaited.is_empty() => {
                 for id in &awaited {
                     let path = format!("/v1/client/allocation/{}/checks", escape(id));
                     // Best effort: the token may lack permission, or the node may be unreachable.
-                    let asked = tokio::time::timeout(PATIENT, client.get_json(&path, &[])).await;
-                    let checks: Value = asked.ok().and_then(Result::ok).unwrap_or_default();
-                    troubles.failing(id, &checks, verbose).iter().for_each(|line| step(line));
+                    let result = tokio::time::timeout(CHECK_POLL_INTERVAL, client.get_json(&path, &[])).await;
+                    let checks: Value = result.ok().and_then(Result::ok).unwrap_or_default();
+                    reporter.failing(id, &checks, verbose).iter().for_each(|line| step(line));
                 }
                 continue;
             }
-            answer = client.get(&path, &query) => answer.map_err(failed(what))?,
+            response = client.get(&path, &query) => response.map_err(failed(context))?,
         };
-        index = answer.index;
-        let current: Value = answer.json().map_err(failed(what))?;
+        index = response.index;
+        let current: Value = response.json().map_err(failed(context))?;
         let text_now = deployment::detail(&current, verbose);
         if text_now != shown {
             output::line(format!("    \n{}\n{text_now}", now()));
@@ -309,7 +315,7 @@ async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failu
         match text(&current, "Status") {
             "successful" => return Ok(current),
             "failed" | "cancelled" | "blocked" => {
-                troubles.hint().into_iter().for_each(output::note);
+                reporter.hint().into_iter().for_each(output::note);
                 return Ok(current);
             }
             _ => {}

@@ -2,13 +2,13 @@
 
 use http::Method;
 use serde_json::{Value, json};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::connection::{Connection, failed, put};
 use super::exit::{Failure, Outcome};
 use super::format::{self, or_none, text};
 use super::output::{self, pairs, row, table};
-use super::output_format::Form;
+use super::output_format::OutputFormat;
 use super::spec;
 use crate::cli::client::{Client, escape};
 
@@ -55,14 +55,14 @@ pub(super) struct InspectArgs {
     #[arg(value_name = "namespace")]
     name: String,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// List namespaces
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -78,14 +78,14 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         }
         Command::Inspect(args) => {
             let found = one(&client, &args.name).await?;
-            output::line(args.form.of(&found)?.unwrap_or_else(|| format::json(&found)));
+            output::line(args.form.render(&found)?.unwrap_or_else(|| format::json(&found)));
             Ok(0)
         }
         Command::List(args) => {
-            let what = "Error retrieving namespaces";
+            let context = "Error retrieving namespaces";
             let found: Value =
-                client.get_json("/v1/namespaces", &[]).await.map_err(failed(what))?;
-            output::line(args.form.of(&found)?.unwrap_or_else(|| described(&found)));
+                client.get_json("/v1/namespaces", &[]).await.map_err(failed(context))?;
+            output::line(args.form.render(&found)?.unwrap_or_else(|| described(&found)));
             Ok(0)
         }
         Command::Status(args) => {
@@ -114,7 +114,7 @@ pub(super) fn described(found: &Value) -> String {
 async fn one(client: &Client, name: &str) -> Result<Value, Failure> {
     let found = client.get_json(&format!("/v1/namespace/{}", escape(name)), &[]).await;
     found.map_err(|error| match error.kind() {
-        Kind::NotFound => Failure::new(format!(
+        ErrorKind::NotFound => Failure::new(format!(
             "Error retrieving namespaces: Namespace \"{name}\" matched no namespaces"
         )),
         _ => failed("Error retrieving namespaces")(error),
@@ -127,10 +127,10 @@ async fn apply(client: &Client, args: ApplyArgs) -> Outcome {
         spec::read(&args.name, args.json, spec::namespace)?
     } else {
         // Start from the existing namespace, so that fields without a flag keep their values.
-        let known = client.newest_json(&format!("/v1/namespace/{}", escape(&args.name))).await;
-        match known {
-            Err(error) if error.kind() == Kind::NotFound => json!({ "Name": args.name }),
-            known => known.map_err(failed("Error retrieving namespaces"))?,
+        let existing = client.newest_json(&format!("/v1/namespace/{}", escape(&args.name))).await;
+        match existing {
+            Err(error) if error.kind() == ErrorKind::NotFound => json!({ "Name": args.name }),
+            existing => existing.map_err(failed("Error retrieving namespaces"))?,
         }
     };
     if let Some(description) = args.description {
@@ -148,7 +148,7 @@ fn detail(namespace: &Value) -> String {
         let names: Vec<&str> = names.filter_map(Value::as_str).collect();
         if names.is_empty() { none.to_owned() } else { names.join(",") }
     };
-    let told = pairs(&[
+    let summary = pairs(&[
         ("Name", text(namespace, "Name").to_owned()),
         ("Description", text(namespace, "Description").to_owned()),
         ("Quota", or_none(text(namespace, "Quota"))),
@@ -158,8 +158,8 @@ fn detail(namespace: &Value) -> String {
         ("Disabled Network Modes", names("DisabledNetworkModes", "<none>")),
     ]);
     match metadata(&namespace["Meta"]) {
-        Some(meta) => format!("{told}\n\nMetadata\n{meta}"),
-        None => told,
+        Some(meta) => format!("{summary}\n\nMetadata\n{meta}"),
+        None => summary,
     }
 }
 

@@ -30,15 +30,17 @@ pub(super) fn note(text: impl AsRef<str>) {
 }
 
 /// Prompts for a yes or no confirmation. Fails if stdin is not a terminal.
-pub(super) fn agreed(question: &str) -> Result<bool, Failure> {
+pub(super) fn confirm(prompt: &str) -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::new(question).hint("stdin is not a terminal; pass -yes to confirm"));
+        return Err(Failure::new(prompt).hint("stdin is not a terminal; pass -yes to confirm"));
     }
-    note(question);
-    let mut answer = String::new();
-    let read = std::io::stdin().lock().read_line(&mut answer);
-    read.map_err(|error| Failure::of("failed to read the confirmation from stdin", &error))?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    note(prompt);
+    let mut reply = String::new();
+    let read = std::io::stdin().lock().read_line(&mut reply);
+    read.map_err(|error| {
+        Failure::with_context("failed to read the confirmation from stdin", &error)
+    })?;
+    Ok(matches!(reply.trim(), "y" | "Y" | "yes"))
 }
 
 /// Whether stdout is a terminal.
@@ -65,7 +67,7 @@ pub(super) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let render = |row: &R| {
         // A line break in a cell could forge a table row.
-        let cells = row.as_ref().iter().map(|cell| harmless(cell, " "));
+        let cells = row.as_ref().iter().map(|cell| sanitize(cell, " "));
         let cells: Vec<Cow<'_, str>> = cells.collect();
         let last = cells.len().saturating_sub(1);
         let mut text = String::new();
@@ -87,13 +89,13 @@ pub(super) fn pairs(rows: &[(&str, String)]) -> String {
     // Continuation lines are indented to the value column.
     let indent = format!("\n{:width$}   ", "");
     let line =
-        |(key, value): &(&str, String)| format!("{key:width$} = {}", harmless(value, &indent));
+        |(key, value): &(&str, String)| format!("{key:width$} = {}", sanitize(value, &indent));
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Replaces control characters, and replaces newlines with `line_break`. Names come from other
 /// users and must not inject terminal escape sequences.
-fn harmless<'a>(text: &'a str, line_break: &str) -> Cow<'a, str> {
+fn sanitize<'a>(text: &'a str, line_break: &str) -> Cow<'a, str> {
     if !text.contains(char::is_control) {
         return text.into();
     }

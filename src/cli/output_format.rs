@@ -7,7 +7,7 @@ use super::format;
 
 /// Output flags shared by commands that print an API response.
 #[derive(Debug, Default, clap::Args)]
-pub(super) struct Form {
+pub(super) struct OutputFormat {
     /// Print the API response as JSON
     #[arg(long)]
     json: bool,
@@ -16,13 +16,13 @@ pub(super) struct Form {
     t: Option<String>,
 }
 
-impl Form {
+impl OutputFormat {
     /// Renders `response` as JSON or through the template. Returns `None` if neither flag was
     /// given.
-    pub(super) fn of(&self, answer: &Value) -> Result<Option<String>, Failure> {
+    pub(super) fn render(&self, response: &Value) -> Result<Option<String>, Failure> {
         match &self.t {
-            Some(template) => templated(Some(template), answer).map(Some),
-            None => Ok(self.json.then(|| format::json(answer))),
+            Some(template) => render_template(Some(template), response).map(Some),
+            None => Ok(self.json.then(|| format::json(response))),
         }
     }
 
@@ -33,10 +33,11 @@ impl Form {
 }
 
 /// Renders `response` through a Go template. Fails if `template` is `None`.
-pub(super) fn templated(template: Option<&str>, answer: &Value) -> Result<String, Failure> {
+pub(super) fn render_template(template: Option<&str>, response: &Value) -> Result<String, Failure> {
     let template =
         template.ok_or_else(|| Failure::new("A template must be supplied using -template"))?;
-    let shown = stead_template::show("-t", template, answer);
-    let shown = shown.map_err(|error| Failure::of("Error formatting the data", &error))?;
-    Ok(String::from_utf8_lossy(&shown).into_owned())
+    let rendered = stead_template::show("-t", template, response);
+    let rendered =
+        rendered.map_err(|error| Failure::with_context("Error formatting the data", &error))?;
+    Ok(String::from_utf8_lossy(&rendered).into_owned())
 }

@@ -6,14 +6,14 @@ use super::connection::failed;
 use super::exit::{Failure, Outcome};
 use super::format::{self, is_true, text};
 use super::output::{self, row, table};
-use super::output_format::Form;
+use super::output_format::OutputFormat;
 use crate::cli::client::{Client, escape};
 
 /// Prints the list at `path` in the `-json` or `-t` format.
-pub(super) async fn all(client: &Client, path: &str, form: &Form) -> Outcome {
+pub(super) async fn all(client: &Client, path: &str, form: &OutputFormat) -> Outcome {
     let found: Value =
         client.get_json(path, &[]).await.map_err(failed("Error querying the list"))?;
-    output::line(form.of(&found)?.unwrap_or_default());
+    output::line(form.render(&found)?.unwrap_or_default());
     Ok(0)
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn node(client: &Client, prefix: &str) -> Result<Value, Failure
 }
 
 /// Length of a displayed short ID. A prefix at least this long is never taken for a job name.
-const SHOWN: usize = 8;
+const SHORT_ID_LEN: usize = 8;
 
 async fn one(
     client: &Client,
@@ -127,16 +127,16 @@ async fn one(
     // digit is compared below.
     let digits = prefix.chars().filter(|c| *c != '-').count();
     let even = &prefix[..prefix.len() - digits % 2];
-    let what = format!("Error querying {noun}");
+    let context = format!("Error querying {noun}");
     let mut query = vec![("prefix", even)];
     if client.config().namespace.is_empty() {
         query.push(("namespace", "*"));
     }
-    let found: Vec<Value> = client.get_json(path, &query).await.map_err(failed(&what))?;
+    let found: Vec<Value> = client.get_json(path, &query).await.map_err(failed(&context))?;
     let mut found: Vec<Value> =
         found.into_iter().filter(|v| text(v, "ID").starts_with(prefix)).collect();
     // A short job name such as `db` may also be the ID prefix of another job's object.
-    if prefix.len() < SHOWN && found.iter().any(|value| text(value, "JobID") != prefix) {
+    if prefix.len() < SHORT_ID_LEN && found.iter().any(|value| text(value, "JobID") != prefix) {
         let failure = no_id(client, noun, prefix).await;
         if failure.hint.is_some() {
             return Err(failure);

@@ -10,11 +10,11 @@ use super::connection::{Connection, failed};
 use super::exit::{Failure, Outcome};
 use super::format::{self, list, number, text};
 use super::output::{self, pairs, row, table};
-use super::output_format::Form;
+use super::output_format::OutputFormat;
 use crate::cli::client::escape;
 
 /// Timeout for fetching check results from a node.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -30,7 +30,7 @@ pub(super) enum Command {
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// List the instances of a service
@@ -49,7 +49,7 @@ pub(super) struct InfoArgs {
     #[arg(long)]
     page_token: Option<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -83,19 +83,19 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 }
 
 async fn names(args: &ListArgs, connection: &Connection) -> Outcome {
-    let what = "Error listing service registrations";
+    let context = "Error listing service registrations";
     let found: Value =
-        connection.client().get_json("/v1/services", &[]).await.map_err(failed(what))?;
-    if let Some(text) = args.form.of(&found)? {
+        connection.client().get_json("/v1/services", &[]).await.map_err(failed(context))?;
+    if let Some(text) = args.form.render(&found)? {
         output::line(text);
         return Ok(0);
     }
-    let everywhere = connection.namespace().as_deref() == Some("*");
+    let all_namespaces = connection.namespace().as_deref() == Some("*");
     let mut rows = Vec::new();
     for namespace in found.as_array().into_iter().flatten() {
         for service in list(namespace, "Services") {
             let mut cells = vec![text(service, "ServiceName").to_owned(), tags(service)];
-            if everywhere {
+            if all_namespaces {
                 cells.insert(1, text(namespace, "Namespace").to_owned());
             }
             rows.push(cells);
@@ -106,7 +106,7 @@ async fn names(args: &ListArgs, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     rows.sort();
-    let head = if everywhere {
+    let head = if all_namespaces {
         row(["Service Name", "Namespace", "Tags"])
     } else {
         row(["Service Name", "Tags"])
@@ -123,21 +123,22 @@ async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
     {
         query.extend(value.iter().map(|value| (key, value.as_str())));
     }
-    let what = "Error listing service registrations";
+    let context = "Error listing service registrations";
     let path = format!("/v1/service/{}", escape(&args.name));
-    let answer = connection.client().get(&path, &query).await.map_err(failed(what))?;
-    let found: Vec<Value> = answer.json().map_err(failed(what))?;
+    let response = connection.client().get(&path, &query).await.map_err(failed(context))?;
+    let found: Vec<Value> = response.json().map_err(failed(context))?;
     if found.is_empty() {
-        let none = format!("{what}: No service registrations with prefix \"{}\" found", args.name);
+        let none =
+            format!("{context}: No service registrations with prefix \"{}\" found", args.name);
         return Err(Failure::new(none));
     }
-    if let Some(text) = args.form.of(&json!(found))? {
+    if let Some(text) = args.form.render(&json!(found))? {
         output::line(text);
         return Ok(0);
     }
     if args.verbose {
         for service in &found {
-            output::line(format!("{}\n", whole(service)));
+            output::line(format!("{}\n", detail(service)));
         }
     } else {
         let mut rows = vec![row(["Job ID", "Address", "Tags", "Node ID", "Alloc ID"])];
@@ -152,37 +153,40 @@ async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
         }));
         output::line(table(&rows));
     }
-    for alloc in unwell(&args.name, &found, connection).await {
+    for alloc in unhealthy(&args.name, &found, connection).await {
         let alloc = format::id(&alloc, args.verbose);
         output::note(format!(
             "warning: the instance in allocation {alloc} is failing its health checks\nhint: run `stead alloc checks {alloc}`"
         ));
     }
-    if !answer.next_token.is_empty() {
-        output::note(format!("More results are available: repeat the command with -page-token {}", answer.next_token));
+    if !response.next_token.is_empty() {
+        output::note(format!(
+            "More results are available: repeat the command with -page-token {}",
+            response.next_token
+        ));
     }
     Ok(0)
 }
 
 /// Returns the IDs of the allocations in which a check of `service` is not passing.
-async fn unwell(service: &str, found: &[Value], connection: &Connection) -> BTreeSet<String> {
+async fn unhealthy(service: &str, found: &[Value], connection: &Connection) -> BTreeSet<String> {
     let allocs: BTreeSet<&str> = found.iter().map(|one| text(one, "AllocID")).collect();
-    let is_unwell = async |alloc: &str| {
+    let is_unhealthy = async |alloc: &str| {
         let path = format!("/v1/client/allocation/{alloc}/checks");
         // Unreachable nodes are skipped.
         let client = connection.client();
-        let asked = tokio::time::timeout(PATIENCE, client.get_json::<Value>(&path, &[]));
-        let checks = asked.await.ok()?.ok()?;
+        let result = tokio::time::timeout(CHECKS_TIMEOUT, client.get_json::<Value>(&path, &[]));
+        let checks = result.await.ok()?.ok()?;
         let mut checks = checks.as_object()?.values();
-        let unwell =
+        let unhealthy =
             |check: &Value| text(check, "Service") == service && text(check, "Status") != "success";
-        checks.any(unwell).then(|| alloc.to_owned())
+        checks.any(unhealthy).then(|| alloc.to_owned())
     };
-    let asked = allocs.into_iter().map(is_unwell);
-    futures::future::join_all(asked).await.into_iter().flatten().collect()
+    let result = allocs.into_iter().map(is_unhealthy);
+    futures::future::join_all(result).await.into_iter().flatten().collect()
 }
 
-fn whole(service: &Value) -> String {
+fn detail(service: &Value) -> String {
     let plain = |field: &str| text(service, field).to_owned();
     pairs(&[
         ("ID", plain("ID")),

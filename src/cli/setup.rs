@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 
 use super::exit::{Failure, Outcome};
-use super::output::{agreed, line};
+use super::output::{confirm, line};
 use crate::agent;
 use crate::setup::install;
 use crate::setup::plan::{self, Goal, Join};
@@ -61,7 +61,7 @@ impl Args {
         if !agent::is_join_token(token) {
             anyhow::bail!("invalid -token: expected a token from `stead operator join-token`");
         }
-        let own_address = self.server.then(|| install::address_towards(server)).transpose()?;
+        let own_address = self.server.then(|| install::local_address_for(server)).transpose()?;
         Ok(Goal::Installed(Some(Join {
             server: server.clone(),
             token: token.trim().to_owned(),
@@ -74,10 +74,14 @@ impl Args {
 pub(super) fn run(args: &Args) -> Outcome {
     let failed = |error: anyhow::Error| Failure::new(format!("{error:#}"));
     let goal = args.goal().map_err(failed)?;
-    let found = install::look(&goal).map_err(failed)?;
-    let steps = plan::steps(&found, &goal).map_err(Failure::new)?;
+    let installed = install::inspect(&goal).map_err(failed)?;
+    let steps = plan::steps(&installed, &goal).map_err(Failure::new)?;
     if steps.is_empty() {
-        line(if args.remove { "stead is not installed" } else { "stead is already installed and running" });
+        line(if args.remove {
+            "stead is not installed"
+        } else {
+            "stead is already installed and running"
+        });
         return Ok(0);
     }
     for step in &steps {
@@ -89,15 +93,16 @@ pub(super) fn run(args: &Args) -> Outcome {
     if !nix::unistd::geteuid().is_root() {
         return Err(Failure::new("setup must be run as root").hint("run `sudo stead setup`"));
     }
-    let asks = std::io::stdin().is_terminal();
-    if args.remove && !args.yes && !asks {
-        return Err(Failure::new("cannot confirm the removal: stdin is not a terminal").hint("pass -yes to confirm"));
+    let is_interactive = std::io::stdin().is_terminal();
+    if args.remove && !args.yes && !is_interactive {
+        return Err(Failure::new("cannot confirm the removal: stdin is not a terminal")
+            .hint("pass -yes to confirm"));
     }
-    if !args.yes && asks && !agreed("Proceed? [y/N]")? {
+    if !args.yes && is_interactive && !confirm("Proceed? [y/N]")? {
         return Err(Failure::new("setup cancelled; nothing was changed"));
     }
     for step in &steps {
-        install::carry_out(step).map_err(failed)?;
+        install::execute(step).map_err(failed)?;
     }
     line(if args.remove {
         "stead has been removed"

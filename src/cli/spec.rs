@@ -12,24 +12,25 @@ use super::exit::Failure;
 pub(super) fn read(
     path: &str,
     is_json: bool,
-    shape: fn(&Value) -> Result<Value, String>,
+    convert: fn(&Value) -> Result<Value, String>,
 ) -> Result<Value, Failure> {
     let bytes = bytes(path)?;
-    let what = format!("Error parsing {path}");
+    let context = format!("Error parsing {path}");
     if is_json {
-        return serde_json::from_slice(&bytes).map_err(|error| Failure::of(&what, &error));
+        return serde_json::from_slice(&bytes)
+            .map_err(|error| Failure::with_context(&context, &error));
     }
     let source = Source { name: path.to_owned(), bytes };
-    let said = stead_jobspec::parse_plain(&source, &LocalHost).map_err(|error| {
-        Failure::new(format!("{what}:\n{}", stead_jobspec::format_error(&error)))
+    let document = stead_jobspec::parse_plain(&source, &LocalHost).map_err(|error| {
+        Failure::new(format!("{context}:\n{}", stead_jobspec::format_error(&error)))
     })?;
-    shape(&said).map_err(|text| Failure::new(format!("{what}: {text}")))
+    convert(&document).map_err(|text| Failure::new(format!("{context}: {text}")))
 }
 
 /// Reads the file at `path` (`-` for stdin) as UTF-8.
 pub(super) fn text(path: &str) -> Result<String, Failure> {
     let text = String::from_utf8(bytes(path)?);
-    text.map_err(|error| Failure::of(&format!("Error reading {path}"), &error))
+    text.map_err(|error| Failure::with_context(&format!("Error reading {path}"), &error))
 }
 
 fn bytes(path: &str) -> Result<Vec<u8>, Failure> {
@@ -39,11 +40,12 @@ fn bytes(path: &str) -> Result<Vec<u8>, Failure> {
     } else {
         std::fs::read(path).map(|text| bytes = text)
     };
-    read.map(|()| bytes).map_err(|error| Failure::of(&format!("Error reading {path}"), &error))
+    read.map(|()| bytes)
+        .map_err(|error| Failure::with_context(&format!("Error reading {path}"), &error))
 }
 
 /// Converts a namespace specification, whose attributes are at the top level.
-pub(super) fn namespace(said: &Value) -> Result<Value, String> {
+pub(super) fn namespace(document: &Value) -> Result<Value, String> {
     let lists = [
         ("enabled_task_drivers", "EnabledTaskDrivers"),
         ("disabled_task_drivers", "DisabledTaskDrivers"),
@@ -51,7 +53,7 @@ pub(super) fn namespace(said: &Value) -> Result<Value, String> {
         ("disabled_network_modes", "DisabledNetworkModes"),
     ];
     let mut namespace = renamed(
-        said,
+        document,
         &[
             ("name", "Name"),
             ("description", "Description"),
@@ -67,8 +69,8 @@ pub(super) fn namespace(said: &Value) -> Result<Value, String> {
 }
 
 /// Converts a node pool specification: `node_pool "name" { … }`.
-pub(super) fn node_pool(said: &Value) -> Result<Value, String> {
-    let block = said["node_pool"][0].as_object().and_then(|pools| pools.iter().next());
+pub(super) fn node_pool(document: &Value) -> Result<Value, String> {
+    let block = document["node_pool"][0].as_object().and_then(|pools| pools.iter().next());
     let Some((name, body)) = block else {
         return Err("missing `node_pool \"name\"` block".to_owned());
     };
@@ -79,9 +81,9 @@ pub(super) fn node_pool(said: &Value) -> Result<Value, String> {
 
 /// Converts a variable specification, whose attributes are at the top level. `items` may be a block
 /// or a map.
-pub(super) fn variable(said: &Value) -> Result<Value, String> {
+pub(super) fn variable(document: &Value) -> Result<Value, String> {
     let mut variable = renamed(
-        said,
+        document,
         &[
             ("namespace", "Namespace"),
             ("path", "Path"),
@@ -106,9 +108,9 @@ pub(super) fn variable(said: &Value) -> Result<Value, String> {
 }
 
 /// Maps HCL keys to API field names. Blocks are parsed as lists, so the first element is taken.
-fn renamed(said: &Value, names: &[(&str, &str)]) -> Result<Value, String> {
+fn renamed(document: &Value, names: &[(&str, &str)]) -> Result<Value, String> {
     let mut out = Map::new();
-    for (key, value) in said.as_object().into_iter().flatten() {
+    for (key, value) in document.as_object().into_iter().flatten() {
         let Some((_, name)) = names.iter().find(|(known, _)| known == key) else {
             return Err(format!("unknown attribute or block `{key}`"));
         };
@@ -126,11 +128,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_become_what_the_api_has() {
-        let said = json!({ "name": "team", "meta": [{ "owner": "me" }] });
-        assert_eq!(namespace(&said), Ok(json!({ "Name": "team", "Meta": { "owner": "me" } })));
-        let said = json!({ "node_pool": [{ "gpu": [{ "description": "fast" }] }] });
-        assert_eq!(node_pool(&said), Ok(json!({ "Description": "fast", "Name": "gpu" })));
+    fn hcl_blocks_convert_to_api_json() {
+        let document = json!({ "name": "team", "meta": [{ "owner": "me" }] });
+        assert_eq!(namespace(&document), Ok(json!({ "Name": "team", "Meta": { "owner": "me" } })));
+        let document = json!({ "node_pool": [{ "gpu": [{ "description": "fast" }] }] });
+        assert_eq!(node_pool(&document), Ok(json!({ "Description": "fast", "Name": "gpu" })));
         assert_eq!(namespace(&json!({ "x": 1 })), Err("unknown attribute or block `x`".to_owned()));
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::connection::{Connection, failed};
 use super::exit::{Failure, Outcome};
-use super::output_format::Form;
+use super::output_format::OutputFormat;
 use super::{alloc, eval, job, node};
 
 /// List jobs, or show any object by ID or ID prefix
@@ -25,19 +25,19 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let Some(id) = args.id else {
-        let jobs = job::status::Args::of(None, args.verbose);
+        let jobs = job::status::Args::new(None, args.verbose);
         return job::status::run(jobs, connection).await;
     };
     let body = Bytes::from(json!({ "Prefix": id, "Context": "all" }).to_string());
     let what = "Error querying search";
-    let answer = connection
+    let response = connection
         .client()
         .send(Method::PUT, "/v1/search", &[], Some(body))
         .await
         .map_err(failed(what))?;
-    let answer: Value = answer.json().map_err(failed(what))?;
-    let matches = |context: &str| answer["Matches"][context].as_array().map_or(0, Vec::len);
-    let exact_job = answer["Matches"]["jobs"]
+    let response: Value = response.json().map_err(failed(what))?;
+    let matches = |context: &str| response["Matches"][context].as_array().map_or(0, Vec::len);
+    let exact_job = response["Matches"]["jobs"]
         .as_array()
         .is_some_and(|jobs| jobs.iter().any(|job| job == id.as_str()));
     let contexts: Vec<&str> = ["jobs", "allocs", "nodes", "evals", "deployment"]
@@ -54,18 +54,22 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
                 alloc: Some(id),
                 short: false,
                 stats: false,
-                form: Form::default(),
+                form: OutputFormat::default(),
                 verbose,
             };
             alloc::status::run(args, connection).await
         }
         ["nodes"] => {
-            let args = node::status::Args::of(id, verbose);
+            let args = node::status::Args::new(id, verbose);
             node::status::run(args, connection).await
         }
         ["evals"] => {
-            let args =
-                eval::status::Args { eval: id, monitor: false, form: Form::default(), verbose };
+            let args = eval::status::Args {
+                eval: id,
+                monitor: false,
+                form: OutputFormat::default(),
+                verbose,
+            };
             eval::status::run(args, connection).await
         }
         ["deployment"] => {
@@ -81,6 +85,6 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
 }
 
 async fn show_job(id: String, verbose: bool, connection: &Connection) -> Outcome {
-    let args = job::status::Args::of(Some(id), verbose);
+    let args = job::status::Args::new(Some(id), verbose);
     job::status::run(args, connection).await
 }

@@ -21,12 +21,12 @@ pub(super) enum Reconcile {
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
-    let (path, what) = match command {
+    let (path, context) = match command {
         Command::Gc => ("/v1/system/gc", "Error running system garbage-collection"),
         Command::Reconcile(Reconcile::Summaries) => {
             ("/v1/system/reconcile/summaries", "Error running system summary reconciliation")
         }
     };
-    connection.client().send(Method::PUT, path, &[], None).await.map_err(failed(what))?;
+    connection.client().send(Method::PUT, path, &[], None).await.map_err(failed(context))?;
     Ok(0)
 }

@@ -88,7 +88,7 @@ pub(super) struct CertArgs {
 pub(super) fn run(command: Command, region: Option<String>) -> Outcome {
     match command {
         Command::Ca(Ca::Create(args)) => ca(&args),
-        Command::Ca(Ca::Info(args)) => info::authority(&args),
+        Command::Ca(Ca::Info(args)) => info::ca(&args),
         Command::Cert(Cert::Info(args)) => info::certificate(&args),
         Command::Cert(Cert::Create(args)) => {
             cert(&args, &region.unwrap_or_else(|| "global".into()))
@@ -100,7 +100,7 @@ fn failed(error: &dyn std::fmt::Display) -> Failure {
     Failure::new(format!("Error creating certificate: {error}"))
 }
 
-fn lasting(days: u32) -> Result<CertificateParams, Failure> {
+fn params_valid_for(days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(|error| failed(&error))?;
     let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
     let date = |date: jiff::civil::Date| {
@@ -121,21 +121,22 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
             .hint("move the file, or run the command in another directory"));
     }
     let written = write_atomic(path, text.as_bytes(), mode);
-    written.map_err(|error| Failure::new(format!("failed to write {}: {error}", path.display())))?;
+    written
+        .map_err(|error| Failure::new(format!("failed to write {}: {error}", path.display())))?;
     output::line(format!("==> saved {}", path.display()));
     Ok(())
 }
 
 fn ca(args: &CaArgs) -> Outcome {
-    let mut params = lasting(args.days)?;
+    let mut params = params_valid_for(args.days)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.distinguished_name.push(DnType::CommonName, "stead agent CA");
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
-    let made = params.self_signed(&key).map_err(|error| failed(&error))?;
+    let certificate = params.self_signed(&key).map_err(|error| failed(&error))?;
     let file = |end: &str| PathBuf::from(format!("{}-agent-ca{end}.pem", args.domain));
     write(&file("-key"), &key.serialize_pem(), 0o600)?;
-    write(&file(""), &made.pem(), 0o644)?;
+    write(&file(""), &certificate.pem(), 0o644)?;
     Ok(0)
 }
 
@@ -147,7 +148,7 @@ fn cert(args: &CertArgs, region: &str) -> Outcome {
     } else {
         "cli"
     };
-    let authority = |given: &Option<PathBuf>, end: &str| {
+    let read_ca_file = |given: &Option<PathBuf>, end: &str| {
         let path = given.clone();
         let path = path.unwrap_or_else(|| format!("{}-agent-ca{end}.pem", args.domain).into());
         std::fs::read_to_string(&path).map_err(|error| {
@@ -155,12 +156,12 @@ fn cert(args: &CertArgs, region: &str) -> Outcome {
                 .hint("create a CA with `stead tls ca create`")
         })
     };
-    let (ca, ca_key) = (authority(&args.ca, "")?, authority(&args.key, "-key")?);
+    let (ca, ca_key) = (read_ca_file(&args.ca, "")?, read_ca_file(&args.key, "-key")?);
     let ca_key = KeyPair::from_pem(&ca_key).map_err(|error| failed(&error))?;
     let issuer = Issuer::from_ca_cert_pem(&ca, ca_key).map_err(|error| failed(&error))?;
-    let mut params = lasting(args.days)?;
-    let own = format!("{role}.{region}.{}", args.domain);
-    let names = [own.as_str(), "localhost"];
+    let mut params = params_valid_for(args.days)?;
+    let common_name = format!("{role}.{region}.{}", args.domain);
+    let names = [common_name.as_str(), "localhost"];
     let names = names.into_iter().chain(args.additional_dnsname.iter().map(String::as_str));
     for name in names {
         let name = name.try_into().map_err(|error: rcgen::Error| failed(&error))?;
@@ -169,14 +170,14 @@ fn cert(args: &CertArgs, region: &str) -> Outcome {
     let addresses =
         [IpAddr::from([127, 0, 0, 1])].into_iter().chain(args.additional_ipaddress.clone());
     params.subject_alt_names.extend(addresses.map(SanType::IpAddress));
-    params.distinguished_name.push(DnType::CommonName, own);
+    params.distinguished_name.push(DnType::CommonName, common_name);
     params.use_authority_key_identifier_extension = true;
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
-    let made = params.signed_by(&key, &issuer).map_err(|error| failed(&error))?;
+    let certificate = params.signed_by(&key, &issuer).map_err(|error| failed(&error))?;
     let file = |end: &str| PathBuf::from(format!("{region}-{role}-{}{end}.pem", args.domain));
     write(&file("-key"), &key.serialize_pem(), 0o600)?;
-    write(&file(""), &made.pem(), 0o644)?;
+    write(&file(""), &certificate.pem(), 0o644)?;
     Ok(0)
 }

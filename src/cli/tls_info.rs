@@ -18,12 +18,12 @@ pub(super) struct Args {
 }
 
 /// Prints a CA certificate with its name constraints.
-pub(super) fn authority(args: &Args) -> Outcome {
+pub(super) fn ca(args: &Args) -> Outcome {
     show(args, |certificate| {
         let limits = certificate.name_constraints().ok().flatten();
         let permitted = limits.and_then(|limits| limits.value.permitted_subtrees.as_ref());
         let permitted = permitted.into_iter().flatten().map(|subtree| &subtree.base);
-        vec![("Permitted DNS Domains", Names::of(permitted).dns)]
+        vec![("Permitted DNS Domains", Names::collect(permitted).dns)]
     })
 }
 
@@ -32,14 +32,14 @@ pub(super) fn certificate(args: &Args) -> Outcome {
     show(args, |certificate| {
         let names = certificate.subject_alternative_name().ok().flatten();
         let names = names.iter().flat_map(|names| &names.value.general_names);
-        let Names { dns, addresses } = Names::of(names);
+        let Names { dns, addresses } = Names::collect(names);
         vec![("DNS Names", dns), ("IP Addresses", addresses)]
     })
 }
 
 fn show(
     Args { file }: &Args,
-    more: impl Fn(&X509Certificate<'_>) -> Vec<(&'static str, Vec<String>)>,
+    extra_rows: impl Fn(&X509Certificate<'_>) -> Vec<(&'static str, Vec<String>)>,
 ) -> Outcome {
     let failed = |error: &dyn std::fmt::Display| {
         Failure::new(format!("Error reading certificate file: {}: {error}", file.display()))
@@ -60,7 +60,7 @@ fn show(
         ("Expiry Date", end.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string()),
     ];
     let listed = |(name, all): (_, Vec<String>)| (name, format!("[{}]", all.join(" ")));
-    rows.extend(more(&certificate).into_iter().map(listed));
+    rows.extend(extra_rows(&certificate).into_iter().map(listed));
     output::line(output::pairs(&rows));
     Ok(0)
 }
@@ -73,7 +73,7 @@ struct Names {
 }
 
 impl Names {
-    fn of<'a>(names: impl IntoIterator<Item = &'a GeneralName<'a>>) -> Self {
+    fn collect<'a>(names: impl IntoIterator<Item = &'a GeneralName<'a>>) -> Self {
         let mut found = Self::default();
         for name in names {
             if let GeneralName::DNSName(name) = name {

@@ -7,7 +7,7 @@ const TEMPLATE: &str = "{usage-heading} {usage}\n\n{about-with-newline}\n{all-ar
 
 /// Sets the usage line and help template of `command` and its subcommands. `path` is the parent's
 /// command path with a trailing space.
-pub(super) fn nomads(command: Command, path: &str) -> Command {
+pub(super) fn with_nomad_usage(command: Command, path: &str) -> Command {
     let path = format!("{path}{}", command.get_name());
     let names: Vec<String> =
         command.get_subcommands().map(|command| command.get_name().to_owned()).collect();
@@ -16,9 +16,9 @@ pub(super) fn nomads(command: Command, path: &str) -> Command {
         (false, true) => format!("{path} <subcommand> [options] [args]"),
         (false, false) => format!("{path} [-version] [-help] <command> [args]"),
     };
-    let below = format!("{path} ");
+    let prefix = format!("{path} ");
     let add = |command: Command, name: String| {
-        command.mut_subcommand(name, |command| nomads(command, &below))
+        command.mut_subcommand(name, |command| with_nomad_usage(command, &prefix))
     };
     names.into_iter().fold(command, add).override_usage(usage).help_template(TEMPLATE)
 }
@@ -36,10 +36,10 @@ mod tests {
     use clap::{Arg, Command};
 
     #[test]
-    fn a_command_says_how_it_is_called() {
+    fn usage_lines_match_nomads_format() {
         let stop = Command::new("stop").arg(Arg::new("job").value_name("JOB"));
         let program = Command::new("stead").subcommand(Command::new("job").subcommand(stop));
-        let program = super::nomads(program, "");
+        let program = super::with_nomad_usage(program, "");
         let mut job = program.find_subcommand("job").unwrap().clone();
         assert_eq!(
             job.render_usage().to_string(),

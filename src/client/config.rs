@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use stead_model::Nanos;
 use stead_network::NetworkConfig;
-use stead_sys::http_client::Way;
+use stead_sys::http_client::HttpClientConfig;
 
 use crate::artifact;
 use crate::discovery::dns::Domain;
@@ -83,7 +83,7 @@ pub struct ClientConfig {
     /// Limits for artifact downloads.
     pub artifacts: artifact::Limits,
     /// Proxy and CA settings for outbound HTTP.
-    pub web: Way,
+    pub web: HttpClientConfig,
     /// Time an image is retained after its last task stops. `None` disables image garbage
     /// collection. The default is three minutes, as in Nomad.
     pub image_delay: Option<Duration>,
@@ -182,7 +182,7 @@ impl ClientConfig {
             host_env: BTreeMap::new(),
             version: stead_model::NOMAD_VERSION.to_owned(),
             artifacts: artifact::Limits::default(),
-            web: Way::default(),
+            web: HttpClientConfig::default(),
             image_delay: Some(Duration::from_mins(3)),
             grace: Duration::from_secs(5),
         }

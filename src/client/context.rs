@@ -8,25 +8,25 @@ use std::sync::atomic::AtomicBool;
 use stead_driver::Drivers;
 use stead_image::Store;
 use stead_model::node::NodeEvent;
-use stead_model::{AllocId, Index, Nanos, Node, Steady, Timestamp};
-use stead_sys::error::Kind;
+use stead_model::{AllocId, Index, MonotonicTime, Nanos, Node, Timestamp};
+use stead_sys::error::ErrorKind;
 use stead_sys::{clock, ids};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::alloc::dir::AllocDir;
-use super::heartbeat_stop::Contact;
+use super::heartbeat_stop::LastContact;
 use super::journal::Journal;
-use super::networks::Networks;
+use super::networks::LazyNetwork;
 use super::node;
 use super::resolver::Resolver;
-use super::template::alloc_refs::Mentions;
-use super::upstream::{Question, Told, Upstream, UpstreamError, retry_after};
+use super::template::alloc_refs::AllocRefs;
+use super::upstream::{Upstream, UpstreamError, WatchQuery, WatchResult, retry_after};
 use super::workload::socket::TaskSocket;
-use crate::artifact::Artifacts;
-use crate::checks::Trust;
+use crate::artifact::ArtifactFetcher;
+use crate::checks::RootStore;
 
 /// Identical node events within this window are dropped.
-const SAME: Nanos = Nanos::from_secs(600);
+const EVENT_DEDUP_WINDOW: Nanos = Nanos::from_secs(600);
 
 /// The part of the client configuration that runners need.
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ pub struct Settings {
 
 /// Dependencies shared by all runners of the node.
 #[derive(Debug)]
-pub struct Site {
+pub struct ClientContext {
     /// Paths and configuration.
     pub settings: Settings,
     /// Task drivers.
@@ -59,15 +59,15 @@ pub struct Site {
     /// Image store, or `None` if the node runs no containers.
     pub images: Option<Store>,
     /// Artifact downloader.
-    pub artifacts: Artifacts,
+    pub artifacts: ArtifactFetcher,
     /// Bridge and published ports.
-    pub networks: Networks,
+    pub networks: LazyNetwork,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
     /// CA certificates for health checks.
-    pub trust: Trust,
+    pub trust: RootStore,
     /// Allocations referenced by the rendered templates on this node.
-    pub mentions: Mentions,
+    pub mentions: AllocRefs,
     /// State that survives agent restarts.
     pub journal: Journal,
     /// Connection to the servers.
@@ -77,7 +77,7 @@ pub struct Site {
     /// Updates `node`, which triggers a new registration.
     pub(crate) node_out: watch::Sender<Arc<Node>>,
     /// Time of the last successful heartbeat.
-    pub contact: Arc<Contact>,
+    pub contact: Arc<LastContact>,
     /// Whether the cluster has other nodes, as of the last heartbeat.
     pub has_neighbours: AtomicBool,
     /// Set when the host is shutting down. Tasks then stop with the agent, and the next agent
@@ -89,7 +89,7 @@ pub struct Site {
     pub sockets: mpsc::Sender<TaskSocket>,
 }
 
-impl Site {
+impl ClientContext {
     /// Returns the directory of the driver's state files for a task.
     pub fn task_state_dir(&self, alloc: &str, task: &str) -> PathBuf {
         self.settings.state_dir.join("tasks").join(alloc).join(task)
@@ -102,16 +102,17 @@ impl Site {
     }
 
     /// Logs and records a node event, unless the same event was recorded recently.
-    pub(crate) fn tell(&self, message: &str) {
+    pub(crate) fn emit_node_event(&self, message: &str) {
         self.node_out.send_if_modified(|node| {
-            let is_known =
-                |event: &NodeEvent| event.message == message && now().since(event.timestamp) < SAME;
-            let is_news = !node.events.iter().any(is_known);
-            if is_news {
+            let is_duplicate = |event: &NodeEvent| {
+                event.message == message && now().since(event.timestamp) < EVENT_DEDUP_WINDOW
+            };
+            let is_new = !node.events.iter().any(is_duplicate);
+            if is_new {
                 tracing::warn!("{message}");
                 *node = Arc::new(node::with_event(node, message, now()));
             }
-            is_news
+            is_new
         });
     }
 
@@ -119,26 +120,26 @@ impl Site {
     /// returned.
     pub async fn learn(
         &self,
-        question: Question,
+        query: WatchQuery,
         after: Index,
-    ) -> Result<(Index, Told), UpstreamError> {
+    ) -> Result<(Index, WatchResult), UpstreamError> {
         let node = self.node.borrow().id.clone();
         let mut failures = 0;
         loop {
-            match self.upstream.learn(&node, question.clone(), after).await {
-                Err(error) if matches!(error.kind, Kind::Unavailable | Kind::Busy) => {
+            match self.upstream.learn(&node, query.clone(), after).await {
+                Err(error) if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy) => {
                     failures += 1;
                     tokio::time::sleep(retry_after(failures)).await;
                 }
-                answered => return answered,
+                result => return result,
             }
         }
     }
 }
 
 /// Returns the monotonic time together with a random number for jitter.
-pub fn moment() -> super::task::lifecycle::Moment {
-    super::task::lifecycle::Moment { time: steady(), random: ids::random_u64() }
+pub fn step_clock() -> super::task::lifecycle::StepClock {
+    super::task::lifecycle::StepClock { time: monotonic_now(), random: ids::random_u64() }
 }
 
 /// Returns the wall clock time.
@@ -147,36 +148,36 @@ pub fn now() -> Timestamp {
 }
 
 /// Returns the monotonic time. Use it for delays, which must not change when the wall clock is set.
-pub fn steady() -> Steady {
-    Steady(clock::steady_nanos())
+pub fn monotonic_now() -> MonotonicTime {
+    MonotonicTime(clock::steady_nanos())
 }
 
 /// Lowers `wake` to `time` if that is earlier.
-pub fn sooner<T: Copy + Ord>(wake: &mut Option<T>, time: T) {
+pub fn wake_by<T: Copy + Ord>(wake: &mut Option<T>, time: T) {
     *wake = Some(wake.map_or(time, |earlier| earlier.min(time)));
 }
 
 /// Sleeps until a wall clock time, or forever if there is none.
-pub async fn until(time: Option<Timestamp>) {
-    until_steady(time.map(to_steady)).await;
+pub async fn sleep_until(time: Option<Timestamp>) {
+    sleep_until_monotonic(time.map(to_monotonic)).await;
 }
 
 /// Converts a wall clock time to monotonic time, using the current offset.
-fn to_steady(time: Timestamp) -> Steady {
+fn to_monotonic(time: Timestamp) -> MonotonicTime {
     let wait = time.since(now());
-    steady().plus(wait)
+    monotonic_now().plus(wait)
 }
 
 /// Converts a persisted timestamp to monotonic time, or `None` if it is unset. The result is never
 /// in the future, even if the wall clock has been set back.
-pub fn recalled(time: Timestamp) -> Option<Steady> {
-    (!time.is_never()).then(|| to_steady(time).min(steady()))
+pub fn past_to_monotonic(time: Timestamp) -> Option<MonotonicTime> {
+    (!time.is_never()).then(|| to_monotonic(time).min(monotonic_now()))
 }
 
 /// Sleeps until a monotonic time, or forever if there is none.
-pub async fn until_steady(time: Option<Steady>) {
+pub async fn sleep_until_monotonic(time: Option<MonotonicTime>) {
     match time {
-        Some(time) => tokio::time::sleep(time.since(steady()).to_std()).await,
+        Some(time) => tokio::time::sleep(time.since(monotonic_now()).to_std()).await,
         None => std::future::pending().await,
     }
 }

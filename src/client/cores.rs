@@ -2,36 +2,41 @@
 
 use std::sync::Arc;
 
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::watch;
 
-use super::context::Site;
-use super::reserved_cores::Shares;
-use super::run::Lines;
+use super::context::ClientContext;
+use super::reserved_cores::CoreAssignment;
+use super::run::AllocHandles;
 
 /// Updates the cpusets whenever the set of allocations changes. Idle while no cores are reserved.
-pub(crate) async fn keep(site: Arc<Site>, lines: watch::Receiver<Lines>, stop: Stop) {
+pub(crate) async fn enforce(
+    client: Arc<ClientContext>,
+    allocs: watch::Receiver<AllocHandles>,
+    stop: CancellationToken,
+) {
     // The previous agent may have left restricted cpusets, so always apply once.
     let mut was_shared = false;
     loop {
-        let mut shares = Shares::default();
-        for line in lines.borrow().clone().values() {
-            let view = line.view.borrow();
+        let mut assignment = CoreAssignment::default();
+        for handle in allocs.borrow().clone().values() {
+            let view = handle.snapshot.borrow();
             if !view.ended {
-                shares.add(&view.alloc);
+                assignment.add(&view.alloc);
             }
         }
-        let is_shared = shares.taken.is_empty();
+        let is_shared = assignment.reserved.is_empty();
         if !(is_shared && was_shared) {
-            let parent = &site.settings.cgroup_parent;
-            let is_done = site.drivers.keep_off(parent, shares.taken, shares.others).await;
+            let parent = &client.settings.cgroup_parent;
+            let is_done =
+                client.drivers.keep_off(parent, assignment.reserved, assignment.shared_tasks).await;
             was_shared = is_shared && is_done;
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancel safe: the notification carries no data.
-            () = site.crowd_changed.notified() => {}
+            () = client.crowd_changed.notified() => {}
         }
     }
 }

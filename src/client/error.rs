@@ -1,7 +1,7 @@
 //! Errors of the node's API. Messages that Nomad's clients match use Nomad's text.
 
 use stead_driver::DriverError;
-use stead_sys::error::{self, Kind};
+use stead_sys::error::{self, ErrorKind};
 use stead_sys::node_api_error::NodeApiError;
 
 /// Failure of a request to the node.
@@ -17,7 +17,7 @@ pub enum ClientError {
     #[error("Task not found")]
     TaskNotFound,
     /// Several tasks failed the request.
-    #[error("{}", error::several(.0))]
+    #[error("{}", error::multierror(.0))]
     Several(Vec<String>),
     /// A path escapes the allocation directory.
     #[error("Path escapes the alloc directory")]
@@ -70,21 +70,21 @@ impl From<ClientError> for NodeApiError {
 
 impl ClientError {
     /// Returns the error class, which determines the HTTP status.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::UnknownAlloc(_) => Kind::NotFound,
-            Self::File { missing: true, .. } => Kind::NotFound,
-            Self::UnknownSignal(_) | Self::IsDirectory(_) | Self::NotAFile(_) => Kind::Invalid,
-            Self::Secret(_) => Kind::Denied,
+            Self::UnknownAlloc(_) => ErrorKind::NotFound,
+            Self::File { missing: true, .. } => ErrorKind::NotFound,
+            Self::UnknownSignal(_) | Self::IsDirectory(_) | Self::NotAFile(_) => ErrorKind::Invalid,
+            Self::Secret(_) => ErrorKind::Denied,
             Self::UnknownTask(_)
             | Self::TaskNotFound
             | Self::NotRunning
             | Self::ShouldNotRun
             | Self::Several(_)
-            | Self::NotCollectable => Kind::Conflict,
-            Self::Escapes | Self::File { missing: false, .. } => Kind::Internal,
-            Self::Busy(_) => Kind::Busy,
-            Self::Stopping(_) => Kind::Unavailable,
+            | Self::NotCollectable => ErrorKind::Conflict,
+            Self::Escapes | Self::File { missing: false, .. } => ErrorKind::Internal,
+            Self::Busy(_) => ErrorKind::Busy,
+            Self::Stopping(_) => ErrorKind::Unavailable,
             Self::Driver(error) => error.kind(),
         }
     }

@@ -14,76 +14,82 @@ use stead_sys::clock;
 
 /// Time a restarted agent has to reach a server before its downtime counts against allocations. A
 /// server on the same host may still be starting.
-const FIRST: Duration = Duration::from_secs(10);
+const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
 /// Time of the last server contact, persisted across agent restarts.
 #[derive(Debug)]
-pub struct Contact {
+pub struct LastContact {
     /// File whose modification time is the time of the last contact.
     file: PathBuf,
-    last: Mutex<Heard>,
+    last: Mutex<Heartbeat>,
     /// Whether any allocation uses `stop_on_client_after`. Otherwise the file is not written.
-    counts: AtomicBool,
+    is_persisted: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct Heartbeat {
     at: Instant,
     /// Time without contact that had already passed at `at`. Zero after the first heartbeat.
-    before: Duration,
+    earlier_gap: Duration,
     /// Heartbeat TTL. A shorter gap does not count as lost contact.
     ttl: Duration,
 }
 
-impl Contact {
+impl LastContact {
     /// Loads the last contact from `file`. Without the file, the last contact is now.
     pub fn open(file: PathBuf) -> Self {
-        let left = std::fs::metadata(&file).and_then(|found| found.modified());
+        let modified = std::fs::metadata(&file).and_then(|found| found.modified());
         // Only the wall clock survives a reboot. If it went backwards, assume no downtime.
-        let before = left.ok().and_then(|at| wall().duration_since(at).ok());
-        let last = Heard {
+        let earlier_gap = modified.ok().and_then(|at| wall_clock().duration_since(at).ok());
+        let last = Heartbeat {
             at: clock::monotonic(),
-            before: before.unwrap_or_default(),
+            earlier_gap: earlier_gap.unwrap_or_default(),
             ttl: Duration::ZERO,
         };
-        Self { file, last: Mutex::new(last), counts: AtomicBool::new(false) }
+        Self { file, last: Mutex::new(last), is_persisted: AtomicBool::new(false) }
     }
 
-    fn last(&self) -> MutexGuard<'_, Heard> {
+    fn last(&self) -> MutexGuard<'_, Heartbeat> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a successful heartbeat. The next one is due within `ttl`.
     pub fn heard(&self, ttl: Duration) {
-        *self.last() = Heard { at: clock::monotonic(), before: Duration::ZERO, ttl };
-        if self.counts.load(Ordering::Relaxed) {
-            self.write(wall());
+        *self.last() = Heartbeat { at: clock::monotonic(), earlier_gap: Duration::ZERO, ttl };
+        if self.is_persisted.load(Ordering::Relaxed) {
+            self.write(wall_clock());
         }
     }
 
     /// Returns the remaining time of the heartbeat TTL.
     pub fn lease_left(&self) -> Duration {
-        let Heard { at, ttl, .. } = *self.last();
+        let Heartbeat { at, ttl, .. } = *self.last();
         ttl.saturating_sub(at.elapsed())
     }
 
     /// Starts persisting the time of the last contact for the next agent.
     pub fn record(&self) {
-        if !self.counts.swap(true, Ordering::Relaxed) {
-            let Heard { at, before, .. } = *self.last();
+        if !self.is_persisted.swap(true, Ordering::Relaxed) {
+            let Heartbeat { at, earlier_gap, .. } = *self.last();
             self.write(
-                wall().checked_sub(at.elapsed().saturating_add(before)).unwrap_or(UNIX_EPOCH),
+                wall_clock()
+                    .checked_sub(at.elapsed().saturating_add(earlier_gap))
+                    .unwrap_or(UNIX_EPOCH),
             );
         }
     }
 
     /// Returns the time left for an allocation whose `stop_on_client_after` is `limit`.
     pub fn remaining(&self, limit: Nanos) -> Nanos {
-        let Heard { at, before, ttl } = *self.last();
-        let own = at.elapsed();
-        let first = if before.is_zero() { Duration::ZERO } else { FIRST.saturating_sub(own) };
+        let Heartbeat { at, earlier_gap, ttl } = *self.last();
+        let elapsed = at.elapsed();
+        let first = if earlier_gap.is_zero() {
+            Duration::ZERO
+        } else {
+            STARTUP_GRACE.saturating_sub(elapsed)
+        };
         let limit = limit.to_std().max(ttl);
-        let remaining = limit.saturating_sub(own.saturating_add(before)).max(first);
+        let remaining = limit.saturating_sub(elapsed.saturating_add(earlier_gap)).max(first);
         Nanos(i64::try_from(remaining.as_nanos()).unwrap_or(i64::MAX))
     }
 
@@ -96,7 +102,7 @@ impl Contact {
     }
 }
 
-fn wall() -> SystemTime {
+fn wall_clock() -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(clock::unix_nanos().unsigned_abs())
 }
 
@@ -108,10 +114,10 @@ mod tests {
     const TTL: Duration = Duration::from_secs(10);
 
     #[test]
-    fn the_next_agent_knows_how_long_no_server_answered() {
+    fn last_contact_survives_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("contact");
-        let first = Contact::open(file.clone());
+        let first = LastContact::open(file.clone());
         first.heard(TTL);
         assert!(!file.exists(), "no allocation needs the file yet");
         first.record();
@@ -121,23 +127,29 @@ mod tests {
             "the next heartbeat is not due yet"
         );
         first.heard(TTL);
-        assert!(Contact::open(file.clone()).remaining(LIMIT) > Nanos::from_secs(60));
+        assert!(LastContact::open(file.clone()).remaining(LIMIT) > Nanos::from_secs(60));
         let hour = Duration::from_hours(1);
         std::fs::File::options()
             .write(true)
             .open(&file)
-            .and_then(|file| file.set_modified(wall() - hour))
+            .and_then(|file| file.set_modified(wall_clock() - hour))
             .unwrap();
-        let second = Contact::open(file.clone());
+        let second = LastContact::open(file.clone());
         second.record();
-        let asks = second.remaining(LIMIT);
-        assert!(Nanos::ZERO < asks && asks <= Nanos::from_secs(10), "a restarted agent gets a grace period: {asks:?}");
-        second.last().at -= FIRST;
+        let grace = second.remaining(LIMIT);
+        assert!(
+            Nanos::ZERO < grace && grace <= Nanos::from_secs(10),
+            "a restarted agent gets a grace period: {grace:?}"
+        );
+        second.last().at -= STARTUP_GRACE;
         assert_eq!(second.remaining(LIMIT), Nanos::ZERO);
-        let third = Contact::open(file.clone());
+        let third = LastContact::open(file.clone());
         third.record();
-        assert!(third.remaining(LIMIT) <= Nanos::from_secs(10), "a restart does not count as contact");
+        assert!(
+            third.remaining(LIMIT) <= Nanos::from_secs(10),
+            "a restart does not count as contact"
+        );
         third.heard(TTL);
-        assert!(Contact::open(file).remaining(LIMIT) > Nanos::from_secs(60));
+        assert!(LastContact::open(file).remaining(LIMIT) > Nanos::from_secs(60));
     }
 }

@@ -32,7 +32,10 @@ impl Identity {
     /// Loads the identity from `dir`, generating it if necessary. The files have Nomad's names, so
     /// a Nomad node keeps its identity when it is migrated.
     pub fn load(dir: &Path) -> Result<Self, IdentityError> {
-        Ok(Self { id: kept(&dir.join("client-id"))?.into(), secret: kept(&dir.join("secret-id"))? })
+        Ok(Self {
+            id: load_or_generate(&dir.join("client-id"))?.into(),
+            secret: load_or_generate(&dir.join("secret-id"))?,
+        })
     }
 
     /// Returns a number derived from the node ID.
@@ -43,13 +46,14 @@ impl Identity {
     }
 }
 
-fn kept(path: &Path) -> Result<String, IdentityError> {
+fn load_or_generate(path: &Path) -> Result<String, IdentityError> {
     let failed = |doing| move |source| IdentityError { path: path.to_owned(), doing, source };
     match std::fs::read_to_string(path) {
         Ok(text) if is_uuid(text.trim()) => return Ok(text.trim().to_ascii_lowercase()),
         Ok(_) => {
-            let source =
-                io::Error::other("expected a UUID; hint: remove the file to register as a new node");
+            let source = io::Error::other(
+                "expected a UUID; hint: remove the file to register as a new node",
+            );
             return Err(failed("read")(source));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -73,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_stays_who_it_is_and_does_not_guess() {
+    fn identity_is_stable_and_a_corrupt_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let first = Identity::load(dir.path()).unwrap();
         let again = Identity::load(dir.path()).unwrap();

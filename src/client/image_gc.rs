@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use stead_image::Store;
 use stead_sys::error;
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 
 /// Delay after a failed collection, which is most likely a disk error.
-const AGAIN: Duration = Duration::from_mins(1);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Runs until stopped. Sleeps until a task releases an image or the next image is due.
-pub(crate) async fn collect(store: Store, delay: Duration, stop: Stop) {
+pub(crate) async fn collect(store: Store, delay: Duration, stop: CancellationToken) {
     loop {
         let next = match store.collect_spent(delay).await {
             Ok((removed, next)) => {
@@ -23,7 +23,7 @@ pub(crate) async fn collect(store: Store, delay: Duration, stop: Stop) {
             }
             Err(error) => {
                 tracing::warn!(error = %error::chain(&error), "failed to remove unused images");
-                Some(AGAIN)
+                Some(RETRY_INTERVAL)
             }
         };
         let due = async {

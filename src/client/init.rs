@@ -11,56 +11,56 @@ use super::fingerprint::{self, Fingerprint};
 use super::identity::Identity;
 use super::journal::{self, Journal, Recovered};
 use super::metadata::Metadata;
-use super::{Parts, StartError, context, node};
+use super::{ClientDeps, StartError, context, node};
 
 /// A client that is fingerprinted but not yet started.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct InitializedClient {
     pub(crate) config: ClientConfig,
-    pub(crate) parts: Parts,
+    pub(crate) deps: ClientDeps,
     pub(crate) identity: Identity,
     pub(crate) meta: Metadata,
     pub(crate) journal: (Journal, journal::Writer, Recovered),
     pub(crate) node: Node,
 }
 
-impl Prepared {
+impl InitializedClient {
     /// Loads the previous agent's state and fingerprints the host. Blocks on disk I/O.
-    pub fn new(mut config: ClientConfig, parts: Parts) -> Result<Self, StartError> {
-        make_dirs(&config)?;
+    pub fn new(mut config: ClientConfig, deps: ClientDeps) -> Result<Self, StartError> {
+        create_dirs(&config)?;
         let identity = Identity::load(&config.state_dir).map_err(StartError::Identity)?;
-        let meta = metadata(&mut config)?;
+        let meta = load_metadata(&mut config)?;
         let journal = Journal::open(&config.state_dir.join("client.db"));
         let journal = journal.map_err(StartError::Journal)?;
-        let found = fingerprint::look(&config);
-        let node = look(&config, &identity, &found, &parts.drivers);
-        Ok(Self { config, parts, identity, meta, journal, node })
+        let found = fingerprint::detect(&config);
+        let node = build_node(&config, &identity, &found, &deps.drivers);
+        Ok(Self { config, deps, identity, meta, journal, node })
     }
 }
 
 /// Loads the dynamic metadata and merges it into `config.meta`.
-fn metadata(config: &mut ClientConfig) -> Result<Metadata, StartError> {
+fn load_metadata(config: &mut ClientConfig) -> Result<Metadata, StartError> {
     let configured = std::mem::take(&mut config.meta);
     let meta = Metadata::load(&config.state_dir, configured).map_err(StartError::Metadata)?;
     config.meta = meta.all();
     Ok(meta)
 }
 
-fn make_dirs(config: &ClientConfig) -> Result<(), StartError> {
+fn create_dirs(config: &ClientConfig) -> Result<(), StartError> {
     for (dir, mode) in [(&config.state_dir, 0o700), (&config.alloc_dir, 0o711)] {
-        make_dir(dir, mode).map_err(|source| StartError::Dir { path: dir.clone(), source })?;
+        create_dir(dir, mode).map_err(|source| StartError::Dir { path: dir.clone(), source })?;
     }
     Ok(())
 }
 
-fn make_dir(path: &std::path::Path, mode: u32) -> std::io::Result<()> {
+fn create_dir(path: &std::path::Path, mode: u32) -> std::io::Result<()> {
     use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
     std::fs::DirBuilder::new().recursive(true).mode(mode).create(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
 /// Fingerprints the drivers and builds the node.
-fn look(
+fn build_node(
     config: &ClientConfig,
     identity: &Identity,
     found: &Fingerprint,

@@ -55,7 +55,7 @@ pub mod upstream;
 pub mod volume;
 pub mod workload;
 
-use alloc::handle::Order;
+use alloc::handle::AllocCommand;
 use alloc::network;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,34 +63,34 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use config::ClientConfig;
-use context::{Settings, Site};
-pub use endpoint::Local;
+use context::{ClientContext, Settings};
+pub use endpoint::ClientEndpoint;
 pub use error::ClientError;
-use heartbeat_stop::Contact;
+use heartbeat_stop::LastContact;
 use identity::{Identity, IdentityError};
-pub use init::Prepared;
+pub use init::InitializedClient;
 use journal::{AllocRow, JournalError, Recovered};
-use networks::Networks;
+use networks::LazyNetwork;
 use resolver::Resolver;
-use run::{Addresses, Keep, Keeper, Lines};
-use status::StatusBoard;
+use run::{AllocHandles, AllocSupervisor, GcPolicy, HostMonitor};
+use status::PendingUpdates;
 use stead_driver::Drivers;
 use stead_image::Store;
 use stead_model::Node;
 use stead_network::ipam::Subnet6;
 use stead_network::{NetworkError, NetworkPlan};
-use stead_sys::tasks::{Stop, Tasks};
-use template::alloc_refs::Mentions;
+use stead_sys::tasks::{CancellationToken, TaskSet};
+use template::alloc_refs::AllocRefs;
 use tokio::sync::{Notify, mpsc, watch};
-pub use upstream::{Desired, Lease, Upstream, UpstreamError};
+pub use upstream::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use workload::socket::TaskSocket;
 
-use crate::artifact::Artifacts;
-use crate::checks::Trust;
+use crate::artifact::ArtifactFetcher;
+use crate::checks::RootStore;
 
 /// Subsystems that the agent creates for the client.
 #[derive(Debug, Clone)]
-pub struct Parts {
+pub struct ClientDeps {
     /// Task drivers of this node.
     pub drivers: Drivers,
     /// Image store, or `None` if the node runs no containers.
@@ -124,26 +124,26 @@ pub enum StartError {
 }
 
 /// Capacity of the queue of Task API sockets. Exceeds the number of tasks on a node.
-const SOCKETS: usize = 4096;
+const TASK_SOCKET_QUEUE_LEN: usize = 4096;
 
 /// Time allowed for stopping all tasks when they are stopped together with the agent.
-const DESTROY: Duration = Duration::from_secs(40);
+const STOP_TASKS_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Handle for shutting down a running client.
 #[derive(Debug)]
-pub struct Running {
-    tasks: Tasks,
-    lines: watch::Receiver<Lines>,
-    board: Arc<StatusBoard>,
-    networks: Networks,
-    halts: Arc<AtomicBool>,
+pub struct ClientHandle {
+    tasks: TaskSet,
+    allocs: watch::Receiver<AllocHandles>,
+    updates: Arc<PendingUpdates>,
+    networks: LazyNetwork,
+    halting: Arc<AtomicBool>,
     resolver: Option<Resolver>,
     writer: journal::Writer,
     grace: Duration,
     sockets: Option<mpsc::Receiver<TaskSocket>>,
 }
 
-impl Running {
+impl ClientHandle {
     /// Takes the receiver of Task API sockets, for the HTTP server to serve. Later calls return
     /// `None`.
     pub fn task_sockets(&mut self) -> Option<mpsc::Receiver<TaskSocket>> {
@@ -153,18 +153,18 @@ impl Running {
     /// Stops all tasks, removes all allocations from the node, and shuts down. If the servers keep
     /// their state, the next agent runs the allocations again.
     pub async fn destroy(self) {
-        self.board.hide_ends();
-        let lines = self.lines.borrow().clone();
-        for line in lines.values() {
-            line.tell(Order::Destroy).await;
+        self.updates.hide_ends();
+        let allocs = self.allocs.borrow().clone();
+        for handle in allocs.values() {
+            handle.send(AllocCommand::Destroy).await;
         }
         let gone = async {
-            for line in lines.values() {
+            for handle in allocs.values() {
                 // An error means that the runner has exited, so the allocation is gone too.
-                drop(line.view.clone().wait_for(|view| view.gone).await);
+                drop(handle.snapshot.clone().wait_for(|view| view.gone).await);
             }
         };
-        if tokio::time::timeout(DESTROY, gone).await.is_err() {
+        if tokio::time::timeout(STOP_TASKS_TIMEOUT, gone).await.is_err() {
             tracing::warn!("client: timed out waiting for allocations to be removed");
         }
         self.shutdown().await;
@@ -173,8 +173,8 @@ impl Running {
     /// Stops all tasks for a host shutdown, then shuts down. The next agent restarts them in the
     /// same directories.
     pub async fn halt(mut self) {
-        self.halts.store(true, Ordering::Release);
-        self.grace = DESTROY;
+        self.halting.store(true, Ordering::Release);
+        self.grace = STOP_TASKS_TIMEOUT;
         self.shutdown().await;
     }
 
@@ -204,81 +204,81 @@ impl Running {
     }
 }
 
-impl Local {
+impl ClientEndpoint {
     /// Recovers the previous agent's allocations and starts the background tasks. Does not wait for
     /// a server.
     pub async fn start(
-        prepared: Prepared,
+        prepared: InitializedClient,
         upstream: Arc<dyn Upstream>,
-        stop: &Stop,
-    ) -> Result<(Self, Running), StartError> {
-        let Prepared { config, parts, identity, meta, journal, node } = prepared;
+        stop: &CancellationToken,
+    ) -> Result<(Self, ClientHandle), StartError> {
+        let InitializedClient { config, deps, identity, meta, journal, node } = prepared;
         let (journal, writer, recovered) = journal;
         let resolver = Resolver::start(config.dns.as_ref(), &upstream, &identity.id).await;
         let known = (&identity, &node);
         let (networks, plans) = networks(&config, known, &recovered, resolver.as_ref(), stop);
         let (node_out, node) = watch::channel(Arc::new(node));
-        let (sockets, task_sockets) = mpsc::channel(SOCKETS);
-        let tasks = Tasks::new("client", stop);
-        let site = Arc::new(Site {
+        let (sockets, task_sockets) = mpsc::channel(TASK_SOCKET_QUEUE_LEN);
+        let tasks = TaskSet::new("client", stop);
+        let client = Arc::new(ClientContext {
             settings: settings(&config),
-            drivers: parts.drivers,
-            images: parts.images,
+            drivers: deps.drivers,
+            images: deps.images,
             artifacts: artifacts(&config, &tasks)?,
             networks: networks.clone(),
             resolver: resolver.clone(),
-            trust: Trust::default(),
-            mentions: Mentions::default(),
+            trust: RootStore::default(),
+            mentions: AllocRefs::default(),
             has_neighbours: AtomicBool::new(false),
             journal,
             upstream: Arc::clone(&upstream),
             node,
             node_out: node_out.clone(),
-            contact: Arc::new(Contact::open(config.state_dir.join("contact"))),
+            contact: Arc::new(LastContact::open(config.state_dir.join("contact"))),
             halts: Arc::default(),
             crowd_changed: Notify::new(),
             sockets,
         });
-        let board = Arc::new(StatusBoard::default());
+        let updates = Arc::new(PendingUpdates::default());
         let (desired_out, desired) = watch::channel(None);
-        let mut keeper = Keeper::new(
-            Arc::clone(&site),
-            Arc::clone(&board),
+        let mut supervisor = AllocSupervisor::new(
+            Arc::clone(&client),
+            Arc::clone(&updates),
             tasks.clone(),
             desired,
-            Keep { allocs: config.gc_max_allocs, disk_usage: config.gc_disk_usage },
+            GcPolicy { allocs: config.gc_max_allocs, disk_usage: config.gc_disk_usage },
         );
-        let (taken, ()) = tokio::join!(networks.take_over(plans), keeper.recover(recovered));
-        if let Err(error) = taken {
+        let (restored, ()) = tokio::join!(networks.take_over(plans), supervisor.recover(recovered));
+        if let Err(error) = restored {
             tasks.shutdown(config.grace).await;
             return Err(StartError::Network(error));
         }
-        let lines = keeper.lines.subscribe();
+        let allocs = supervisor.handles.subscribe();
         let stop = || tasks.stop_token();
-        let addresses = Addresses::of(&config, node_out.clone());
-        let registered = speak(&site, addresses, desired_out, &tasks);
-        tasks.spawn("status", Arc::clone(&board).run(identity.id, upstream, stop()));
-        tasks.spawn("keeper", keeper.run(stop()));
-        tend(&site, lines.clone(), config.image_delay, &tasks);
-        let running = Running {
+        let host_monitor = HostMonitor::new(&config, node_out.clone());
+        let registered = spawn_server_sync(&client, host_monitor, desired_out, &tasks);
+        tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, stop()));
+        tasks.spawn("keeper", supervisor.run(stop()));
+        spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
+        let running = ClientHandle {
             tasks,
-            lines: lines.clone(),
-            board,
+            allocs: allocs.clone(),
+            updates,
             networks,
-            halts: Arc::clone(&site.halts),
+            halting: Arc::clone(&client.halts),
             writer,
             grace: config.grace,
             sockets: Some(task_sockets),
             resolver,
         };
-        let (meta, readings) = (Arc::new(Mutex::new(meta)), Arc::default());
-        Ok((Self { site, lines, registered, node: node_out, meta, readings }, running))
+        let (meta, samples) = (Arc::new(Mutex::new(meta)), Arc::default());
+        Ok((Self { client, handles: allocs, registered, node: node_out, meta, samples }, running))
     }
 }
 
-fn artifacts(config: &ClientConfig, tasks: &Tasks) -> Result<Artifacts, StartError> {
+fn artifacts(config: &ClientConfig, tasks: &TaskSet) -> Result<ArtifactFetcher, StartError> {
     let path = config.state_dir.join("artifacts");
-    Artifacts::new(config.artifacts, config.web.clone(), path.clone(), tasks.clone())
+    ArtifactFetcher::new(config.artifacts, config.web.clone(), path.clone(), tasks.clone())
         .map_err(|source| StartError::Dir { path, source })
 }
 
@@ -301,58 +301,61 @@ fn networks(
     (identity, node): (&Identity, &Node),
     recovered: &Recovered,
     resolver: Option<&Resolver>,
-    stop: &Stop,
-) -> (Networks, Vec<NetworkPlan>) {
-    let mut wanted = config.network.clone();
-    if let Some(wanted) = &mut wanted {
-        wanted.settings.subnet_v6.get_or_insert_with(|| Subnet6::unique_local(identity.seed()));
-        wanted.settings.host_networks = network::host_networks(node);
-        wanted.dns_port = resolver.map(Resolver::port);
+    stop: &CancellationToken,
+) -> (LazyNetwork, Vec<NetworkPlan>) {
+    let mut network_config = config.network.clone();
+    if let Some(network_config) = &mut network_config {
+        network_config
+            .settings
+            .subnet_v6
+            .get_or_insert_with(|| Subnet6::unique_local(identity.seed()));
+        network_config.settings.host_networks = network::host_networks(node);
+        network_config.dns_port = resolver.map(Resolver::port);
     }
     let plan = |row: &AllocRow| {
         let mut plan: NetworkPlan = serde_json::from_value(row.network.clone()?).ok()?;
         // The host's addresses may have changed while no agent was running.
         let published =
-            network::published(&network::with_node_addresses(Arc::clone(&row.alloc), node));
-        if let Some(wanted) = &wanted {
-            plan.follow(&published, &wanted.settings);
+            network::port_bindings(&network::with_node_addresses(Arc::clone(&row.alloc), node));
+        if let Some(network_config) = &network_config {
+            plan.follow(&published, &network_config.settings);
         }
         Some(plan)
     };
     let rows = recovered.allocs.values().map(|(row, _)| row);
     let plans = rows.filter(|row| !row.ended && !row.doomed).filter_map(plan).collect();
-    (Networks::new(wanted, stop), plans)
+    (LazyNetwork::new(network_config, stop), plans)
 }
 
 /// Spawns the loops that manage shared resources: reserved cores and images.
-fn tend(
-    site: &Arc<Site>,
-    lines: watch::Receiver<Lines>,
+fn spawn_maintenance(
+    client: &Arc<ClientContext>,
+    allocs: watch::Receiver<AllocHandles>,
     image_delay: Option<Duration>,
-    tasks: &Tasks,
+    tasks: &TaskSet,
 ) {
     let stop = || tasks.stop_token();
-    tasks.spawn("cores", cores::keep(Arc::clone(site), lines, stop()));
-    if let (Some(store), Some(delay)) = (&site.images, image_delay) {
+    tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
+    if let (Some(store), Some(delay)) = (&client.images, image_delay) {
         tasks.spawn("images", image_gc::collect(store.clone(), delay, stop()));
     }
 }
 
 /// Spawns the registration and allocation watch loops. The returned channel counts successful
 /// registrations.
-fn speak(
-    site: &Arc<Site>,
-    addresses: Addresses,
-    desired: watch::Sender<Option<Arc<Desired>>>,
-    tasks: &Tasks,
+fn spawn_server_sync(
+    client: &Arc<ClientContext>,
+    host_monitor: HostMonitor,
+    desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
+    tasks: &TaskSet,
 ) -> watch::Receiver<u64> {
     let (registered_out, registered) = watch::channel(0);
-    let (stop, upstream) = (|| tasks.stop_token(), Arc::clone(&site.upstream));
+    let (stop, upstream) = (|| tasks.stop_token(), Arc::clone(&client.upstream));
     let seen = desired.subscribe();
-    let register = run::register(Arc::clone(site), addresses, seen, registered_out, stop());
+    let register = run::register(Arc::clone(client), host_monitor, seen, registered_out, stop());
     tasks.spawn("register", register);
     let watching =
-        run::watch_desired(Arc::clone(site), upstream, registered.clone(), desired, stop());
+        run::watch_desired(Arc::clone(client), upstream, registered.clone(), desired, stop());
     tasks.spawn("watch", watching);
     registered
 }

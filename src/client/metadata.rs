@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_change_covers_what_is_configured_and_is_kept() {
+    fn dynamic_metadata_overrides_static_and_persists() {
         let dir = tempfile::tempdir().unwrap();
         let map = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

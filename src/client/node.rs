@@ -49,18 +49,19 @@ pub(crate) fn node(
 }
 
 /// Attribute that holds the node's primary address.
-pub(crate) const ADDRESS: &str = "unique.network.ip-address";
+pub(crate) const ADDRESS_ATTRIBUTE: &str = "unique.network.ip-address";
 
 /// Returns `node` with the addresses of `interfaces`, or `None` if no update is needed.
-pub(crate) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
+pub(crate) fn with_addresses(node: &Node, interfaces: &[Interface]) -> Option<Node> {
     let networks = node_networks(interfaces);
     let known = &node.node_resources.node_networks;
-    let leads_out = |network: &NodeNetwork| {
+    let has_default_route = |network: &NodeNetwork| {
         network.device != "lo" && network.addresses.iter().any(|one| one.alias == "default")
     };
     // A briefly missing default route must not move the node to loopback.
-    let is_cut_off = known.iter().any(leads_out) && !networks.iter().any(leads_out);
-    if *known == networks || is_cut_off {
+    let lost_default_route =
+        known.iter().any(has_default_route) && !networks.iter().any(has_default_route);
+    if *known == networks || lost_default_route {
         return None;
     }
     let mut node = node.clone();
@@ -68,14 +69,14 @@ pub(crate) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
     node.node_resources.networks = legacy_networks(interfaces);
     let first = interfaces.first().and_then(|interface| interface.addresses.first());
     let address = first.map(|address| address.ip.to_string()).unwrap_or_default();
-    node.attributes.insert(ADDRESS.to_owned(), address);
+    node.attributes.insert(ADDRESS_ATTRIBUTE.to_owned(), address);
     Some(node)
 }
 
 /// Returns `node` with `free_mb` of allocatable disk, or `None` if that is not significantly more
 /// than before. The value never shrinks, because space used by allocations is already accounted
 /// for. It grows when a disk that was full at start-up is cleaned up.
-pub(crate) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
+pub(crate) fn with_more_disk(node: &Node, free_mb: i64) -> Option<Node> {
     let known = node.node_resources.disk.disk_mb;
     if free_mb <= known + known / 4 + 16 {
         return None;
@@ -86,7 +87,7 @@ pub(crate) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
 }
 
 /// Returns the exhausted host resource that an allocation's failure `reason` indicates, if any.
-pub(crate) fn shortage(reason: &str) -> Option<&'static str> {
+pub(crate) fn exhausted_resource(reason: &str) -> Option<&'static str> {
     // `io::Error`'s formatting of EAGAIN, ENOMEM, ENFILE, EMFILE and ENOSPC.
     const SHORTAGES: [(&str, &str); 5] = [
         ("(os error 11)", "processes"),
@@ -96,7 +97,7 @@ pub(crate) fn shortage(reason: &str) -> Option<&'static str> {
         ("(os error 28)", "disk space"),
     ];
     let found = SHORTAGES.iter().find(|(error, _)| reason.contains(error));
-    found.map(|(_, what)| *what)
+    found.map(|(_, resource)| *resource)
 }
 
 /// Returns `node` with an added node event.

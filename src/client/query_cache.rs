@@ -6,92 +6,99 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use stead_model::NodeId;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use stead_sys::{clock, error};
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
-use super::upstream::{Question, Told, Upstream, retry_after};
+use super::upstream::{Upstream, WatchQuery, WatchResult, retry_after};
 
 /// Maximum number of live queries. Beyond it, the least recently used is evicted.
-const OPEN: usize = 1024;
+const MAX_ENTRIES: usize = 1024;
 /// An entry unused for this long is evicted when its query next returns.
-const KEEP: Duration = Duration::from_mins(5);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Time to wait for the first result of a query.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Learned {
+pub(crate) struct QueryCache {
     upstream: Arc<dyn Upstream>,
     node: NodeId,
-    tasks: Tasks,
+    tasks: TaskSet,
     /// Never held across an await.
-    open: Arc<Mutex<HashMap<Question, Open>>>,
+    entries: Arc<Mutex<HashMap<WatchQuery, CacheEntry>>>,
 }
 
 #[derive(Debug)]
-struct Open {
-    told: watch::Receiver<Option<Arc<Told>>>,
-    asked: Instant,
-    _stops_with_it: DropGuard,
+struct CacheEntry {
+    result: watch::Receiver<Option<Arc<WatchResult>>>,
+    last_used: Instant,
+    _cancel_on_drop: DropGuard,
 }
 
-impl Learned {
-    pub(crate) fn new(upstream: Arc<dyn Upstream>, node: NodeId, tasks: Tasks) -> Self {
-        Self { upstream, node, tasks, open: Arc::default() }
+impl QueryCache {
+    pub(crate) fn new(upstream: Arc<dyn Upstream>, node: NodeId, tasks: TaskSet) -> Self {
+        Self { upstream, node, tasks, entries: Arc::default() }
     }
 
     /// Returns the latest result, or `None` if the first one does not arrive in time.
-    pub(crate) async fn ask(&self, question: Question) -> Option<Arc<Told>> {
-        let mut told = self.follow(question);
-        let known = told.borrow().clone();
-        if known.is_some() {
-            return known;
+    pub(crate) async fn get(&self, query: WatchQuery) -> Option<Arc<WatchResult>> {
+        let mut result = self.subscribe(query);
+        let cached = result.borrow().clone();
+        if cached.is_some() {
+            return cached;
         }
-        let first = tokio::time::timeout(PATIENCE, told.wait_for(Option::is_some)).await;
+        let first =
+            tokio::time::timeout(FIRST_RESULT_TIMEOUT, result.wait_for(Option::is_some)).await;
         first.ok()?.ok()?.clone()
     }
 
-    fn follow(&self, question: Question) -> watch::Receiver<Option<Arc<Told>>> {
-        let asked = clock::monotonic();
-        let mut open = self.open();
-        if let Some(known) = open.get_mut(&question) {
-            known.asked = asked;
-            return known.told.clone();
+    fn subscribe(&self, query: WatchQuery) -> watch::Receiver<Option<Arc<WatchResult>>> {
+        let last_used = clock::monotonic();
+        let mut entries = self.entries();
+        if let Some(cached) = entries.get_mut(&query) {
+            cached.last_used = last_used;
+            return cached.result.clone();
         }
-        if open.len() >= OPEN {
-            let oldest = open.iter().min_by_key(|(_, known)| known.asked);
-            let oldest = oldest.map(|(question, _)| question.clone());
-            drop(oldest.and_then(|oldest| open.remove(&oldest)));
+        if entries.len() >= MAX_ENTRIES {
+            let oldest = entries.iter().min_by_key(|(_, cached)| cached.last_used);
+            let oldest = oldest.map(|(query, _)| query.clone());
+            drop(oldest.and_then(|oldest| entries.remove(&oldest)));
         }
         let stop = self.tasks.stop_token().child_token();
-        let (tell, told) = watch::channel(None);
-        let learning = self.clone().learn(question.clone(), tell, stop.clone());
-        self.tasks.spawn("learn", learning);
-        let known = Open { told: told.clone(), asked, _stops_with_it: stop.drop_guard() };
-        open.insert(question, known);
-        told
+        let (sender, result) = watch::channel(None);
+        let refreshing = self.clone().refresh(query.clone(), sender, stop.clone());
+        self.tasks.spawn("learn", refreshing);
+        let cached =
+            CacheEntry { result: result.clone(), last_used, _cancel_on_drop: stop.drop_guard() };
+        entries.insert(query, cached);
+        result
     }
 
-    fn open(&self) -> MutexGuard<'_, HashMap<Question, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn entries(&self) -> MutexGuard<'_, HashMap<WatchQuery, CacheEntry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn learn(self, question: Question, tell: watch::Sender<Option<Arc<Told>>>, stop: Stop) {
+    async fn refresh(
+        self,
+        query: WatchQuery,
+        sender: watch::Sender<Option<Arc<WatchResult>>>,
+        stop: CancellationToken,
+    ) {
         let (mut after, mut failures) = (0, 0);
         loop {
-            let asked = self.upstream.learn(&self.node, question.clone(), after);
+            let last_used = self.upstream.learn(&self.node, query.clone(), after);
             // Cancel safe: the query is read-only.
-            let Some(answer) = stop.run_until_cancelled(asked).await else { return };
-            match answer {
-                Ok((index, told)) => {
+            let Some(response) = stop.run_until_cancelled(last_used).await else { return };
+            match response {
+                Ok((index, result)) => {
                     (after, failures) = (index, 0);
-                    tell.send_replace(Some(Arc::new(told)));
+                    sender.send_replace(Some(Arc::new(result)));
                 }
                 // Keep serving the stale result while the servers are unreachable.
                 Err(error) => {
-                    tracing::debug!(error = %error::chain(&error), ?question, "cached server query failed");
+                    tracing::debug!(error = %error::chain(&error), ?query, "cached server query failed");
                     failures += 1;
                     let pause = tokio::time::sleep(retry_after(failures));
                     if stop.run_until_cancelled(pause).await.is_none() {
@@ -99,10 +106,10 @@ impl Learned {
                     }
                 }
             }
-            let mut open = self.open();
-            let is_idle = |known: &Open| known.asked.elapsed() > KEEP;
-            if open.get(&question).is_none_or(is_idle) {
-                open.remove(&question);
+            let mut entries = self.entries();
+            let is_idle = |cached: &CacheEntry| cached.last_used.elapsed() > IDLE_TIMEOUT;
+            if entries.get(&query).is_none_or(is_idle) {
+                entries.remove(&query);
                 return;
             }
         }

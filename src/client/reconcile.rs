@@ -8,7 +8,7 @@ use stead_model::{AllocId, Allocation, Index};
 
 /// Changes to apply, in field order: stopping allocations frees resources for new ones.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Steps {
+pub struct AllocDiff {
     /// Unknown to the servers. Stop them if they are running, and remove them.
     pub forget: Vec<AllocId>,
     /// Modified by the servers, usually to stop them.
@@ -21,7 +21,7 @@ pub struct Steps {
 
 /// Local state of an allocation.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Known {
+pub struct LocalAlloc {
     /// `AllocModifyIndex` of the node's copy.
     pub index: Index,
     /// Whether all tasks have stopped and the ports and addresses are released.
@@ -45,51 +45,51 @@ pub struct Known {
 /// an allocation stops.
 pub fn reconcile(
     desired: &BTreeMap<AllocId, Arc<Allocation>>,
-    running: &BTreeMap<AllocId, Known>,
+    running: &BTreeMap<AllocId, LocalAlloc>,
     settled: &BTreeSet<AllocId>,
-) -> Steps {
-    let in_the_way = |id: &AllocId| {
-        let lives = running.get(id).is_some_and(|known| !known.ended);
-        lives && desired.get(id).is_none_or(|alloc| alloc.is_server_terminal())
+) -> AllocDiff {
+    let is_blocking = |id: &AllocId| {
+        let is_live = running.get(id).is_some_and(|local| !local.ended);
+        is_live && desired.get(id).is_none_or(|alloc| alloc.is_server_terminal())
     };
     // Match by name, such as `web.app[0]`.
-    let replaces = |new: &Allocation, known: &Known| {
-        let old = known.of_others.as_ref();
+    let replaces = |new: &Allocation, local: &LocalAlloc| {
+        let old = local.of_others.as_ref();
         let is_same =
             old.is_some_and(|old| (&old.namespace, &old.name) == (&new.namespace, &new.name));
         is_same && !new.is_server_terminal()
     };
-    let mut steps = Steps::default();
+    let mut diff = AllocDiff::default();
     let mut replaced = Vec::new();
-    for (id, known) in running.iter().filter(|(id, _)| !desired.contains_key(*id)) {
-        let successor = desired.values().find(|new| replaces(new, known));
-        if known.of_others.is_none() || successor.is_some() {
-            steps.forget.push(id.clone());
+    for (id, local) in running.iter().filter(|(id, _)| !desired.contains_key(*id)) {
+        let successor = desired.values().find(|new| replaces(new, local));
+        if local.of_others.is_none() || successor.is_some() {
+            diff.forget.push(id.clone());
         }
-        replaced.extend(successor.filter(|_| !known.ended).map(|new| &new.id));
+        replaced.extend(successor.filter(|_| !local.ended).map(|new| &new.id));
     }
-    let goes = |id: &AllocId| {
+    let is_leaving = |id: &AllocId| {
         let is_unwanted = desired.get(id).is_some_and(|alloc| alloc.is_server_terminal());
-        is_unwanted || steps.forget.contains(id)
+        is_unwanted || diff.forget.contains(id)
     };
-    let leaving = running.iter().filter(|(id, known)| !known.ended && goes(id));
-    let held: BTreeSet<u16> = leaving.flat_map(|(_, known)| known.ports.iter().copied()).collect();
+    let leaving = running.iter().filter(|(id, local)| !local.ended && is_leaving(id));
+    let held: BTreeSet<u16> = leaving.flat_map(|(_, local)| local.ports.iter().copied()).collect();
     for (id, alloc) in desired {
         match running.get(id) {
-            Some(known) if alloc.alloc_modify_index > known.index => {
-                steps.update.push(Arc::clone(alloc));
+            Some(local) if alloc.alloc_modify_index > local.index => {
+                diff.update.push(Arc::clone(alloc));
             }
             Some(_) => {}
             None if alloc.is_client_terminal() || settled.contains(id) => {}
-            None if alloc.is_server_terminal() => steps.decline.push(Arc::clone(alloc)),
+            None if alloc.is_server_terminal() => diff.decline.push(Arc::clone(alloc)),
             None if replaced.contains(&id) => {}
-            None if in_the_way(&alloc.previous_allocation)
-                || alloc.preempted_allocations.iter().any(in_the_way)
+            None if is_blocking(&alloc.previous_allocation)
+                || alloc.preempted_allocations.iter().any(is_blocking)
                 || alloc.host_ports().any(|port| held.contains(&port)) => {}
-            None => steps.start.push(Arc::clone(alloc)),
+            None => diff.start.push(Arc::clone(alloc)),
         }
     }
-    steps
+    diff
 }
 
 #[cfg(test)]
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn new_ones_start_changed_ones_are_told_and_unknown_ones_go() {
+    fn starts_new_updates_changed_and_removes_unknown_allocs() {
         let desired = BTreeMap::from([
             alloc("new", 5, DesiredStatus::Run),
             alloc("new-but-stopped", 5, DesiredStatus::Stop),
@@ -118,19 +118,20 @@ mod tests {
             alloc("stopped", 7, DesiredStatus::Stop),
         ]);
         let running = ["same", "stopped", "gone"]
-            .map(|id| (id.into(), Known { index: 5, ..Known::default() }));
-        let steps = reconcile(&desired, &BTreeMap::from(running), &BTreeSet::new());
-        assert_eq!(steps.forget, ["gone".into()]);
-        assert_eq!(steps.update, [Arc::clone(&desired["stopped"])]);
-        assert_eq!(steps.start, [Arc::clone(&desired["new"])]);
-        assert_eq!(steps.decline, [Arc::clone(&desired["new-but-stopped"])]);
+            .map(|id| (id.into(), LocalAlloc { index: 5, ..LocalAlloc::default() }));
+        let diff = reconcile(&desired, &BTreeMap::from(running), &BTreeSet::new());
+        assert_eq!(diff.forget, ["gone".into()]);
+        assert_eq!(diff.update, [Arc::clone(&desired["stopped"])]);
+        assert_eq!(diff.start, [Arc::clone(&desired["new"])]);
+        assert_eq!(diff.decline, [Arc::clone(&desired["new-but-stopped"])]);
     }
 
     #[test]
-    fn an_old_answer_changes_nothing() {
+    fn stale_response_changes_nothing() {
         let desired = BTreeMap::from([alloc("a", 5, DesiredStatus::Run)]);
-        let running = BTreeMap::from([("a".into(), Known { index: 9, ..Known::default() })]);
-        assert_eq!(reconcile(&desired, &running, &BTreeSet::new()), Steps::default());
+        let running =
+            BTreeMap::from([("a".into(), LocalAlloc { index: 9, ..LocalAlloc::default() })]);
+        assert_eq!(reconcile(&desired, &running, &BTreeSet::new()), AllocDiff::default());
     }
 
     #[test]
@@ -139,9 +140,13 @@ mod tests {
         let new = Allocation { previous_allocation: "old".into(), ..Allocation::clone(&new) };
         let old = alloc("old", 7, DesiredStatus::Stop);
         let desired = BTreeMap::from([(id.clone(), Arc::new(new.clone())), old]);
-        let at =
-            |ended| BTreeMap::from([("old".into(), Known { index: 7, ended, ..Known::default() })]);
-        assert_eq!(reconcile(&desired, &at(false), &BTreeSet::new()), Steps::default());
+        let at = |ended| {
+            BTreeMap::from([(
+                "old".into(),
+                LocalAlloc { index: 7, ended, ..LocalAlloc::default() },
+            )])
+        };
+        assert_eq!(reconcile(&desired, &at(false), &BTreeSet::new()), AllocDiff::default());
         assert_eq!(reconcile(&desired, &at(true), &BTreeSet::new()).start, [Arc::new(new.clone())]);
         // A canary runs alongside the allocation that it may replace later.
         let beside = BTreeMap::from([(id, Arc::new(new)), alloc("old", 7, DesiredStatus::Run)]);
@@ -149,15 +154,15 @@ mod tests {
     }
 
     #[test]
-    fn who_needs_a_port_waits_until_one_that_goes_has_let_go_of_it() {
+    fn start_waits_for_a_stopping_alloc_to_release_its_port() {
         let (id, alloc) = alloc("new", 8, DesiredStatus::Run);
         let mut new = Allocation::clone(&alloc);
         let port = AllocatedPort { value: 80, ..AllocatedPort::default() };
         new.allocated_resources.shared.ports.push(port);
         let desired = BTreeMap::from([(id, Arc::new(new))]);
         let at = |ended, port| {
-            let known = Known { index: 9, ended, ports: vec![port], ..Known::default() };
-            reconcile(&desired, &BTreeMap::from([("since".into(), known)]), &BTreeSet::new())
+            let local = LocalAlloc { index: 9, ended, ports: vec![port], ..LocalAlloc::default() };
+            reconcile(&desired, &BTreeMap::from([("since".into(), local)]), &BTreeSet::new())
         };
         assert_eq!(at(false, 80).forget, ["since".into()]);
         assert_eq!(at(false, 80).start.len() + at(true, 80).start.len(), 1);
@@ -165,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_cluster_gave_goes_on_until_something_takes_its_place() {
+    fn alloc_of_another_cluster_runs_until_replaced() {
         let named = |id: &str, name: &str| {
             let alloc = Allocation {
                 name: name.into(),
@@ -177,28 +182,28 @@ mod tests {
         let at = |ended| {
             [&old, &kept].map(|(id, alloc)| {
                 let of_others = Some(Arc::clone(alloc));
-                (id.clone(), Known { index: 5, ended, of_others, ..Known::default() })
+                (id.clone(), LocalAlloc { index: 5, ended, of_others, ..LocalAlloc::default() })
             })
         };
         let none = BTreeSet::new();
-        assert_eq!(reconcile(&BTreeMap::new(), &at(false).into(), &none), Steps::default());
+        assert_eq!(reconcile(&BTreeMap::new(), &at(false).into(), &none), AllocDiff::default());
         let new = named("new", "web.app[0]");
         let desired = BTreeMap::from([new.clone()]);
-        let steps = reconcile(&desired, &at(false).into(), &none);
-        assert_eq!((steps.forget, steps.start), (vec!["old".into()], Vec::new()));
+        let diff = reconcile(&desired, &at(false).into(), &none);
+        assert_eq!((diff.forget, diff.start), (vec!["old".into()], Vec::new()));
         assert_eq!(reconcile(&desired, &at(true).into(), &none).start, [new.1]);
         // The servers have restored their data.
-        let known = BTreeMap::from([old.clone()]);
-        assert_eq!(reconcile(&known, &at(false).into(), &none), Steps::default());
+        let local = BTreeMap::from([old.clone()]);
+        assert_eq!(reconcile(&local, &at(false).into(), &none), AllocDiff::default());
     }
 
     #[test]
-    fn what_the_node_is_done_with_is_not_started_again_by_old_news() {
+    fn stale_response_does_not_restart_a_settled_alloc() {
         let desired = BTreeMap::from([
             alloc("done", 5, DesiredStatus::Run),
             alloc("declined", 5, DesiredStatus::Stop),
         ]);
         let settled = BTreeSet::from(["done".into(), "declined".into()]);
-        assert_eq!(reconcile(&desired, &BTreeMap::new(), &settled), Steps::default());
+        assert_eq!(reconcile(&desired, &BTreeMap::new(), &settled), AllocDiff::default());
     }
 }

@@ -5,28 +5,30 @@ use stead_model::{Allocation, Task};
 
 /// Reserved cores, and the tasks that share the rest.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shares {
-    pub(crate) taken: Vec<u16>,
+pub(crate) struct CoreAssignment {
+    pub(crate) reserved: Vec<u16>,
     /// Allocation ID and name of each task without reserved cores.
-    pub(crate) others: Vec<(String, String)>,
+    pub(crate) shared_tasks: Vec<(String, String)>,
 }
 
-impl Shares {
+impl CoreAssignment {
     /// Adds the tasks of a live allocation.
     pub(crate) fn add(&mut self, alloc: &Allocation) {
         for task in alloc.group().iter().flat_map(|group| &group.tasks) {
-            let given = alloc.allocated_resources.tasks.get(&task.name);
-            match given.map(|given| given.cpu.reserved_cores.as_slice()) {
-                None | Some([]) if chooses(task) => {}
-                None | Some([]) => self.others.push((alloc.id.to_string(), task.name.clone())),
-                Some(cores) => self.taken.extend(cores),
+            let resources = alloc.allocated_resources.tasks.get(&task.name);
+            match resources.map(|resources| resources.cpu.reserved_cores.as_slice()) {
+                None | Some([]) if is_pinned(task) => {}
+                None | Some([]) => {
+                    self.shared_tasks.push((alloc.id.to_string(), task.name.clone()));
+                }
+                Some(cores) => self.reserved.extend(cores),
             }
         }
     }
 }
 
 /// Whether the task pins itself with `cpuset_cpus`.
-fn chooses(task: &Task) -> bool {
+fn is_pinned(task: &Task) -> bool {
     let chosen = task.config.as_ref().and_then(|config| config.get("cpuset_cpus"));
     chosen.and_then(|cores| cores.as_str()).is_some_and(|cores| !cores.is_empty())
 }
@@ -38,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_cores_keeps_others_off_them_but_not_who_chose() {
+    fn reserved_cores_exclude_all_tasks_that_are_not_pinned() {
         let task = |name: &str, config| json!({ "Name": name, "Config": config });
         let alloc: Allocation = serde_json::from_value(json!({
             "ID": "a",
@@ -54,9 +56,9 @@ mod tests {
             } },
         }))
         .unwrap();
-        let mut shares = Shares::default();
-        shares.add(&alloc);
-        let others = vec![("a".to_owned(), "other".to_owned())];
-        assert_eq!(shares, Shares { taken: vec![0, 3], others });
+        let mut assignment = CoreAssignment::default();
+        assignment.add(&alloc);
+        let shared_tasks = vec![("a".to_owned(), "other".to_owned())];
+        assert_eq!(assignment, CoreAssignment { reserved: vec![0, 3], shared_tasks });
     }
 }

@@ -10,12 +10,12 @@ use futures::future::BoxFuture;
 use stead_model::{Allocation, NodeId, ServiceKey, ServiceRegistration};
 use stead_network::types::Protocol;
 use stead_network::{dns, etc_files, port_owner};
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 
 use super::config::DnsConfig;
-use super::query_cache::Learned;
-use super::upstream::{Question, Told, Upstream};
-use crate::discovery::dns::{Domain, Instance, Listener, Surroundings};
+use super::query_cache::QueryCache;
+use super::upstream::{Upstream, WatchQuery, WatchResult};
+use crate::discovery::dns::{Domain, Instance, Listener, ServiceLookup};
 
 /// Namespace for queries that do not come from a task.
 const DEFAULT_NAMESPACE: &str = "default";
@@ -25,13 +25,13 @@ const DEFAULT_NAMESPACE: &str = "default";
 pub(crate) struct Resolver {
     domain: Domain,
     port: u16,
-    known: Arc<Known>,
-    tasks: Tasks,
+    inner: Arc<Backend>,
+    tasks: TaskSet,
 }
 
 #[derive(Debug)]
-struct Known {
-    learned: Learned,
+struct Backend {
+    cache: QueryCache,
     /// Namespace of each allocation address, overwritten when an address is reused. Never held
     /// across an await.
     namespaces: Mutex<HashMap<IpAddr, String>>,
@@ -61,12 +61,12 @@ impl Resolver {
         };
         // Uses its own stop token: DNS must keep working until task queries are redirected, which
         // happens last in a shutdown.
-        let tasks = Tasks::new("dns", &Stop::new());
-        let learned = Learned::new(Arc::clone(upstream), node.clone(), tasks.clone());
-        let known = Arc::new(Known { learned, namespaces: Mutex::default() });
+        let tasks = TaskSet::new("dns", &CancellationToken::new());
+        let cache = QueryCache::new(Arc::clone(upstream), node.clone(), tasks.clone());
+        let inner = Arc::new(Backend { cache, namespaces: Mutex::default() });
         let (domain, port) = (config.domain.clone(), listener.port());
-        listener.serve(domain.clone(), Arc::clone(&known) as Arc<dyn Surroundings>, &tasks);
-        Some(Self { domain, port, known, tasks })
+        listener.serve(domain.clone(), Arc::clone(&inner) as Arc<dyn ServiceLookup>, &tasks);
+        Some(Self { domain, port, inner, tasks })
     }
 
     /// Returns the loopback port.
@@ -75,10 +75,14 @@ impl Resolver {
     }
 
     /// Records the namespace of queries from `address`. Returns the allocation's search domains.
-    pub(crate) fn admit(&self, alloc: &Allocation, address: Option<Ipv4Addr>) -> [String; 2] {
+    pub(crate) fn register_alloc(
+        &self,
+        alloc: &Allocation,
+        address: Option<Ipv4Addr>,
+    ) -> [String; 2] {
         if let Some(address) = address {
-            let mut known = self.known.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
-            known.insert(address.into(), alloc.namespace.clone());
+            let mut inner = self.inner.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
+            inner.insert(address.into(), alloc.namespace.clone());
         }
         self.domain.searches(&alloc.namespace)
     }
@@ -90,10 +94,10 @@ impl Resolver {
     }
 }
 
-impl Surroundings for Known {
-    fn namespace(&self, asker: IpAddr) -> String {
-        let known = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(&asker).map_or(DEFAULT_NAMESPACE, String::as_str).to_owned()
+impl ServiceLookup for Backend {
+    fn namespace(&self, client: IpAddr) -> String {
+        let inner = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.get(&client).map_or(DEFAULT_NAMESPACE, String::as_str).to_owned()
     }
 
     /// Checks the service list first, so that queries for nonexistent names cause no server load.
@@ -103,20 +107,20 @@ impl Surroundings for Known {
         namespace: String,
     ) -> BoxFuture<'_, Option<Vec<Instance>>> {
         Box::pin(async move {
-            let all = Question::Services { namespace: namespace.clone() };
-            let all = self.learned.ask(all).await?;
-            let Told::Services(all) = &*all else { return None };
+            let all = WatchQuery::Services { namespace: namespace.clone() };
+            let all = self.cache.get(all).await?;
+            let WatchResult::Services(all) = &*all else { return None };
             let Some(name) = all.keys().find(|name| name.eq_ignore_ascii_case(&service)) else {
                 return Some(Vec::new());
             };
-            let one = Question::Service(ServiceKey::new(namespace, name.as_str()));
-            let one = self.learned.ask(one).await?;
-            let Told::Service(instances) = &*one else { return None };
-            let place = |one: &ServiceRegistration| Instance {
+            let one = WatchQuery::Service(ServiceKey::new(namespace, name.as_str()));
+            let one = self.cache.get(one).await?;
+            let WatchResult::Service(instances) = &*one else { return None };
+            let to_instance = |one: &ServiceRegistration| Instance {
                 address: one.address.clone(),
                 port: one.port,
             };
-            Some(instances.iter().map(place).collect())
+            Some(instances.iter().map(to_instance).collect())
         })
     }
 
@@ -125,12 +129,12 @@ impl Surroundings for Known {
         let host = etc_files::HOST_RESOLV_CONFS
             .map(|path| std::fs::read_to_string(path).unwrap_or_default());
         let host = host.each_ref().map(String::as_str);
-        etc_files::nameservers(&host).into_iter().filter_map(resolver).collect()
+        etc_files::nameservers(&host).into_iter().filter_map(parse_nameserver).collect()
     }
 }
 
 /// Parses a nameserver address, which may have a zone: `fe80::1%eth0`.
-fn resolver(text: &str) -> Option<SocketAddr> {
+fn parse_nameserver(text: &str) -> Option<SocketAddr> {
     let (address, link) = text.split_once('%').unwrap_or((text, ""));
     Some(match address.parse().ok()? {
         IpAddr::V4(v4) => SocketAddr::from((v4, dns::PORT)),
@@ -146,8 +150,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resolver_may_be_behind_a_link() {
-        let read = |text| resolver(text).map(|found| found.to_string());
+    fn nameserver_address_may_have_a_zone() {
+        let read = |text| parse_nameserver(text).map(|found| found.to_string());
         assert_eq!(read("192.168.1.1").as_deref(), Some("192.168.1.1:53"));
         assert_eq!(read("fe80::1%lo").as_deref(), Some("[fe80::1%1]:53"));
         assert_eq!(read("router"), None);

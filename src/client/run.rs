@@ -8,36 +8,36 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use stead_model::{AllocId, Allocation, ClientStatus, Node};
-use stead_sys::clock::Reading;
-use stead_sys::error::{self, Kind};
+use stead_sys::clock::ClockSample;
+use stead_sys::error::{self, ErrorKind};
 use stead_sys::fs;
 use stead_sys::open_files::OpenFiles;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Notify, watch};
 
 use super::alloc::dir::AllocDir;
-use super::alloc::handle::{AllocLine, Order};
+use super::alloc::handle::{AllocCommand, AllocHandle};
 use super::alloc::{network, runner};
 use super::config::{ClientConfig, HostNetwork};
-use super::context::{self, Site};
+use super::context::{self, ClientContext};
 use super::journal::{AllocRow, Recovered, TaskRow};
-use super::reconcile::{Known, reconcile};
-use super::status::StatusBoard;
-use super::upstream::{self, Desired, Lease, Upstream, UpstreamError};
+use super::reconcile::{LocalAlloc, reconcile};
+use super::status::PendingUpdates;
+use super::upstream::{self, DesiredAllocs, Lease, Upstream, UpstreamError};
 use super::{fingerprint, node};
 
 /// Smallest wall clock jump that is reported. Routine NTP corrections are smaller.
-const SET: i64 = 30;
+const MIN_CLOCK_JUMP_SECS: i64 = 30;
 
 /// A disk with less free space than this is reported as full.
-const ROOM: u64 = 64 << 20;
+const LOW_DISK_BYTES: u64 = 64 << 20;
 
 /// Handles of all allocations with state on this node.
-pub(crate) type Lines = imbl::OrdMap<AllocId, AllocLine>;
+pub(crate) type AllocHandles = imbl::OrdMap<AllocId, AllocHandle>;
 
 /// Detects host changes between heartbeats: addresses, free disk space, clock jumps and file
 /// descriptor exhaustion.
-pub(crate) struct Addresses {
+pub(crate) struct HostMonitor {
     pub interface: String,
     pub networks: BTreeMap<String, HostNetwork>,
     /// Directory whose free space is advertised, or `None` if `disk_free_mb` is configured.
@@ -50,11 +50,11 @@ pub(crate) struct Addresses {
     /// Whether the agent was near its file descriptor limit at the last poll.
     pub is_short_of_files: bool,
     /// Clock values at the last poll.
-    pub clock: Reading,
+    pub clock: ClockSample,
 }
 
-impl Addresses {
-    pub(crate) fn of(config: &ClientConfig, node: watch::Sender<Arc<Node>>) -> Self {
+impl HostMonitor {
+    pub(crate) fn new(config: &ClientConfig, node: watch::Sender<Arc<Node>>) -> Self {
         Self {
             interface: config.network_interface.clone(),
             networks: config.host_networks.clone(),
@@ -63,71 +63,73 @@ impl Addresses {
             alloc_dir: config.alloc_dir.clone(),
             is_full: false,
             is_short_of_files: false,
-            clock: Reading::now(),
+            clock: ClockSample::now(),
         }
     }
 
     /// Polls the host. Returns whether the node changed and must be registered again.
-    fn look(&mut self, site: &Site) -> bool {
-        let has_news =
-            self.look_at_files(site) | self.look_at_clock(site) | self.look_at_disk(site);
+    fn poll(&mut self, client: &ClientContext) -> bool {
+        let has_events =
+            self.check_open_files(client) | self.check_clock(client) | self.check_disk(client);
         let found = fingerprint::interfaces(&self.interface, &self.networks);
         let free = self.disk.as_ref().map_or(0, |dir| fingerprint::free_mb(dir));
         let has_grown = self.node.send_if_modified(|node| {
-            let Some(roomier) = node::roomier(node, free) else { return false };
-            *node = Arc::new(roomier);
+            let Some(grown) = node::with_more_disk(node, free) else { return false };
+            *node = Arc::new(grown);
             true
         });
         let has_moved = self.node.send_if_modified(|node| {
-            let Some(moved) = node::moved(node, &found) else { return false };
-            let address = moved.attributes.get(node::ADDRESS);
+            let Some(moved) = node::with_addresses(node, &found) else { return false };
+            let address = moved.attributes.get(node::ADDRESS_ATTRIBUTE);
             tracing::warn!(address, "host addresses changed");
             *node = Arc::new(moved);
             true
         });
-        has_news || has_grown || has_moved
+        has_events || has_grown || has_moved
     }
 
     /// Reports wall clock jumps, which affect periodic launches, leases and certificates.
-    fn look_at_clock(&mut self, site: &Site) -> bool {
-        let now = Reading::now();
-        let set = now.set_since(std::mem::replace(&mut self.clock, now));
-        if set.abs() < SET {
+    fn check_clock(&mut self, client: &ClientContext) -> bool {
+        let now = ClockSample::now();
+        let jump_secs = now.set_since(std::mem::replace(&mut self.clock, now));
+        if jump_secs.abs() < MIN_CLOCK_JUMP_SECS {
             return false;
         }
-        let (way, why) = if set > 0 {
+        let (direction, cause) = if jump_secs > 0 {
             ("forward", "the clock was set, or the host was suspended")
         } else {
             ("back", "the clock was set")
         };
-        site.tell(&format!(
-            "System clock jumped {way} by {} s: {why}",
-            set.abs()
+        client.emit_node_event(&format!(
+            "System clock jumped {direction} by {} s: {cause}",
+            jump_secs.abs()
         ));
         true
     }
 
     /// Reports when the allocation disk becomes full, and when it recovers.
-    fn look_at_disk(&mut self, site: &Site) -> bool {
-        let Some(room) = fs::room(&self.alloc_dir) else { return false };
+    fn check_disk(&mut self, client: &ClientContext) -> bool {
+        let Some(free_bytes) = fs::free_bytes(&self.alloc_dir) else { return false };
         // Hysteresis, so that usage near the threshold does not flood the node's events.
-        let is_full = room < if self.is_full { 2 * ROOM } else { ROOM };
+        let is_full = free_bytes < if self.is_full { 2 * LOW_DISK_BYTES } else { LOW_DISK_BYTES };
         if is_full == self.is_full {
             return false;
         }
         self.is_full = is_full;
         let dir = self.alloc_dir.display();
-        let message = match (is_full, room) {
+        let message = match (is_full, free_bytes) {
             (true, 0) => format!("The disk with {dir} is full or read-only"),
-            (true, _) => format!("The disk with {dir} is almost full: {} MiB free", room >> 20),
+            (true, _) => {
+                format!("The disk with {dir} is almost full: {} MiB free", free_bytes >> 20)
+            }
             (false, _) => format!("The disk with {dir} has free space again"),
         };
-        site.tell(&message);
+        client.emit_node_event(&message);
         true
     }
 
     /// Reports when the agent runs out of file descriptors, and when it recovers.
-    fn look_at_files(&mut self, site: &Site) -> bool {
+    fn check_open_files(&mut self, client: &ClientContext) -> bool {
         let Ok(files) = OpenFiles::own() else { return false };
         if files.is_short() == self.is_short_of_files {
             return false;
@@ -142,7 +144,7 @@ impl Addresses {
         } else {
             format!("The agent can open files again: {count} of {most} in use")
         };
-        site.tell(&message);
+        client.emit_node_event(&message);
         true
     }
 }
@@ -152,64 +154,64 @@ impl Addresses {
 /// `registered` is incremented at the first registration, and again whenever the servers have lost
 /// the node or rolled back to a state older than `desired`.
 pub(crate) async fn register(
-    site: Arc<Site>,
-    mut addresses: Addresses,
-    desired: watch::Receiver<Option<Arc<Desired>>>,
+    client: Arc<ClientContext>,
+    mut host_monitor: HostMonitor,
+    desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
     registered: watch::Sender<u64>,
-    stop: Stop,
+    stop: CancellationToken,
 ) {
-    let (upstream, mut changes) = (&site.upstream, site.node.clone());
+    let (upstream, mut changes) = (&client.upstream, client.node.clone());
     let (mut is_new, mut known, mut failures) = (true, false, 0);
     loop {
         // Changes go out with this registration. They are marked as seen below, so they cause no
         // further wake-up.
-        known &= !addresses.look(&site);
+        known &= !host_monitor.poll(&client);
         let current = Arc::clone(&changes.borrow_and_update());
         let seen = desired.borrow().as_ref().map_or((0, 0), |seen| (seen.term, seen.index));
-        let asked = async {
+        let request = async {
             if known {
                 upstream.heartbeat(&current.id).await
             } else {
                 upstream.register(current).await
             }
         };
-        let answer: Result<Lease, UpstreamError> = tokio::select! {
+        let response: Result<Lease, UpstreamError> = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancelled only at shutdown. The next agent registers again.
-            answer = asked => answer,
+            response = request => response,
         };
-        let pause = match answer {
+        let pause = match response {
             Ok(lease) => {
                 (known, failures) = (true, 0);
-                site.contact.heard(lease.ttl);
-                site.has_neighbours.store(lease.has_neighbours, Ordering::Relaxed);
+                client.contact.heard(lease.ttl);
+                client.has_neighbours.store(lease.has_neighbours, Ordering::Relaxed);
                 // A new leader must start from a state at least as new as any that the node has
                 // seen.
                 let (term, index) = seen;
-                let went_back = term != 0 && lease.term > term && lease.since < index;
-                if went_back {
+                let rolled_back = term != 0 && lease.term > term && lease.since < index;
+                if rolled_back {
                     tracing::warn!(
                         "server state was rolled back by a snapshot restore or an older disk"
                     );
                 }
-                if std::mem::take(&mut is_new) || went_back {
+                if std::mem::take(&mut is_new) || rolled_back {
                     registered.send_modify(|times| *times += 1);
                 }
                 lease.ttl / 2
             }
-            Err(error) if error.kind == Kind::NotFound && known => {
+            Err(error) if error.kind == ErrorKind::NotFound && known => {
                 tracing::warn!("node is unknown to the servers; registering again");
                 (is_new, known) = (true, false);
                 continue;
             }
             Err(error) => {
-                let lease = site.contact.lease_left();
+                let lease = client.contact.lease_left();
                 if failures > 3 && lease.is_zero() {
                     tracing::warn!(error = %error::chain(&error), "failed to reach the servers");
                 }
                 failures += 1;
-                upstream::beat_again_after(failures, lease)
+                upstream::heartbeat_retry_after(failures, lease)
             }
         };
         tokio::select! {
@@ -223,13 +225,13 @@ pub(crate) async fn register(
 
 /// Follows the node's assigned allocations with a blocking query.
 pub(crate) async fn watch_desired(
-    site: Arc<Site>,
+    client: Arc<ClientContext>,
     upstream: Arc<dyn Upstream>,
     mut registered: watch::Receiver<u64>,
-    desired: watch::Sender<Option<Arc<Desired>>>,
-    stop: Stop,
+    desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
+    stop: CancellationToken,
 ) {
-    let node = site.node.borrow().id.clone();
+    let node = client.node.borrow().id.clone();
     tokio::select! {
         biased;
         () = stop.cancelled() => return,
@@ -237,7 +239,7 @@ pub(crate) async fn watch_desired(
     }
     let (mut index, mut failures, mut epoch) = (0, 0, 0);
     loop {
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // The servers lost the node or rolled back, so their indexes start over.
@@ -246,15 +248,15 @@ pub(crate) async fn watch_desired(
                 continue;
             }
             // Cancel safe: the query is read-only.
-            answer = upstream.desired(&node, index) => answer,
+            response = upstream.desired(&node, index) => response,
         };
-        match answer {
-            Ok(answer) => {
+        match response {
+            Ok(response) => {
                 failures = 0;
                 // A response from a lagging server must not replace a newer one.
-                if answer.index >= index {
-                    index = answer.index;
-                    desired.send_replace(Some(Arc::new(Desired { epoch, ..answer })));
+                if response.index >= index {
+                    index = response.index;
+                    desired.send_replace(Some(Arc::new(DesiredAllocs { epoch, ..response })));
                 }
             }
             Err(error) => {
@@ -272,7 +274,7 @@ pub(crate) async fn watch_desired(
 
 /// Limits on retaining terminal allocations for their logs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Keep {
+pub(crate) struct GcPolicy {
     /// Maximum number of allocations on the node.
     pub allocs: usize,
     /// Maximum disk usage, in percent.
@@ -280,42 +282,42 @@ pub(crate) struct Keep {
 }
 
 /// Interval of disk usage checks while there are terminal allocations.
-const LOOK: Duration = Duration::from_mins(1);
+const GC_POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Owns the allocation runners: starts new ones, forwards updates and removes obsolete ones.
-pub(crate) struct Keeper {
-    pub site: Arc<Site>,
-    pub board: Arc<StatusBoard>,
-    pub tasks: Tasks,
-    pub desired: watch::Receiver<Option<Arc<Desired>>>,
-    pub lines: watch::Sender<Lines>,
-    pub keep: Keep,
+pub(crate) struct AllocSupervisor {
+    pub client: Arc<ClientContext>,
+    pub updates: Arc<PendingUpdates>,
+    pub tasks: TaskSet,
+    pub desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
+    pub handles: watch::Sender<AllocHandles>,
+    pub gc_policy: GcPolicy,
     /// Allocations that were removed or declined but that the servers still list.
     settled: BTreeSet<AllocId>,
     /// Jobs from a previous cluster that still run here, as last reported in a node event.
-    strangers: BTreeSet<String>,
+    orphaned_jobs: BTreeSet<String>,
     /// Epoch of the last reconciled server state.
     epoch: Option<u64>,
     changed: Arc<Notify>,
 }
 
-impl Keeper {
+impl AllocSupervisor {
     pub(crate) fn new(
-        site: Arc<Site>,
-        board: Arc<StatusBoard>,
-        tasks: Tasks,
-        desired: watch::Receiver<Option<Arc<Desired>>>,
-        keep: Keep,
+        client: Arc<ClientContext>,
+        updates: Arc<PendingUpdates>,
+        tasks: TaskSet,
+        desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
+        gc_policy: GcPolicy,
     ) -> Self {
         Self {
-            site,
-            board,
+            client,
+            updates,
             tasks,
             desired,
-            lines: watch::channel(Lines::new()).0,
-            keep,
+            handles: watch::channel(AllocHandles::new()).0,
+            gc_policy,
             settled: BTreeSet::new(),
-            strangers: BTreeSet::new(),
+            orphaned_jobs: BTreeSet::new(),
             epoch: None,
             changed: Arc::default(),
         }
@@ -333,23 +335,23 @@ impl Keeper {
         for (_, (row, tasks)) in recovered.allocs {
             self.start(row, Some(tasks)).await;
         }
-        let lines = self.lines.borrow().clone();
-        sweep(&self.site, &lines).await;
+        let handles = self.handles.borrow().clone();
+        remove_leftovers(&self.client, &handles).await;
     }
 
-    pub(crate) async fn run(mut self, stop: Stop) {
-        let mut node = self.site.node.clone();
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut node = self.client.node.clone();
         loop {
-            self.drop_gone();
+            self.remove_gone();
             self.step().await;
-            let has_ended = self.collect().await;
+            let has_ended = self.collect_garbage().await;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 Ok(()) = node.changed() => self.republish().await,
                 Ok(()) = self.desired.changed() => {}
                 () = self.changed.notified() => {}
-                () = tokio::time::sleep(LOOK), if has_ended => {}
+                () = tokio::time::sleep(GC_POLL_INTERVAL), if has_ended => {}
             }
         }
     }
@@ -358,50 +360,52 @@ impl Keeper {
         let Some(desired) = self.desired.borrow_and_update().clone() else { return };
         let cluster: Arc<str> = desired.cluster.as_str().into();
         // After a rollback, earlier indexes are meaningless, so treat every allocation as changed.
-        let went_back = self.epoch.replace(desired.epoch).is_some_and(|last| last != desired.epoch);
-        if went_back {
+        let rolled_back =
+            self.epoch.replace(desired.epoch).is_some_and(|last| last != desired.epoch);
+        if rolled_back {
             self.settled.clear();
         }
         let desired: BTreeMap<AllocId, Arc<Allocation>> =
             desired.allocs.iter().map(|alloc| (alloc.id.clone(), Arc::clone(alloc))).collect();
-        let lines = self.lines.borrow().clone();
-        let known: BTreeMap<AllocId, Known> = lines
+        let handles = self.handles.borrow().clone();
+        let known: BTreeMap<AllocId, LocalAlloc> = handles
             .iter()
-            .map(|(id, line)| {
-                let view = line.view.borrow();
-                let is_others = !view.cluster.is_empty() && *view.cluster != *cluster;
-                let known = Known {
-                    index: if went_back { 0 } else { view.alloc.alloc_modify_index },
+            .map(|(id, handle)| {
+                let view = handle.snapshot.borrow();
+                let is_foreign = !view.cluster.is_empty() && *view.cluster != *cluster;
+                let known = LocalAlloc {
+                    index: if rolled_back { 0 } else { view.alloc.alloc_modify_index },
                     ended: view.ended,
-                    of_others: is_others.then(|| Arc::clone(&view.alloc)),
+                    of_others: is_foreign.then(|| Arc::clone(&view.alloc)),
                     ports: view.alloc.host_ports().collect(),
                 };
                 (id.clone(), known)
             })
             .collect();
         self.settled.retain(|id| desired.contains_key(id));
-        let steps = reconcile(&desired, &known, &self.settled);
-        let is_strange = |(id, known): &(&AllocId, &Known)| {
-            !known.ended && !desired.contains_key(*id) && !steps.forget.contains(*id)
+        let diff = reconcile(&desired, &known, &self.settled);
+        let is_orphaned = |(id, known): &(&AllocId, &LocalAlloc)| {
+            !known.ended && !desired.contains_key(*id) && !diff.forget.contains(*id)
         };
-        let strange = known.iter().filter(is_strange).filter_map(|(_, one)| one.of_others.as_ref());
-        self.note_strangers(strange.map(|alloc| alloc.job_id.clone()).collect());
-        for id in steps.forget {
-            if let Some(line) = lines.get(&id) {
-                line.tell(Order::Destroy).await;
+        let orphaned =
+            known.iter().filter(is_orphaned).filter_map(|(_, one)| one.of_others.as_ref());
+        self.report_orphaned_jobs(orphaned.map(|alloc| alloc.job_id.clone()).collect());
+        for id in diff.forget {
+            if let Some(handle) = handles.get(&id) {
+                handle.send(AllocCommand::Destroy).await;
             }
         }
-        for alloc in steps.update {
-            if let Some(line) = lines.get(&alloc.id) {
-                let alloc = network::with_node_addresses(alloc, &self.site.node.borrow());
-                line.tell(Order::Update(alloc)).await;
+        for alloc in diff.update {
+            if let Some(handle) = handles.get(&alloc.id) {
+                let alloc = network::with_node_addresses(alloc, &self.client.node.borrow());
+                handle.send(AllocCommand::Update(alloc)).await;
             }
         }
-        for alloc in steps.decline {
+        for alloc in diff.decline {
             self.settled.insert(alloc.id.clone());
-            self.board.put(declined(&alloc));
+            self.updates.put(declined(&alloc));
         }
-        for alloc in steps.start {
+        for alloc in diff.start {
             let cluster = Arc::clone(&cluster);
             let row = AllocRow { alloc, cluster, since: context::now(), ..AllocRow::default() };
             self.start(row, None).await;
@@ -410,8 +414,8 @@ impl Keeper {
 
     /// Reports jobs from a previous cluster. They appear in no listing, and use resources that the
     /// servers consider free.
-    fn note_strangers(&mut self, jobs: BTreeSet<String>) {
-        if !jobs.is_subset(&self.strangers) {
+    fn report_orphaned_jobs(&mut self, jobs: BTreeSet<String>) {
+        if !jobs.is_subset(&self.orphaned_jobs) {
             let names: Vec<&str> = jobs.iter().map(String::as_str).collect();
             let message = format!(
                 "Tasks from a previous cluster are still running and are unknown to the \
@@ -419,51 +423,51 @@ impl Keeper {
                  this node with `stead agent -end-tasks`",
                 names.join(", ")
             );
-            self.site.tell(&message);
+            self.client.emit_node_event(&message);
         }
-        self.strangers = jobs;
+        self.orphaned_jobs = jobs;
     }
 
     async fn start(&mut self, mut row: AllocRow, tasks: Option<BTreeMap<String, TaskRow>>) {
         let id = row.alloc.id.clone();
-        row.alloc = network::with_node_addresses(row.alloc, &self.site.node.borrow());
-        let start = runner::Start {
-            site: Arc::clone(&self.site),
-            board: Arc::clone(&self.board),
+        row.alloc = network::with_node_addresses(row.alloc, &self.client.node.borrow());
+        let start = runner::AllocRunnerConfig {
+            client: Arc::clone(&self.client),
+            updates: Arc::clone(&self.updates),
             row,
             tasks,
             changed: Arc::clone(&self.changed),
         };
-        let line = runner::run(start, &self.tasks).await;
-        self.lines.send_modify(|lines| drop(lines.insert(id, line)));
+        let handle = runner::run(start, &self.tasks).await;
+        self.handles.send_modify(|handles| drop(handles.insert(id, handle)));
     }
 
     /// Moves published ports and service registrations to the node's current addresses.
     async fn republish(&self) {
-        let node = Arc::clone(&self.site.node.borrow());
-        let lines = self.lines.borrow().clone();
-        let published = |line: &AllocLine| {
-            let alloc = Arc::clone(&line.view.borrow().alloc);
-            network::published(&network::with_node_addresses(alloc, &node))
+        let node = Arc::clone(&self.client.node.borrow());
+        let handles = self.handles.borrow().clone();
+        let published = |handle: &AllocHandle| {
+            let alloc = Arc::clone(&handle.snapshot.borrow().alloc);
+            network::port_bindings(&network::with_node_addresses(alloc, &node))
         };
-        let published = lines.values().map(published).collect();
-        self.site.networks.follow(network::host_networks(&node), published).await;
-        for line in lines.values() {
-            line.tell(Order::Moved).await;
+        let published = handles.values().map(published).collect();
+        self.client.networks.follow(network::host_networks(&node), published).await;
+        for handle in handles.values() {
+            handle.send(AllocCommand::AddressesChanged).await;
         }
     }
 
-    fn drop_gone(&mut self) {
-        let gone = |lines: &Lines| -> Vec<AllocId> {
-            let gone = lines.iter().filter(|(_, line)| line.view.borrow().gone);
+    fn remove_gone(&mut self) {
+        let gone = |handles: &AllocHandles| -> Vec<AllocId> {
+            let gone = handles.iter().filter(|(_, handle)| handle.snapshot.borrow().gone);
             gone.map(|(id, _)| id.clone()).collect()
         };
-        let ids = gone(&self.lines.borrow());
+        let ids = gone(&self.handles.borrow());
         if !ids.is_empty() {
             self.settled.extend(ids.iter().cloned());
-            self.lines.send_modify(|lines| {
+            self.handles.send_modify(|handles| {
                 for id in &ids {
-                    drop(lines.remove(id));
+                    drop(handles.remove(id));
                 }
             });
         }
@@ -471,31 +475,31 @@ impl Keeper {
 
     /// Removes terminal allocations beyond the limits, oldest first, as Nomad does. Returns whether
     /// any remain.
-    async fn collect(&self) -> bool {
-        let lines = self.lines.borrow().clone();
-        let excess = lines.len().saturating_sub(self.keep.allocs);
-        let ended_at = |line: &AllocLine| {
-            line.tasks.values().map(|task| task.view.borrow().state.finished_at).max()
+    async fn collect_garbage(&self) -> bool {
+        let handles = self.handles.borrow().clone();
+        let excess = handles.len().saturating_sub(self.gc_policy.allocs);
+        let ended_at = |handle: &AllocHandle| {
+            handle.tasks.values().map(|task| task.snapshot.borrow().state.finished_at).max()
         };
         // Keep an allocation until the servers have its final status. Otherwise the next agent
         // would run it again.
-        let is_told = |id: &AllocId| !self.board.is_unsent(id);
-        let mut ended: Vec<_> = lines
+        let is_reported = |id: &AllocId| !self.updates.is_unsent(id);
+        let mut ended: Vec<_> = handles
             .iter()
-            .filter(|(id, line)| line.view.borrow().ended && is_told(id))
-            .map(|(_, line)| (ended_at(line), line))
+            .filter(|(id, handle)| handle.snapshot.borrow().ended && is_reported(id))
+            .map(|(_, handle)| (ended_at(handle), handle))
             .collect();
         // Remove one at a time: the freed space is only visible afterwards.
         let is_full = !ended.is_empty()
-            && fingerprint::disk_usage(&self.site.settings.alloc_dir) > self.keep.disk_usage;
+            && fingerprint::disk_usage(&self.client.settings.alloc_dir) > self.gc_policy.disk_usage;
         let excess = excess.max(usize::from(is_full));
         ended.sort_by_key(|(at, _)| *at);
         // Count allocations with unsent status too, because nothing signals when they become
         // removable.
-        let all = lines.values().filter(|line| line.view.borrow().ended).count();
+        let all = handles.values().filter(|handle| handle.snapshot.borrow().ended).count();
         let is_left = all > excess.min(ended.len());
-        for (_, line) in ended.into_iter().take(excess) {
-            line.tell(Order::Destroy).await;
+        for (_, handle) in ended.into_iter().take(excess) {
+            handle.send(AllocCommand::Destroy).await;
         }
         is_left
     }
@@ -513,29 +517,31 @@ fn declined(alloc: &Allocation) -> Allocation {
 
 /// Stops and removes leftovers of allocations that are not in the journal. These exist if an agent
 /// died before writing the first row, or if the journal was deleted.
-async fn sweep(site: &Site, lines: &Lines) {
-    let state = &site.settings.state_dir;
-    let own = ["tasks", "etc", "private"].map(|name| state.join(name));
-    for dir in std::iter::once(site.settings.alloc_dir.clone()).chain(own) {
+async fn remove_leftovers(client: &ClientContext, handles: &AllocHandles) {
+    let state = &client.settings.state_dir;
+    let state_dirs = ["tasks", "etc", "private"].map(|name| state.join(name));
+    for dir in std::iter::once(client.settings.alloc_dir.clone()).chain(state_dirs) {
         let Ok(entries) = std::fs::read_dir(&dir) else { continue };
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name.len() != 36 || lines.contains_key(name.as_str()) {
+            if name.len() != 36 || handles.contains_key(name.as_str()) {
                 continue;
             }
-            site.drivers.end_unknown(&site.settings.cgroup_parent, &name).await;
+            client.drivers.end_unknown(&client.settings.cgroup_parent, &name).await;
             match AllocDir::new(&dir, &name.as_str().into()).remove() {
                 Ok(()) => tracing::info!(alloc = %name, "removed leftover allocation directory"),
-                Err(error) => tracing::warn!(error = %error::chain(&error), "failed to remove leftover allocation directory"),
+                Err(error) => {
+                    tracing::warn!(error = %error::chain(&error), "failed to remove leftover allocation directory");
+                }
             }
         }
     }
-    if !lines.is_empty() {
+    if !handles.is_empty() {
         return;
     }
     // The whole state directory may be gone. Its tasks would then run alongside their replacements.
-    for alloc in site.drivers.running_below(state.join("tasks")).await {
-        if site.drivers.end_unknown(&site.settings.cgroup_parent, &alloc).await {
+    for alloc in client.drivers.running_below(state.join("tasks")).await {
+        if client.drivers.end_unknown(&client.settings.cgroup_parent, &alloc).await {
             tracing::warn!(%alloc, "client state was lost; killed the remaining processes of the allocation");
         }
     }

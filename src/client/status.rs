@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use stead_model::{AllocId, Allocation, NodeId};
-use stead_sys::error::{self, Kind};
-use stead_sys::tasks::Stop;
+use stead_sys::error::{self, ErrorKind};
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::{Notify, watch};
 
 use super::upstream::{self, Upstream};
 
 /// The latest status of each allocation that the servers have not acknowledged.
 #[derive(Debug, Default)]
-pub struct StatusBoard {
+pub struct PendingUpdates {
     /// Never held across an await.
     unsent: Mutex<Unsent>,
     wake: Notify,
@@ -27,21 +27,21 @@ struct Unsent {
     /// Allocations in the request that is in flight.
     sending: BTreeSet<AllocId>,
     /// Sequence number of the last queued update.
-    said: u64,
+    sequence: u64,
     /// Set while the node stops its tasks for a shutdown. Terminal statuses are then dropped,
     /// because the jobs are meant to keep running.
-    hides_ends: bool,
+    suppress_terminal: bool,
 }
 
-impl StatusBoard {
+impl PendingUpdates {
     /// Queues a status update, replacing any unsent update of the same allocation.
     pub fn put(&self, alloc: Allocation) {
         let mut unsent = self.lock();
-        if unsent.hides_ends && alloc.client_status.is_terminal() {
+        if unsent.suppress_terminal && alloc.client_status.is_terminal() {
             return;
         }
         unsent.allocs.insert(alloc.id.clone(), alloc);
-        unsent.said += 1;
+        unsent.sequence += 1;
         drop(unsent);
         self.wake.notify_one();
     }
@@ -55,14 +55,14 @@ impl StatusBoard {
     /// Drops all later terminal statuses. The servers keep the allocations assigned, so the next
     /// agent runs them again.
     pub fn hide_ends(&self) {
-        self.lock().hides_ends = true;
+        self.lock().suppress_terminal = true;
     }
 
     /// Waits until the servers have acknowledged all updates queued so far.
     pub async fn delivered(&self) {
-        let said = self.lock().said;
+        let sequence = self.lock().sequence;
         // Cannot fail: `self` holds the sender.
-        drop(self.delivered.subscribe().wait_for(|delivered| *delivered >= said).await);
+        drop(self.delivered.subscribe().wait_for(|delivered| *delivered >= sequence).await);
     }
 
     fn lock(&self) -> MutexGuard<'_, Unsent> {
@@ -72,10 +72,10 @@ impl StatusBoard {
     fn take(&self) -> (Vec<Allocation>, u64) {
         let mut unsent = self.lock();
         unsent.sending = unsent.allocs.keys().cloned().collect();
-        (std::mem::take(&mut unsent.allocs).into_values().collect(), unsent.said)
+        (std::mem::take(&mut unsent.allocs).into_values().collect(), unsent.sequence)
     }
 
-    fn put_back(&self, allocs: Vec<Allocation>) {
+    fn requeue(&self, allocs: Vec<Allocation>) {
         let mut unsent = self.lock();
         for alloc in allocs {
             unsent.allocs.entry(alloc.id.clone()).or_insert(alloc);
@@ -83,10 +83,15 @@ impl StatusBoard {
     }
 
     /// Sends updates until stopped.
-    pub async fn run(self: Arc<Self>, node: NodeId, upstream: Arc<dyn Upstream>, stop: Stop) {
+    pub async fn run(
+        self: Arc<Self>,
+        node: NodeId,
+        upstream: Arc<dyn Upstream>,
+        stop: CancellationToken,
+    ) {
         let mut failures = 0;
         loop {
-            let (allocs, said) = self.take();
+            let (allocs, sequence) = self.take();
             if allocs.is_empty() {
                 tokio::select! {
                     biased;
@@ -102,17 +107,17 @@ impl StatusBoard {
             };
             let Err(error) = sent else {
                 failures = 0;
-                self.delivered.send_replace(said);
+                self.delivered.send_replace(sequence);
                 continue;
             };
-            if error.kind == Kind::Invalid {
-                self.delivered.send_replace(said);
+            if error.kind == ErrorKind::Invalid {
+                self.delivered.send_replace(sequence);
                 // Retrying cannot succeed and would block later updates.
                 tracing::error!(error = %error::chain(&error), "servers rejected allocation status updates");
                 continue;
             }
             tracing::warn!(error = %error::chain(&error), "failed to send allocation status updates; retrying");
-            self.put_back(allocs);
+            self.requeue(allocs);
             failures += 1;
             tokio::select! {
                 biased;

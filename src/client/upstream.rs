@@ -13,7 +13,7 @@ use stead_model::{
     AllocId, Allocation, Index, Node, NodeId, ServiceKey, ServiceRegistration, Variable,
     VariableKey, VariableMetadata,
 };
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 /// Server operations that a node uses. Any call may fail, and the client retries it.
 pub trait Upstream: Debug + Send + Sync {
@@ -25,17 +25,20 @@ pub trait Upstream: Debug + Send + Sync {
 
     /// Returns all allocations of the node, with their jobs. Blocks for up to several minutes until
     /// a server changes one of them after index `after`.
-    fn desired(&self, node: &NodeId, after: Index)
-    -> BoxFuture<'_, Result<Desired, UpstreamError>>;
+    fn desired(
+        &self,
+        node: &NodeId,
+        after: Index,
+    ) -> BoxFuture<'_, Result<DesiredAllocs, UpstreamError>>;
 
     /// Returns data that a task reads, with its index. Blocks for up to several minutes until the
     /// index exceeds `after`.
     fn learn(
         &self,
         node: &NodeId,
-        question: Question,
+        query: WatchQuery,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, Told), UpstreamError>>;
+    ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>>;
 
     /// Uploads allocation statuses. The servers read only the fields that the client owns.
     fn update(
@@ -47,7 +50,7 @@ pub trait Upstream: Debug + Send + Sync {
 
 /// Backoff between attempts to reach a server. It starts short, because a server in the same agent
 /// is usually about to be ready.
-const RETRY: [Duration; 6] = [
+const RETRY_BACKOFF: [Duration; 6] = [
     Duration::from_millis(5),
     Duration::from_millis(20),
     Duration::from_millis(100),
@@ -58,20 +61,24 @@ const RETRY: [Duration; 6] = [
 
 /// Returns the delay after `failures` consecutive failures, which must be at least 1.
 pub(crate) fn retry_after(failures: usize) -> Duration {
-    RETRY.get(failures.saturating_sub(1)).or(RETRY.last()).copied().unwrap_or_default()
+    RETRY_BACKOFF
+        .get(failures.saturating_sub(1))
+        .or(RETRY_BACKOFF.last())
+        .copied()
+        .unwrap_or_default()
 }
 
 /// Like [`retry_after`], but capped while `lease` has time left, because tasks may be stopped when
 /// it expires.
-pub(crate) fn beat_again_after(failures: usize, lease: Duration) -> Duration {
-    const WHILE_LEASED: Duration = Duration::from_millis(500);
+pub(crate) fn heartbeat_retry_after(failures: usize, lease: Duration) -> Duration {
+    const MAX_DELAY_WHILE_LEASED: Duration = Duration::from_millis(500);
     let pause = retry_after(failures);
-    if lease.is_zero() { pause } else { pause.min(WHILE_LEASED).min(lease) }
+    if lease.is_zero() { pause } else { pause.min(MAX_DELAY_WHILE_LEASED).min(lease) }
 }
 
 /// A blocking query for cluster data that tasks read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Question {
+pub enum WatchQuery {
     /// The healthy instances of a service.
     Service(ServiceKey),
     /// All service names, each with the tags of its instances.
@@ -82,14 +89,14 @@ pub enum Question {
     /// One variable.
     Variable {
         /// Task whose permissions apply.
-        by: Asker,
+        by: TaskIdentity,
         /// Namespace and path of the variable.
         key: VariableKey,
     },
     /// Metadata of the variables that a task is authorized to read.
     Variables {
         /// Task whose permissions apply.
-        by: Asker,
+        by: TaskIdentity,
         /// Namespace to list, or `*` for all.
         namespace: String,
         /// Path prefix.
@@ -98,7 +105,7 @@ pub enum Question {
     /// A newly signed workload identity token.
     Identity {
         /// Task that the token identifies.
-        by: Asker,
+        by: TaskIdentity,
         /// Name of the `identity` block.
         name: String,
     },
@@ -106,7 +113,7 @@ pub enum Question {
 
 /// The task on whose behalf a query is made. The result must not be shared with other tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Asker {
+pub struct TaskIdentity {
     /// Allocation ID.
     pub alloc: AllocId,
     /// Task name.
@@ -119,7 +126,7 @@ pub struct Asker {
 
 /// Result of the [`WatchQuery`] variant of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
+pub enum WatchResult {
     Service(Vec<ServiceRegistration>),
     Services(BTreeMap<String, BTreeSet<String>>),
     Variable(Option<Variable>),
@@ -129,7 +136,7 @@ pub enum Told {
 
 /// The allocations assigned to a node.
 #[derive(Debug, Clone, Default)]
-pub struct Desired {
+pub struct DesiredAllocs {
     /// State index of this result. Pass it as `after` in the next call.
     pub index: Index,
     /// Cluster ID. Empty until the cluster has one.
@@ -147,7 +154,7 @@ pub struct Desired {
 #[error("server: {reason}")]
 pub struct UpstreamError {
     /// Error class.
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// Human-readable message.
     pub reason: String,
 }
@@ -157,9 +164,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeats_pause_for_long_only_once_the_lease_is_lost() {
-        let millis =
-            |failures, lease| beat_again_after(failures, Duration::from_secs(lease)).as_millis();
+    fn heartbeat_backoff_is_capped_until_the_lease_expires() {
+        let millis = |failures, lease| {
+            heartbeat_retry_after(failures, Duration::from_secs(lease)).as_millis()
+        };
         assert_eq!([millis(1, 3), millis(9, 3), millis(1, 0), millis(9, 0)], [5, 500, 5, 5000]);
     }
 }

@@ -26,23 +26,23 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::Response;
 use serde::{Deserialize, Serialize};
 use stead_client::UpstreamError;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 /// ALPN protocol of a connection on which the dialer sends the requests.
-const FORWARD: &[u8] = b"h2";
+const ALPN_FORWARD: &[u8] = b"h2";
 /// ALPN protocol of a connection on which the listener sends the requests.
-const REVERSE: &[u8] = b"stead-reverse";
+const ALPN_REVERSE: &[u8] = b"stead-reverse";
 
 /// Body of an RPC request or response, buffered or streamed.
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// Converts an HTTP API response to an RPC response.
-fn message(response: Response<stead_http::Body>) -> Response<Body> {
+fn rpc_response(response: Response<stead_http::Body>) -> Response<Body> {
     response.map(|body| body.map_err(std::io::Error::other).boxed_unsync())
 }
 
 /// Builds a buffered body.
-fn whole(bytes: impl Into<Bytes>) -> Body {
+fn full_body(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
@@ -51,19 +51,19 @@ fn whole(bytes: impl Into<Bytes>) -> Body {
 #[error("{reason}")]
 pub(crate) struct RpcError {
     /// Error class, which decides whether the caller retries.
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// Human-readable message.
     pub reason: String,
 }
 
 impl RpcError {
-    fn new(kind: Kind, reason: impl Into<String>) -> Self {
+    fn new(kind: ErrorKind, reason: impl Into<String>) -> Self {
         Self { kind, reason: reason.into() }
     }
 
     /// The remote end is unreachable or disconnected.
-    fn away(reason: impl std::fmt::Display) -> Self {
-        Self::new(Kind::Unavailable, reason.to_string())
+    fn unavailable(reason: impl std::fmt::Display) -> Self {
+        Self::new(ErrorKind::Unavailable, reason.to_string())
     }
 }
 
@@ -75,31 +75,31 @@ impl From<RpcError> for UpstreamError {
 
 /// Wire format of an `RpcError`.
 #[derive(Debug, Serialize, Deserialize)]
-struct Refusal {
+struct ErrorBody {
     kind: String,
     reason: String,
 }
 
-const KINDS: [(Kind, &str); 7] = [
-    (Kind::Invalid, "invalid"),
-    (Kind::NotFound, "not found"),
-    (Kind::Conflict, "conflict"),
-    (Kind::Denied, "denied"),
-    (Kind::Busy, "busy"),
-    (Kind::Unavailable, "unavailable"),
-    (Kind::Internal, "internal"),
+const KINDS: [(ErrorKind, &str); 7] = [
+    (ErrorKind::Invalid, "invalid"),
+    (ErrorKind::NotFound, "not found"),
+    (ErrorKind::Conflict, "conflict"),
+    (ErrorKind::Denied, "denied"),
+    (ErrorKind::Busy, "busy"),
+    (ErrorKind::Unavailable, "unavailable"),
+    (ErrorKind::Internal, "internal"),
 ];
 
-impl From<&RpcError> for Refusal {
+impl From<&RpcError> for ErrorBody {
     fn from(error: &RpcError) -> Self {
         let kind = KINDS.iter().find(|(kind, _)| *kind == error.kind).map_or("internal", |k| k.1);
         Self { kind: kind.to_owned(), reason: error.reason.clone() }
     }
 }
 
-impl From<Refusal> for RpcError {
-    fn from(refusal: Refusal) -> Self {
-        let kind = KINDS.iter().find(|(_, name)| *name == refusal.kind);
-        Self { kind: kind.map_or(Kind::Internal, |(kind, _)| *kind), reason: refusal.reason }
+impl From<ErrorBody> for RpcError {
+    fn from(body: ErrorBody) -> Self {
+        let kind = KINDS.iter().find(|(_, name)| *name == body.kind);
+        Self { kind: kind.map_or(ErrorKind::Internal, |(kind, _)| *kind), reason: body.reason }
     }
 }

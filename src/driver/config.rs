@@ -27,34 +27,34 @@ pub(crate) struct Schema {
 pub(crate) struct Keys<'a> {
     driver: &'static str,
     /// Key prefix for error messages, such as `mount.`. Empty at the top level.
-    within: String,
+    prefix: String,
     map: &'a Map<String, Value>,
 }
 
 impl<'a> Keys<'a> {
     /// Rejects `map` if it has a key that is not in `schema`.
     pub(crate) fn check(schema: &Schema, map: &'a Map<String, Value>) -> Result<Self, DriverError> {
-        Self::check_within(schema, map, String::new())
+        Self::check_with_prefix(schema, map, String::new())
     }
 
-    fn check_within(
+    fn check_with_prefix(
         schema: &Schema,
         map: &'a Map<String, Value>,
-        within: String,
+        prefix: String,
     ) -> Result<Self, DriverError> {
         let driver = schema.driver;
         for (key, value) in map {
             if schema.known.contains(&key.as_str()) || is_unset(value) {
                 continue;
             }
-            let key = format!("{within}{key}");
-            let bare = key.strip_prefix(&within).unwrap_or(&key);
+            let key = format!("{prefix}{key}");
+            let bare = key.strip_prefix(&prefix).unwrap_or(&key);
             return Err(match schema.unsupported.iter().find(|(name, _)| *name == bare) {
-                Some((_, why)) => DriverError::Unsupported { driver, key, why },
+                Some((_, reason)) => DriverError::Unsupported { driver, key, why: reason },
                 None => DriverError::UnknownKey { driver, key, known: schema.known.join(", ") },
             });
         }
-        Ok(Self { driver, within, map })
+        Ok(Self { driver, prefix, map })
     }
 
     fn value(&self, key: &str) -> Option<&'a Value> {
@@ -62,33 +62,35 @@ impl<'a> Keys<'a> {
     }
 
     /// Builds an invalid-value error for `key`.
-    pub(crate) fn invalid(&self, key: &str, why: impl Into<String>) -> DriverError {
+    pub(crate) fn invalid(&self, key: &str, reason: impl Into<String>) -> DriverError {
         DriverError::InvalidValue {
             driver: self.driver,
-            key: format!("{}{key}", self.within),
-            why: why.into(),
+            key: format!("{}{key}", self.prefix),
+            why: reason.into(),
         }
     }
 
     /// Reads a string. Numbers and booleans are converted to strings.
     pub(crate) fn text(&self, key: &str) -> Result<Option<String>, DriverError> {
-        self.value(key).map(|value| self.as_text(key, value)).transpose()
+        self.value(key).map(|value| self.as_string(key, value)).transpose()
     }
 
     /// Reads a required, non-empty string.
     pub(crate) fn required(&self, key: &str) -> Result<String, DriverError> {
         self.text(key)?.filter(|text| !text.is_empty()).ok_or_else(|| DriverError::MissingKey {
             driver: self.driver,
-            key: format!("{}{key}", self.within),
+            key: format!("{}{key}", self.prefix),
         })
     }
 
     /// Reads a list of strings. A single string is treated as a one-element list.
-    pub(crate) fn texts(&self, key: &str) -> Result<Vec<String>, DriverError> {
+    pub(crate) fn strings(&self, key: &str) -> Result<Vec<String>, DriverError> {
         match self.value(key) {
             None => Ok(Vec::new()),
-            Some(Value::Array(items)) => items.iter().map(|item| self.as_text(key, item)).collect(),
-            Some(single) => Ok(vec![self.as_text(key, single)?]),
+            Some(Value::Array(items)) => {
+                items.iter().map(|item| self.as_string(key, item)).collect()
+            }
+            Some(single) => Ok(vec![self.as_string(key, single)?]),
         }
     }
 
@@ -114,7 +116,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Reads a non-negative integer.
-    pub(crate) fn natural(&self, key: &str) -> Result<Option<u64>, DriverError> {
+    pub(crate) fn unsigned(&self, key: &str) -> Result<Option<u64>, DriverError> {
         self.integer(key)?
             .map(|number| {
                 u64::try_from(number).map_err(|_| self.invalid(key, "must not be negative"))
@@ -145,21 +147,21 @@ impl<'a> Keys<'a> {
     }
 
     /// Reads a string map, written as one or more blocks or as an object.
-    pub(crate) fn pairs(&self, key: &str) -> Result<BTreeMap<String, String>, DriverError> {
-        let mut pairs = BTreeMap::new();
+    pub(crate) fn string_map(&self, key: &str) -> Result<BTreeMap<String, String>, DriverError> {
+        let mut string_map = BTreeMap::new();
         for map in self.maps(key)? {
             for (name, value) in map {
-                pairs.insert(name.clone(), self.as_text(key, value)?);
+                string_map.insert(name.clone(), self.as_string(key, value)?);
             }
         }
-        Ok(pairs)
+        Ok(string_map)
     }
 
     /// Reads the nested blocks named `key` and checks each against `schema`.
     pub(crate) fn blocks(&self, key: &str, schema: &Schema) -> Result<Vec<Keys<'a>>, DriverError> {
         self.maps(key)?
             .into_iter()
-            .map(|map| Keys::check_within(schema, map, format!("{}{key}.", self.within)))
+            .map(|map| Keys::check_with_prefix(schema, map, format!("{}{key}.", self.prefix)))
             .collect()
     }
 
@@ -175,7 +177,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    fn as_text(&self, key: &str, value: &Value) -> Result<String, DriverError> {
+    fn as_string(&self, key: &str, value: &Value) -> Result<String, DriverError> {
         match value {
             Value::String(text) if text.contains('\0') => {
                 Err(self.invalid(key, "must not contain a NUL byte"))
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_told_with_the_known_ones() {
+    fn unknown_key_error_lists_known_keys() {
         let map = map(&json!({"command": "x", "comand": "y"}));
         let error = Keys::check(&SCHEMA, &map).unwrap_err();
         assert_eq!(
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_without_effect_says_why() {
+    fn unsupported_key_error_gives_the_reason() {
         let map = map(&json!({"gone": 1}));
         assert_eq!(
             Keys::check(&SCHEMA, &map).unwrap_err().to_string(),
@@ -237,12 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn blocks_and_objects_read_alike() {
+    fn blocks_and_objects_are_equivalent() {
         for labels in [json!({"a": "b", "n": 1}), json!([{"a": "b"}, {"n": "1"}])] {
             let map = map(&json!({ "labels": labels }));
-            let pairs = Keys::check(&SCHEMA, &map).unwrap().pairs("labels").unwrap();
-            assert_eq!(pairs.get("a").map(String::as_str), Some("b"));
-            assert_eq!(pairs.get("n").map(String::as_str), Some("1"));
+            let string_map = Keys::check(&SCHEMA, &map).unwrap().string_map("labels").unwrap();
+            assert_eq!(string_map.get("a").map(String::as_str), Some("b"));
+            assert_eq!(string_map.get("n").map(String::as_str), Some("1"));
         }
         let map = map(&json!({"mount": [{"target": "/x", "tarjet": 1}]}));
         let error = Keys::check(&SCHEMA, &map).unwrap().blocks("mount", &MOUNT).unwrap_err();
@@ -253,9 +255,9 @@ mod tests {
     fn numbers_and_booleans_may_be_strings() {
         let map = map(&json!({"pids": "12", "init": "true", "args": ["-p", 80]}));
         let keys = Keys::check(&SCHEMA, &map).unwrap();
-        assert_eq!(keys.natural("pids").unwrap(), Some(12));
+        assert_eq!(keys.unsigned("pids").unwrap(), Some(12));
         assert!(keys.flag("init").unwrap());
-        assert_eq!(keys.texts("args").unwrap(), ["-p", "80"]);
+        assert_eq!(keys.strings("args").unwrap(), ["-p", "80"]);
         assert!(keys.required("command").is_err());
     }
 }

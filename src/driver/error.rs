@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 /// Error from a driver operation.
 #[derive(Debug, thiserror::Error)]
@@ -95,23 +95,23 @@ pub enum DriverError {
 
 impl DriverError {
     /// Returns the error class to report to the caller.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::UnknownDriver { .. } => Kind::NotFound,
+            Self::UnknownDriver { .. } => ErrorKind::NotFound,
             Self::UnknownKey { .. }
             | Self::Unsupported { .. }
             | Self::MissingKey { .. }
             | Self::InvalidValue { .. }
             | Self::Exec { .. }
-            | Self::Start { .. } => Kind::Invalid,
-            Self::NotAllowed { .. } | Self::DeniedUser { .. } => Kind::Denied,
-            Self::NotRunning { .. } => Kind::Conflict,
-            Self::ForeignPlan { .. } | Self::NoImage { .. } => Kind::Internal,
+            | Self::Start { .. } => ErrorKind::Invalid,
+            Self::NotAllowed { .. } | Self::DeniedUser { .. } => ErrorKind::Denied,
+            Self::NotRunning { .. } => ErrorKind::Conflict,
+            Self::ForeignPlan { .. } | Self::NoImage { .. } => ErrorKind::Internal,
             Self::State { .. }
             | Self::Spawn { .. }
             | Self::Signal { .. }
             | Self::Cgroup { .. }
-            | Self::Session { .. } => Kind::Internal,
+            | Self::Session { .. } => ErrorKind::Internal,
         }
     }
 
@@ -140,12 +140,12 @@ impl DriverError {
 }
 
 /// Formats an error and its causes as one string, for storing or sending to another process.
-pub(crate) fn told(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn error_chain(error: &(dyn Error + 'static)) -> String {
     stead_sys::error::chain(error)
 }
 
 /// Returns a closure that formats an I/O error as the shim's failure reason. `action` is a verb
 /// phrase.
-pub(crate) fn failed_to(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
-    move |error| format!("failed to {what}: {error}")
+pub(crate) fn failed_to(action: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("failed to {action}: {error}")
 }

@@ -25,16 +25,16 @@ use tokio::sync::OnceCell;
 
 use super::cgroup::{self, Cgroup, stats};
 use super::context::TaskContext;
-use super::error::told;
-use super::process::{Ending, Process, ProcessId, is_another_boot};
+use super::error::error_chain;
+use super::process::{ExitStatus, Process, ProcessId, is_another_boot};
 use super::session::{self, ExecRequest, ExecSession};
 use super::shim::launch::Program;
-use super::shim::state_files::{Records, Report, Running, Task, Workload};
+use super::shim::state_files::{RunRecord, StartResult, StateDir, Task, Workload};
 use super::shim::streams;
 use super::{DriverError, TaskStats, mock};
 
 /// Delay before retrying an operation that failed for lack of host resources.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Exit status of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,10 +52,14 @@ pub struct ExitResult {
 }
 
 impl ExitResult {
-    pub(crate) fn of(ending: Option<Ending>, oom_kills: u64, finished_at: i64) -> Self {
-        let (exit_code, signal, err) = match ending {
-            Some(Ending::Exited(code)) => (code, 0, None),
-            Some(Ending::Signaled(signal)) => (128 + signal, signal, None),
+    pub(crate) fn from_status(
+        status: Option<ExitStatus>,
+        oom_kills: u64,
+        finished_at: i64,
+    ) -> Self {
+        let (exit_code, signal, err) = match status {
+            Some(ExitStatus::Exited(code)) => (code, 0, None),
+            Some(ExitStatus::Signaled(signal)) => (128 + signal, signal, None),
             None => (
                 1,
                 0,
@@ -71,9 +75,15 @@ impl ExitResult {
         Self { exit_code, signal, oom_killed: oom_kills > 0 && exit_code != 0, err, finished_at }
     }
 
-    fn lost(why: &str) -> Self {
+    fn lost(cause: &str) -> Self {
         let finished_at = clock::unix_nanos();
-        Self { exit_code: 1, signal: 0, oom_killed: false, err: Some(why.to_owned()), finished_at }
+        Self {
+            exit_code: 1,
+            signal: 0,
+            oom_killed: false,
+            err: Some(cause.to_owned()),
+            finished_at,
+        }
     }
 
     pub fn is_successful(&self) -> bool {
@@ -105,10 +115,10 @@ enum Inner {
 #[derive(Debug)]
 struct ShimTask {
     stored: StoredHandle,
-    records: Records,
+    state_dir: StateDir,
     program: Program,
     /// Contents of `run.json` when the handle was created. `None` if the task never started.
-    running: Option<Running>,
+    running: Option<RunRecord>,
     /// `None` if the process no longer exists.
     process: Option<Process>,
     /// Holds the output pipes open, so that buffered output survives if the task and its shim both
@@ -122,7 +132,7 @@ struct ShimTask {
 }
 
 impl TaskHandle {
-    pub(crate) fn of_mock(task: mock::MockTask) -> Self {
+    pub(crate) fn from_mock(task: mock::MockTask) -> Self {
         Self(Inner::Mock(task))
     }
 
@@ -193,7 +203,7 @@ impl TaskHandle {
         match &self.0 {
             Inner::Shim(task) => {
                 // The exec process is about to be moved into the task's cgroup.
-                drop(tokio::task::spawn_blocking(cgroup::expect_moves));
+                drop(tokio::task::spawn_blocking(cgroup::warm_up_migration));
                 session::exec(&task.program, &task.stored.task, &task.stored.state, request).await
             }
             Inner::Mock(task) => Err(DriverError::Exec {
@@ -208,7 +218,7 @@ impl TaskHandle {
     /// shutdown.
     pub fn forget_end(&self) {
         match &self.0 {
-            Inner::Shim(task) => task.records.forget_exited(),
+            Inner::Shim(task) => task.state_dir.remove_exited(),
             Inner::Mock(_) => {}
         }
     }
@@ -241,24 +251,24 @@ pub(crate) async fn start(
     workload: Workload,
     filter: Option<Arc<[u8]>>,
 ) -> Result<TaskHandle, DriverError> {
-    let records = Records::at(&stored.state);
+    let state_dir = StateDir::new(&stored.state);
     let name = stored.task.clone();
-    let written = make_dir(&stored.state)
-        .and_then(|()| records.write_task(&Task { context, workload }))
-        .and_then(|()| filter.map_or(Ok(()), |program| records.write_filter(&program)));
+    let written = create_state_dir(&stored.state)
+        .and_then(|()| state_dir.write_task(&Task { context, workload }))
+        .and_then(|()| filter.map_or(Ok(()), |program| state_dir.write_filter(&program)));
     if let Err(source) = written {
         let path = stored.state.clone();
         return Err(DriverError::State { task: name, doing: "write", path, source });
     }
-    match program.report("run", &stored.state).await {
-        Ok((shim, Report::Running(running))) => {
+    match program.launch("run", &stored.state).await {
+        Ok((shim, StartResult::Running(running))) => {
             let process = open(running.task).await;
             let shim = tokio::sync::Mutex::new(Some(shim));
             let (program, running) = (program.clone(), Some(running));
             let output = streams::hold(&stored.state);
             let task = ShimTask {
                 stored,
-                records,
+                state_dir,
                 program,
                 running,
                 process,
@@ -268,14 +278,14 @@ pub(crate) async fn start(
             };
             Ok(TaskHandle(Inner::Shim(Arc::new(task))))
         }
-        Ok((shim, Report::Failed { reason })) => {
-            ended(&shim).await;
-            remove_dir(stored).await?;
+        Ok((shim, StartResult::Failed { reason })) => {
+            wait_and_reap(&shim).await;
+            remove_state_dir(stored).await?;
             Err(DriverError::Start { task: name, reason })
         }
         Err(source) => {
             // Clean up anything the shim created before it died without reporting.
-            let task = found(program, stored, None).await;
+            let task = attach(program, stored, None).await;
             drop(task.destroy().await);
             Err(DriverError::Spawn { task: name, source })
         }
@@ -283,27 +293,27 @@ pub(crate) async fn start(
 }
 
 pub(crate) async fn recover(program: &Program, stored: StoredHandle) -> TaskHandle {
-    let records = Records::at(&stored.state);
+    let state_dir = StateDir::new(&stored.state);
     // If the previous agent died during the start, the shim may be about to write `run.json`.
     for _ in 0..500 {
-        if records.running().is_ok() || !records.has_shim() {
+        if state_dir.running().is_ok() || !state_dir.has_shim() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // A missing file and one left empty by a power failure both mean that nothing is running.
-    let running = with_descriptors(|| records.running()).await.ok();
-    TaskHandle(Inner::Shim(Arc::new(found(program, stored, running).await)))
+    let running = retry_on_fd_exhaustion(|| state_dir.running()).await.ok();
+    TaskHandle(Inner::Shim(Arc::new(attach(program, stored, running).await)))
 }
 
-async fn found(program: &Program, stored: StoredHandle, running: Option<Running>) -> ShimTask {
-    let here = running.as_ref().filter(|running| !is_another_boot(&running.boot_id));
-    let (process, shim) = match here {
+async fn attach(program: &Program, stored: StoredHandle, running: Option<RunRecord>) -> ShimTask {
+    let this_boot = running.as_ref().filter(|running| !is_another_boot(&running.boot_id));
+    let (process, shim) = match this_boot {
         Some(running) => (open(running.task).await, open(running.shim).await),
         None => (None, None),
     };
     ShimTask {
-        records: Records::at(&stored.state),
+        state_dir: StateDir::new(&stored.state),
         program: program.clone(),
         process,
         output: streams::hold(&stored.state),
@@ -316,12 +326,12 @@ async fn found(program: &Program, stored: StoredHandle, running: Option<Running>
 
 /// Retries `attempt` while it fails for lack of file descriptors. Such a failure must not be
 /// mistaken for the task having exited.
-async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let mut is_told = false;
+async fn retry_on_fd_exhaustion<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let mut warned = false;
     loop {
         match attempt() {
             Err(error) if lacks_descriptors(&error) => {
-                if !std::mem::replace(&mut is_told, true) {
+                if !std::mem::replace(&mut warned, true) {
                     tracing::warn!(
                         %error,
                         "cannot monitor task: out of file descriptors; hint: raise \
@@ -331,21 +341,21 @@ async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<
             }
             done => return done,
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Opens the process. Returns `None` if it no longer exists.
 async fn open(id: ProcessId) -> Option<Process> {
-    with_descriptors(|| Process::open(id)).await.ok().flatten()
+    retry_on_fd_exhaustion(|| Process::open(id)).await.ok().flatten()
 }
 
-fn make_dir(path: &std::path::Path) -> io::Result<()> {
+fn create_state_dir(path: &std::path::Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-async fn remove_dir(stored: StoredHandle) -> Result<(), DriverError> {
+async fn remove_state_dir(stored: StoredHandle) -> Result<(), DriverError> {
     let path = stored.state.clone();
     let removed = blocking(move || remove_tree::remove(&path)).await;
     removed.map_err(|source| {
@@ -356,8 +366,8 @@ async fn remove_dir(stored: StoredHandle) -> Result<(), DriverError> {
 
 /// Waits for a process to exit, and reaps it if it is a child of this process.
 #[expect(unsafe_code, reason = "`AsyncFd` registration requires the descriptor to stay open")]
-async fn ended(process: &Process) {
-    let Ok(fd) = with_descriptors(|| process.try_clone_fd()).await else { return };
+async fn wait_and_reap(process: &Process) {
+    let Ok(fd) = retry_on_fd_exhaustion(|| process.try_clone_fd()).await else { return };
     // SAFETY: the `AsyncFd` owns the `OwnedFd`, so the descriptor stays open while it is
     // registered.
     let fd = unsafe { AsyncFd::register_with_interest(fd, tokio::io::Interest::READABLE) };
@@ -369,10 +379,10 @@ async fn ended(process: &Process) {
 
 impl ShimTask {
     /// Maximum number of times a dead shim is replaced.
-    const ADOPTIONS: u32 = 5;
+    const MAX_ADOPTIONS: u32 = 5;
 
     fn cgroup(&self) -> Result<Cgroup, DriverError> {
-        Cgroup::of(&self.stored.cgroup_parent, &self.stored.alloc_id, &self.stored.task)
+        Cgroup::new(&self.stored.cgroup_parent, &self.stored.alloc_id, &self.stored.task)
             .map_err(|source| self.cgroup_error("locate the cgroup", source))
     }
 
@@ -381,18 +391,18 @@ impl ShimTask {
     }
 
     async fn wait(&self) -> ExitResult {
-        self.exit.get_or_init(|| self.learn_exit()).await.clone()
+        self.exit.get_or_init(|| self.wait_for_exit()).await.clone()
     }
 
-    async fn learn_exit(&self) -> ExitResult {
+    async fn wait_for_exit(&self) -> ExitResult {
         let mut shim = self.shim.lock().await;
-        let mut why = String::new();
-        for _ in 0..=Self::ADOPTIONS {
+        let mut cause = String::new();
+        for _ in 0..=Self::MAX_ADOPTIONS {
             if let Some(process) = shim.as_ref() {
-                ended(process).await;
+                wait_and_reap(process).await;
                 *shim = None;
             }
-            if let Ok(exited) = with_descriptors(|| self.records.exited()).await {
+            if let Ok(exited) = retry_on_fd_exhaustion(|| self.state_dir.exited()).await {
                 // Reap only now: until `exit.json` exists, the zombie holds the exit status for an
                 // adopting shim.
                 if let Some(task) = &self.process {
@@ -402,28 +412,26 @@ impl ShimTask {
             }
             match &self.running {
                 None => {
-                    return ExitResult::lost(
-                        "the task was never started: the agent stopped first",
-                    );
+                    return ExitResult::lost("the task was never started: the agent stopped first");
                 }
                 Some(running) if is_another_boot(&running.boot_id) => {
                     return ExitResult::lost("the host rebooted while the task was running");
                 }
                 Some(_) => {}
             }
-            match self.program.report("adopt", &self.stored.state).await {
-                Ok((process, Report::Running(_))) => *shim = Some(process),
-                Ok((process, Report::Failed { reason })) => {
-                    why = reason;
+            match self.program.launch("adopt", &self.stored.state).await {
+                Ok((process, StartResult::Running(_))) => *shim = Some(process),
+                Ok((process, StartResult::Failed { reason })) => {
+                    cause = reason;
                     *shim = Some(process);
                 }
                 Err(error) => {
-                    why = told(&error);
-                    tokio::time::sleep(AGAIN).await;
+                    cause = error_chain(&error);
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }
         }
-        ExitResult::lost(&format!("the task's shim failed repeatedly: {why}"))
+        ExitResult::lost(&format!("the task's shim failed repeatedly: {cause}"))
     }
 
     fn signal(&self, signal: i32) -> Result<(), DriverError> {
@@ -438,10 +446,10 @@ impl ShimTask {
     }
 
     fn kill_after(&self, time: Duration) -> io::Result<()> {
-        self.records.write_deadline(clock::uptime().saturating_add(time))?;
+        self.state_dir.write_deadline(clock::uptime().saturating_add(time))?;
         // SIGCHLD is the only signal that shims wait for, including those of older versions. A shim
         // that starts later reads the deadline at startup.
-        let shim = Process::open(self.records.running()?.shim)?;
+        let shim = Process::open(self.state_dir.running()?.shim)?;
         shim.map_or(Ok(()), |shim| shim.signal(libc::SIGCHLD))
     }
 
@@ -455,29 +463,29 @@ impl ShimTask {
             .await
             .map_err(|source| self.cgroup_error("kill the processes", source));
         if let Some(process) = &self.process {
-            process.reap_orphans_beside();
+            process.reap_namespace_orphans();
         }
         killed
     }
 
     async fn destroy(&self) -> Result<(), DriverError> {
-        const GRACE: Duration = Duration::from_secs(10);
+        const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
         let killed = self.kill().await;
-        if tokio::time::timeout(GRACE, self.wait()).await.is_err() {
+        if tokio::time::timeout(SHIM_EXIT_TIMEOUT, self.wait()).await.is_err() {
             // The shim is stuck. Kill it and do its cleanup below.
             let running =
-                self.records.running().ok().filter(|running| !is_another_boot(&running.boot_id));
+                self.state_dir.running().ok().filter(|running| !is_another_boot(&running.boot_id));
             let shim = running.and_then(|running| Process::open(running.shim).ok().flatten());
             if let Some(shim) = shim {
                 drop(shim.signal(libc::SIGKILL));
-                ended(&shim).await;
+                wait_and_reap(&shim).await;
             }
         }
         let cgroup = self.cgroup()?;
         let removed = blocking(move || cgroup.remove())
             .await
             .map_err(|source| self.cgroup_error("remove the cgroup", source));
-        remove_dir(self.stored.clone()).await?;
+        remove_state_dir(self.stored.clone()).await?;
         killed.and(removed)
     }
 }

@@ -41,14 +41,14 @@ use serde_json::{Map, Value};
 use stead_sys::fs::Owner;
 
 pub use self::cgroup::stats::TaskStats;
-use self::container::plan::{Confinement, ContainerPlan};
-use self::container::seccomp_bpf::Filters;
+use self::container::plan::{ContainerPlan, SeccompTiming};
+use self::container::seccomp_bpf::FilterCache;
 pub use self::context::{
     Device, EtcFiles, ImageRoot, LogPolicy, Mount, Resources, TaskContext, TaskDirs,
 };
 pub use self::error::DriverError;
 pub use self::handle::{ExitResult, StoredHandle, TaskHandle};
-pub use self::plan::{ImageNeed, NetworkNeed, Plan, RegistryAuth, TaskConfig};
+pub use self::plan::{ImageRequirement, NetworkRequirement, Plan, RegistryAuth, TaskConfig};
 pub use self::process::{ProcessId, become_subreaper};
 pub use self::session::{ExecEvent, ExecInput, ExecOutput, ExecRequest, ExecSession, TerminalSize};
 use self::shim::launch::Program;
@@ -73,7 +73,7 @@ pub fn uid(user: &str) -> Option<u32> {
 /// Resolves a group name or ID to a gid on this host.
 pub fn gid(group: &str) -> Option<u32> {
     let known = std::fs::read_to_string("/etc/group").unwrap_or_default();
-    users::group_number(group, &known).ok()
+    users::resolve_gid(group, &known).ok()
 }
 
 /// Driver configuration from the agent's `plugin` blocks.
@@ -154,7 +154,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "container" => Self::Container("container"),
             "docker" => Self::Container("docker"),
@@ -177,14 +177,14 @@ impl Kind {
 
 /// Validates `config` under the most permissive node settings. Returns an error only if no node
 /// could run the task.
-pub fn flaw(driver: &str, config: &Map<String, Value>) -> Option<DriverError> {
+pub fn static_config_error(driver: &str, config: &Map<String, Value>) -> Option<DriverError> {
     let settings = Settings {
         allow_privileged: true,
         volumes: true,
         allow_caps: vec!["all".to_owned()],
         ..Settings::default()
     };
-    let error = Kind::named(driver)?.plan(config, &settings).err()?;
+    let error = Kind::from_name(driver)?.plan(config, &settings).err()?;
     // A value that contains `${` may become valid after interpolation at task start.
     let is_certain = !matches!(error, DriverError::InvalidValue { .. })
         || config.values().all(|value| !value.to_string().contains("${"));
@@ -201,7 +201,7 @@ pub struct Drivers {
 struct Shared {
     settings: Settings,
     program: Program,
-    filters: Filters,
+    filters: FilterCache,
 }
 
 /// A task driver. Cheap to clone.
@@ -216,7 +216,7 @@ impl Drivers {
     /// fingerprint, so this cannot fail.
     pub fn new(settings: Settings) -> Self {
         let program = Program::open(&settings.program);
-        Self { shared: Arc::new(Shared { settings, program, filters: Filters::default() }) }
+        Self { shared: Arc::new(Shared { settings, program, filters: FilterCache::default() }) }
     }
 
     /// Returns the names of the enabled drivers, in the order the node reports them.
@@ -244,7 +244,7 @@ impl Drivers {
     /// Returns the driver even if it is disabled, so that tasks started by a previous agent can
     /// still be recovered.
     pub fn any(&self, name: &str) -> Result<Driver, DriverError> {
-        let kind = Kind::named(name).ok_or_else(|| self.unknown(name))?;
+        let kind = Kind::from_name(name).ok_or_else(|| self.unknown(name))?;
         Ok(Driver { kind, shared: Arc::clone(&self.shared) })
     }
 
@@ -252,7 +252,7 @@ impl Drivers {
     /// immediately.
     pub fn expect_starts(&self) {
         // Best effort, and it finishes without being joined.
-        drop(tokio::task::spawn_blocking(cgroup::expect_moves));
+        drop(tokio::task::spawn_blocking(cgroup::warm_up_migration));
     }
 
     /// Returns the IDs of running allocations whose state directory is under `tasks`, even if that
@@ -265,12 +265,12 @@ impl Drivers {
     /// Kills the processes of an allocation that has no stored state. Returns `true` on success.
     pub async fn end_unknown(&self, parent: &str, alloc_id: &str) -> bool {
         let (parent, id) = (parent.to_owned(), alloc_id.to_owned());
-        let ended = tokio::task::spawn_blocking(move || cgroup::end_alloc(&parent, &id));
-        let ended = ended.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-        if let Err(error) = &ended {
+        let killed = tokio::task::spawn_blocking(move || cgroup::kill_alloc(&parent, &id));
+        let killed = killed.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+        if let Err(error) = &killed {
             tracing::warn!(alloc = alloc_id, %error, "failed to kill tasks of an unknown allocation");
         }
-        ended.is_ok()
+        killed.is_ok()
     }
 
     /// Excludes the reserved cores `taken` from the cpusets of `tasks` (allocation ID and task
@@ -282,12 +282,13 @@ impl Drivers {
         tasks: Vec<(String, String)>,
     ) -> bool {
         let parent = parent.to_owned();
-        let kept = tokio::task::spawn_blocking(move || cgroup::keep_off(&parent, &taken, &tasks));
-        let kept = kept.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-        if let Err(error) = &kept {
+        let updated =
+            tokio::task::spawn_blocking(move || cgroup::exclude_cores(&parent, &taken, &tasks));
+        let updated = updated.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+        if let Err(error) = &updated {
             tracing::warn!(%error, "failed to update task cpusets");
         }
-        kept.is_ok()
+        updated.is_ok()
     }
 
     /// Removes the parent cgroup of all tasks if it is empty.
@@ -356,12 +357,12 @@ impl Driver {
         self.check_user(context.user.as_deref().unwrap_or_default())?;
         let stored = self.handle_of(&context);
         match (self.kind, plan.work) {
-            (Kind::Mock, plan::Work::Mock(work)) => mock::start(work, stored, &context).await,
-            (Kind::RawExec, plan::Work::Process(work)) => {
+            (Kind::Mock, plan::PlanKind::Mock(work)) => mock::start(work, stored, &context).await,
+            (Kind::RawExec, plan::PlanKind::Process(work)) => {
                 let work = shim::state_files::Workload::Process(work);
                 handle::start(&self.shared.program, stored, context, work, None).await
             }
-            (Kind::Container(_) | Kind::Exec, plan::Work::Container(work)) => {
+            (Kind::Container(_) | Kind::Exec, plan::PlanKind::Container(work)) => {
                 let filter = self.filter(&context.task, &work).await?;
                 let work = shim::state_files::Workload::Container(work);
                 handle::start(&self.shared.program, stored, context, work, filter).await
@@ -374,10 +375,10 @@ impl Driver {
     /// files.
     fn check_user(&self, user: &str) -> Result<(), DriverError> {
         let (id, denied) = (uid(user), &self.shared.settings.denied_users);
-        let is_it = |denied: &String| user == denied || (id.is_some() && uid(denied) == id);
+        let matches_user = |denied: &String| user == denied || (id.is_some() && uid(denied) == id);
         // Choosing an arbitrary group can grant as much access as a denied user.
-        let chooses = user.contains(':') && !denied.is_empty();
-        if self.kind == Kind::Exec && (chooses || denied.iter().any(is_it)) {
+        let sets_group = user.contains(':') && !denied.is_empty();
+        if self.kind == Kind::Exec && (sets_group || denied.iter().any(matches_user)) {
             return Err(DriverError::DeniedUser { driver: self.name(), user: user.to_owned() });
         }
         Ok(())
@@ -389,7 +390,7 @@ impl Driver {
         task: &str,
         plan: &ContainerPlan,
     ) -> Result<Option<Arc<[u8]>>, DriverError> {
-        if plan.confinement() == Confinement::None {
+        if plan.seccomp_timing() == SeccompTiming::None {
             return Ok(None);
         }
         let (shared, capabilities) = (Arc::clone(&self.shared), plan.capabilities.clone());

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::config::{Keys, Schema};
 use super::context::TaskContext;
 use super::handle::{ExitResult, StoredHandle, TaskHandle};
-use super::plan::{MockPlan, Plan, Work};
+use super::plan::{MockPlan, Plan, PlanKind};
 use super::{DriverError, Fingerprint};
 use crate::logs::Stream;
 use crate::logs::rotate::{Policy, Writer};
@@ -40,8 +40,8 @@ pub(crate) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     let work = MockPlan {
         run_for_ms: keys.duration_ms("run_for")?,
-        exit_code: small(&keys, "exit_code")?,
-        exit_signal: small(&keys, "exit_signal")?,
+        exit_code: read_i32(&keys, "exit_code")?,
+        exit_signal: read_i32(&keys, "exit_signal")?,
         exit_err: keys.text("exit_err_msg")?,
         start_error: keys.text("start_error")?,
         start_error_recoverable: keys.flag("start_error_recoverable")?,
@@ -49,12 +49,12 @@ pub(crate) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
         kill_after_ms: keys.duration_ms("kill_after")?.unwrap_or(0),
         signal_error: keys.text("signal_error")?,
         stdout: keys.text("stdout_string")?.unwrap_or_default(),
-        stdout_repeat: keys.natural("stdout_repeat")?.unwrap_or(0),
+        stdout_repeat: keys.unsigned("stdout_repeat")?.unwrap_or(0),
     };
-    Ok(Plan::of(Work::Mock(work)))
+    Ok(Plan::new(PlanKind::Mock(work)))
 }
 
-fn small(keys: &Keys<'_>, key: &str) -> Result<i32, DriverError> {
+fn read_i32(keys: &Keys<'_>, key: &str) -> Result<i32, DriverError> {
     let number = keys.integer(key)?.unwrap_or(0);
     i32::try_from(number).map_err(|_| keys.invalid(key, "is out of range"))
 }
@@ -70,7 +70,7 @@ pub(crate) fn fingerprint() -> Fingerprint {
 
 /// Signal delivered to a mock task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum PendingSignal {
     Nothing,
     Signal(i32),
     Kill,
@@ -83,7 +83,7 @@ pub(crate) struct MockTask {
     plan: Arc<MockPlan>,
     started_at: i64,
     started: tokio::time::Instant,
-    asked: watch::Sender<Asked>,
+    pending_signal: watch::Sender<PendingSignal>,
     exited: watch::Sender<Option<ExitResult>>,
 }
 
@@ -109,10 +109,10 @@ pub(crate) async fn start(
         plan: Arc::new(plan),
         started_at: unix_nanos(),
         started: tokio::time::Instant::from_std(stead_sys::clock::monotonic()),
-        asked: watch::channel(Asked::Nothing).0,
+        pending_signal: watch::channel(PendingSignal::Nothing).0,
         exited: watch::channel(None).0,
     };
-    Ok(TaskHandle::of_mock(task))
+    Ok(TaskHandle::from_mock(task))
 }
 
 fn write_output(plan: &MockPlan, context: &TaskContext) -> std::io::Result<()> {
@@ -136,12 +136,12 @@ pub(crate) fn recover(stored: StoredHandle) -> TaskHandle {
         err: Some("mock tasks do not survive an agent restart".to_owned()),
         finished_at: unix_nanos(),
     };
-    TaskHandle::of_mock(MockTask {
+    TaskHandle::from_mock(MockTask {
         stored,
         plan: Arc::default(),
         started_at: 0,
         started: tokio::time::Instant::from_std(stead_sys::clock::monotonic()),
-        asked: watch::channel(Asked::Nothing).0,
+        pending_signal: watch::channel(PendingSignal::Nothing).0,
         exited: watch::channel(Some(exited)).0,
     })
 }
@@ -164,12 +164,12 @@ impl MockTask {
         if self.exited.borrow().is_some() {
             return Err(DriverError::NotRunning { task });
         }
-        self.asked.send_replace(Asked::Signal(signal));
+        self.pending_signal.send_replace(PendingSignal::Signal(signal));
         Ok(())
     }
 
     pub(crate) fn kill(&self) {
-        self.asked.send_replace(Asked::Kill);
+        self.pending_signal.send_replace(PendingSignal::Kill);
     }
 
     /// Simulates the task inside each caller. The first caller to reach the exit publishes the
@@ -179,33 +179,36 @@ impl MockTask {
         if let Some(exited) = known {
             return exited;
         }
-        let mut asked = self.asked.subscribe();
+        let mut pending_signal = self.pending_signal.subscribe();
         let mut exited = self.exited.subscribe();
         let end = self.plan.run_for_ms.map(|ms| self.started + Duration::from_millis(ms));
-        let natural = async {
+        let run_timer = async {
             match end {
                 Some(end) => tokio::time::sleep_until(end).await,
                 None => std::future::pending().await,
             }
         };
         let result = tokio::select! {
-            Ok(told) = exited.wait_for(Option::is_some) => return told.clone().unwrap_or_else(|| self.result(0)),
-            () = natural => self.result(0),
-            signal = self.stopped(&mut asked) => self.result(signal),
+            Ok(published) = exited.wait_for(Option::is_some) => return published.clone().unwrap_or_else(|| self.result(0)),
+            () = run_timer => self.result(0),
+            signal = self.wait_for_signal(&mut pending_signal) => self.result(signal),
         };
-        self.exited.send_if_modified(|told| {
-            let first = told.is_none();
-            told.get_or_insert_with(|| result.clone());
+        self.exited.send_if_modified(|published| {
+            let first = published.is_none();
+            published.get_or_insert_with(|| result.clone());
             first
         });
         self.exited.borrow().clone().unwrap_or(result)
     }
 
-    async fn stopped(&self, asked: &mut watch::Receiver<Asked>) -> i32 {
-        let wanted = asked.wait_for(|asked| *asked != Asked::Nothing).await.map(|asked| *asked);
-        let signal = match wanted {
-            Ok(Asked::Signal(signal)) => signal,
-            Ok(Asked::Kill | Asked::Nothing) | Err(_) => libc::SIGKILL,
+    async fn wait_for_signal(&self, pending_signal: &mut watch::Receiver<PendingSignal>) -> i32 {
+        let received = pending_signal
+            .wait_for(|pending_signal| *pending_signal != PendingSignal::Nothing)
+            .await
+            .map(|pending_signal| *pending_signal);
+        let signal = match received {
+            Ok(PendingSignal::Signal(signal)) => signal,
+            Ok(PendingSignal::Kill | PendingSignal::Nothing) | Err(_) => libc::SIGKILL,
         };
         if signal != libc::SIGKILL {
             tokio::time::sleep(Duration::from_millis(self.plan.kill_after_ms)).await;

@@ -16,17 +16,17 @@ pub struct TaskConfig {
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// The image that the client must provide in `TaskContext::image`.
-    pub image: Option<ImageNeed>,
+    pub image: Option<ImageRequirement>,
     /// The network mode that the config requests.
-    pub network: NetworkNeed,
+    pub network: NetworkRequirement,
     /// Labels of the group's ports that the task publishes.
     pub ports: Vec<String>,
-    pub(crate) work: Work,
+    pub(crate) work: PlanKind,
 }
 
 /// Network mode requested by a task's config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum NetworkNeed {
+pub enum NetworkRequirement {
     /// The group's network.
     #[default]
     Group,
@@ -40,14 +40,14 @@ pub enum NetworkNeed {
 }
 
 impl Plan {
-    pub(crate) fn of(work: Work) -> Self {
-        Self { image: None, network: NetworkNeed::Group, ports: Vec::new(), work }
+    pub(crate) fn new(work: PlanKind) -> Self {
+        Self { image: None, network: NetworkRequirement::Group, ports: Vec::new(), work }
     }
 }
 
 /// The image that a task needs, and its pull options.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageNeed {
+pub struct ImageRequirement {
     /// Image reference as written in the job.
     pub reference: String,
     pub auth: Option<RegistryAuth>,
@@ -76,7 +76,7 @@ impl std::fmt::Debug for RegistryAuth {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Work {
+pub(crate) enum PlanKind {
     Process(ProcessPlan),
     Container(Box<ContainerPlan>),
     Mock(MockPlan),

@@ -22,12 +22,12 @@ pub struct ProcessId {
 
 /// Exit code or terminating signal of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum ExitStatus {
     Exited(i32),
     Signaled(i32),
 }
 
-impl Ending {
+impl ExitStatus {
     /// Decodes a wait(2) status.
     pub(crate) fn from_wait_status(status: i32) -> Self {
         if libc::WIFSIGNALED(status) {
@@ -48,7 +48,7 @@ fn stat_fields(pid: i32) -> io::Result<Vec<String>> {
 
 impl ProcessId {
     /// Identifies the process that currently has this PID.
-    pub(crate) fn of(pid: i32) -> io::Result<Self> {
+    pub(crate) fn from_pid(pid: i32) -> io::Result<Self> {
         let start_time = stat_fields(pid)?
             .get(19)
             .and_then(|field| field.parse().ok())
@@ -75,7 +75,7 @@ impl Process {
         };
         // Check the start time after opening the pidfd, so that a match proves the pidfd refers to
         // this process.
-        match ProcessId::of(id.pid) {
+        match ProcessId::from_pid(id.pid) {
             Ok(now) if now == id => Ok(Some(Self { id, fd })),
             Err(error) if lacks_descriptors(&error) => Err(error),
             Ok(_) | Err(_) => Ok(None),
@@ -126,14 +126,14 @@ impl Process {
     /// An exec process that joined a container and lost its parent is reparented to the agent.
     /// While it is a zombie, the kernel blocks the container's init process from exiting. The init
     /// process itself is not reaped, because the next shim reads its exit status.
-    pub(crate) fn reap_orphans_beside(&self) {
+    pub(crate) fn reap_namespace_orphans(&self) {
         let namespace = namespace_of(&self.id.pid.to_string());
         if namespace.is_none() || namespace == namespace_of("self") {
             return;
         }
         for pid in children().into_iter().filter(|pid| *pid != self.id.pid) {
             if namespace_of(&pid.to_string()) == namespace
-                && let Ok(Some(orphan)) = ProcessId::of(pid).and_then(Self::open)
+                && let Ok(Some(orphan)) = ProcessId::from_pid(pid).and_then(Self::open)
             {
                 orphan.reap();
             }
@@ -142,15 +142,15 @@ impl Process {
 
     /// Returns the exit status without being the parent. It is read from the zombie or, after the
     /// parent has reaped it, with `PIDFD_GET_INFO` (Linux 6.15). Returns `None` if neither works.
-    pub(crate) fn ending(&self) -> Option<Ending> {
+    pub(crate) fn status(&self) -> Option<ExitStatus> {
         let zombie = stat_fields(self.id.pid).ok().filter(|fields| {
             fields.first().is_some_and(|state| state == "Z" || state == "X")
                 && fields.get(19).and_then(|f| f.parse().ok()) == Some(self.id.start_time)
         });
         let status = zombie
             .and_then(|fields| fields.get(49).and_then(|field| field.parse().ok()))
-            .or_else(|| exit_status(self.fd.as_fd()))?;
-        Some(Ending::from_wait_status(status))
+            .or_else(|| pidfd_exit_status(self.fd.as_fd()))?;
+        Some(ExitStatus::from_wait_status(status))
     }
 }
 
@@ -192,7 +192,7 @@ struct PidfdInfo {
 }
 
 #[expect(unsafe_code, reason = "PIDFD_GET_INFO is an ioctl")]
-fn exit_status(fd: BorrowedFd<'_>) -> Option<i32> {
+fn pidfd_exit_status(fd: BorrowedFd<'_>) -> Option<i32> {
     const EXIT: u64 = 1 << 3;
     // `_IOWR(0xFF, 11, struct pidfd_info)`, with the size of the prefix defined above.
     let request = 0xC000_FF0B_u64 | ((size_of::<PidfdInfo>() as u64) << 16);
@@ -211,12 +211,12 @@ pub fn become_subreaper() -> io::Result<()> {
 /// Returns the kernel's boot ID. A task recorded under another boot ID is gone, even if its PID
 /// exists.
 pub(crate) fn boot_id() -> String {
-    static KNOWN: OnceLock<String> = OnceLock::new();
-    if let Some(id) = KNOWN.get() {
+    static BOOT_ID: OnceLock<String> = OnceLock::new();
+    if let Some(id) = BOOT_ID.get() {
         return id.clone();
     }
     match std::fs::read_to_string("/proc/sys/kernel/random/boot_id") {
-        Ok(id) => KNOWN.get_or_init(|| id.trim().to_owned()).clone(),
+        Ok(id) => BOOT_ID.get_or_init(|| id.trim().to_owned()).clone(),
         // The file always exists, so the process is out of file descriptors. Do not cache the
         // failure.
         Err(_) => String::new(),
@@ -237,14 +237,14 @@ mod tests {
         stead_sys::command::command("sh").arg("-c").arg(script).spawn().unwrap()
     }
 
-    fn ended(process: &Process) {
+    fn wait_for_exit(process: &Process) {
         let mut fds = [PollFd::new(process.fd(), PollFlags::POLLIN)];
         assert_eq!(poll(&mut fds, PollTimeout::from(5000_u16)).unwrap(), 1);
     }
 
     #[test]
     fn a_pid_with_another_start_time_is_another_process() {
-        let me = ProcessId::of(i32::try_from(std::process::id()).unwrap()).unwrap();
+        let me = ProcessId::from_pid(i32::try_from(std::process::id()).unwrap()).unwrap();
         assert!(Process::open(me).unwrap().is_some());
         assert!(
             Process::open(ProcessId { start_time: me.start_time + 1, ..me }).unwrap().is_none()
@@ -252,27 +252,27 @@ mod tests {
     }
 
     #[test]
-    fn the_ending_is_read_from_the_zombie() {
-        for (script, ending) in
-            [("exit 42", Ending::Exited(42)), ("kill -9 $$", Ending::Signaled(9))]
+    fn exit_status_is_read_from_the_zombie() {
+        for (script, status) in
+            [("exit 42", ExitStatus::Exited(42)), ("kill -9 $$", ExitStatus::Signaled(9))]
         {
             let mut child = child(script);
-            let id = ProcessId::of(i32::try_from(child.id()).unwrap()).unwrap();
+            let id = ProcessId::from_pid(i32::try_from(child.id()).unwrap()).unwrap();
             let process = Process::open(id).unwrap().unwrap();
-            ended(&process);
+            wait_for_exit(&process);
             assert!(!process.is_alive());
-            assert_eq!(process.ending(), Some(ending));
+            assert_eq!(process.status(), Some(status));
             child.wait().unwrap();
             // After reaping, only recent kernels report the status. If reported, it must be
             // correct.
-            assert!(process.ending().is_none_or(|known| known == ending));
+            assert!(process.status().is_none_or(|known| known == status));
         }
     }
 
     #[test]
     fn a_signal_reaches_the_process() {
         let mut child = child("exec sleep 60");
-        let id = ProcessId::of(i32::try_from(child.id()).unwrap()).unwrap();
+        let id = ProcessId::from_pid(i32::try_from(child.id()).unwrap()).unwrap();
         let process = Process::open(id).unwrap().unwrap();
         assert!(process.is_alive());
         process.signal(libc::SIGKILL).unwrap();

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::config::{Keys, Schema};
-use super::plan::{Plan, ProcessPlan, Work};
+use super::plan::{Plan, PlanKind, ProcessPlan};
 use super::{DriverError, Fingerprint};
 
 const SCHEMA: Schema = Schema {
@@ -34,12 +34,12 @@ pub(crate) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
     }
     let work = ProcessPlan {
         command: keys.required("command")?,
-        args: keys.texts("args")?,
+        args: keys.strings("args")?,
         work_dir,
         oom_score_adj,
-        denied_env: keys.texts("denied_envvars")?,
+        denied_env: keys.strings("denied_envvars")?,
     };
-    Ok(Plan::of(Work::Process(work)))
+    Ok(Plan::new(PlanKind::Process(work)))
 }
 
 pub(crate) fn fingerprint() -> Fingerprint {
@@ -62,18 +62,23 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_all_it_needs() {
+    fn only_command_is_required() {
         let plan = plan_of(&json!({"command": "/bin/date", "args": ["-u"]})).unwrap();
-        let Work::Process(work) = plan.work else { panic!("not a process") };
+        let PlanKind::Process(work) = plan.work else { panic!("not a process") };
         assert_eq!(
             (work.command.as_str(), work.args.as_slice()),
             ("/bin/date", &["-u".to_owned()][..])
         );
-        assert!(plan_of(&json!({})).unwrap_err().to_string().contains("missing required config key `command`"));
+        assert!(
+            plan_of(&json!({}))
+                .unwrap_err()
+                .to_string()
+                .contains("missing required config key `command`")
+        );
     }
 
     #[test]
-    fn a_relative_work_dir_is_refused() {
+    fn relative_work_dir_is_rejected() {
         let error = plan_of(&json!({"command": "x", "work_dir": "a"})).unwrap_err();
         assert_eq!(
             error.to_string(),

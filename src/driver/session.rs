@@ -16,7 +16,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::DriverError;
 use super::shim::launch::Program;
-use super::shim::wire::{Head, Tag};
+use super::shim::wire::{FrameHeader, FrameType};
 
 /// A command to run as the task's user, in the task's cgroup and namespaces.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -72,25 +72,25 @@ pub enum ExecEvent {
 impl ExecInput {
     /// Writes to the command's stdin. Waits if the command is not reading.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), DriverError> {
-        for part in bytes.chunks(Head::MAX) {
-            self.send(Tag::Stdin, part).await?;
+        for part in bytes.chunks(FrameHeader::MAX_PAYLOAD) {
+            self.send(FrameType::Stdin, part).await?;
         }
         Ok(())
     }
 
     /// Closes the command's stdin.
     pub async fn close(&mut self) -> Result<(), DriverError> {
-        self.send(Tag::StdinEnd, &[]).await
+        self.send(FrameType::StdinEnd, &[]).await
     }
 
     /// Resizes the command's terminal. Does nothing if there is no terminal.
     pub async fn resize(&mut self, size: TerminalSize) -> Result<(), DriverError> {
         let [width, height] = [size.width.to_le_bytes(), size.height.to_le_bytes()];
-        self.send(Tag::Resize, &[width[0], width[1], height[0], height[1]]).await
+        self.send(FrameType::Resize, &[width[0], width[1], height[0], height[1]]).await
     }
 
-    async fn send(&mut self, tag: Tag, bytes: &[u8]) -> Result<(), DriverError> {
-        let frame = Head::frame(tag, bytes);
+    async fn send(&mut self, tag: FrameType, bytes: &[u8]) -> Result<(), DriverError> {
+        let frame = FrameHeader::frame(tag, bytes);
         let sent = self.socket.write_all(&frame).await;
         sent.map_err(|source| DriverError::Session { task: self.task.clone(), source })
     }
@@ -101,25 +101,25 @@ impl ExecOutput {
     pub async fn next(&mut self) -> Option<ExecEvent> {
         let (tag, bytes) = receive(&mut self.socket).await.ok()?;
         match tag {
-            Tag::Stdout => Some(ExecEvent::Stdout(bytes)),
-            Tag::Stderr => Some(ExecEvent::Stderr(bytes)),
-            Tag::Exited => {
+            FrameType::Stdout => Some(ExecEvent::Stdout(bytes)),
+            FrameType::Stderr => Some(ExecEvent::Stderr(bytes)),
+            FrameType::Exited => {
                 // The helper can stay alive for the command's background processes. Tokio then
                 // reaps it later.
                 drop(self.helper.try_wait());
                 let code = bytes.try_into().map_or(1, i32::from_le_bytes);
                 Some(ExecEvent::Exited(code))
             }
-            Tag::Request | Tag::Started | Tag::Failed => None,
-            Tag::Stdin | Tag::StdinEnd | Tag::Resize => None,
+            FrameType::Request | FrameType::Started | FrameType::Failed => None,
+            FrameType::Stdin | FrameType::StdinEnd | FrameType::Resize => None,
         }
     }
 }
 
-async fn receive(socket: &mut OwnedReadHalf) -> io::Result<(Tag, Vec<u8>)> {
-    let mut head = [0; Head::SIZE];
+async fn receive(socket: &mut OwnedReadHalf) -> io::Result<(FrameType, Vec<u8>)> {
+    let mut head = [0; FrameHeader::SIZE];
     socket.read_exact(&mut head).await?;
-    let head = Head::parse(head)?;
+    let head = FrameHeader::parse(head)?;
     let mut bytes = vec![0; head.length];
     socket.read_exact(&mut bytes).await?;
     Ok((head.tag, bytes))
@@ -132,26 +132,31 @@ pub(crate) async fn exec(
     state: &Path,
     request: &ExecRequest,
 ) -> Result<ExecSession, DriverError> {
-    let broken = |source| DriverError::Session { task: task.to_owned(), source };
-    let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(broken)?;
-    ours.set_nonblocking(true).map_err(broken)?;
-    let stdin = Stdio::from(OwnedFd::from(theirs));
-    let command = program.command("exec", state, stdin, Stdio::null()).map_err(broken)?;
+    let session_error = |source| DriverError::Session { task: task.to_owned(), source };
+    let (agent_end, helper_end) = std::os::unix::net::UnixStream::pair().map_err(session_error)?;
+    agent_end.set_nonblocking(true).map_err(session_error)?;
+    let stdin = Stdio::from(OwnedFd::from(helper_end));
+    let command = program.command("exec", state, stdin, Stdio::null()).map_err(session_error)?;
     let helper = tokio::process::Command::from(command)
         .spawn()
         .map_err(|source| DriverError::Spawn { task: task.to_owned(), source })?;
-    let (mut read, socket) = UnixStream::from_std(ours).map_err(broken)?.into_split();
+    let (mut read, socket) = UnixStream::from_std(agent_end).map_err(session_error)?.into_split();
     let mut input = ExecInput { task: task.to_owned(), socket };
-    let text = serde_json::to_vec(request).map_err(|error| broken(io::Error::other(error)))?;
-    input.send(Tag::Request, &text).await?;
-    let refused = |reason: String| DriverError::Exec {
+    let text =
+        serde_json::to_vec(request).map_err(|error| session_error(io::Error::other(error)))?;
+    input.send(FrameType::Request, &text).await?;
+    let exec_error = |reason: String| DriverError::Exec {
         task: task.to_owned(),
         command: request.command.join(" "),
         reason,
     };
-    match receive(&mut read).await.map_err(broken)? {
-        (Tag::Started, _) => Ok(ExecSession { input, output: ExecOutput { socket: read, helper } }),
-        (Tag::Failed, reason) => Err(refused(String::from_utf8_lossy(&reason).into_owned())),
-        (tag, _) => Err(refused(format!("unexpected {tag:?} frame from the exec helper"))),
+    match receive(&mut read).await.map_err(session_error)? {
+        (FrameType::Started, _) => {
+            Ok(ExecSession { input, output: ExecOutput { socket: read, helper } })
+        }
+        (FrameType::Failed, reason) => {
+            Err(exec_error(String::from_utf8_lossy(&reason).into_owned()))
+        }
+        (tag, _) => Err(exec_error(format!("unexpected {tag:?} frame from the exec helper"))),
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Resolved IDs and home directory of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub(crate) struct UserIds {
     pub uid: u32,
     pub gid: u32,
     /// Supplementary groups. Includes the primary group, because a process could otherwise drop it
@@ -47,17 +47,17 @@ fn groups(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
 
 /// Resolves `user[:group]`. An empty string means root. Names must be listed in the files, but
 /// numeric IDs need not be.
-pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identity, String> {
-    let (user, wanted_group) = match wanted.split_once(':') {
+pub(crate) fn resolve(requested: &str, passwd: &str, group: &str) -> Result<UserIds, String> {
+    let (user, requested_group) = match requested.split_once(':') {
         Some((user, group)) => (user, Some(group)),
-        None => (wanted, None),
+        None => (requested, None),
     };
     let user = if user.is_empty() { "0" } else { user };
     let number = user.parse::<u32>().ok();
     let account = accounts(passwd)
         .find(|account| number.map_or(account.name == user, |uid| account.uid == uid));
     let mut identity = match (account, number) {
-        (Some(account), _) => Identity {
+        (Some(account), _) => UserIds {
             uid: account.uid,
             gid: account.gid,
             groups: Vec::new(),
@@ -66,12 +66,12 @@ pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identit
         },
         (None, Some(uid)) => {
             let home = if uid == 0 { "/root" } else { "/" };
-            Identity { uid, gid: 0, groups: Vec::new(), home: home.into(), name: None }
+            UserIds { uid, gid: 0, groups: Vec::new(), home: home.into(), name: None }
         }
         (None, None) => return Err(format!("user `{user}` not found in /etc/passwd")),
     };
-    if let Some(wanted) = wanted_group.filter(|group| !group.is_empty()) {
-        identity.gid = group_number(wanted, group)?;
+    if let Some(requested) = requested_group.filter(|group| !group.is_empty()) {
+        identity.gid = resolve_gid(requested, group)?;
     } else {
         // Supplementary groups apply only when no group was specified.
         let name = identity.name.clone().unwrap_or_default();
@@ -88,13 +88,13 @@ pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identit
 }
 
 /// Resolves a group name or ID to a gid.
-pub(crate) fn group_number(wanted: &str, group: &str) -> Result<u32, String> {
-    wanted.parse().ok().map_or_else(
+pub(crate) fn resolve_gid(requested: &str, group: &str) -> Result<u32, String> {
+    requested.parse().ok().map_or_else(
         || {
             groups(group)
-                .find(|(name, _, _)| *name == wanted)
+                .find(|(name, _, _)| *name == requested)
                 .map(|(_, gid, _)| gid)
-                .ok_or_else(|| format!("group `{wanted}` not found in /etc/group"))
+                .ok_or_else(|| format!("group `{requested}` not found in /etc/group"))
         },
         Ok,
     )
@@ -108,8 +108,8 @@ mod tests {
         "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34:Web:/var/www:/bin/false\nbroken\n";
     const GROUP: &str = "root:x:0:\nweb:x:34:\nvideo:x:44:web,other\nbad:x\n";
 
-    fn numbers(wanted: &str) -> (u32, u32, Vec<u32>) {
-        let identity = resolve(wanted, PASSWD, GROUP).unwrap();
+    fn numbers(requested: &str) -> (u32, u32, Vec<u32>) {
+        let identity = resolve(requested, PASSWD, GROUP).unwrap();
         (identity.uid, identity.gid, identity.groups)
     }
 
@@ -124,11 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_name_is_refused() {
+    fn unknown_name_is_rejected() {
         assert_eq!(
             resolve("nobody", PASSWD, GROUP).unwrap_err(),
             "user `nobody` not found in /etc/passwd"
         );
-        assert_eq!(resolve("web:x", PASSWD, GROUP).unwrap_err(), "group `x` not found in /etc/group");
+        assert_eq!(
+            resolve("web:x", PASSWD, GROUP).unwrap_err(),
+            "group `x` not found in /etc/group"
+        );
     }
 }

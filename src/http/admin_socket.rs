@@ -14,19 +14,19 @@ use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
 use axum::response::Response;
 use stead_server::Server;
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 use tokio::net::{UnixListener, UnixStream};
 use tower::ServiceExt as _;
 
 use super::answer;
 use super::middleware::auth::token;
-use super::middleware::forward::Station;
+use super::middleware::forward::Hop;
 use super::serve::{Listener, serve};
 
 /// Accepts only root and the agent's own user, who already have full control of the agent.
-struct Owned(UnixListener);
+struct AdminListener(UnixListener);
 
-impl Listener for Owned {
+impl Listener for AdminListener {
     type Stream = UnixStream;
 
     async fn next(&self) -> std::io::Result<UnixStream> {
@@ -41,22 +41,22 @@ impl Listener for Owned {
 }
 
 /// Serves the API on the admin socket until `stop` is cancelled.
-pub async fn serve_root(
+pub async fn serve_admin_socket(
     routes: Router,
     listener: UnixListener,
     server: Option<Server>,
-    stop: Stop,
+    stop: CancellationToken,
 ) {
-    let door = Router::new().fallback(enter).with_state((routes, server));
-    serve(Owned(listener), door, stop).await;
+    let router = Router::new().fallback(handle).with_state((routes, server));
+    serve(AdminListener(listener), router, stop).await;
 }
 
 const TOKEN: HeaderName = HeaderName::from_static("x-nomad-token");
 
 /// Returns whether the request concerns only this host, which root can inspect and change without
 /// the API.
-fn is_about_this_machine(uri: &Uri) -> bool {
-    let names_another = uri.query().is_some_and(|query| query.contains("_id="));
+fn is_local_request(uri: &Uri) -> bool {
+    let targets_other_agent = uri.query().is_some_and(|query| query.contains("_id="));
     let paths = [
         "/v1/agent/self",
         "/v1/agent/health",
@@ -64,10 +64,10 @@ fn is_about_this_machine(uri: &Uri) -> bool {
         "/v1/agent/servers",
         "/v1/client/",
     ];
-    !names_another && paths.iter().any(|path| uri.path().starts_with(path))
+    !targets_other_agent && paths.iter().any(|path| uri.path().starts_with(path))
 }
 
-async fn enter(
+async fn handle(
     State((routes, server)): State<(Router, Option<Server>)>,
     mut request: Request<Body>,
 ) -> Response {
@@ -81,8 +81,8 @@ async fn enter(
             let own = HeaderValue::from_str(server.management_token().reveal());
             request.headers_mut().extend(own.ok().map(|own| (TOKEN, own)));
         }
-        None if is_about_this_machine(request.uri()) => {
-            return answer(&routes, request, Station::Node).await;
+        None if is_local_request(request.uri()) => {
+            return answer(&routes, request, Hop::Node).await;
         }
         None => {}
     }

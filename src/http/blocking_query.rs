@@ -8,7 +8,7 @@ use stead_state::{State, Topic};
 use super::context::Context;
 use super::list;
 use super::query::Query;
-use super::response::{self, Answer};
+use super::response::{self, HandlerResult};
 
 /// Responds with a paginated list. `read` returns the index and the keyed rows in ascending order.
 pub(crate) async fn rows(
@@ -16,24 +16,24 @@ pub(crate) async fn rows(
     query: &Query,
     topics: &[Topic],
     read: impl FnMut(&State) -> (Index, Vec<(String, Value)>),
-) -> Answer {
-    nouns(cx, query, topics, read, (Value::clone, |_: &State, row| row)).await
+) -> HandlerResult {
+    typed_rows(cx, query, topics, read, (Value::clone, |_: &State, row| row)).await
 }
 
 /// Like [`rows`], but renders only the rows of the requested page. Filters are evaluated on the
 /// result of `filter_view`.
-pub(crate) async fn nouns<N, S: Serialize>(
+pub(crate) async fn typed_rows<N, S: Serialize>(
     cx: &Context,
     query: &Query,
     topics: &[Topic],
     mut read: impl FnMut(&State) -> (Index, Vec<(String, N)>),
-    (whole, shown): (impl Fn(&N) -> Value, impl Fn(&State, N) -> S),
-) -> Answer {
-    query.check()?;
+    (filter_view, render): (impl Fn(&N) -> Value, impl Fn(&State, N) -> S),
+) -> HandlerResult {
+    query.validate()?;
     let (after, wait) = query.wait()?;
     let (state, index, rows) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
-    let page = list::page(query, rows, whole)?;
-    let rows: Vec<S> = page.rows.into_iter().map(|noun| shown(&state, noun)).collect();
+    let page = list::page(query, rows, filter_view)?;
+    let rows: Vec<S> = page.rows.into_iter().map(|row| render(&state, row)).collect();
     let response = response::indexed(query, index.max(1), &rows);
     response::with_next_token(response, page.next.as_deref())
 }
@@ -45,13 +45,13 @@ pub(crate) async fn object(
     topics: &[Topic],
     missing: &str,
     mut read: impl FnMut(&State) -> (Index, Option<Value>),
-) -> Answer {
-    query.check()?;
+) -> HandlerResult {
+    query.validate()?;
     let (after, wait) = query.wait()?;
     let (_, index, found) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
     match found {
         Some(value) => response::indexed(query, index.max(1), &value),
-        None => Ok(response::missing(index, missing)),
+        None => Ok(response::not_found(index, missing)),
     }
 }
 
@@ -61,8 +61,8 @@ pub(crate) async fn value(
     query: &Query,
     topics: &[Topic],
     mut read: impl FnMut(&State) -> (Index, Value),
-) -> Answer {
-    query.check()?;
+) -> HandlerResult {
+    query.validate()?;
     let (after, wait) = query.wait()?;
     let (_, index, found) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
     response::indexed(query, index.max(1), &found)

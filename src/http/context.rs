@@ -8,19 +8,19 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value};
-use stead_api::acl::Lifetime;
+use stead_api::acl::TokenTtlBounds;
 use stead_api::admission::JobLimits;
 use stead_server::Server;
 use stead_state::{State, Watch};
 
 use super::error::HttpError;
-use super::middleware::forward::Others;
-use super::node_api::Local;
+use super::middleware::forward::Forwarder;
+use super::node_api::NodeApi;
 use super::v1::metrics::Telemetry;
 
 /// A server's contact with the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Contact {
+pub struct LeaderContact {
     /// Whether a leader is known.
     pub is_leader_known: bool,
     /// Time since the last contact. Zero on the leader.
@@ -28,7 +28,7 @@ pub struct Contact {
 }
 
 /// Information about this agent, implemented by `agent`.
-pub trait Facts: Send + Sync {
+pub trait AgentInfoSource: Send + Sync {
     /// Returns the body of `/v1/agent/self`.
     fn agent_self(&self) -> Arc<Value>;
     /// Returns the body of `/v1/agent/members`: server name, region, datacenter and members.
@@ -36,7 +36,7 @@ pub trait Facts: Send + Sync {
     /// Returns the leader's RPC `host:port`, or an empty string if there is no leader.
     fn leader(&self) -> String;
     /// Returns this server's contact with the leader.
-    fn contact(&self) -> Contact;
+    fn contact(&self) -> LeaderContact;
     /// Returns the RPC `host:port` of every server.
     fn peers(&self) -> Vec<String>;
     /// Returns the body of `/v1/operator/raft/configuration`.
@@ -65,7 +65,7 @@ pub trait Facts: Send + Sync {
         None
     }
     /// Streams new log lines at the given level or more severe. Empty if the agent has no log.
-    fn log(&self, _least: tracing::Level) -> BoxStream<'static, Bytes> {
+    fn log(&self, _min_level: tracing::Level) -> BoxStream<'static, Bytes> {
         futures::stream::empty().boxed()
     }
 }
@@ -74,7 +74,7 @@ pub trait Facts: Send + Sync {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Acl {
     /// Bounds on the TTL of tokens that expire.
-    pub lifetime: Lifetime,
+    pub lifetime: TokenTtlBounds,
 }
 
 /// Dependencies shared by all handlers. Cheap to clone.
@@ -85,11 +85,11 @@ pub struct Context {
     /// The state, if this agent is a server.
     pub watch: Option<Watch>,
     /// The local node, if this agent is a client.
-    pub local: Option<Arc<dyn Local>>,
+    pub local: Option<Arc<dyn NodeApi>>,
     /// Forwards requests to other agents, if RPC is enabled.
-    pub others: Option<Arc<dyn Others>>,
+    pub others: Option<Arc<dyn Forwarder>>,
     /// Information about this agent.
-    pub facts: Arc<dyn Facts>,
+    pub facts: Arc<dyn AgentInfoSource>,
     /// ACL settings, if this agent's configuration enables ACLs.
     pub acl: Option<Acl>,
 }
@@ -115,12 +115,12 @@ impl Context {
 
     /// Returns the server, or a 501 if this agent runs none.
     pub(crate) fn server(&self) -> Result<&Server, HttpError> {
-        self.server.as_ref().ok_or_else(|| HttpError::not_here("server is not enabled"))
+        self.server.as_ref().ok_or_else(|| HttpError::not_implemented("server is not enabled"))
     }
 
     /// Returns the state watch, or a 501 if this agent is not a server.
     pub(crate) fn watch(&self) -> Result<&Watch, HttpError> {
-        self.watch.as_ref().ok_or_else(|| HttpError::not_here("server is not enabled"))
+        self.watch.as_ref().ok_or_else(|| HttpError::not_implemented("server is not enabled"))
     }
 
     /// Returns the current state snapshot.
@@ -129,9 +129,9 @@ impl Context {
     }
 
     /// Returns the local node, or a 501 if this agent is not a client.
-    pub(crate) fn local(&self) -> Result<&dyn Local, HttpError> {
+    pub(crate) fn local(&self) -> Result<&dyn NodeApi, HttpError> {
         self.local.as_deref().ok_or_else(|| {
-            HttpError::not_here(match &self.server {
+            HttpError::not_implemented(match &self.server {
                 Some(_) => "client is not enabled: select a node with `node_id`",
                 None => "client is not enabled",
             })

@@ -4,9 +4,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use stead_model::acl::Denied;
 use stead_server::ServerError;
-use stead_sys::error::{self, Kind};
+use stead_sys::error::{self, ErrorKind};
 
-use super::middleware::forward::Unanswered;
+use super::middleware::forward::ForwardError;
 
 /// An error response.
 #[derive(Debug)]
@@ -20,11 +20,11 @@ pub(crate) struct HttpError {
 /// Carries the reason for a denial. It is a header because clients match the body text.
 const REASON: HeaderName = HeaderName::from_static("x-stead-reason");
 /// Reason sent by a server that has stopped waiting for a leader.
-const LOST: &str = "lost";
+const QUORUM_LOST: &str = "lost";
 
 /// Returns whether another agent rejected a forwarded request because its cluster has lost quorum.
-pub fn says_lost<T>(refused: &Response<T>) -> bool {
-    refused.headers().get(REASON).is_some_and(|reason| reason == LOST)
+pub fn is_quorum_lost<T>(from_server: &Response<T>) -> bool {
+    from_server.headers().get(REASON).is_some_and(|reason| reason == QUORUM_LOST)
 }
 
 impl HttpError {
@@ -34,25 +34,27 @@ impl HttpError {
 
     /// Uses Nomad's status for the error kind. Server errors, including an invalid job, are 500 by
     /// default. Requests that the HTTP layer itself rejects use [`HttpError::bad_request`].
-    pub(crate) fn of(kind: Kind, text: impl Into<String>) -> Self {
+    pub(crate) fn nomad(kind: ErrorKind, text: impl Into<String>) -> Self {
         let status = match kind {
-            Kind::Invalid | Kind::Conflict | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-            Kind::NotFound => StatusCode::NOT_FOUND,
-            Kind::Denied => StatusCode::FORBIDDEN,
-            Kind::Busy | Kind::Unavailable => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorKind::Invalid | ErrorKind::Conflict | ErrorKind::Internal => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::Denied => StatusCode::FORBIDDEN,
+            ErrorKind::Busy | ErrorKind::Unavailable => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, text)
     }
 
     /// Uses the conventional status for the error kind. For routes that Nomad does not have.
-    pub(crate) fn ours(kind: Kind, text: impl Into<String>) -> Self {
+    pub(crate) fn standard(kind: ErrorKind, text: impl Into<String>) -> Self {
         let status = match kind {
-            Kind::Invalid => StatusCode::BAD_REQUEST,
-            Kind::NotFound => StatusCode::NOT_FOUND,
-            Kind::Conflict => StatusCode::CONFLICT,
-            Kind::Denied => StatusCode::FORBIDDEN,
-            Kind::Busy | Kind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-            Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::Conflict => StatusCode::CONFLICT,
+            ErrorKind::Denied => StatusCode::FORBIDDEN,
+            ErrorKind::Busy | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, text)
     }
@@ -69,33 +71,33 @@ impl HttpError {
     /// 403, with the text that clients match.
     pub(crate) fn denied(denied: &Denied) -> Self {
         let reason = Some(denied.to_string());
-        Self { reason, ..Self::of(Kind::Denied, "Permission denied") }
+        Self { reason, ..Self::nomad(ErrorKind::Denied, "Permission denied") }
     }
 
     /// Relays an error response from another agent.
-    pub(crate) fn passed_on(status: StatusCode, headers: &HeaderMap, text: String) -> Self {
+    pub(crate) fn relayed(status: StatusCode, headers: &HeaderMap, text: String) -> Self {
         let reason = headers.get(REASON).and_then(|reason| reason.to_str().ok());
         Self { status, text, reason: reason.map(str::to_owned) }
     }
 
     /// Uses the error's message and its chain of causes.
-    pub(crate) fn from_error(kind: Kind, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::of(kind, error::chain(error))
+    pub(crate) fn from_error(kind: ErrorKind, error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::nomad(kind, error::chain(error))
     }
 
     /// Maps a failed write. As in Nomad, "not found" is a 500 too.
     #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-    pub(crate) fn refused(error: ServerError) -> Self {
+    pub(crate) fn from_server(error: ServerError) -> Self {
         match error.kind() {
-            Kind::NotFound => Self::from_error(Kind::Internal, &error),
+            ErrorKind::NotFound => Self::from_error(ErrorKind::Internal, &error),
             kind => Self::from_error(kind, &error),
         }
     }
 
     /// Maps a failure to forward the request.
     #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-    pub(crate) fn unanswered(error: Unanswered) -> Self {
-        Self::from_error(Kind::Unavailable, &error)
+    pub(crate) fn from_forward(error: ForwardError) -> Self {
+        Self::from_error(ErrorKind::Unavailable, &error)
     }
 
     /// Changes the status to 500.
@@ -104,12 +106,12 @@ impl HttpError {
     }
 
     /// Changes the status to 404.
-    pub(crate) fn into_missing(self) -> Self {
+    pub(crate) fn into_not_found(self) -> Self {
         Self { status: StatusCode::NOT_FOUND, ..self }
     }
 
     /// 404 with an empty body, for an unknown path.
-    pub(crate) fn nowhere() -> Self {
+    pub(crate) fn unknown_path() -> Self {
         Self::new(StatusCode::NOT_FOUND, "")
     }
 
@@ -129,28 +131,28 @@ impl HttpError {
     }
 
     /// 405, with Nomad's text.
-    pub(crate) fn method() -> Self {
+    pub(crate) fn invalid_method() -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Invalid method")
     }
 
     /// 415: the requested format is not available.
-    pub(crate) fn unsupported(text: impl Into<String>) -> Self {
+    pub(crate) fn unsupported_media_type(text: impl Into<String>) -> Self {
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
     }
 
     /// 421: the request was not executed and can be retried on another server. Sent only to agents.
     pub(crate) fn misdirected(text: String, is_lost: bool) -> Self {
-        let reason = is_lost.then(|| LOST.to_owned());
+        let reason = is_lost.then(|| QUORUM_LOST.to_owned());
         Self { reason, ..Self::new(StatusCode::MISDIRECTED_REQUEST, text) }
     }
 
     /// 501: the feature is not implemented.
-    pub(crate) fn later(what: &str) -> Self {
-        Self::not_here(format!("{what}: not supported in this version"))
+    pub(crate) fn unsupported_feature(feature: &str) -> Self {
+        Self::not_implemented(format!("{feature}: not supported in this version"))
     }
 
     /// 501: this agent lacks the role or edition that the route needs.
-    pub(crate) fn not_here(text: impl Into<String>) -> Self {
+    pub(crate) fn not_implemented(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, text)
     }
 }

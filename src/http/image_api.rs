@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
-use super::node_api::LocalResult;
+use super::node_api::NodeApiResult;
 
 /// A task that uses an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -112,7 +112,7 @@ pub enum ImageEvent {
 }
 
 /// A stream of events. Dropping it cancels the operation.
-pub type ImageEvents = BoxStream<'static, LocalResult<ImageEvent>>;
+pub type ImageEvents = BoxStream<'static, NodeApiResult<ImageEvent>>;
 
 /// A streamed image archive.
 pub type Archive = BoxStream<'static, std::io::Result<Bytes>>;
@@ -130,31 +130,31 @@ pub struct RemovedImages {
 }
 
 /// The image store of a node.
-pub trait Images: fmt::Debug + Send + Sync {
+pub trait ImageApi: fmt::Debug + Send + Sync {
     /// Lists all images.
     fn list(&self) -> Vec<ImageInfo>;
     /// Pulls an image. A failure before the first event is returned directly and not through the
     /// stream.
-    fn pull(&self, request: PullRequest) -> BoxFuture<'_, LocalResult<ImageEvents>>;
+    fn pull(&self, request: PullRequest) -> BoxFuture<'_, NodeApiResult<ImageEvents>>;
     /// Imports an archive or OCI layout directory from the node's filesystem.
     fn load<'a>(
         &'a self,
         path: &'a str,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, LocalResult<ImageEvents>>;
+    ) -> BoxFuture<'a, NodeApiResult<ImageEvents>>;
     /// Imports an uploaded archive.
     fn receive<'a>(
         &'a self,
         archive: Archive,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, LocalResult<ImageEvents>>;
+    ) -> BoxFuture<'a, NodeApiResult<ImageEvents>>;
     /// Removes a reference, and the image with its last reference. Fails while a task uses the
     /// image.
     fn remove<'a>(
         &'a self,
         image: &'a str,
         platform: Option<&'a str>,
-    ) -> BoxFuture<'a, LocalResult<RemovedImages>>;
+    ) -> BoxFuture<'a, NodeApiResult<RemovedImages>>;
     /// Removes all unused images.
-    fn gc(&self) -> BoxFuture<'_, LocalResult<RemovedImages>>;
+    fn gc(&self) -> BoxFuture<'_, NodeApiResult<RemovedImages>>;
 }

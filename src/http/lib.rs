@@ -30,27 +30,27 @@ mod v1;
 
 use std::sync::Arc;
 
-pub use admin_socket::serve_root;
+pub use admin_socket::serve_admin_socket;
 pub use axum::Router;
 pub use axum::body::Body;
 use axum::body::{Bytes, HttpBody as _};
 use axum::extract::State;
 use axum::http::{Method, Request, header};
 use axum::response::{IntoResponse as _, Response};
-pub use context::{Acl, Contact, Context, Facts};
+pub use context::{Acl, AgentInfoSource, Context, LeaderContact};
 use error::HttpError;
-pub use error::says_lost;
-use middleware::body_budget::{Bodies, Room, Sender};
-use middleware::forward::Whom;
-pub use middleware::forward::{Others, Station};
-use middleware::forward_target::Subject;
-pub use middleware::reauth::Lasting;
-use middleware::reauth::Standing;
-pub use node_api::Local;
+pub use error::is_quorum_lost;
+use middleware::body_budget::{BodyBudget, BodyClass, BodyPermit};
+use middleware::forward::Destination;
+pub use middleware::forward::{Forwarder, Hop};
+use middleware::forward_target::RequestTarget;
+pub use middleware::reauth::AuthExpiry;
+use middleware::reauth::StreamAuth;
+pub use node_api::NodeApi;
 use query::Query;
-use response::Answer;
+use response::HandlerResult;
 pub use serve::{Listener, serve};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 pub use task_api::serve_tasks;
 use tower::ServiceExt as _;
 pub use v1::metrics::Telemetry;
@@ -59,33 +59,39 @@ pub use v1::metrics::Telemetry;
 pub fn router(cx: Context) -> Router {
     Router::new()
         .fallback(handle)
-        .layer(tower_http::compression::CompressionLayer::new().compress_when(serve::WholeAnswers))
+        .layer(
+            tower_http::compression::CompressionLayer::new()
+                .compress_when(serve::CompressUnlessStream),
+        )
         // The state is cloned several times per request.
-        .with_state(Arc::new((cx, Bodies::default())))
+        .with_state(Arc::new((cx, BodyBudget::default())))
 }
 
 /// Handles a request that another agent forwarded.
-pub async fn answer(routes: &Router, mut request: Request<Body>, station: Station) -> Response {
-    request.extensions_mut().insert(station);
+pub async fn answer(routes: &Router, mut request: Request<Body>, hop: Hop) -> Response {
+    request.extensions_mut().insert(hop);
     let Ok(response) = routes.clone().oneshot(request).await;
     response
 }
 
-async fn handle(State(shared): State<Arc<(Context, Bodies)>>, request: Request<Body>) -> Response {
+async fn handle(
+    State(shared): State<Arc<(Context, BodyBudget)>>,
+    request: Request<Body>,
+) -> Response {
     let (cx, bodies) = &*shared;
     let path = request.uri().path().to_owned();
     if let Some(response) = middleware::preflight::answer(&request, &path) {
         return response;
     }
-    let origin = middleware::preflight::origin(&request, &path);
-    let trouble = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
+    let origin = middleware::preflight::is_cors_allowed(&request, &path);
+    let disk_problem = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
     let mut response = match route((cx, bodies), request, &path).await {
         Ok(response) => response,
         Err(error) => error.into_response(),
     };
-    middleware::preflight::allow(response.headers_mut(), origin);
-    if let Some(trouble) = trouble {
-        response::troubled(response.headers_mut(), &trouble.to_string());
+    middleware::preflight::add_cors_headers(response.headers_mut(), origin);
+    if let Some(disk_problem) = disk_problem {
+        response::set_problem(response.headers_mut(), &disk_problem.to_string());
     }
     response
         .headers_mut()
@@ -94,58 +100,72 @@ async fn handle(State(shared): State<Arc<(Context, Bodies)>>, request: Request<B
     response
 }
 
-async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: &str) -> Answer {
+async fn route(
+    (cx, bodies): (&Context, &BodyBudget),
+    request: Request<Body>,
+    path: &str,
+) -> HandlerResult {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let method = request.method().clone();
     if let Some(name) = path.strip_prefix("/.well-known/") {
-        let (request, _room) = whole((cx, bodies), request).await?;
-        return match middleware::forward::elsewhere(cx, &request, &Subject::StaleState).await? {
+        let (request, _permit) = buffer_body((cx, bodies), request).await?;
+        return match middleware::forward::forward_if_remote(
+            cx,
+            &request,
+            &RequestTarget::StaleState,
+        )
+        .await?
+        {
             Some(response) => Ok(response),
             None => v1::well_known::route(cx, &method, name, &query).await,
         };
     }
     if path.starts_with("/ui") {
         let text = "stead has no web UI yet; run `stead status` to list jobs\n";
-        return Err(HttpError::of(Kind::NotFound, text));
+        return Err(HttpError::nomad(ErrorKind::NotFound, text));
     }
     let Some(path) = path.strip_prefix("/v1/") else {
-        return Err(HttpError::nowhere());
+        return Err(HttpError::unknown_path());
     };
-    if let Some(region) = query.given("region").filter(|region| *region != cx.facts.region()) {
+    if let Some(region) = query.non_empty("region").filter(|region| *region != cx.facts.region()) {
         tracing::debug!(region, "request for an unknown region");
-        return Err(HttpError::of(Kind::Internal, "No path to region"));
+        return Err(HttpError::nomad(ErrorKind::Internal, "No path to region"));
     }
-    let is_long = matches!(path, "client/images/load" | "operator/snapshot");
-    if is_long && matches!(method, Method::PUT | Method::POST) {
+    let is_streamed = matches!(path, "client/images/load" | "operator/snapshot");
+    if is_streamed && matches!(method, Method::PUT | Method::POST) {
         // Image archives and snapshots can be very large, so the body is streamed instead of
         // buffered.
-        let subject = Subject::of(&method, path, &query, &Bytes::new());
-        let whom = middleware::forward::whom(cx, &request, &subject);
+        let subject = RequestTarget::of(&method, path, &query, &Bytes::new());
+        let destination = middleware::forward::destination(cx, &request, &subject);
         let (parts, body) = request.into_parts();
-        if !matches!(whom, Some(Whom::Servers)) {
+        if !matches!(destination, Some(Destination::Servers)) {
             let head = Request::from_parts(parts.clone(), ());
-            middleware::auth::admit(cx, &head, &Bytes::new()).await?;
+            middleware::auth::authorize(cx, &head, &Bytes::new()).await?;
         }
         let request = Request::from_parts(parts, body);
-        return match whom {
-            Some(whom) => {
-                middleware::forward::ask(cx, whom, request).await.map_err(HttpError::unanswered)
-            }
+        return match destination {
+            Some(destination) => middleware::forward::send(cx, destination, request)
+                .await
+                .map_err(HttpError::from_forward),
             None if path == "operator/snapshot" => v1::snapshot::restore(cx, request).await,
             None => v1::images::load(cx, request, &query).await,
         };
     }
-    let (request, _room) = whole((cx, bodies), request).await?;
-    if let Some(answer) = middleware::auth::tell(cx, &request).await {
+    let (request, _permit) = buffer_body((cx, bodies), request).await?;
+    if let Some(answer) = middleware::auth::handle_authz_query(cx, &request).await {
         return answer;
     }
-    let subject = Subject::of(&method, path, &query, request.body());
-    if let Some(response) = middleware::forward::elsewhere(cx, &request, &subject).await? {
+    let subject = RequestTarget::of(&method, path, &query, request.body());
+    if let Some(response) = middleware::forward::forward_if_remote(cx, &request, &subject).await? {
         // When a server forwards to a client-only agent, the server re-checks the token.
         let is_guarded = cx.server.is_none();
-        return if is_guarded { Ok(response) } else { guarded(cx, &request, path, response).await };
+        return if is_guarded {
+            Ok(response)
+        } else {
+            with_reauth(cx, &request, path, response).await
+        };
     }
-    let query = middleware::auth::admit(cx, &request, request.body()).await?;
+    let query = middleware::auth::authorize(cx, &request, request.body()).await?;
     if let Some(id) = path.strip_prefix("client/allocation/").and_then(|p| p.strip_suffix("/exec"))
     {
         return v1::exec::run(cx, request, id, &query).await;
@@ -158,35 +178,40 @@ async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: 
         Some(path) => v1::client::route(cx, &method, path, &query, sent).await,
         None => servers_route(cx, &method, path, &query, sent).await,
     }?;
-    if matches!(subject, Subject::StaleState | Subject::Servers) {
-        response::stale(response.headers_mut(), cx.facts.contact());
+    if matches!(subject, RequestTarget::StaleState | RequestTarget::Servers) {
+        response::set_leader_contact(response.headers_mut(), cx.facts.contact());
     }
-    guarded(cx, &request, path, response).await
+    with_reauth(cx, &request, path, response).await
 }
 
 /// Closes a followed log or file when the caller loses access. Runs on the server that can resolve
 /// the token.
-async fn guarded(cx: &Context, request: &Request<Bytes>, path: &str, answer: Response) -> Answer {
+async fn with_reauth(
+    cx: &Context,
+    request: &Request<Bytes>,
+    path: &str,
+    answer: Response,
+) -> HandlerResult {
     let is_followed = path.starts_with("client/fs/logs/") || path.starts_with("client/fs/stream/");
     if !is_followed || cx.acl().is_none() {
         return Ok(answer);
     }
-    let query = middleware::auth::admit(cx, request, request.body()).await?;
-    Ok(Standing::of_guest(cx, &query, request.uri()).guard(answer))
+    let query = middleware::auth::authorize(cx, request, request.body()).await?;
+    Ok(StreamAuth::for_uri(cx, &query, request.uri()).guard(answer))
 }
 
 /// Buffers the request body. The permit accounts for its memory until it is dropped.
-async fn whole(
-    (cx, bodies): (&Context, &Bodies),
+async fn buffer_body(
+    (cx, bodies): (&Context, &BodyBudget),
     request: Request<Body>,
-) -> Result<(Request<Bytes>, Room), HttpError> {
+) -> Result<(Request<Bytes>, BodyPermit), HttpError> {
     let (parts, body) = request.into_parts();
     let head = Request::from_parts(parts, ());
     let is_empty = body.is_end_stream();
-    let is_known = !is_empty && middleware::auth::is_known(cx, &head).await;
-    let sender = if is_known { Sender::Known } else { Sender::Stranger };
-    let (sent, room) = bodies.whole(body, sender).await?;
-    Ok((head.map(|()| sent), room))
+    let is_known = !is_empty && middleware::auth::is_authenticated(cx, &head).await;
+    let class = if is_known { BodyClass::Authenticated } else { BodyClass::Anonymous };
+    let (sent, permit) = bodies.buffer(body, class).await?;
+    Ok((head.map(|()| sent), permit))
 }
 
 /// Dispatches the routes that read the state or call the server.
@@ -196,7 +221,7 @@ async fn servers_route(
     path: &str,
     query: &Query,
     sent: &Bytes,
-) -> Answer {
+) -> HandlerResult {
     let get = *method == Method::GET;
     let write = matches!(*method, Method::PUT | Method::POST);
     match path {
@@ -221,12 +246,12 @@ async fn servers_route(
         "metrics" => return v1::metrics::route(cx, method, query).await,
         "search" if write => return v1::search::prefix(cx, query, sent),
         "scaling/policies" if get => return v1::job_scale::policies(cx, query).await,
-        "services" if get => return v1::services::names(cx, query).await,
+        "services" if get => return v1::services::list_names(cx, query).await,
         "vars" if get => return v1::variables::list(cx, query).await,
         "jobs" | "jobs/parse" | "validate/job" | "allocations" | "evaluations"
         | "evaluations/count" | "deployments" | "nodes" | "regions" | "search" | "services"
         | "vars" => {
-            return Err(HttpError::method());
+            return Err(HttpError::invalid_method());
         }
         _ => {}
     }
@@ -234,7 +259,7 @@ async fn servers_route(
         return answer;
     }
     let Some((noun, rest)) = path.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
-        return Err(HttpError::nowhere());
+        return Err(HttpError::unknown_path());
     };
     match noun {
         "scaling" if rest.starts_with("policy/") => {
@@ -257,6 +282,6 @@ async fn servers_route(
         "var" => v1::variables::one(cx, method, query, rest, sent).await,
         "operator" => v1::operator::route(cx, method, rest, query, sent).await,
         "system" => v1::agent::system(cx, method, rest).await,
-        _ => Err(HttpError::nowhere()),
+        _ => Err(HttpError::unknown_path()),
     }
 }

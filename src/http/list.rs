@@ -1,7 +1,7 @@
 //! Filtering, ordering and pagination of lists. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
-use stead_api::filter::{Filter, Shape};
+use stead_api::filter::{FieldType, Filter};
 
 use super::error::HttpError;
 use super::query::Query;
@@ -20,23 +20,27 @@ pub(crate) struct Page<N> {
 pub(crate) fn page<N>(
     query: &Query,
     rows: Vec<(String, N)>,
-    whole: impl Fn(&N) -> Value,
+    filter_view: impl Fn(&N) -> Value,
 ) -> Result<Page<N>, HttpError> {
     let mut rows = rows;
-    if let Some(text) = query.given("filter") {
-        rows = filtered(text, rows, whole)?;
+    if let Some(text) = query.non_empty("filter") {
+        rows = filtered(text, rows, filter_view)?;
     }
     // As in Nomad, an invalid value is ignored.
     let reverse = query.flag("reverse", false).unwrap_or_default();
     if reverse {
         rows.reverse();
     }
-    if let Some(token) = query.given("next_token") {
+    if let Some(token) = query.non_empty("next_token") {
         // The page starts at the row that the token names, or at its successor if that row was
         // deleted.
         let from = rows.iter().position(|(key, _)| key == token).or_else(|| {
             rows.iter().position(|(key, _)| {
-                if reverse { place(key) <= place(token) } else { place(key) >= place(token) }
+                if reverse {
+                    sort_key(key) <= sort_key(token)
+                } else {
+                    sort_key(key) >= sort_key(token)
+                }
             })
         });
         rows.drain(..from.unwrap_or(rows.len()));
@@ -51,7 +55,7 @@ pub(crate) fn page<N>(
 }
 
 /// Returns the sort order of a key. A leading Raft index is compared as a number.
-fn place(key: &str) -> (u64, &str) {
+fn sort_key(key: &str) -> (u64, &str) {
     let numbered = key.split_once('.').and_then(|(index, id)| Some((index.parse().ok()?, id)));
     numbered.unwrap_or((0, key))
 }
@@ -60,7 +64,7 @@ fn place(key: &str) -> (u64, &str) {
 pub(crate) fn filtered<N>(
     text: &str,
     rows: Vec<(String, N)>,
-    whole: impl Fn(&N) -> Value,
+    filter_view: impl Fn(&N) -> Value,
 ) -> Result<Vec<(String, N)>, HttpError> {
     let filter = Filter::parse(text).map_err(|error| {
         HttpError::bad_request(format!(
@@ -69,7 +73,7 @@ pub(crate) fn filtered<N>(
     })?;
     let mut kept = Vec::new();
     for (key, row) in rows {
-        let matches = filter.matches(&whole(&row), &Shape::Noun).map_err(|error| {
+        let matches = filter.matches(&filter_view(&row), &FieldType::Noun).map_err(|error| {
             HttpError::bad_request(format!("failed to read result page: {error}"))
         })?;
         if matches {

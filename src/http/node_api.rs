@@ -13,10 +13,10 @@ use stead_model::{AllocId, NodeId};
 pub use stead_sys::node_api_error::NodeApiError;
 use tokio::sync::mpsc;
 
-use super::image_api::Images;
+use super::image_api::ImageApi;
 
 /// Result of a node operation.
-pub type LocalResult<T> = Result<T, NodeApiError>;
+pub type NodeApiResult<T> = Result<T, NodeApiError>;
 
 /// Metadata of a file in an allocation directory.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -133,7 +133,7 @@ pub enum ReadRequest {
 
 /// A chunk of a file.
 #[derive(Debug, Clone, Default)]
-pub struct Piece {
+pub struct FileChunk {
     /// Path relative to the allocation directory.
     pub file: String,
     /// File offset of the end of the chunk.
@@ -145,7 +145,7 @@ pub struct Piece {
 }
 
 /// A stream of chunks. Dropping it stops the read.
-pub type Pieces = BoxStream<'static, LocalResult<Piece>>;
+pub type FileStream = BoxStream<'static, NodeApiResult<FileChunk>>;
 
 /// Input to an exec session.
 #[derive(Debug)]
@@ -180,7 +180,7 @@ pub struct ExecSession {
     /// Input channel. Dropping it closes stdin.
     pub input: mpsc::Sender<ExecInput>,
     /// Output channel. The last item is the exit code or an error.
-    pub output: mpsc::Receiver<LocalResult<ExecOutput>>,
+    pub output: mpsc::Receiver<NodeApiResult<ExecOutput>>,
 }
 
 /// A command to run in a task.
@@ -195,22 +195,29 @@ pub struct ExecRequest {
 }
 
 /// The operations that the API needs from the local node.
-pub trait Local: fmt::Debug + Send + Sync {
+pub trait NodeApi: fmt::Debug + Send + Sync {
     /// Returns whether `node` is this node.
     fn is(&self, node: &NodeId) -> bool;
     /// Returns whether the allocation is on this node.
     fn has(&self, alloc: &AllocId) -> bool;
     /// Runs an operation on an allocation.
-    fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, LocalResult<Value>>;
+    fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, NodeApiResult<Value>>;
     /// Runs an operation on the node.
-    fn node(&self, request: NodeRequest) -> BoxFuture<'_, LocalResult<Value>>;
+    fn node(&self, request: NodeRequest) -> BoxFuture<'_, NodeApiResult<Value>>;
     /// Streams a file or log of an allocation.
-    fn read(&self, alloc: AllocId, request: ReadRequest) -> BoxFuture<'_, LocalResult<Pieces>>;
+    fn read(
+        &self,
+        alloc: AllocId,
+        request: ReadRequest,
+    ) -> BoxFuture<'_, NodeApiResult<FileStream>>;
     /// Runs a command in a task of an allocation.
-    fn exec(&self, alloc: AllocId, request: ExecRequest)
-    -> BoxFuture<'_, LocalResult<ExecSession>>;
+    fn exec(
+        &self,
+        alloc: AllocId,
+        request: ExecRequest,
+    ) -> BoxFuture<'_, NodeApiResult<ExecSession>>;
     /// Returns the node's metrics.
-    fn gauges(&self) -> BoxFuture<'_, LocalResult<Vec<Gauge>>>;
+    fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>>;
     /// Returns the image store, or an error if the node has none.
-    fn images(&self) -> LocalResult<&dyn Images>;
+    fn images(&self) -> NodeApiResult<&dyn ImageApi>;
 }

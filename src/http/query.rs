@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use stead_api::duration;
-use stead_model::acl::{Access, Right, Secret};
+use stead_model::acl::{Acl, Permission, Secret};
 
 use super::error::HttpError;
-use super::middleware::permissions::Seen;
+use super::middleware::permissions::RowFilter;
 
 /// Default and maximum wait of a blocking query.
 const MAX_WAIT: Duration = Duration::from_mins(5);
@@ -16,17 +16,17 @@ const MAX_WAIT: Duration = Duration::from_mins(5);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Query {
     pairs: Vec<(String, String)>,
-    asker: Asker,
+    principal: Principal,
 }
 
 /// The authenticated caller. The default has no permissions, so an unauthorized request sees
 /// nothing.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Asker {
+pub(crate) struct Principal {
     /// The caller's compiled ACL.
-    pub(crate) access: Access,
+    pub(crate) acl: Acl,
     /// The permission needed to see a row of the response.
-    pub(crate) seen: Seen,
+    pub(crate) row_filter: RowFilter,
     /// The caller's token. Empty if there is none.
     pub(crate) token: Secret,
 }
@@ -42,32 +42,32 @@ impl Query {
     }
 
     /// Attaches the caller.
-    pub(crate) fn by(self, asker: Asker) -> Self {
-        Self { asker, ..self }
+    pub(crate) fn with_principal(self, principal: Principal) -> Self {
+        Self { principal, ..self }
     }
 
-    pub(crate) fn asker(&self) -> &Asker {
-        &self.asker
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
     }
 
     /// Returns whether the caller has a permission.
-    pub(crate) fn allows(&self, right: Right<'_>) -> bool {
-        self.asker.access.allows(right)
+    pub(crate) fn allows(&self, permission: Permission<'_>) -> bool {
+        self.principal.acl.allows(permission)
     }
 
     /// Fails with a 403 unless the caller has a permission.
-    pub(crate) fn allow(&self, right: Right<'_>) -> Result<(), HttpError> {
-        self.asker.access.check(right).map_err(|denied| HttpError::denied(&denied))
+    pub(crate) fn require(&self, permission: Permission<'_>) -> Result<(), HttpError> {
+        self.principal.acl.check(permission).map_err(|denied| HttpError::denied(&denied))
     }
 
     /// Returns whether the caller may see rows in `namespace`.
-    pub(crate) fn sees(&self, namespace: &str) -> bool {
-        self.allows(self.asker.seen.right(namespace))
+    pub(crate) fn can_see(&self, namespace: &str) -> bool {
+        self.allows(self.principal.row_filter.permission(namespace))
     }
 
     /// Returns all values of a repeatable parameter.
     pub(crate) fn all(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.pairs.iter().filter(move |(known, _)| known == key).map(|(_, value)| value.as_str())
+        self.pairs.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
     /// Returns the first value of a parameter.
@@ -81,23 +81,23 @@ impl Query {
     }
 
     /// Returns a parameter if it is present and not empty.
-    pub(crate) fn given(&self, key: &str) -> Option<&str> {
+    pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
         self.first(key).filter(|value| !value.is_empty())
     }
 
     /// Returns the requested namespace, or `default`.
     pub(crate) fn namespace(&self) -> &str {
-        self.given("namespace").unwrap_or("default")
+        self.non_empty("namespace").unwrap_or("default")
     }
 
     /// Returns whether the request selects `namespace`. `*` selects all.
-    pub(crate) fn names(&self, namespace: &str) -> bool {
+    pub(crate) fn selects_namespace(&self, namespace: &str) -> bool {
         self.namespace() == "*" || self.namespace() == namespace
     }
 
     /// Returns whether the request selects `namespace` and the caller may see its rows.
-    pub(crate) fn wants_namespace(&self, namespace: &str) -> bool {
-        self.names(namespace) && self.sees(namespace)
+    pub(crate) fn includes_namespace(&self, namespace: &str) -> bool {
+        self.selects_namespace(namespace) && self.can_see(namespace)
     }
 
     /// Parses a boolean parameter. A parameter without a value is true.
@@ -115,7 +115,7 @@ impl Query {
 
     /// Parses an integer parameter.
     pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, HttpError> {
-        self.given(key)
+        self.non_empty(key)
             .map(|text| {
                 text.parse().map_err(|_| {
                     HttpError::bad_request(format!(
@@ -128,11 +128,11 @@ impl Query {
 
     /// Parses the `index` and `wait` parameters of a blocking query.
     pub(crate) fn wait(&self) -> Result<(u64, Duration), HttpError> {
-        let index = match self.given("index") {
+        let index = match self.non_empty("index") {
             None => 0,
             Some(text) => text.parse().map_err(|_| HttpError::bad_request("Invalid index"))?,
         };
-        let wait = match self.given("wait") {
+        let wait = match self.non_empty("wait") {
             None => MAX_WAIT,
             Some(text) => {
                 let wait = duration::parse(text)
@@ -144,7 +144,7 @@ impl Query {
     }
 
     /// Validates the parameters common to all reads.
-    pub(crate) fn check(&self) -> Result<(), HttpError> {
+    pub(crate) fn validate(&self) -> Result<(), HttpError> {
         if self.flag("stale", false).is_err() {
             let text = "Expect `true` or `false` for `stale` query string parameter";
             return Err(HttpError::bad_request(text));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_is_bounded() {
+    fn wait_is_bounded() {
         assert_eq!(Query::parse("index=5&wait=10m").wait().unwrap(), (5, MAX_WAIT));
         assert_eq!(Query::parse("wait=20ms").wait().unwrap(), (0, Duration::from_millis(20)));
         assert!(Query::parse("index=-1").wait().is_err());

@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::ser::{PrettyFormatter, Serializer};
 use stead_model::Index;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
-use super::context::Contact;
+use super::context::LeaderContact;
 use super::error::HttpError;
 use super::query::Query;
 
@@ -17,10 +17,10 @@ const INDEX: HeaderName = HeaderName::from_static("x-nomad-index");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-nomad-lastcontact");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-nomad-knownleader");
 
-pub(crate) type Answer = Result<Response, HttpError>;
+pub(crate) type HandlerResult = Result<Response, HttpError>;
 
 /// Builds a JSON response without index headers, for data that does not come from the state.
-pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> Answer {
+pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> HandlerResult {
     let mut response = Response::new(Body::from(json(query, value)?));
     response
         .headers_mut()
@@ -29,34 +29,34 @@ pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> Answer {
 }
 
 /// Builds a JSON response with the index for the client's next blocking query.
-pub(crate) fn indexed<T: Serialize>(query: &Query, index: Index, value: &T) -> Answer {
+pub(crate) fn indexed<T: Serialize>(query: &Query, index: Index, value: &T) -> HandlerResult {
     let mut response = plain(query, value)?;
     state_headers(response.headers_mut(), index);
     Ok(response)
 }
 
 /// Builds an empty response with index headers, for writes without a result.
-pub(crate) fn done(index: Index) -> Response {
+pub(crate) fn empty(index: Index) -> Response {
     let mut response = Body::empty().into_response();
     state_headers(response.headers_mut(), index);
     response
 }
 
 /// Builds a 404 with index headers, as Nomad does for a read that finds nothing.
-pub(crate) fn missing(index: Index, text: &str) -> Response {
-    refused(index, HttpError::not_found(text))
+pub(crate) fn not_found(index: Index, text: &str) -> Response {
+    indexed_error(index, HttpError::not_found(text))
 }
 
 /// Builds an error response with index headers.
-pub(crate) fn refused(index: Index, error: HttpError) -> Response {
+pub(crate) fn indexed_error(index: Index, error: HttpError) -> Response {
     let mut response = error.into_response();
     state_headers(response.headers_mut(), index);
     response
 }
 
 /// Adds the pagination token of the next page, if any.
-pub(crate) fn with_next_token(answer: Answer, token: Option<&str>) -> Answer {
-    let mut response = answer?;
+pub(crate) fn with_next_token(result: HandlerResult, token: Option<&str>) -> HandlerResult {
+    let mut response = result?;
     if let Some(token) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
         response.headers_mut().insert("X-Nomad-NextToken", token);
     }
@@ -64,7 +64,7 @@ pub(crate) fn with_next_token(answer: Answer, token: Option<&str>) -> Answer {
 }
 
 /// Sets the staleness headers on a response that has index headers.
-pub(crate) fn stale(headers: &mut HeaderMap, contact: Contact) {
+pub(crate) fn set_leader_contact(headers: &mut HeaderMap, contact: LeaderContact) {
     if let Some(last) = headers.get_mut(LAST_CONTACT) {
         *last = HeaderValue::from(u64::try_from(contact.last.as_millis()).unwrap_or(u64::MAX));
         let known = if contact.is_leader_known { "true" } else { "false" };
@@ -73,9 +73,9 @@ pub(crate) fn stale(headers: &mut HeaderMap, contact: Contact) {
 }
 
 /// Reports a problem of a server that can still respond. Nomad has no such header.
-pub(crate) fn troubled(headers: &mut HeaderMap, trouble: &str) {
-    if let Ok(trouble) = HeaderValue::from_str(trouble) {
-        headers.insert("X-Stead-Trouble", trouble);
+pub(crate) fn set_problem(headers: &mut HeaderMap, problem: &str) {
+    if let Ok(problem) = HeaderValue::from_str(problem) {
+        headers.insert("X-Stead-Trouble", problem);
     }
 }
 
@@ -86,7 +86,7 @@ fn state_headers(headers: &mut HeaderMap, index: Index) {
 }
 
 fn json<T: Serialize>(query: &Query, value: &T) -> Result<Vec<u8>, HttpError> {
-    let failed = |error| HttpError::from_error(Kind::Internal, &error);
+    let failed = |error| HttpError::from_error(ErrorKind::Internal, &error);
     let text = serde_json::to_vec(value).map_err(failed)?;
     if !query.is_pretty() {
         return Ok(text);

@@ -11,41 +11,41 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use stead_sys::clock;
-use stead_sys::open_files::{Spare, lacks_descriptors};
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::open_files::{ReserveFd, lacks_descriptors};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tower::ServiceExt as _;
 
-use super::middleware::conn_limit::{Answer, Guests, Patience, Requests};
-use super::middleware::peer_cred::Caller;
+use super::middleware::conn_limit::{ConnLimiter, IdleTimeouts, InFlight, TrackedBody};
+use super::middleware::peer_cred::ConnAddrs;
 
 /// Time that in-flight responses get to finish at shutdown.
-const GRACE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// Maximum size of a request head. The command of `alloc exec` is in the URL.
-const LONGEST_HEAD: usize = 128 * 1024;
+const MAX_HEAD_BYTES: usize = 128 * 1024;
 /// Response to an address that is over its connection limit. Nomad uses the same status.
-const TOO_MANY: &str = "HTTP/1.1 429 Too Many Requests\r\nConnection: close\r\n\r\n\
+const TOO_MANY_CONNS_RESPONSE: &str = "HTTP/1.1 429 Too Many Requests\r\nConnection: close\r\n\r\n\
      your address has too many connections to this agent\n";
 /// Minimum interval between log lines about accept errors.
-const QUIET: Duration = Duration::from_secs(30);
+const ACCEPT_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Time limit for writing the 429. It is written in plain text, so a TLS client cannot read it.
-const REFUSAL: Duration = Duration::from_millis(100);
+const REJECT_WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Response while the agent is out of file descriptors.
-const NO_FILES: &str = "the agent is out of file descriptors and rejects requests until some are closed: raise \
+const OUT_OF_FDS_MESSAGE: &str = "the agent is out of file descriptors and rejects requests until some are closed: raise \
  `LimitNOFILE` in its systemd unit and restart it; tasks keep running";
 /// Time limit for rejecting one connection while out of file descriptors. They are rejected one at
 /// a time.
-const TURN: Duration = Duration::from_secs(1);
+const OUT_OF_FDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after an accept error that would recur immediately.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Compresses only responses of known size. Compression would buffer a stream and delay its data.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WholeAnswers;
+pub(crate) struct CompressUnlessStream;
 
-impl tower_http::compression::Predicate for WholeAnswers {
+impl tower_http::compression::Predicate for CompressUnlessStream {
     fn should_compress<B>(&self, response: &axum::http::Response<B>) -> bool
     where
         B: axum::body::HttpBody,
@@ -94,11 +94,11 @@ impl Listener for TcpListener {
     }
 
     fn mark(stream: &TcpStream) -> Extensions {
-        let mut marks = Extensions::new();
-        if let Some(caller) = Caller::of(stream) {
-            marks.insert(caller);
+        let mut extensions = Extensions::new();
+        if let Some(caller) = ConnAddrs::from_stream(stream) {
+            extensions.insert(caller);
         }
-        marks
+        extensions
     }
 }
 
@@ -114,115 +114,134 @@ impl Listener for UnixListener {
 }
 
 /// Serves `router` on `listener` until `stop` is cancelled.
-pub async fn serve<L: Listener>(listener: L, router: Router, stop: Stop) {
-    host(listener, router, Patience::default(), stop).await;
+pub async fn serve<L: Listener>(listener: L, router: Router, stop: CancellationToken) {
+    accept_loop(listener, router, IdleTimeouts::default(), stop).await;
 }
 
-async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop: Stop) {
-    let connections = Tasks::new("http", &stop);
-    let guests = Guests::new();
+async fn accept_loop<L: Listener>(
+    listener: L,
+    router: Router,
+    timeouts: IdleTimeouts,
+    stop: CancellationToken,
+) {
+    let connections = TaskSet::new("http", &stop);
+    let limiter = ConnLimiter::new();
     let mut told: Option<Instant> = None;
-    let mut spare = Spare::default();
+    let mut spare = ReserveFd::default();
     loop {
         if L::HAS_SPARE {
             spare.renew();
         }
-        let accepted = async { (guests.place().await, listener.next().await) };
+        let accepted = async { (limiter.slot().await, listener.next().await) };
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => break,
             // Cancel-safe: the connection stays in the accept queue.
             accepted = accepted => accepted,
         };
-        let (Some(place), accepted) = accepted else { break };
+        let (Some(slot), accepted) = accepted else { break };
         let mut stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                if told.is_none_or(|at| clock::monotonic() - at > QUIET) {
+                if told.is_none_or(|at| clock::monotonic() - at > ACCEPT_ERROR_LOG_INTERVAL) {
                     told = Some(clock::monotonic());
                     tracing::error!(%error, "failed to accept an API connection");
                 }
                 if lacks_descriptors(&error) && spare.spend() {
-                    turn_away(&listener, &stop).await;
+                    reject_out_of_fds(&listener, &stop).await;
                 } else {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await;
                 }
                 continue;
             }
         };
-        let marks = L::mark(&stream);
-        let Some(guest) = guests.admit(place, marks.get().map(Caller::address)) else {
+        let extensions = L::mark(&stream);
+        let Some(permit) = limiter.admit(slot, extensions.get().map(ConnAddrs::address)) else {
             connections.spawn("refusal", async move {
-                drop(tokio::time::timeout(REFUSAL, stream.write_all(TOO_MANY.as_bytes())).await);
+                drop(
+                    tokio::time::timeout(
+                        REJECT_WRITE_TIMEOUT,
+                        stream.write_all(TOO_MANY_CONNS_RESPONSE.as_bytes()),
+                    )
+                    .await,
+                );
             });
             continue;
         };
         let (router, stop) = (router.clone(), connections.stop_token());
-        let moves = guests.is_overflow();
-        let visit = async move {
-            let stream = if moves { L::adopt(stream) } else { Ok(stream) };
+        let is_overflow = limiter.is_overflow();
+        let connection = async move {
+            let stream = if is_overflow { L::adopt(stream) } else { Ok(stream) };
             match stream {
-                Ok(stream) => attend(stream, marks, router, patience, stop).await,
-                Err(error) => tracing::warn!(%error, "failed to register an API connection with the runtime"),
+                Ok(stream) => serve_connection(stream, extensions, router, timeouts, stop).await,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to register an API connection with the runtime");
+                }
             }
-            drop(guest);
+            drop(permit);
         };
-        if moves {
-            connections.spawn_beside("connection", visit);
+        if is_overflow {
+            connections.spawn_beside("connection", connection);
         } else {
-            connections.spawn("connection", visit);
+            connections.spawn("connection", connection);
         }
     }
-    if !connections.shutdown(GRACE).await {
+    if !connections.shutdown(SHUTDOWN_GRACE).await {
         tracing::info!("HTTP connections were still open at shutdown");
     }
 }
 
 /// Responds 503 to the first queued connection, if any. It would otherwise hang in the accept
 /// queue.
-async fn turn_away<L: Listener>(listener: &L, stop: &Stop) {
+async fn reject_out_of_fds<L: Listener>(listener: &L, stop: &CancellationToken) {
     let Some(Ok(stream)) = listener.next().now_or_never() else { return };
     // Drain the body. Closing a socket with unread data resets the connection and can discard the
     // response.
-    let refuse = async |body: Body| {
-        let mut pieces = body.into_data_stream();
-        while let Some(Ok(_)) = pieces.next().await {}
-        (StatusCode::SERVICE_UNAVAILABLE, [(header::CONNECTION, "close")], NO_FILES)
+    let reject = async |body: Body| {
+        let mut chunks = body.into_data_stream();
+        while let Some(Ok(_)) = chunks.next().await {}
+        (StatusCode::SERVICE_UNAVAILABLE, [(header::CONNECTION, "close")], OUT_OF_FDS_MESSAGE)
     };
-    let router = Router::new().fallback(refuse);
-    let told = attend(stream, Extensions::new(), router, Patience::default(), stop.clone());
+    let router = Router::new().fallback(reject);
+    let told =
+        serve_connection(stream, Extensions::new(), router, IdleTimeouts::default(), stop.clone());
     // A timeout closes the connection.
-    drop(tokio::time::timeout(TURN, told).await);
+    drop(tokio::time::timeout(OUT_OF_FDS_TIMEOUT, told).await);
 }
 
 /// Serves one connection until it closes, goes idle or the server stops.
-async fn attend<S>(stream: S, marks: Extensions, router: Router, patience: Patience, stop: Stop)
-where
+async fn serve_connection<S>(
+    stream: S,
+    extensions: Extensions,
+    router: Router,
+    timeouts: IdleTimeouts,
+    stop: CancellationToken,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let requests = Requests::default();
-    let ceased = requests.cease(patience);
+    let requests = InFlight::default();
+    let idle = requests.idle_timeout(timeouts);
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().extend(marks.clone());
-        let (answering, answered) = (requests.begin(), router.clone().oneshot(request));
-        answered.map_ok(|response| response.map(|body| Answer { body, _answering: answering }))
+        request.extensions_mut().extend(extensions.clone());
+        let (guard, pending) = (requests.begin(), router.clone().oneshot(request));
+        pending.map_ok(|response| response.map(|body| TrackedBody { body, _guard: guard }))
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().max_buf_size(LONGEST_HEAD);
+    builder.http1().max_buf_size(MAX_HEAD_BYTES);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
     tokio::select! {
         biased;
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            drop(tokio::time::timeout(GRACE, connection).await);
+            drop(tokio::time::timeout(SHUTDOWN_GRACE, connection).await);
         }
         // A client disconnect is not a server error.
-        ended = connection.as_mut() => drop(ended),
+        result = connection.as_mut() => drop(result),
         // The connection is idle, so this interrupts no response.
-        () = ceased => {
+        () = idle => {
             connection.as_mut().graceful_shutdown();
-            drop(tokio::time::timeout(GRACE, connection).await);
+            drop(tokio::time::timeout(SHUTDOWN_GRACE, connection).await);
         }
     }
 }
@@ -238,7 +257,7 @@ mod tests {
     const SLOW: Duration = Duration::from_millis(80);
 
     /// Sends `request` and returns everything received until the connection closes.
-    async fn heard(said: &str, patience: Patience) -> String {
+    async fn exchange(request: &str, timeouts: IdleTimeouts) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         // The response starts and ends later than the keep-alive timeout.
@@ -247,38 +266,39 @@ mod tests {
             let end = tokio::time::sleep(SLOW).map(|()| Ok::<_, std::io::Error>("all"));
             Body::from_stream(futures::stream::once(end))
         };
-        let (tasks, stop) = (Tasks::new("test", &Stop::new()), Stop::new());
+        let (tasks, stop) =
+            (TaskSet::new("test", &CancellationToken::new()), CancellationToken::new());
         let routes = Router::new().route("/slow", get(slow));
-        tasks.spawn("http", host(listener, routes, patience, stop.clone()));
+        tasks.spawn("http", accept_loop(listener, routes, timeouts, stop.clone()));
         let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(said.as_bytes()).await.unwrap();
-        let mut heard = Vec::new();
-        tokio::time::timeout(LONG, stream.read_to_end(&mut heard)).await.unwrap().unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut exchange = Vec::new();
+        tokio::time::timeout(LONG, stream.read_to_end(&mut exchange)).await.unwrap().unwrap();
         stop.cancel();
         assert!(tasks.shutdown(LONG).await);
-        String::from_utf8_lossy(&heard).into_owned()
+        String::from_utf8_lossy(&exchange).into_owned()
     }
 
     #[tokio::test]
-    async fn who_asks_nothing_is_not_waited_for() {
-        let patience = Patience { first: Duration::from_millis(20), next: LONG };
+    async fn connections_without_a_request_time_out() {
+        let timeouts = IdleTimeouts { first_request: Duration::from_millis(20), keep_alive: LONG };
         let begun = ["", "GET /slow HTTP/1.1\r\nHos", "PRI * HTTP/2.0\r\n"];
-        let heard_nothing = begun.map(|said| heard(said, patience));
-        let spoke_http2 = heard("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", patience);
-        let (nothing, _) = futures::join!(futures::future::join_all(heard_nothing), spoke_http2);
+        let incomplete = begun.map(|request| exchange(request, timeouts));
+        let http2 = exchange("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", timeouts);
+        let (nothing, _) = futures::join!(futures::future::join_all(incomplete), http2);
         assert_eq!(nothing, [""; 3]);
     }
 
     #[tokio::test]
-    async fn a_crowd_is_answered_by_spare_workers_too() {
+    async fn many_connections_overflow_to_spare_workers() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let own = std::thread::current().id();
-        let place =
+        let slot =
             move || async move { if std::thread::current().id() == own { "." } else { "!" } };
-        let tasks = Tasks::new("test", &Stop::new());
-        tasks.spawn("http", serve(listener, Router::new().fallback(place), tasks.stop_token()));
-        let (mut crowd, mut places) = (Vec::new(), String::new());
+        let tasks = TaskSet::new("test", &CancellationToken::new());
+        tasks.spawn("http", serve(listener, Router::new().fallback(slot), tasks.stop_token()));
+        let (mut streams, mut workers) = (Vec::new(), String::new());
         for _ in 0..5 {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
@@ -286,21 +306,25 @@ mod tests {
             while !head.ends_with(b"\r\n\r\n") {
                 head.push(stream.read_u8().await.unwrap());
             }
-            places.push(stream.read_u8().await.unwrap().into());
-            crowd.push(stream);
+            workers.push(stream.read_u8().await.unwrap().into());
+            streams.push(stream);
         }
         let has_spare = std::thread::available_parallelism().unwrap().get() > 1;
-        assert_eq!(places, if has_spare { "..!.!" } else { "....." });
+        assert_eq!(workers, if has_spare { "..!.!" } else { "....." });
         assert!(tasks.shutdown(LONG).await);
-        for mut stream in crowd {
-            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the connection closes with the listener");
+        for mut stream in streams {
+            assert_eq!(
+                stream.read(&mut [0]).await.unwrap(),
+                0,
+                "the connection closes with the listener"
+            );
         }
     }
 
     #[tokio::test]
-    async fn an_answer_may_take_its_time() {
-        let patience = Patience { first: LONG, next: Duration::from_millis(20) };
-        let heard = heard("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n", patience).await;
-        assert!(heard.starts_with("HTTP/1.1 200 OK") && heard.contains("all"), "{heard}");
+    async fn slow_responses_do_not_time_out() {
+        let timeouts = IdleTimeouts { first_request: LONG, keep_alive: Duration::from_millis(20) };
+        let exchange = exchange("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n", timeouts).await;
+        assert!(exchange.starts_with("HTTP/1.1 200 OK") && exchange.contains("all"), "{exchange}");
     }
 }

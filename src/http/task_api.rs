@@ -14,9 +14,9 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, Method, Request};
 use axum::response::{IntoResponse as _, Response};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use stead_sys::task_socket::TaskSocket;
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
 use tower::ServiceExt as _;
 
@@ -26,11 +26,11 @@ use super::serve::serve;
 
 /// Marks a request from a task, also when it is forwarded. Setting it can only reduce a caller's
 /// permissions.
-pub(crate) const MARK: HeaderName = HeaderName::from_static("x-stead-task");
+pub(crate) const TASK_HEADER: HeaderName = HeaderName::from_static("x-stead-task");
 
 /// Serves each received task socket until `tasks` is cancelled.
-pub async fn serve_tasks(routes: Router, mut sockets: mpsc::Receiver<TaskSocket>, tasks: Tasks) {
-    let (door, stop) = (Router::new().fallback(enter).with_state(routes), tasks.stop_token());
+pub async fn serve_tasks(routes: Router, mut sockets: mpsc::Receiver<TaskSocket>, tasks: TaskSet) {
+    let (router, stop) = (Router::new().fallback(handle).with_state(routes), tasks.stop_token());
     loop {
         let socket = tokio::select! {
             biased;
@@ -39,19 +39,19 @@ pub async fn serve_tasks(routes: Router, mut sockets: mpsc::Receiver<TaskSocket>
             socket = sockets.recv() => socket,
         };
         let Some(TaskSocket { listener, stop }) = socket else { return };
-        tasks.spawn("task socket", serve(listener, door.clone(), stop));
+        tasks.spawn("task socket", serve(listener, router.clone(), stop));
     }
 }
 
-async fn enter(State(routes): State<Router>, mut request: Request<Body>) -> Response {
+async fn handle(State(routes): State<Router>, mut request: Request<Body>) -> Response {
     if token(request.headers()).is_none() {
         return HttpError::unauthorized().into_response();
     }
     if *request.method() != Method::GET {
         let text = "Permission denied: the task API socket is read-only";
-        return HttpError::of(Kind::Denied, text).into_response();
+        return HttpError::nomad(ErrorKind::Denied, text).into_response();
     }
-    request.headers_mut().insert(MARK, HeaderValue::from_static("1"));
+    request.headers_mut().insert(TASK_HEADER, HeaderValue::from_static("1"));
     let Ok(response) = routes.oneshot(request).await;
     response
 }

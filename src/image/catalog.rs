@@ -49,7 +49,7 @@ pub(crate) struct Target {
 
 /// Reason an image could not be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum RemoveError {
     Unknown,
     InUse,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Catalog {
     /// Time each image was last pinned or unpinned, in milliseconds on the store's clock.
     used_ms: HashMap<Digest, u64>,
     /// Images that tasks have used. They are collected a set delay after their last use.
-    of_tasks: BTreeSet<Digest>,
+    task_images: BTreeSet<Digest>,
 }
 
 impl Catalog {
@@ -121,7 +121,7 @@ impl Catalog {
     }
 
     /// Drops layers found to be missing from disk, and the images that reference them.
-    pub(crate) fn lose_layers(&mut self, lost: &BTreeSet<Digest>) {
+    pub(crate) fn drop_missing_layers(&mut self, lost: &BTreeSet<Digest>) {
         self.layers.retain(|diff_id, _| !lost.contains(diff_id));
         self.images
             .retain(|_, record| !record.layers.iter().any(|layer| lost.contains(&layer.diff_id)));
@@ -152,24 +152,25 @@ impl Catalog {
     }
 
     /// Records that a task uses the image. Loaded images are exempt from automatic collection.
-    pub(crate) fn note_task(&mut self, id: Digest) {
+    pub(crate) fn record_task_use(&mut self, id: Digest) {
         if self.images.get(&id).is_some_and(|record| !record.loaded) {
-            self.of_tasks.insert(id);
+            self.task_images.insert(id);
         }
     }
 
     /// Removes the task images that have been unused for `delay_ms`. Also returns the time at which
     /// the next one expires, unless it is used again.
-    pub(crate) fn collect_spent(&mut self, now_ms: u64, delay_ms: u64) -> (Removal, Option<u64>) {
+    pub(crate) fn collect_expired(&mut self, now_ms: u64, delay_ms: u64) -> (Removal, Option<u64>) {
         let due =
             |id: &Digest| self.used_ms.get(id).map_or(0, |used| used.saturating_add(delay_ms));
-        let unused = self.of_tasks.iter().filter(|id| !self.is_pinned(id));
-        let (spent, waiting): (Vec<Digest>, Vec<Digest>) = unused.partition(|id| due(id) <= now_ms);
+        let unused = self.task_images.iter().filter(|id| !self.is_pinned(id));
+        let (expired, waiting): (Vec<Digest>, Vec<Digest>) =
+            unused.partition(|id| due(id) <= now_ms);
         let next = waiting.iter().map(due).min();
-        if spent.is_empty() {
+        if expired.is_empty() {
             return (Removal { images: Vec::new(), layers: Vec::new() }, next);
         }
-        (self.remove_all(&spent.into_iter().collect()), next)
+        (self.remove_all(&expired.into_iter().collect()), next)
     }
 
     pub(crate) fn pin_layers(&mut self, diff_ids: &[Digest]) {
@@ -186,8 +187,8 @@ impl Catalog {
 
     /// Removes a name. Removing the last name removes the image too; if the image is in use, that
     /// fails and changes nothing.
-    pub(crate) fn remove_name(&mut self, name: &str) -> Result<Removal, Kept> {
-        let target = *self.names.get(name).ok_or(Kept::Unknown)?;
+    pub(crate) fn remove_name(&mut self, name: &str) -> Result<Removal, RemoveError> {
+        let target = *self.names.get(name).ok_or(RemoveError::Unknown)?;
         if self.names_of(&target.image).len() > 1 {
             self.names.remove(name);
             return Ok(Removal { images: Vec::new(), layers: Vec::new() });
@@ -196,12 +197,12 @@ impl Catalog {
     }
 
     /// Removes an image and all its names, unless it is in use.
-    pub(crate) fn remove_image(&mut self, id: &Digest) -> Result<Removal, Kept> {
+    pub(crate) fn remove_image(&mut self, id: &Digest) -> Result<Removal, RemoveError> {
         if !self.images.contains_key(id) {
-            return Err(Kept::Unknown);
+            return Err(RemoveError::Unknown);
         }
         if self.is_pinned(id) {
-            return Err(Kept::InUse);
+            return Err(RemoveError::InUse);
         }
         Ok(self.remove_all(&BTreeSet::from([*id])))
     }
@@ -223,7 +224,7 @@ impl Catalog {
         self.images.retain(|id, _| !victims.contains(id));
         self.names.retain(|_, target| !victims.contains(&target.image));
         self.used_ms.retain(|id, _| !victims.contains(id));
-        self.of_tasks.retain(|id| !victims.contains(id));
+        self.task_images.retain(|id| !victims.contains(id));
         Removal { images: victims.iter().copied().collect(), layers: self.take_unused_layers() }
     }
 
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_layer_goes_with_the_last_image_that_has_it() {
+    fn shared_layer_is_removed_with_its_last_image() {
         let mut catalog = Catalog::default();
         catalog.add_image(record("one", &["base", "a"]), 0);
         catalog.add_image(record("two", &["base", "b"]), 0);
@@ -292,26 +293,26 @@ mod tests {
         let mut both = vec![digest("base"), digest("b")];
         both.sort();
         assert_eq!(sorted(catalog.remove_image(&digest("two")).unwrap().layers), both);
-        assert_eq!(catalog.remove_image(&digest("two")), Err(Kept::Unknown));
+        assert_eq!(catalog.remove_image(&digest("two")), Err(RemoveError::Unknown));
     }
 
     #[test]
-    fn an_image_in_use_is_refused_and_keeps_its_name() {
+    fn removing_an_image_in_use_fails_and_keeps_its_name() {
         let mut catalog = Catalog::default();
         catalog.add_image(record("one", &["a"]), 0);
         catalog.set_name("x".into(), target("one"));
         catalog.set_name("y".into(), target("one"));
         catalog.pin(digest("one"), 1);
         assert_eq!(catalog.remove_name("x").unwrap().images, []);
-        assert_eq!(catalog.remove_name("y"), Err(Kept::InUse));
+        assert_eq!(catalog.remove_name("y"), Err(RemoveError::InUse));
         assert!(catalog.name("y").is_some());
         catalog.unpin(&digest("one"), 2);
         assert_eq!(catalog.remove_name("y").unwrap().images, [digest("one")]);
-        assert_eq!(catalog.remove_name("y"), Err(Kept::Unknown));
+        assert_eq!(catalog.remove_name("y"), Err(RemoveError::Unknown));
     }
 
     #[test]
-    fn a_layer_of_a_pull_under_way_is_not_collected() {
+    fn layer_pinned_by_a_pull_is_not_collected() {
         let mut catalog = Catalog::default();
         catalog.pin_layers(&[digest("a")]);
         catalog.add_layer(Layer { diff_id: digest("a"), size: 1 });
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_lately_is_not_collected() {
+    fn recently_used_image_is_not_collected() {
         let mut catalog = Catalog::default();
         catalog.add_image(record("one", &["a"]), 5);
         assert_eq!(catalog.collect(&BTreeSet::new(), 5).images, []);
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_goes_some_time_after_its_last_task() {
+    fn image_is_collected_a_delay_after_its_last_task() {
         let mut catalog = Catalog::default();
         for id in ["one", "pulled"] {
             catalog.add_image(record(id, &[id]), 0);
@@ -340,13 +341,13 @@ mod tests {
         catalog.add_image(Arc::new(loaded), 0);
         for id in ["one", "loaded"] {
             catalog.pin(digest(id), 1);
-            catalog.note_task(digest(id));
+            catalog.record_task_use(digest(id));
         }
-        assert_eq!(catalog.collect_spent(500, 100), (nothing(), None));
+        assert_eq!(catalog.collect_expired(500, 100), (empty_removal(), None));
         catalog.unpin(&digest("one"), 600);
         catalog.unpin(&digest("loaded"), 600);
-        assert_eq!(catalog.collect_spent(699, 100), (nothing(), Some(700)));
-        let (removed, next) = catalog.collect_spent(700, 100);
+        assert_eq!(catalog.collect_expired(699, 100), (empty_removal(), Some(700)));
+        let (removed, next) = catalog.collect_expired(700, 100);
         assert_eq!(
             (removed.images, sorted(removed.layers)),
             (vec![digest("one")], vec![digest("one")])
@@ -354,7 +355,7 @@ mod tests {
         assert_eq!((next, catalog.images().count()), (None, 2));
     }
 
-    fn nothing() -> Removal {
+    fn empty_removal() -> Removal {
         Removal { images: Vec::new(), layers: Vec::new() }
     }
 

@@ -61,17 +61,17 @@ struct RawProcess {
     #[serde(deserialize_with = "or_default")]
     env: Vec<String>,
     #[serde(deserialize_with = "or_default")]
-    entrypoint: Words,
+    entrypoint: StringOrArray,
     #[serde(deserialize_with = "or_default")]
-    cmd: Words,
+    cmd: StringOrArray,
     #[serde(deserialize_with = "or_default")]
     working_dir: String,
     #[serde(deserialize_with = "or_default")]
     user: String,
     #[serde(deserialize_with = "or_default")]
-    exposed_ports: Keys,
+    exposed_ports: KeySet,
     #[serde(deserialize_with = "or_default")]
-    volumes: Keys,
+    volumes: KeySet,
     #[serde(deserialize_with = "or_default")]
     labels: BTreeMap<String, String>,
     #[serde(deserialize_with = "or_default")]
@@ -80,9 +80,9 @@ struct RawProcess {
 
 /// A command line. Older builders wrote a one-word command as a string instead of an array.
 #[derive(Default)]
-struct Words(Vec<String>);
+struct StringOrArray(Vec<String>);
 
-impl<'de> Deserialize<'de> for Words {
+impl<'de> Deserialize<'de> for StringOrArray {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
@@ -99,9 +99,9 @@ impl<'de> Deserialize<'de> for Words {
 
 /// A set in Go's JSON encoding: an object whose values are ignored.
 #[derive(Default)]
-struct Keys(BTreeSet<String>);
+struct KeySet(BTreeSet<String>);
 
-impl<'de> Deserialize<'de> for Keys {
+impl<'de> Deserialize<'de> for KeySet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = BTreeMap::<String, serde_json::Value>::deserialize(deserializer)?;
         Ok(Self(map.into_keys().collect()))
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_is_read_whichever_builder_wrote_it() {
+    fn parses_configs_from_different_builders() {
         let id = Digest::of(b"layer");
         let text = format!(
             r#"{{"architecture":"amd64","os":"linux","created":"2024-01-01T00:00:00Z","history":[{{"x":1}}],

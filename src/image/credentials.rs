@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named() {
+    fn unusable_entries_are_reported() {
         let refused = |registry| lookup(CONFIG.as_bytes(), registry).unwrap_err().to_string();
         assert!(refused("identity.example").contains("`identity.example` has an identity token"));
         assert!(refused("broken.example").contains("base64"));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn debug_output_redacts_secrets() {
         let shown = format!("{:?} {:?}", basic("me", "hidden"), Auth::Bearer("hidden".to_owned()));
         assert!(!shown.contains("hidden"), "{shown}");
     }

@@ -46,14 +46,14 @@ impl Digest {
 
     /// Parses 64 hex digits without the algorithm prefix.
     pub fn from_hex(hex: &str) -> Result<Self, DigestError> {
-        let refuse = || DigestError::Hex(hex.to_owned());
+        let invalid = || DigestError::Hex(hex.to_owned());
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Ok(byte - b'0'),
             b'a'..=b'f' => Ok(byte - b'a' + 10),
-            _ => Err(refuse()),
+            _ => Err(invalid()),
         };
         if hex.len() != 64 {
-            return Err(refuse());
+            return Err(invalid());
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
@@ -102,13 +102,13 @@ impl fmt::Debug for Digest {
 }
 
 /// A reader that hashes and counts the bytes read through it.
-pub(crate) struct Hashing<R> {
+pub(crate) struct HashingReader<R> {
     reader: R,
     hash: Sha256,
     bytes: u64,
 }
 
-impl<R: Read> Hashing<R> {
+impl<R: Read> HashingReader<R> {
     pub(crate) fn new(reader: R) -> Self {
         Self { reader, hash: Sha256::new(), bytes: 0 }
     }
@@ -133,7 +133,7 @@ impl<R: Read> Hashing<R> {
     }
 }
 
-impl<R: Read> Read for Hashing<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.reader.read(buffer)?;
         self.hash.update(&buffer[..read]);
@@ -149,16 +149,16 @@ mod tests {
     const EMPTY: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
     #[test]
-    fn a_digest_reads_back_as_it_was_written() {
+    fn digest_round_trips() {
         assert_eq!(Digest::of(b"").to_string(), EMPTY);
         assert_eq!(EMPTY.parse::<Digest>().unwrap(), Digest::of(b""));
-        let mut hashing = Hashing::new(&b""[..]);
+        let mut hashing = HashingReader::new(&b""[..]);
         io::copy(&mut hashing, &mut io::sink()).unwrap();
         assert_eq!(hashing.digest().to_string(), EMPTY);
     }
 
     #[test]
-    fn what_is_not_a_sha256_digest_is_refused_by_its_fault() {
+    fn invalid_digests_give_specific_errors() {
         assert_eq!("abc".parse::<Digest>(), Err(DigestError::NoAlgorithm("abc".into())));
         assert_eq!("sha512:aa".parse::<Digest>(), Err(DigestError::Algorithm("sha512".into())));
         assert_eq!("sha256:AA".parse::<Digest>(), Err(DigestError::Hex("AA".into())));

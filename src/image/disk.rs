@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use stead_sys::fs::{hold, write_atomic};
+use stead_sys::fs::{try_lock_file, write_atomic};
 use stead_sys::remove_tree;
 
 use super::catalog::{Layer, Record, Target};
@@ -50,7 +50,7 @@ pub(crate) struct Contents {
     pub(crate) records: Vec<Arc<Record>>,
     pub(crate) names: BTreeMap<String, Target>,
     /// Intact layers that no image references.
-    pub(crate) loose: Vec<Layer>,
+    pub(crate) unreferenced: Vec<Layer>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -94,26 +94,27 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ImageE
     move |source| ImageError::Store { action, path, source }
 }
 
-fn make_dir(path: &Path, mode: u32) -> Result<(), ImageError> {
-    let made = DirBuilder::new().recursive(true).mode(mode).create(path);
+fn create_dir(path: &Path, mode: u32) -> Result<(), ImageError> {
+    let created = DirBuilder::new().recursive(true).mode(mode).create(path);
     // The directory may have existed already, or the umask may have changed its mode.
-    made.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
-        .map_err(failed("make", path))
+    created
+        .and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
+        .map_err(failed("create", path))
 }
 
 impl Disk {
     /// Opens or creates the store. Fails if another process has it open.
     pub(crate) fn open(root: &Path) -> Result<Self, ImageError> {
         if let Some(parent) = root.parent() {
-            fs::create_dir_all(parent).map_err(failed("make", parent))?;
+            fs::create_dir_all(parent).map_err(failed("create", parent))?;
         }
-        make_dir(root, 0o700)?;
+        create_dir(root, 0o700)?;
         for name in ["images", "layers", "tmp"] {
-            make_dir(&root.join(name), 0o700)?;
+            create_dir(&root.join(name), 0o700)?;
         }
-        make_dir(&root.join("empty"), 0o755)?;
+        create_dir(&root.join("empty"), 0o755)?;
         let path = root.join("lock");
-        let lock = hold(&path).map_err(failed("lock", &path))?;
+        let lock = try_lock_file(&path).map_err(failed("lock", &path))?;
         let lock = lock.ok_or_else(|| ImageError::Locked { path: root.to_owned() })?;
         Ok(Self { root: root.to_owned(), _lock: lock })
     }
@@ -139,15 +140,15 @@ impl Disk {
     pub(crate) fn load(&self) -> Result<Contents, ImageError> {
         let mut contents = Contents::default();
         let mut on_disk = self.layers_on_disk()?;
-        for path in listed(&self.root.join("images"))? {
+        for path in list_dir(&self.root.join("images"))? {
             match read_record(&path) {
                 Ok(record)
                     if record.layers.iter().all(|layer| on_disk.contains_key(&layer.diff_id)) =>
                 {
                     contents.records.push(Arc::new(record));
                 }
-                Ok(_) => Self::put_aside(&path, "a layer of the image is missing")?,
-                Err(error) => Self::put_aside(&path, &error.to_string())?,
+                Ok(_) => Self::drop_damaged_image(&path, "a layer of the image is missing")?,
+                Err(error) => Self::drop_damaged_image(&path, &error.to_string())?,
             }
         }
         for layer in contents.records.iter().flat_map(|record| &record.layers) {
@@ -160,7 +161,9 @@ impl Disk {
         let same_boot = self.is_same_boot();
         for (diff_id, path) in on_disk {
             match read_json::<LayerFile>(&path.join("layer.json")) {
-                Ok(file) if same_boot => contents.loose.push(Layer { diff_id, size: file.size }),
+                Ok(file) if same_boot => {
+                    contents.unreferenced.push(Layer { diff_id, size: file.size });
+                }
                 Ok(_) | Err(_) => drop(self.discard(&path)?),
             }
         }
@@ -169,12 +172,15 @@ impl Disk {
     }
 
     fn layers_on_disk(&self) -> Result<BTreeMap<Digest, PathBuf>, ImageError> {
-        let paths = listed(&self.root.join("layers"))?;
-        Ok(paths.into_iter().filter_map(|path| Some((digest_of_name(&path)?, path))).collect())
+        let paths = list_dir(&self.root.join("layers"))?;
+        Ok(paths
+            .into_iter()
+            .filter_map(|path| Some((digest_from_file_name(&path)?, path)))
+            .collect())
     }
 
-    fn put_aside(path: &Path, why: &str) -> Result<(), ImageError> {
-        tracing::warn!(path = %path.display(), why, "dropping damaged image from the store");
+    fn drop_damaged_image(path: &Path, reason: &str) -> Result<(), ImageError> {
+        tracing::warn!(path = %path.display(), reason, "dropping damaged image from the store");
         fs::remove_file(path).map_err(failed("remove", path))
     }
 
@@ -191,7 +197,7 @@ impl Disk {
     }
 
     fn is_same_boot(&self) -> bool {
-        fs::read_to_string(self.root.join("boot")).is_ok_and(|boot| boot == this_boot())
+        fs::read_to_string(self.root.join("boot")).is_ok_and(|boot| boot == current_boot_id())
     }
 
     fn write_boot(&self) -> Result<(), ImageError> {
@@ -199,7 +205,7 @@ impl Disk {
         if self.is_same_boot() {
             return Ok(());
         }
-        write_atomic(&path, this_boot().as_bytes(), 0o600).map_err(failed("write", &path))
+        write_atomic(&path, current_boot_id().as_bytes(), 0o600).map_err(failed("write", &path))
     }
 
     /// Removes the given paths in `tmp`. May block for a long time.
@@ -215,13 +221,13 @@ impl Disk {
 
     /// Lists the paths that a previous process left in `tmp`.
     pub(crate) fn leftovers(&self) -> Result<Vec<PathBuf>, ImageError> {
-        listed(&self.tmp())
+        list_dir(&self.tmp())
     }
 
     /// Creates an empty temporary directory.
     pub(crate) fn scratch(&self) -> Result<Scratch, ImageError> {
         let path = self.tmp().join(stead_sys::ids::uuid());
-        make_dir(&path, 0o700)?;
+        create_dir(&path, 0o700)?;
         Ok(Scratch { path })
     }
 
@@ -252,7 +258,7 @@ impl Disk {
         let to = self.root.join("layers").join(layer.diff_id.hex());
         match fs::rename(&from, &to) {
             Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => {
-                Err(failed("make", &to)(error))
+                Err(failed("create", &to)(error))
             }
             Ok(()) | Err(_) => Ok(()),
         }
@@ -294,22 +300,22 @@ pub(crate) struct Staged {
 impl Staged {
     pub(crate) fn new(scratch: Scratch) -> Result<Self, ImageError> {
         let (layer, discard) = (scratch.path.join("layer"), scratch.path.join("discard"));
-        make_dir(&layer, 0o700)?;
+        create_dir(&layer, 0o700)?;
         let root = layer.join("diff");
-        make_dir(&root, 0o755)?;
-        make_dir(&discard, 0o700)?;
+        create_dir(&root, 0o755)?;
+        create_dir(&discard, 0o700)?;
         let open = |path: &Path| File::open(path).map_err(failed("open", path));
         Ok(Self { root: open(&root)?, discard: open(&discard)?, scratch })
     }
 }
 
-fn listed(path: &Path) -> Result<Vec<PathBuf>, ImageError> {
+fn list_dir(path: &Path) -> Result<Vec<PathBuf>, ImageError> {
     fs::read_dir(path)
         .and_then(|entries| entries.map(|entry| entry.map(|entry| entry.path())).collect())
         .map_err(failed("read", path))
 }
 
-fn digest_of_name(path: &Path) -> Option<Digest> {
+fn digest_from_file_name(path: &Path) -> Option<Digest> {
     Digest::from_hex(path.file_name()?.to_str()?).ok()
 }
 
@@ -318,17 +324,14 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> io::Result<T> {
 }
 
 fn to_json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value)
-        .expect("store records have string keys and always serialize")
+    serde_json::to_vec(value).expect("store records have string keys and always serialize")
 }
 
 fn read_record(path: &Path) -> io::Result<Record> {
     let file: ImageFile = read_json(path)?;
     let id = path.file_stem().and_then(|stem| Digest::from_hex(stem.to_str()?).ok());
     if id != Some(Digest::of(file.config.as_bytes())) {
-        return Err(io::Error::other(
-            "the config digest does not match the file name",
-        ));
+        return Err(io::Error::other("the config digest does not match the file name"));
     }
     let config = Config::parse(file.config.as_bytes())?;
     if !config.diff_ids.iter().eq(file.layers.iter().map(|layer| &layer.diff_id)) {
@@ -339,6 +342,6 @@ fn read_record(path: &Path) -> io::Result<Record> {
     Ok(Record { id, config: Arc::new(config.image), layers, loaded })
 }
 
-fn this_boot() -> String {
+fn current_boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }

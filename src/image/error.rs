@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::digest::Digest;
 use super::layers::LayerError;
@@ -74,37 +74,41 @@ pub enum ImageError {
 
 impl ImageError {
     /// Classifies the error for the caller.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Registry { source, .. } => match source {
-                RegistryError::NotFound { .. } => Kind::NotFound,
-                RegistryError::Unauthorized { .. } => Kind::Denied,
-                RegistryError::Unreachable { .. } | RegistryError::Tls { .. } => Kind::Unavailable,
-                RegistryError::Busy { .. } => Kind::Busy,
+                RegistryError::NotFound { .. } => ErrorKind::NotFound,
+                RegistryError::Unauthorized { .. } => ErrorKind::Denied,
+                RegistryError::Unreachable { .. } | RegistryError::Tls { .. } => {
+                    ErrorKind::Unavailable
+                }
+                RegistryError::Busy { .. } => ErrorKind::Busy,
                 RegistryError::Digest { .. }
                 | RegistryError::Answer { .. }
-                | RegistryError::TooLong { .. } => Kind::Invalid,
-                RegistryError::Credentials { .. } | RegistryError::File { .. } => Kind::Invalid,
-                RegistryError::Client(_) => Kind::Internal,
+                | RegistryError::TooLong { .. } => ErrorKind::Invalid,
+                RegistryError::Credentials { .. } | RegistryError::File { .. } => {
+                    ErrorKind::Invalid
+                }
+                RegistryError::Client(_) => ErrorKind::Internal,
             },
             Self::Local {
                 source: LocalError::Open(..) | LocalError::NoSuchImage { .. }, ..
-            } => Kind::NotFound,
+            } => ErrorKind::NotFound,
             Self::Layer { source, .. } => match &**source {
-                LayerError::Store(_) => Kind::Internal,
-                LayerError::Entry { source, .. } if source.is_ours() => Kind::Internal,
-                LayerError::Blob(_) => Kind::Unavailable,
-                _ => Kind::Invalid,
+                LayerError::Store(_) => ErrorKind::Internal,
+                LayerError::Entry { source, .. } if source.is_host_error() => ErrorKind::Internal,
+                LayerError::Blob(_) => ErrorKind::Unavailable,
+                _ => ErrorKind::Invalid,
             },
             Self::Local { .. }
             | Self::Manifest { .. }
             | Self::Config { .. }
             | Self::System { .. }
-            | Self::TooLong { .. } => Kind::Invalid,
-            Self::NotPresent { .. } => Kind::NotFound,
-            Self::InUse { .. } | Self::Locked { .. } => Kind::Conflict,
-            Self::Stopped { .. } | Self::NoRoom { .. } => Kind::Unavailable,
-            Self::Store { .. } => Kind::Internal,
+            | Self::TooLong { .. } => ErrorKind::Invalid,
+            Self::NotPresent { .. } => ErrorKind::NotFound,
+            Self::InUse { .. } | Self::Locked { .. } => ErrorKind::Conflict,
+            Self::Stopped { .. } | Self::NoRoom { .. } => ErrorKind::Unavailable,
+            Self::Store { .. } => ErrorKind::Internal,
         }
     }
 }

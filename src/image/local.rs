@@ -14,11 +14,11 @@ use stead_sys::fs::open_beneath;
 
 use super::digest::Digest;
 use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
-use super::upload::nameless;
+use super::upload::create_tmpfile;
 use crate::tar::{Entries, Kind, TarError};
 
 /// Maximum size of a manifest or config, in bytes.
-pub(crate) const MAX_JSON: u64 = 8 << 20;
+pub(crate) const MAX_JSON_BYTES: u64 = 8 << 20;
 
 /// Maximum number of files in an image archive.
 const MAX_FILES: usize = 100_000;
@@ -43,7 +43,7 @@ pub enum LocalError {
     Missing(String),
     #[error("failed to read `{0}`")]
     Read(String, #[source] io::Error),
-    #[error("`{0}` is larger than {MAX_JSON} bytes")]
+    #[error("`{0}` is larger than {MAX_JSON_BYTES} bytes")]
     TooLong(String),
     #[error("invalid JSON in `{0}`")]
     Json(String, #[source] serde_json::Error),
@@ -61,17 +61,17 @@ pub enum LocalError {
 
 /// A byte range of a file.
 #[derive(Debug, Clone)]
-pub(crate) struct Piece {
+pub(crate) struct FileRange {
     file: Arc<File>,
     offset: u64,
     pub(crate) length: u64,
 }
 
-impl Read for Piece {
+impl Read for FileRange {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.length).unwrap_or(usize::MAX).min(buffer.len());
-        let read = self.file.read_at(&mut buffer[..most], self.offset)?;
-        if read == 0 && most > 0 {
+        let max_bytes = usize::try_from(self.length).unwrap_or(usize::MAX).min(buffer.len());
+        let read = self.file.read_at(&mut buffer[..max_bytes], self.offset)?;
+        if read == 0 && max_bytes > 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.offset += read as u64;
@@ -82,18 +82,18 @@ impl Read for Piece {
 
 /// An image found in local files. Its layers are not verified yet.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct LocalImage {
     /// Names recorded for the image: full references or bare tags.
     pub(crate) names: Vec<String>,
     pub(crate) manifest: Option<Digest>,
     pub(crate) config: Vec<u8>,
     /// Base layer first, each with the blob digest from the manifest, if there is one.
-    pub(crate) layers: Vec<(Option<Digest>, Piece)>,
+    pub(crate) layers: Vec<(Option<Digest>, FileRange)>,
 }
 
 /// A directory or tar archive that contains images.
 #[derive(Debug)]
-pub(crate) enum Tree {
+pub(crate) enum ArchiveSource {
     Directory(File),
     Archive { file: Arc<File>, index: BTreeMap<Vec<u8>, Member> },
 }
@@ -107,7 +107,7 @@ pub(crate) enum Member {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct DockerManifestEntry {
     config: String,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
@@ -115,10 +115,10 @@ struct Saved {
     layers: Option<Vec<String>>,
 }
 
-impl Tree {
+impl ArchiveSource {
     /// Opens a layout directory or a tar archive. A compressed archive is first decompressed into
     /// the directory `scratch`, up to `max_bytes`. Blocking.
-    pub(crate) fn open(path: &Path, scratch: &Path, most: u64) -> Result<Self, LocalError> {
+    pub(crate) fn open(path: &Path, scratch: &Path, max_bytes: u64) -> Result<Self, LocalError> {
         let open = |error| LocalError::Open(path.to_owned(), error);
         let metadata = std::fs::metadata(path).map_err(open)?;
         if metadata.is_dir() {
@@ -127,13 +127,17 @@ impl Tree {
         if !metadata.is_file() {
             return Err(open(io::Error::other("neither a file nor a directory")));
         }
-        Self::archive(File::open(path).map_err(open)?, scratch, most)
+        Self::archive(File::open(path).map_err(open)?, scratch, max_bytes)
     }
 
     /// Like [`Self::open`], for an archive that is already open.
-    pub(crate) fn archive(mut file: File, scratch: &Path, most: u64) -> Result<Self, LocalError> {
+    pub(crate) fn archive(
+        mut file: File,
+        scratch: &Path,
+        max_bytes: u64,
+    ) -> Result<Self, LocalError> {
         file.seek(SeekFrom::Start(0)).map_err(LocalError::Unpack)?;
-        if let Some(plain) = decompressed(&file, scratch, most).map_err(LocalError::Unpack)? {
+        if let Some(plain) = decompress(&file, scratch, max_bytes).map_err(LocalError::Unpack)? {
             file = plain;
         }
         let index = index(&file)?;
@@ -141,11 +145,11 @@ impl Tree {
     }
 
     /// Returns all images for `platform`.
-    pub(crate) fn images(&self, platform: &Platform) -> Result<Vec<Found>, LocalError> {
+    pub(crate) fn images(&self, platform: &Platform) -> Result<Vec<LocalImage>, LocalError> {
         // Recent versions of `docker save` write both formats. Prefer Docker's, which has the full
         // names.
-        if self.piece("manifest.json").is_ok() {
-            return self.saved()?.iter().map(|saved| self.read_saved(saved)).collect();
+        if self.file_range("manifest.json").is_ok() {
+            return self.saved()?.iter().map(|saved| self.read_docker_image(saved)).collect();
         }
         let index = self.index_json()?;
         let mut groups: BTreeMap<Option<&str>, Vec<Descriptor>> = BTreeMap::new();
@@ -160,23 +164,23 @@ impl Tree {
         &self,
         tag: Option<&str>,
         platform: &Platform,
-    ) -> Result<Found, LocalError> {
+    ) -> Result<LocalImage, LocalError> {
         let index = self.index_json()?;
-        let is_called = |entry: &&Descriptor| {
+        let has_name = |entry: &&Descriptor| {
             let names = [REF_NAME, CONTAINERD_NAME]
                 .map(|key| entry.annotations.get(key).map(String::as_str));
             tag.is_none() || names.contains(&tag)
         };
-        let called: Vec<Descriptor> = index.iter().filter(is_called).cloned().collect();
+        let matching: Vec<Descriptor> = index.iter().filter(has_name).cloned().collect();
         let mut names: Vec<&str> = index.iter().filter_map(name_of).collect();
         names.sort_unstable();
         names.dedup();
         match tag {
-            Some(tag) if called.is_empty() => {
-                Err(LocalError::NoSuchImage { wanted: tag.to_owned(), found: listed(&names) })
+            Some(tag) if matching.is_empty() => {
+                Err(LocalError::NoSuchImage { wanted: tag.to_owned(), found: format_names(&names) })
             }
-            None if names.len() > 1 => Err(LocalError::Several(listed(&names))),
-            Some(_) | None => self.read_oci(&called, platform),
+            None if names.len() > 1 => Err(LocalError::Several(format_names(&names))),
+            Some(_) | None => self.read_oci(&matching, platform),
         }
     }
 
@@ -186,8 +190,8 @@ impl Tree {
         &self,
         name: Option<&str>,
         platform: &Platform,
-    ) -> Result<Found, LocalError> {
-        if self.piece("manifest.json").is_err() {
+    ) -> Result<LocalImage, LocalError> {
+        if self.file_range("manifest.json").is_err() {
             return self.oci_image(name, platform);
         }
         let saved = self.saved()?;
@@ -196,22 +200,22 @@ impl Tree {
             .flat_map(|saved| saved.repo_tags.iter().flatten())
             .map(String::as_str)
             .collect();
-        let is_called = |saved: &&Saved| match name {
+        let has_name = |saved: &&DockerManifestEntry| match name {
             None => true,
             Some(name) => saved.repo_tags.iter().flatten().any(|tag| same_name(tag, name)),
         };
-        let mut called = saved.iter().filter(is_called);
-        match (called.next(), called.next()) {
-            (Some(saved), None) => self.read_saved(saved),
-            (Some(_), Some(_)) => Err(LocalError::Several(listed(&names))),
+        let mut matching = saved.iter().filter(has_name);
+        match (matching.next(), matching.next()) {
+            (Some(saved), None) => self.read_docker_image(saved),
+            (Some(_), Some(_)) => Err(LocalError::Several(format_names(&names))),
             (None, _) => Err(LocalError::NoSuchImage {
                 wanted: name.unwrap_or("any").to_owned(),
-                found: listed(&names),
+                found: format_names(&names),
             }),
         }
     }
 
-    fn piece(&self, path: &str) -> Result<Piece, LocalError> {
+    fn file_range(&self, path: &str) -> Result<FileRange, LocalError> {
         match self {
             Self::Directory(dir) => {
                 let read = |error| LocalError::Read(path.to_owned(), error);
@@ -229,16 +233,16 @@ impl Tree {
                 if !metadata.is_file() {
                     return Err(read(io::Error::other("not a file")));
                 }
-                Ok(Piece { file: Arc::new(file), offset: 0, length: metadata.len() })
+                Ok(FileRange { file: Arc::new(file), offset: 0, length: metadata.len() })
             }
             Self::Archive { file, index } => {
-                let mut name = normal(path.as_bytes());
+                let mut name = normalize_path(path.as_bytes());
                 // Older archives link layers to each other. The hop limit guards against link
                 // loops.
                 for _ in 0..4 {
                     match index.get(&name) {
                         Some(Member::Data { offset, length }) => {
-                            return Ok(Piece {
+                            return Ok(FileRange {
                                 file: Arc::clone(file),
                                 offset: *offset,
                                 length: *length,
@@ -254,12 +258,14 @@ impl Tree {
     }
 
     fn bytes(&self, path: &str) -> Result<Vec<u8>, LocalError> {
-        let mut piece = self.piece(path)?;
-        if piece.length > MAX_JSON {
+        let mut file_range = self.file_range(path)?;
+        if file_range.length > MAX_JSON_BYTES {
             return Err(LocalError::TooLong(path.to_owned()));
         }
         let mut bytes = Vec::new();
-        piece.read_to_end(&mut bytes).map_err(|error| LocalError::Read(path.to_owned(), error))?;
+        file_range
+            .read_to_end(&mut bytes)
+            .map_err(|error| LocalError::Read(path.to_owned(), error))?;
         Ok(bytes)
     }
 
@@ -286,7 +292,11 @@ impl Tree {
     }
 
     /// Reads the image for `platform` from index entries that share one name.
-    fn read_oci(&self, entries: &[Descriptor], platform: &Platform) -> Result<Found, LocalError> {
+    fn read_oci(
+        &self,
+        entries: &[Descriptor],
+        platform: &Platform,
+    ) -> Result<LocalImage, LocalError> {
         let mut chosen = platform.choose(entries)?.clone();
         // A bare tag is not usable as an image name in the store.
         let names = name_of(&chosen)
@@ -305,9 +315,11 @@ impl Tree {
         };
         let layers = layers
             .iter()
-            .map(|layer| Ok((Some(layer.digest), self.piece(&Self::blob_path(&layer.digest))?)))
+            .map(|layer| {
+                Ok((Some(layer.digest), self.file_range(&Self::blob_path(&layer.digest))?))
+            })
             .collect::<Result<_, LocalError>>()?;
-        Ok(Found {
+        Ok(LocalImage {
             names,
             manifest: Some(chosen.digest),
             config: self.blob(&config.digest)?,
@@ -315,20 +327,20 @@ impl Tree {
         })
     }
 
-    fn saved(&self) -> Result<Vec<Saved>, LocalError> {
+    fn saved(&self) -> Result<Vec<DockerManifestEntry>, LocalError> {
         let path = "manifest.json";
         let bytes = self.bytes(path)?;
         serde_json::from_slice(&bytes).map_err(|error| LocalError::Json(path.to_owned(), error))
     }
 
-    fn read_saved(&self, saved: &Saved) -> Result<Found, LocalError> {
+    fn read_docker_image(&self, saved: &DockerManifestEntry) -> Result<LocalImage, LocalError> {
         let layers = saved.layers.iter().flatten();
-        Ok(Found {
+        Ok(LocalImage {
             names: saved.repo_tags.clone().unwrap_or_default(),
             manifest: None,
             config: self.bytes(&saved.config)?,
             layers: layers
-                .map(|path| Ok((None, self.piece(path)?)))
+                .map(|path| Ok((None, self.file_range(path)?)))
                 .collect::<Result<_, LocalError>>()?,
         })
     }
@@ -348,13 +360,13 @@ fn same_name(a: &str, b: &str) -> bool {
     a == b || matches!((a.parse::<Reference>(), b.parse::<Reference>()), (Ok(a), Ok(b)) if a == b)
 }
 
-fn listed(names: &[&str]) -> String {
+fn format_names(names: &[&str]) -> String {
     if names.is_empty() { "no named images".to_owned() } else { names.join(", ") }
 }
 
 /// Normalizes an archive path lexically: drops `.` and empty components, and resolves `..` without
 /// going above the root.
-fn normal(path: &[u8]) -> Vec<u8> {
+fn normalize_path(path: &[u8]) -> Vec<u8> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|byte| *byte == b'/') {
         match part {
@@ -369,12 +381,12 @@ fn normal(path: &[u8]) -> Vec<u8> {
 fn index(file: &File) -> Result<BTreeMap<Vec<u8>, Member>, LocalError> {
     let mut index = BTreeMap::new();
     let mut file = file;
-    let unread = |error| LocalError::Tar(TarError::Read(error));
-    file.seek(SeekFrom::Start(0)).map_err(unread)?;
-    let size = file.metadata().map_err(unread)?.len();
+    let read_error = |error| LocalError::Tar(TarError::Read(error));
+    file.seek(SeekFrom::Start(0)).map_err(read_error)?;
+    let size = file.metadata().map_err(read_error)?.len();
     let mut entries = Entries::seeking(file);
     while let Some(entry) = entries.next().map_err(LocalError::Tar)? {
-        let name = normal(&entry.path);
+        let name = normalize_path(&entry.path);
         let member = match entry.kind {
             Kind::File if entry.map.is_none() => {
                 // Seeking past the end succeeds, so truncation would otherwise be mistaken for the
@@ -389,9 +401,9 @@ fn index(file: &File) -> Result<BTreeMap<Vec<u8>, Member>, LocalError> {
                     .iter()
                     .rposition(|byte| *byte == b'/')
                     .map_or(&[][..], |slash| &name[..slash]);
-                Member::Link(normal(&[parent, b"/", &entry.link].concat()))
+                Member::Link(normalize_path(&[parent, b"/", &entry.link].concat()))
             }
-            Kind::HardLink => Member::Link(normal(&entry.link)),
+            Kind::HardLink => Member::Link(normalize_path(&entry.link)),
             _ => continue,
         };
         if index.len() >= MAX_FILES {
@@ -403,7 +415,7 @@ fn index(file: &File) -> Result<BTreeMap<Vec<u8>, Member>, LocalError> {
 }
 
 /// Decompresses an archive into an unlinked temporary file. Returns `None` if it is not compressed.
-fn decompressed(file: &File, scratch: &Path, most: u64) -> io::Result<Option<File>> {
+fn decompress(file: &File, scratch: &Path, max_bytes: u64) -> io::Result<Option<File>> {
     let mut magic = [0; 4];
     let read = file.read_at(&mut magic, 0)?;
     let mut reader: Box<dyn Read + '_> = match magic[..read] {
@@ -411,10 +423,10 @@ fn decompressed(file: &File, scratch: &Path, most: u64) -> io::Result<Option<Fil
         [0x28, 0xb5, 0x2f, 0xfd] => Box::new(zstd::stream::read::Decoder::new(file)?),
         _ => return Ok(None),
     };
-    let mut plain = nameless(scratch)?;
-    let copied = io::copy(&mut reader.by_ref().take(most), &mut plain)?;
-    if copied == most && reader.read(&mut [0])? > 0 {
-        return Err(io::Error::other(format!("unpacks to more than {most} bytes")));
+    let mut plain = create_tmpfile(scratch)?;
+    let copied = io::copy(&mut reader.by_ref().take(max_bytes), &mut plain)?;
+    if copied == max_bytes && reader.read(&mut [0])? > 0 {
+        return Err(io::Error::other(format!("unpacks to more than {max_bytes} bytes")));
     }
     plain.flush()?;
     Ok(Some(plain))

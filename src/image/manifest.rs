@@ -11,7 +11,8 @@ pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.ma
 pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 
 /// Media types for the `Accept` header of a manifest request.
-pub(crate) const ACCEPTED: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
+pub(crate) const ACCEPTED_MEDIA_TYPES: [&str; 4] =
+    [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
 
 /// Maximum number of layers in an image. No builder produces more.
 const MAX_LAYERS: usize = 127;
@@ -165,7 +166,7 @@ impl Platform {
 
     /// Scores an image built for `other` on this platform. Higher is better; `None` means
     /// incompatible.
-    fn fitness(&self, other: &Self) -> Option<u8> {
+    fn match_score(&self, other: &Self) -> Option<u8> {
         if other.os != self.os || other.architecture != self.architecture {
             return None;
         }
@@ -191,27 +192,27 @@ impl Platform {
     ) -> Result<&'a Descriptor, ManifestError> {
         let mut best: Option<(u8, &Descriptor)> = None;
         for entry in entries {
-            let fitness = match &entry.platform {
-                Some(platform) => self.fitness(platform),
+            let match_score = match &entry.platform {
+                Some(platform) => self.match_score(platform),
                 // Single-platform layouts often omit the platform.
                 None => Some(1),
             };
-            if let Some(fitness) =
-                fitness.filter(|fitness| best.is_none_or(|(other, _)| *fitness > other))
+            if let Some(match_score) =
+                match_score.filter(|match_score| best.is_none_or(|(other, _)| *match_score > other))
             {
-                best = Some((fitness, entry));
+                best = Some((match_score, entry));
             }
         }
         best.map(|(_, entry)| entry).ok_or_else(|| ManifestError::Platform {
             wanted: self.to_string(),
-            found: listed(entries),
+            found: format_platforms(entries),
         })
     }
 }
 
 /// Formats the platforms of an index for an error message. Omits attestations, which builders add
 /// as `unknown/unknown`.
-fn listed(entries: &[Descriptor]) -> String {
+fn format_platforms(entries: &[Descriptor]) -> String {
     let mut found: Vec<String> = entries
         .iter()
         .filter_map(|entry| entry.platform.as_ref())
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_platform_that_runs_best_is_chosen() {
+    fn best_matching_platform_is_chosen() {
         let index = [
             entry("unknown", "unknown", None),
             entry("windows", "amd64", None),
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_platform_reads_back_as_it_was_written() {
+    fn platform_round_trips() {
         for text in ["linux/amd64", "linux/arm/v7"] {
             assert_eq!(text.parse::<Platform>().unwrap().to_string(), text);
         }
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_image_is_refused_by_its_fault() {
+    fn invalid_manifests_give_specific_errors() {
         let digest = Digest::of(b"x");
         let refused = |text: String| Manifest::parse(text.as_bytes()).unwrap_err().to_string();
         assert!(refused("<html>".into()).contains("invalid manifest JSON"));
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shape_decides_where_the_media_type_is_left_out() {
+    fn type_is_inferred_without_a_media_type() {
         let digest = Digest::of(b"x");
         let image =
             format!(r#"{{"schemaVersion":2,"config":{{"digest":"{digest}","annotations":null}}}}"#);

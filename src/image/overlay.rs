@@ -16,7 +16,7 @@ use nix::mount::{MntFlags, MsFlags, umount2};
 use nix::sys::stat::Mode;
 
 /// Maximum length of the mount options: one page, minus the terminating NUL.
-const MAX_OPTIONS: usize = 4095;
+const MAX_OPTIONS_BYTES: usize = 4095;
 
 /// Failure to mount or unmount an overlay.
 #[derive(Debug, thiserror::Error)]
@@ -70,10 +70,14 @@ pub fn mount(
     let opened =
         layers.iter().map(|layer| directory(layer)).collect::<Result<Vec<OwnedFd>, _>>()?;
     // `lowerdir` lists the topmost layer first.
-    let lower: Vec<String> = opened.iter().rev().map(name).collect();
-    let options =
-        format!("lowerdir={},upperdir={},workdir={}", lower.join(":"), name(&upper), name(&work));
-    if options.len() > MAX_OPTIONS {
+    let lower: Vec<String> = opened.iter().rev().map(proc_fd_path).collect();
+    let options = format!(
+        "lowerdir={},upperdir={},workdir={}",
+        lower.join(":"),
+        proc_fd_path(&upper),
+        proc_fd_path(&work)
+    );
+    if options.len() > MAX_OPTIONS_BYTES {
         return Err(OverlayError::TooMany { target: target.to_owned(), layers: layers.len() });
     }
     let (none, options) = (MsFlags::empty(), Some(options.as_str()));
@@ -102,6 +106,6 @@ fn directory(path: &Path) -> Result<OwnedFd, OverlayError> {
         .map_err(|errno| OverlayError::Directory { path: path.to_owned(), source: errno.into() })
 }
 
-fn name(directory: &OwnedFd) -> String {
+fn proc_fd_path(directory: &OwnedFd) -> String {
     format!("/proc/self/fd/{}", directory.as_raw_fd())
 }

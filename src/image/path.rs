@@ -10,7 +10,7 @@ const OPAQUE: &[u8] = b".wh..wh..opq";
 
 /// Meaning of a path in a layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place<'a> {
+pub(crate) enum EntryPath<'a> {
     /// The layer's root itself.
     Root,
     /// `name` in the directory `parent`, which is relative and may be empty.
@@ -25,7 +25,7 @@ pub(crate) enum Place<'a> {
 
 /// Reason a path cannot be unpacked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum PathFault {
+pub enum PathError {
     #[error("path escapes the image with `..`")]
     Escape,
     #[error("path contains a NUL byte")]
@@ -40,34 +40,34 @@ pub enum PathFault {
 
 /// Splits a path into components. A leading `/` means the layer's root, as in other tar readers.
 /// `..` is rejected instead of resolved, because no legitimate image contains it.
-fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathFault> {
+fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathError> {
     if path.is_empty() {
-        return Err(PathFault::Empty);
+        return Err(PathError::Empty);
     }
     if path.len() > 4095 {
-        return Err(PathFault::Long);
+        return Err(PathError::Long);
     }
     if path.contains(&0) {
-        return Err(PathFault::Zero);
+        return Err(PathError::Zero);
     }
     let parts = path.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b"."));
     parts
         .map(
-            |part| if part == b".." { Err(PathFault::Escape) } else { Ok(OsStr::from_bytes(part)) },
+            |part| if part == b".." { Err(PathError::Escape) } else { Ok(OsStr::from_bytes(part)) },
         )
         .collect()
 }
 
-impl<'a> Place<'a> {
+impl<'a> EntryPath<'a> {
     /// Parses the path of a layer entry.
-    pub(crate) fn of(path: &'a [u8]) -> Result<Self, PathFault> {
+    pub(crate) fn parse(path: &'a [u8]) -> Result<Self, PathError> {
         let parts = parts(path)?;
         let Some((name, parents)) = parts.split_last() else { return Ok(Self::Root) };
         if parents.iter().any(|part| part.as_bytes().starts_with(WHITEOUT)) {
             return if parents.iter().any(|part| part.as_bytes().starts_with(b".wh..wh.")) {
                 Ok(Self::Ignored)
             } else {
-                Err(PathFault::Whiteout)
+                Err(PathError::Whiteout)
             };
         }
         let parent = parents.iter().collect();
@@ -81,15 +81,15 @@ impl<'a> Place<'a> {
             return Ok(Self::Ignored);
         }
         match removed {
-            b"" | b"." | b".." => Err(PathFault::Whiteout),
+            b"" | b"." | b".." => Err(PathError::Whiteout),
             removed => Ok(Self::Whiteout { parent, name: OsStr::from_bytes(removed) }),
         }
     }
 
     /// Parses the target of a hard link, which is a path in the same layer.
-    pub(crate) fn link_target(path: &'a [u8]) -> Result<(PathBuf, &'a OsStr), PathFault> {
+    pub(crate) fn link_target(path: &'a [u8]) -> Result<(PathBuf, &'a OsStr), PathError> {
         let parts = parts(path)?;
-        let (name, parents) = parts.split_last().ok_or(PathFault::Empty)?;
+        let (name, parents) = parts.split_last().ok_or(PathError::Empty)?;
         Ok((parents.iter().collect(), name))
     }
 }
@@ -101,53 +101,54 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_means_what_the_specification_says() {
-        let entry =
-            |parent: &str, name| Ok(Place::Entry { parent: parent.into(), name: OsStr::new(name) });
-        let gone = |parent: &str, name| {
-            Ok(Place::Whiteout { parent: parent.into(), name: OsStr::new(name) })
+    fn paths_are_parsed_as_specified() {
+        let entry = |parent: &str, name| {
+            Ok(EntryPath::Entry { parent: parent.into(), name: OsStr::new(name) })
         };
-        for (path, place) in [
-            ("./", Ok(Place::Root)),
-            ("/", Ok(Place::Root)),
+        let whiteout = |parent: &str, name| {
+            Ok(EntryPath::Whiteout { parent: parent.into(), name: OsStr::new(name) })
+        };
+        for (path, entry_path) in [
+            ("./", Ok(EntryPath::Root)),
+            ("/", Ok(EntryPath::Root)),
             ("a", entry("", "a")),
             ("/etc//./passwd", entry("etc", "passwd")),
             ("dir/", entry("", "dir")),
-            ("a/.wh.b", gone("a", "b")),
-            (".wh.b", gone("", "b")),
-            (".wh....", gone("", "...")),
-            ("a/.wh..wh..opq", Ok(Place::Opaque { parent: "a".into() })),
-            (".wh..wh.plnk", Ok(Place::Ignored)),
-            (".wh..wh.plnk/1.2", Ok(Place::Ignored)),
-            ("", Err(PathFault::Empty)),
-            ("a/../b", Err(PathFault::Escape)),
-            ("..", Err(PathFault::Escape)),
-            ("a\0b", Err(PathFault::Zero)),
-            (".wh.", Err(PathFault::Whiteout)),
-            (".wh..", Err(PathFault::Whiteout)),
-            (".wh...", Err(PathFault::Whiteout)),
-            ("a/.wh.b/c", Err(PathFault::Whiteout)),
+            ("a/.wh.b", whiteout("a", "b")),
+            (".wh.b", whiteout("", "b")),
+            (".wh....", whiteout("", "...")),
+            ("a/.wh..wh..opq", Ok(EntryPath::Opaque { parent: "a".into() })),
+            (".wh..wh.plnk", Ok(EntryPath::Ignored)),
+            (".wh..wh.plnk/1.2", Ok(EntryPath::Ignored)),
+            ("", Err(PathError::Empty)),
+            ("a/../b", Err(PathError::Escape)),
+            ("..", Err(PathError::Escape)),
+            ("a\0b", Err(PathError::Zero)),
+            (".wh.", Err(PathError::Whiteout)),
+            (".wh..", Err(PathError::Whiteout)),
+            (".wh...", Err(PathError::Whiteout)),
+            ("a/.wh.b/c", Err(PathError::Whiteout)),
         ] {
-            assert_eq!(Place::of(path.as_bytes()), place, "{path}");
+            assert_eq!(EntryPath::parse(path.as_bytes()), entry_path, "{path}");
         }
-        assert_eq!(Place::of(&[b'a'; 5000]), Err(PathFault::Long));
-        assert_eq!(Place::link_target(b"/a/b"), Ok(("a".into(), OsStr::new("b"))));
-        assert_eq!(Place::link_target(b"../b"), Err(PathFault::Escape));
+        assert_eq!(EntryPath::parse(&[b'a'; 5000]), Err(PathError::Long));
+        assert_eq!(EntryPath::link_target(b"/a/b"), Ok(("a".into(), OsStr::new("b"))));
+        assert_eq!(EntryPath::link_target(b"../b"), Err(PathError::Escape));
     }
 
     proptest! {
         #[test]
-        fn no_part_of_a_place_leads_up(path in "[ab./wh]{0,30}") {
-            let place = Place::of(path.as_bytes());
-            let (parent, name) = match place {
-                Ok(Place::Entry { parent, name } | Place::Whiteout { parent, name }) => (parent, name),
-                Ok(Place::Opaque { parent }) => (parent, OsStr::new("x")),
-                Ok(Place::Root | Place::Ignored) | Err(_) => return Ok(()),
+        fn parsed_path_never_escapes_the_root(path in "[ab./wh]{0,30}") {
+            let entry_path = EntryPath::parse(path.as_bytes());
+            let (parent, name) = match entry_path {
+                Ok(EntryPath::Entry { parent, name } | EntryPath::Whiteout { parent, name }) => (parent, name),
+                Ok(EntryPath::Opaque { parent }) => (parent, OsStr::new("x")),
+                Ok(EntryPath::Root | EntryPath::Ignored) | Err(_) => return Ok(()),
             };
-            let whole = parent.join(name);
-            prop_assert!(whole.is_relative());
+            let full_path = parent.join(name);
+            prop_assert!(full_path.is_relative());
             let normal = |part| matches!(part, std::path::Component::Normal(_));
-            prop_assert!(whole.components().all(normal), "{}", whole.display());
+            prop_assert!(full_path.components().all(normal), "{}", full_path.display());
             prop_assert!(!name.as_bytes().contains(&b'/'));
         }
     }

@@ -35,7 +35,7 @@ impl Progress {
         Self(Some(Arc::new(listener)))
     }
 
-    pub(crate) fn tell(&self, event: Event) {
+    pub(crate) fn emit(&self, event: Event) {
         if let Some(listener) = &self.0 {
             listener(event);
         }

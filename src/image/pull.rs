@@ -22,39 +22,39 @@ use super::digest::Digest;
 use super::disk::Staged;
 use super::error::ImageError;
 use super::layers::{self, Expected, LayerError};
-use super::local::{Found, LocalError, MAX_JSON, Piece, Tree};
+use super::local::{ArchiveSource, FileRange, LocalError, LocalImage, MAX_JSON_BYTES};
 use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
 use super::progress::{Event, Progress};
 use super::reference::{Name, Reference};
-use super::registry::{Received, RegistryError, Remote, Told};
+use super::registry::{BlobReader, RegistryError, RemoteImage, SanitizedText};
 use super::store::{Image, Inner, Lease, Request, Store, blocking};
 
 /// Capacity, in chunks, of the channel between a download and its unpacking thread.
-const WAITING_CHUNKS: usize = 32;
+const CHUNK_CHANNEL_CAPACITY: usize = 32;
 /// Layers of one image that are requested concurrently. The store's semaphore limits the total
 /// across images.
-const LAYERS_AHEAD: usize = 3;
+const MAX_CONCURRENT_LAYERS_PER_IMAGE: usize = 3;
 
 /// Local input that contains images.
-pub(crate) enum Files {
+pub(crate) enum LocalInput {
     Path(PathBuf),
     /// An uploaded archive.
-    Received(File),
+    Uploaded(File),
 }
 
 /// The config of an image and the sources of its layers.
-struct Wanted {
+struct PullPlan {
     manifest: Option<Digest>,
     config: Vec<u8>,
     /// Base layer first.
-    layers: Vec<Source>,
+    layers: Vec<LayerSource>,
     /// Whether the image comes from `image load`.
     loaded: bool,
 }
 
-enum Source {
-    Remote(Arc<Remote>, Descriptor),
-    Local(Option<Digest>, Piece),
+enum LayerSource {
+    Remote(Arc<RemoteImage>, Descriptor),
+    Local(Option<Digest>, FileRange),
 }
 
 /// Resolves `request` at its source and pulls the image.
@@ -65,37 +65,37 @@ pub(crate) async fn pull(
 ) -> Result<(Arc<Record>, Lease), ImageError> {
     let image = request.name();
     let platform = request.platform();
-    let wanted = match &request.reference {
+    let plan = match &request.reference {
         Reference::Registry(name) => match from_registry(inner, &image, name, request).await? {
-            Answer::Unchanged(record, lease) => return Ok((record, lease)),
-            Answer::Wanted(wanted) => wanted,
+            Resolution::Unchanged(record, lease) => return Ok((record, lease)),
+            Resolution::PullPlan(plan) => plan,
         },
         Reference::Layout { path, tag } | Reference::OciArchive { path, tag } => {
             let tag = tag.clone();
-            let find = move |tree: &Tree| tree.oci_image(tag.as_deref(), &platform);
-            from_files(inner, &image, Files::Path(path.clone()), find).await?.into()
+            let find = move |tree: &ArchiveSource| tree.oci_image(tag.as_deref(), &platform);
+            from_files(inner, &image, LocalInput::Path(path.clone()), find).await?.into()
         }
         Reference::DockerArchive { path, name } => {
             let name = name.clone();
-            let find = move |tree: &Tree| tree.docker_image(name.as_deref(), &platform);
-            from_files(inner, &image, Files::Path(path.clone()), find).await?.into()
+            let find = move |tree: &ArchiveSource| tree.docker_image(name.as_deref(), &platform);
+            from_files(inner, &image, LocalInput::Path(path.clone()), find).await?.into()
         }
         Reference::Id(_) => return Err(ImageError::NotPresent { image }),
     };
-    install(inner, &image, wanted, std::slice::from_ref(&image), progress).await
+    install(inner, &image, plan, std::slice::from_ref(&image), progress).await
 }
 
 /// Loads every image in an archive or layout directory.
 pub(crate) async fn load(
     store: &Store,
-    files: Files,
+    files: LocalInput,
     name: Option<&Reference>,
     progress: &Progress,
 ) -> Result<Vec<Image>, ImageError> {
     let inner = &store.inner;
     let image = match &files {
-        Files::Path(path) => path.display().to_string(),
-        Files::Received(_) => "archive".to_owned(),
+        LocalInput::Path(path) => path.display().to_string(),
+        LocalInput::Uploaded(_) => "archive".to_owned(),
     };
     let found = from_files(inner, &image, files, |tree| tree.images(&Platform::host())).await?;
     if name.is_some() && found.len() != 1 {
@@ -108,19 +108,22 @@ pub(crate) async fn load(
             Some(name) => vec![name.clone()],
             None => found.names.iter().filter_map(|name| name.parse().ok()).collect(),
         };
-        let shown: Vec<String> = names.iter().map(Reference::to_string).collect();
-        let wanted = Wanted { loaded: true, ..found.into() };
-        let (record, lease) = install(inner, &image, wanted, &shown, progress).await?;
+        let canonical_names: Vec<String> = names.iter().map(Reference::to_string).collect();
+        let plan = PullPlan { loaded: true, ..found.into() };
+        let (record, lease) = install(inner, &image, plan, &canonical_names, progress).await?;
         let reference = names.into_iter().next().unwrap_or(Reference::Id(record.id));
         images.push(store.image(reference, &record, lease));
     }
     Ok(images)
 }
 
-impl From<Found> for Wanted {
-    fn from(found: Found) -> Self {
-        let layers =
-            found.layers.into_iter().map(|(digest, piece)| Source::Local(digest, piece)).collect();
+impl From<LocalImage> for PullPlan {
+    fn from(found: LocalImage) -> Self {
+        let layers = found
+            .layers
+            .into_iter()
+            .map(|(digest, range)| LayerSource::Local(digest, range))
+            .collect();
         Self { manifest: found.manifest, config: found.config, layers, loaded: false }
     }
 }
@@ -128,18 +131,18 @@ impl From<Found> for Wanted {
 async fn from_files<T, F>(
     inner: &Arc<Inner>,
     image: &str,
-    files: Files,
+    files: LocalInput,
     find: F,
 ) -> Result<T, ImageError>
 where
     T: Send + 'static,
-    F: FnOnce(&Tree) -> Result<T, LocalError> + Send + 'static,
+    F: FnOnce(&ArchiveSource) -> Result<T, LocalError> + Send + 'static,
 {
-    let (scratch, most, name) = (inner.disk.tmp(), inner.config.limit.bytes, image.to_owned());
+    let (scratch, max_bytes, name) = (inner.disk.tmp(), inner.config.limit.bytes, image.to_owned());
     blocking(image, move || {
         let tree = match files {
-            Files::Path(path) => Tree::open(&path, &scratch, most),
-            Files::Received(file) => Tree::archive(file, &scratch, most),
+            LocalInput::Path(path) => ArchiveSource::open(&path, &scratch, max_bytes),
+            LocalInput::Uploaded(file) => ArchiveSource::archive(file, &scratch, max_bytes),
         };
         tree.and_then(|tree| find(&tree))
             .map_err(|source| ImageError::Local { image: name, source })
@@ -147,10 +150,10 @@ where
     .await
 }
 
-enum Answer {
+enum Resolution {
     /// The stored image matches the registry's.
     Unchanged(Arc<Record>, Lease),
-    Wanted(Wanted),
+    PullPlan(PullPlan),
 }
 
 async fn from_registry(
@@ -158,34 +161,35 @@ async fn from_registry(
     image: &str,
     name: &Name,
     request: &Request,
-) -> Result<Answer, ImageError> {
-    let refused = |source: RegistryError| ImageError::Registry { image: image.to_owned(), source };
-    let unusable = |source: ManifestError| ImageError::Manifest { image: image.to_owned(), source };
-    let remote = Arc::new(inner.registries.remote(name, &request.auth).await.map_err(refused)?);
-    let bytes = manifest(&remote, name, name.digest()).await.map_err(refused)?;
+) -> Result<Resolution, ImageError> {
+    let to_error = |source: RegistryError| ImageError::Registry { image: image.to_owned(), source };
+    let manifest_error =
+        |source: ManifestError| ImageError::Manifest { image: image.to_owned(), source };
+    let remote = Arc::new(inner.registries.remote(name, &request.auth).await.map_err(to_error)?);
+    let bytes = manifest(&remote, name, name.digest()).await.map_err(to_error)?;
     let mut digest = Digest::of(&bytes);
-    let mut parsed = Manifest::parse(&bytes).map_err(unusable)?;
+    let mut parsed = Manifest::parse(&bytes).map_err(manifest_error)?;
     if let Manifest::Index(entries) = &parsed {
-        digest = request.platform().choose(entries).map_err(unusable)?.digest;
+        digest = request.platform().choose(entries).map_err(manifest_error)?.digest;
     }
-    if let Some((record, lease)) = unchanged(inner, image, &digest) {
-        return Ok(Answer::Unchanged(record, lease));
+    if let Some((record, lease)) = find_unchanged(inner, image, &digest) {
+        return Ok(Resolution::Unchanged(record, lease));
     }
     if matches!(parsed, Manifest::Index(_)) {
-        let bytes = manifest(&remote, name, Some(&digest)).await.map_err(refused)?;
-        parsed = Manifest::parse(&bytes).map_err(unusable)?;
+        let bytes = manifest(&remote, name, Some(&digest)).await.map_err(to_error)?;
+        parsed = Manifest::parse(&bytes).map_err(manifest_error)?;
     }
     let Manifest::Image { config, layers } = parsed else {
-        return Err(unusable(ManifestError::MediaType("nested index".to_owned())));
+        return Err(manifest_error(ManifestError::MediaType("nested index".to_owned())));
     };
-    let config = remote.blob(&config, MAX_JSON).await.map_err(refused)?;
+    let config = remote.blob(&config, MAX_JSON_BYTES).await.map_err(to_error)?;
     let layers =
-        layers.into_iter().map(|layer| Source::Remote(Arc::clone(&remote), layer)).collect();
-    Ok(Answer::Wanted(Wanted { manifest: Some(digest), config, layers, loaded: false }))
+        layers.into_iter().map(|layer| LayerSource::Remote(Arc::clone(&remote), layer)).collect();
+    Ok(Resolution::PullPlan(PullPlan { manifest: Some(digest), config, layers, loaded: false }))
 }
 
 async fn manifest(
-    remote: &Remote,
+    remote: &RemoteImage,
     name: &Name,
     digest: Option<&Digest>,
 ) -> Result<Vec<u8>, RegistryError> {
@@ -194,19 +198,23 @@ async fn manifest(
     match digest {
         Some(digest) if found != *digest => Err(RegistryError::Digest {
             registry: name.registry().to_owned(),
-            source: Told::mismatch(digest, &found),
+            source: SanitizedText::mismatch(digest, &found),
         }),
         Some(_) | None => Ok(bytes),
     }
 }
 
 /// Returns the stored image, already pinned, if its name still resolves to `manifest`.
-fn unchanged(inner: &Arc<Inner>, image: &str, manifest: &Digest) -> Option<(Arc<Record>, Lease)> {
+fn find_unchanged(
+    inner: &Arc<Inner>,
+    image: &str,
+    manifest: &Digest,
+) -> Option<(Arc<Record>, Lease)> {
     let is_same = |target: &&Target| target.manifest == Some(*manifest);
     let id = inner.catalog().name(image).filter(is_same)?.image;
     let lease = inner.lease(id);
     let record = inner.catalog().image(&id).map(Arc::clone)?;
-    inner.is_whole(&record).then_some((record, lease))
+    inner.is_intact(&record).then_some((record, lease))
 }
 
 /// Protects layers from garbage collection until an image references them.
@@ -225,40 +233,40 @@ impl Drop for LayerPins {
 async fn install(
     inner: &Arc<Inner>,
     image: &str,
-    wanted: Wanted,
+    plan: PullPlan,
     names: &[String],
     progress: &Progress,
 ) -> Result<(Arc<Record>, Lease), ImageError> {
-    let id = Digest::of(&wanted.config);
-    let unreadable = |source| ImageError::Config { image: image.to_owned(), digest: id, source };
-    let config = Config::parse(&wanted.config).map_err(unreadable)?;
-    let text = String::from_utf8(wanted.config)
-        .map_err(|error| unreadable(serde::de::Error::custom(error)))?;
-    check(image, &config, wanted.layers.len())?;
+    let id = Digest::of(&plan.config);
+    let config_error = |source| ImageError::Config { image: image.to_owned(), digest: id, source };
+    let config = Config::parse(&plan.config).map_err(config_error)?;
+    let text = String::from_utf8(plan.config)
+        .map_err(|error| config_error(serde::de::Error::custom(error)))?;
+    check_config(image, &config, plan.layers.len())?;
     let lease = inner.lease(id);
     inner.catalog().pin_layers(&config.diff_ids);
     let _pins = LayerPins { inner: Arc::clone(inner), diff_ids: config.diff_ids.clone() };
-    progress.tell(Event::Layers(config.diff_ids.len()));
-    futures::stream::iter(config.diff_ids.iter().copied().zip(wanted.layers))
+    progress.emit(Event::Layers(config.diff_ids.len()));
+    futures::stream::iter(config.diff_ids.iter().copied().zip(plan.layers))
         .map(|(diff_id, source)| layer(inner, image, diff_id, source, progress))
-        .buffer_unordered(LAYERS_AHEAD)
+        .buffer_unordered(MAX_CONCURRENT_LAYERS_PER_IMAGE)
         .try_for_each(|()| std::future::ready(Ok(())))
         .await?;
-    let record = Arc::new(record(inner, image, id, config, wanted.loaded)?);
-    write(inner, image, &record, text).await?;
+    let record = Arc::new(record(inner, image, id, config, plan.loaded)?);
+    write_record(inner, image, &record, text).await?;
     {
         let now = inner.now_ms();
         let mut catalog = inner.catalog();
         catalog.add_image(Arc::clone(&record), now);
         for name in names {
-            catalog.set_name(name.clone(), Target { image: id, manifest: wanted.manifest });
+            catalog.set_name(name.clone(), Target { image: id, manifest: plan.manifest });
         }
     }
     inner.save_names().await?;
     Ok((record, lease))
 }
 
-fn check(image: &str, config: &Config, layers: usize) -> Result<(), ImageError> {
+fn check_config(image: &str, config: &Config, layers: usize) -> Result<(), ImageError> {
     let os = &config.image.os;
     if !os.is_empty() && os != "linux" {
         return Err(ImageError::System { image: image.to_owned(), os: os.clone() });
@@ -298,14 +306,14 @@ fn record(
 }
 
 /// Writes the image record, after syncing any layers that are not yet durable.
-async fn write(
+async fn write_record(
     inner: &Arc<Inner>,
     image: &str,
     record: &Arc<Record>,
     config: String,
 ) -> Result<(), ImageError> {
     // Pulls of two different names may resolve to this image concurrently.
-    let _only = inner.fetch_lock(format!("image {}", record.id)).await;
+    let _guard = inner.fetch_lock(format!("image {}", record.id)).await;
     let must_sync = {
         let catalog = inner.catalog();
         if catalog.image(&record.id).is_some_and(|known| known.loaded == record.loaded) {
@@ -328,35 +336,35 @@ async fn layer(
     inner: &Arc<Inner>,
     image: &str,
     diff_id: Digest,
-    source: Source,
+    source: LayerSource,
     progress: &Progress,
 ) -> Result<(), ImageError> {
-    let _only = inner.fetch_lock(diff_id.to_string()).await;
+    let _guard = inner.fetch_lock(diff_id.to_string()).await;
     if inner.catalog().layer(&diff_id).is_some() {
-        progress.tell(Event::Present(diff_id));
+        progress.emit(Event::Present(diff_id));
         return Ok(());
     }
     let stopped = |_| ImageError::Stopped { image: image.to_owned() };
     let _slot = inner.slots.acquire().await.map_err(stopped)?;
     match source {
-        Source::Remote(remote, blob) => {
+        LayerSource::Remote(remote, blob) => {
             // Some tools omit the size.
             let length = if blob.size == 0 { u64::MAX } else { blob.size };
             let bytes = (blob.size > 0).then_some(blob.size);
-            progress.tell(Event::Started { layer: diff_id, bytes });
+            progress.emit(Event::Started { layer: diff_id, bytes });
             let expected = Expected { blob: Some((blob.digest, length)), diff_id };
-            let (sender, receiver) = mpsc::channel(WAITING_CHUNKS);
+            let (sender, receiver) = mpsc::channel(CHUNK_CHANNEL_CAPACITY);
             // Moving the sender into the future drops it on completion, which unblocks the reader.
             let sending = async move { remote.send(&blob, &sender).await };
-            let unpacking = unpack(inner, image, Received::new(receiver), expected, progress);
+            let unpacking = unpack(inner, image, BlobReader::new(receiver), expected, progress);
             let (sent, unpacked) = futures::join!(sending, unpacking);
             sent.map_err(|source| ImageError::Registry { image: image.to_owned(), source })?;
             unpacked
         }
-        Source::Local(digest, piece) => {
-            progress.tell(Event::Started { layer: diff_id, bytes: Some(piece.length) });
-            let expected = Expected { blob: digest.map(|digest| (digest, piece.length)), diff_id };
-            unpack(inner, image, piece, expected, progress).await
+        LayerSource::Local(digest, range) => {
+            progress.emit(Event::Started { layer: diff_id, bytes: Some(range.length) });
+            let expected = Expected { blob: digest.map(|digest| (digest, range.length)), diff_id };
+            unpack(inner, image, range, expected, progress).await
         }
     }
 }
@@ -369,35 +377,35 @@ async fn unpack<R: Read + Send + 'static>(
     expected: Expected,
     progress: &Progress,
 ) -> Result<(), ImageError> {
-    let (inner, name, told) = (Arc::clone(inner), image.to_owned(), progress.clone());
+    let (inner, name, reporter) = (Arc::clone(inner), image.to_owned(), progress.clone());
     blocking(image, move || {
-        let refused = |source| ImageError::Layer { image: name.clone(), layer: expected.diff_id, source: Box::new(source) };
+        let to_error = |source| ImageError::Layer { image: name.clone(), layer: expected.diff_id, source: Box::new(source) };
         let staged = Staged::new(inner.disk.scratch()?)?;
-        let clone = |file: &File| file.try_clone().map_err(LayerError::Store).map_err(refused);
+        let clone = |file: &File| file.try_clone().map_err(LayerError::Store).map_err(to_error);
         let (root, discard) = (clone(&staged.root)?, clone(&staged.discard)?);
-        let blob = Telling { reader: blob, layer: expected.diff_id, progress: told.clone() };
-        let unpacked = layers::unpack(blob, &expected, root, discard, inner.config.limit).map_err(refused)?;
+        let blob = ProgressReader { reader: blob, layer: expected.diff_id, progress: reporter.clone() };
+        let unpacked = layers::unpack(blob, &expected, root, discard, inner.config.limit).map_err(to_error)?;
         let layer = Layer { diff_id: expected.diff_id, size: unpacked.size };
         inner.disk.publish_layer(&staged, &layer)?;
         inner.catalog().add_layer(layer);
         tracing::debug!(image = %name, layer = %layer.diff_id, size = layer.size, entries = unpacked.entries, "layer unpacked");
-        told.tell(Event::Done(layer.diff_id));
+        reporter.emit(Event::Done(layer.diff_id));
         Ok(())
     })
     .await
 }
 
 /// A reader that reports the bytes read as progress events.
-struct Telling<R> {
+struct ProgressReader<R> {
     reader: R,
     layer: Digest,
     progress: Progress,
 }
 
-impl<R: Read> Read for Telling<R> {
+impl<R: Read> Read for ProgressReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.reader.read(buffer)?;
-        self.progress.tell(Event::Read { layer: self.layer, bytes: read as u64 });
+        self.progress.emit(Event::Read { layer: self.layer, bytes: read as u64 });
         Ok(read)
     }
 }

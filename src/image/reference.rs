@@ -107,51 +107,50 @@ impl Reference {
 impl FromStr for Reference {
     type Err = ReferenceError;
 
-    fn from_str(written: &str) -> Result<Self, ReferenceError> {
+    fn from_str(input: &str) -> Result<Self, ReferenceError> {
         // Nomad's Docker driver strips `https://`, so existing jobs contain it. `docker://` is
         // skopeo's syntax.
         let text = ["docker://", "https://"]
             .iter()
-            .find_map(|scheme| written.strip_prefix(scheme))
-            .unwrap_or(written);
+            .find_map(|scheme| input.strip_prefix(scheme))
+            .unwrap_or(input);
         if text.is_empty() {
             return Err(ReferenceError::Empty);
         }
         if let Some(rest) = text.strip_prefix("oci:") {
-            let (path, tag) = split_path(written, rest)?;
+            let (path, tag) = split_path(input, rest)?;
             return Ok(Self::Layout { path, tag });
         }
         if let Some(rest) = text.strip_prefix("oci-archive:") {
-            let (path, tag) = split_path(written, rest)?;
+            let (path, tag) = split_path(input, rest)?;
             return Ok(Self::OciArchive { path, tag });
         }
         if let Some(rest) = text.strip_prefix("docker-archive:") {
-            let (path, name) = split_path(written, rest)?;
+            let (path, name) = split_path(input, rest)?;
             return Ok(Self::DockerArchive { path, name });
         }
         if let Some(hex) = text.strip_prefix("sha256:").filter(|hex| hex.len() == 64) {
-            return Digest::from_hex(hex).map(Self::Id).map_err(|source| ReferenceError::Digest {
-                reference: written.to_owned(),
-                source,
-            });
+            return Digest::from_hex(hex)
+                .map(Self::Id)
+                .map_err(|source| ReferenceError::Digest { reference: input.to_owned(), source });
         }
-        parse_name(written, text).map(Self::Registry)
+        parse_name(input, text).map(Self::Registry)
     }
 }
 
 /// Splits `/path[:suffix]` at the first colon. An empty suffix counts as none.
-fn split_path(written: &str, rest: &str) -> Result<(PathBuf, Option<String>), ReferenceError> {
+fn split_path(input: &str, rest: &str) -> Result<(PathBuf, Option<String>), ReferenceError> {
     // A `docker-archive` name can itself contain slashes and colons.
     let (path, suffix) =
         rest.split_once(':').map_or((rest, None), |(path, suffix)| (path, Some(suffix)));
     if !path.starts_with('/') || path.contains('\0') {
-        return Err(ReferenceError::Path { reference: written.to_owned(), path: path.to_owned() });
+        return Err(ReferenceError::Path { reference: input.to_owned(), path: path.to_owned() });
     }
     Ok((PathBuf::from(path), suffix.filter(|suffix| !suffix.is_empty()).map(str::to_owned)))
 }
 
-fn parse_name(written: &str, text: &str) -> Result<Name, ReferenceError> {
-    let reference = || written.to_owned();
+fn parse_name(input: &str, text: &str) -> Result<Name, ReferenceError> {
+    let reference = || input.to_owned();
     let (text, digest) = match text.split_once('@') {
         None => (text, None),
         Some((name, digest)) => {
@@ -291,14 +290,14 @@ mod tests {
 
     const HEX: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-    fn shown(text: &str) -> String {
+    fn canonical_or_error(text: &str) -> String {
         text.parse::<Reference>().map_or_else(|e| e.to_string(), |r| r.to_string())
     }
 
     #[test]
-    fn what_is_left_out_is_filled_in_as_docker_does() {
+    fn defaults_match_docker() {
         let pinned = format!("host:5000/a/b:tag@sha256:{HEX}");
-        for (written, canonical) in [
+        for (input, canonical) in [
             ("nginx", "docker.io/library/nginx:latest"),
             ("nginx:1.27-alpine", "docker.io/library/nginx:1.27-alpine"),
             ("docker.io/nginx", "docker.io/library/nginx:latest"),
@@ -314,21 +313,21 @@ mod tests {
             ("oci-archive:/srv/app.tar", "oci-archive:/srv/app.tar"),
             ("docker-archive:/srv/a.tar:team/app:1", "docker-archive:/srv/a.tar:team/app:1"),
         ] {
-            assert_eq!(shown(written), canonical, "{written}");
-            assert_eq!(shown(canonical), canonical);
+            assert_eq!(canonical_or_error(input), canonical, "{input}");
+            assert_eq!(canonical_or_error(canonical), canonical);
         }
         assert_eq!(
-            shown(&format!("nginx@sha256:{HEX}")),
+            canonical_or_error(&format!("nginx@sha256:{HEX}")),
             format!("docker.io/library/nginx@sha256:{HEX}")
         );
-        assert_eq!(shown(&format!("sha256:{HEX}")), format!("sha256:{HEX}"));
+        assert_eq!(canonical_or_error(&format!("sha256:{HEX}")), format!("sha256:{HEX}"));
         // Too short for an ID, so this is the repository `sha256` with a tag.
-        assert_eq!(shown("sha256:1"), "docker.io/library/sha256:1");
+        assert_eq!(canonical_or_error("sha256:1"), "docker.io/library/sha256:1");
     }
 
     #[test]
-    fn an_error_names_the_part_at_fault() {
-        for (written, part) in [
+    fn error_quotes_the_invalid_part() {
+        for (input, part) in [
             ("", "empty"),
             ("Nginx", "repository `Nginx`"),
             ("a//b", "repository `a//b`"),
@@ -344,15 +343,15 @@ mod tests {
             ("oci:dir", "path `dir`"),
             ("docker-archive:", "path ``"),
         ] {
-            let error = written.parse::<Reference>().unwrap_err();
+            let error = input.parse::<Reference>().unwrap_err();
             let error = stead_sys::error::chain(&error);
-            assert!(error.contains(part), "{written}: {error}");
+            assert!(error.contains(part), "{input}: {error}");
         }
     }
 
     proptest! {
         #[test]
-        fn any_text_is_refused_or_has_one_canonical_form(text in "[a-zA-Z0-9:/@._\\[\\]-]{0,40}|\\PC{0,40}") {
+        fn canonical_form_round_trips(text in "[a-zA-Z0-9:/@._\\[\\]-]{0,40}|\\PC{0,40}") {
             if let Ok(reference) = text.parse::<Reference>() {
                 let canonical = reference.to_string();
                 prop_assert_eq!(canonical.parse::<Reference>(), Ok(reference));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use stead_sys::clock;
 use tokio::sync::{Notify, OwnedMutexGuard, Semaphore};
 
-use super::catalog::{Catalog, Kept, Record, Removal, Target};
+use super::catalog::{Catalog, Record, Removal, RemoveError, Target};
 use super::config::ImageConfig;
 use super::credentials::Auth;
 use super::digest::Digest;
@@ -16,14 +16,14 @@ use super::disk::Disk;
 use super::error::ImageError;
 use super::manifest::Platform;
 use super::progress::Progress;
-use super::pull::Files;
+use super::pull::LocalInput;
 use super::reference::Reference;
 use super::registry::{Registries, RegistryConfig};
 use super::unpack::UnpackLimit;
 use super::upload::Upload;
 
 /// Maximum number of layers fetched and unpacked concurrently, across all images.
-const PARALLEL_LAYERS: usize = 3;
+const MAX_CONCURRENT_LAYERS: usize = 3;
 
 /// Operator settings of the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -201,15 +201,15 @@ impl Inner {
 
     /// Whether all layers of an image are still on disk. Drops externally deleted layers from the
     /// catalog.
-    pub(crate) fn is_whole(&self, record: &Record) -> bool {
+    pub(crate) fn is_intact(&self, record: &Record) -> bool {
         let diff_ids = record.layers.iter().map(|layer| layer.diff_id);
-        let lost: BTreeSet<Digest> =
+        let missing: BTreeSet<Digest> =
             diff_ids.filter(|diff_id| !self.disk.layer(diff_id).is_dir()).collect();
-        if !lost.is_empty() {
-            tracing::warn!(image = %record.id, ?lost, "layers are missing from the image store");
-            self.catalog().lose_layers(&lost);
+        if !missing.is_empty() {
+            tracing::warn!(image = %record.id, ?missing, "layers are missing from the image store");
+            self.catalog().drop_missing_layers(&missing);
         }
-        lost.is_empty()
+        missing.is_empty()
     }
 
     /// Writes `names.json` if the names have changed. Every task start may call this, so a
@@ -256,7 +256,7 @@ impl Store {
         for record in contents.records {
             catalog.add_image(record, 0);
         }
-        for layer in contents.loose {
+        for layer in contents.unreferenced {
             catalog.add_layer(layer);
         }
         for (name, target) in contents.names {
@@ -276,7 +276,7 @@ impl Store {
                 disk,
                 config,
                 registries,
-                slots: Semaphore::new(PARALLEL_LAYERS),
+                slots: Semaphore::new(MAX_CONCURRENT_LAYERS),
                 catalog: Mutex::new(catalog),
                 fetching: Mutex::default(),
                 saved_names: Arc::default(),
@@ -302,7 +302,7 @@ impl Store {
         if request.policy == PullPolicy::Never || matches!(request.reference, Reference::Id(_)) {
             return Err(ImageError::NotPresent { image: name });
         }
-        let _only = self.inner.fetch_lock(name).await;
+        let _guard = self.inner.fetch_lock(name).await;
         // A concurrent pull may have finished while this one waited. `Always` still contacts the
         // registry, at the cost of one request.
         if let Some(image) = self.present(request) {
@@ -325,7 +325,7 @@ impl Store {
 
     fn present(&self, request: &Request) -> Option<Image> {
         let reference = &request.reference;
-        if must_ask(request) {
+        if must_check_source(request) {
             return None;
         }
         let record = {
@@ -337,7 +337,7 @@ impl Store {
             Arc::clone(catalog.image(&id)?)
         };
         let lease = self.inner.lease(record.id);
-        self.inner.is_whole(&record).then(|| self.image(reference.clone(), &record, lease))
+        self.inner.is_intact(&record).then(|| self.image(reference.clone(), &record, lease))
     }
 
     pub(crate) fn image(&self, reference: Reference, record: &Record, lease: Lease) -> Image {
@@ -370,12 +370,12 @@ impl Store {
         name: Option<&Reference>,
         progress: &Progress,
     ) -> Result<Vec<Image>, ImageError> {
-        super::pull::load(self, Files::Path(path.to_owned()), name, progress).await
+        super::pull::load(self, LocalInput::Path(path.to_owned()), name, progress).await
     }
 
     /// Starts receiving an archive for [`Store::load_upload`].
     pub fn upload(&self) -> Result<Upload, ImageError> {
-        Upload::begin(self.inner.disk.tmp(), self.inner.config.limit.bytes)
+        Upload::new(self.inner.disk.tmp(), self.inner.config.limit.bytes)
     }
 
     /// Like [`Store::load`], for an uploaded archive.
@@ -385,8 +385,8 @@ impl Store {
         name: Option<&Reference>,
         progress: &Progress,
     ) -> Result<Vec<Image>, ImageError> {
-        let file = upload.end().await?;
-        super::pull::load(self, Files::Received(file), name, progress).await
+        let file = upload.finish().await?;
+        super::pull::load(self, LocalInput::Uploaded(file), name, progress).await
     }
 
     /// Lists all images, sorted by ID.
@@ -411,18 +411,19 @@ impl Store {
     /// Like [`Store::remove`], but honours the platform of `request`.
     pub async fn remove_for(&self, request: &Request) -> Result<Removed, ImageError> {
         let name = request.name();
-        let (inner, by, named) = (Arc::clone(&self.inner), request.reference.clone(), name.clone());
+        let (inner, reference, catalog_name) =
+            (Arc::clone(&self.inner), request.reference.clone(), name.clone());
         let removed = blocking(&name, move || {
             let mut catalog = inner.catalog();
-            let removal = match &by {
+            let removal = match &reference {
                 Reference::Id(id) => catalog.remove_image(id),
-                _ => catalog.remove_name(&named),
+                _ => catalog.remove_name(&catalog_name),
             };
-            let removal = removal.map_err(|kept| match kept {
-                Kept::Unknown => ImageError::NotPresent { image: named.clone() },
-                Kept::InUse => ImageError::InUse { image: named.clone() },
+            let removal = removal.map_err(|error| match error {
+                RemoveError::Unknown => ImageError::NotPresent { image: catalog_name.clone() },
+                RemoveError::InUse => ImageError::InUse { image: catalog_name.clone() },
             })?;
-            take_away(&inner.disk, &removal)
+            apply_removal(&inner.disk, &removal)
         })
         .await?;
         // Sweep first, so that a full disk has space for `names.json`. Names of removed images are
@@ -446,7 +447,7 @@ impl Store {
             let since_ms = inner.now_ms().checked_sub(idle_ms).map_or(0, |since| since + 1);
             let mut catalog = inner.catalog();
             let removal = catalog.collect(&in_use, since_ms);
-            take_away(&inner.disk, &removal)
+            apply_removal(&inner.disk, &removal)
         })
         .await?;
         // Sweep first, so that a full disk has space for `names.json`. Names of removed images are
@@ -458,7 +459,7 @@ impl Store {
 
     /// Records that a task uses the image, which makes it eligible for [`Store::collect_spent`].
     pub fn note_task(&self, image: &Image) {
-        self.inner.catalog().note_task(image.id);
+        self.inner.catalog().record_task_use(image.id);
     }
 
     /// Removes task images that have been unused for `delay`, except loaded ones. Also returns the
@@ -471,9 +472,9 @@ impl Store {
         let (removed, next) = blocking("garbage collection", move || {
             let (now, delay) = (inner.now_ms(), delay.as_millis().try_into().unwrap_or(u64::MAX));
             let mut catalog = inner.catalog();
-            let (removal, next) = catalog.collect_spent(now, delay);
+            let (removal, next) = catalog.collect_expired(now, delay);
             let next = next.map(|due| Duration::from_millis(due.saturating_sub(now)));
-            Ok((take_away(&inner.disk, &removal)?, next))
+            Ok((apply_removal(&inner.disk, &removal)?, next))
         })
         .await?;
         if removed.0.images.is_empty() {
@@ -502,7 +503,7 @@ impl Store {
 }
 
 /// Whether the image's source must be consulted even if the store has the image.
-fn must_ask(request: &Request) -> bool {
+fn must_check_source(request: &Request) -> bool {
     match (request.policy, &request.reference) {
         (_, Reference::Id(_)) | (PullPolicy::Never, _) => false,
         (PullPolicy::Always, _) => true,
@@ -518,7 +519,7 @@ fn must_ask(request: &Request) -> bool {
 
 /// Deletes image records and moves layers to `tmp`. The caller holds the catalog lock, so nothing
 /// can start using them meanwhile.
-fn take_away(disk: &Disk, removal: &Removal) -> Result<(Removed, Vec<PathBuf>), ImageError> {
+fn apply_removal(disk: &Disk, removal: &Removal) -> Result<(Removed, Vec<PathBuf>), ImageError> {
     for id in &removal.images {
         disk.remove_image(id)?;
     }

@@ -24,7 +24,7 @@ use nix::unistd::{Gid, Uid, fchown, fchownat, linkat, symlinkat};
 use stead_sys::fs::open_in_root;
 use xattr::FileExt as _;
 
-use super::path::{PathFault, Place};
+use super::path::{EntryPath, PathError};
 use crate::tar::{Entry, Extent, Kind};
 
 /// Limits on one layer, as protection against decompression bombs. The defaults are far above real
@@ -49,12 +49,12 @@ impl Default for UnpackLimit {
 #[derive(Debug, thiserror::Error)]
 pub enum EntryError {
     #[error("refused")]
-    Path(#[source] PathFault),
+    Path(#[source] PathError),
     #[error("invalid hard link target `{target}`")]
     LinkPath {
         target: String,
         #[source]
-        source: PathFault,
+        source: PathError,
     },
     #[error("hard link to `{target}`, which does not come before it in the same layer")]
     LinkMissing { target: String },
@@ -90,7 +90,7 @@ pub enum EntryError {
 impl EntryError {
     /// Whether the host is at fault and not the image: a full, failing or read-only file system, or
     /// missing permissions.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn is_host_error(&self) -> bool {
         let (Self::Create(source) | Self::Write(source) | Self::Attributes(source)) = self else {
             return matches!(self, Self::Marker(_));
         };
@@ -115,13 +115,13 @@ pub(crate) struct Unpacker {
     /// mtime.
     times: Vec<(PathBuf, (i64, u32))>,
     /// Approximate memory used by `times`, in bytes.
-    remembered: usize,
+    times_bytes: usize,
     buffer: Vec<u8>,
 }
 
 /// Memory limit for deferred directory mtimes, since a small archive can list millions of
 /// directories. Directories beyond it keep the time of unpacking.
-const REMEMBERED: usize = 32 << 20;
+const MAX_DEFERRED_MTIME_BYTES: usize = 32 << 20;
 
 type Result<T> = std::result::Result<T, EntryError>;
 
@@ -134,39 +134,39 @@ impl Unpacker {
     /// same file system.
     pub(crate) fn new(root: File, discard: File) -> Self {
         let (times, buffer) = (Vec::new(), vec![0; 128 << 10]);
-        Self { root, discard, discarded: 0, times, remembered: 0, buffer }
+        Self { root, discard, discarded: 0, times, times_bytes: 0, buffer }
     }
 
-    fn remember(&mut self, path: PathBuf, mtime: (i64, u32)) {
+    fn defer_mtime(&mut self, path: PathBuf, mtime: (i64, u32)) {
         // 64 bytes approximates the overhead per entry.
-        self.remembered += path.as_os_str().len() + 64;
-        if self.remembered <= REMEMBERED {
+        self.times_bytes += path.as_os_str().len() + 64;
+        if self.times_bytes <= MAX_DEFERRED_MTIME_BYTES {
             self.times.push((path, mtime));
         }
     }
 
     /// Writes one entry. File contents are read from `data`.
     pub(crate) fn entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<()> {
-        match Place::of(&entry.path).map_err(EntryError::Path)? {
-            Place::Ignored => Ok(()),
-            Place::Root if entry.kind == Kind::Directory => {
+        match EntryPath::parse(&entry.path).map_err(EntryError::Path)? {
+            EntryPath::Ignored => Ok(()),
+            EntryPath::Root if entry.kind == Kind::Directory => {
                 let root = self.root.try_clone().map_err(EntryError::Create)?;
-                self.remember(PathBuf::from("."), entry.mtime);
-                attributes(&root, entry)
+                self.defer_mtime(PathBuf::from("."), entry.mtime);
+                set_attributes(&root, entry)
             }
-            Place::Root => Err(EntryError::Path(PathFault::Empty)),
-            Place::Opaque { parent } => mark_opaque(&self.directory(&parent)?),
-            Place::Whiteout { parent, name } => {
+            EntryPath::Root => Err(EntryError::Path(PathError::Empty)),
+            EntryPath::Opaque { parent } => mark_opaque(&self.directory(&parent)?),
+            EntryPath::Whiteout { parent, name } => {
                 let parent = self.directory(&parent)?;
                 whiteout(&parent, name)
             }
-            Place::Entry { parent, name } => {
+            EntryPath::Entry { parent, name } => {
                 let fd = self.directory(&parent)?;
                 match entry.kind {
                     Kind::File => self.file(&fd, name, entry, data),
                     Kind::Directory => {
-                        self.remember(parent.join(name), entry.mtime);
-                        self.make_directory(&fd, name, entry)
+                        self.defer_mtime(parent.join(name), entry.mtime);
+                        self.create_directory(&fd, name, entry)
                     }
                     Kind::HardLink => self.hard_link(&fd, name, &entry.link),
                     Kind::Symlink | Kind::Char { .. } | Kind::Block { .. } | Kind::Fifo => {
@@ -198,13 +198,13 @@ impl Unpacker {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => return other.map_err(EntryError::Parent),
         }
-        let mut there = PathBuf::new();
+        let mut existing = PathBuf::new();
         let mut parent = self.root.as_fd().try_clone_to_owned().map_err(EntryError::Parent)?;
         for part in path.components() {
-            there.push(part);
-            parent = match open_in_root(&self.root, &there, flags, Mode::empty()) {
+            existing.push(part);
+            parent = match open_in_root(&self.root, &existing, flags, Mode::empty()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    make_parent(&parent, part.as_os_str()).map_err(at)
+                    create_parent(&parent, part.as_os_str()).map_err(at)
                 }
                 other => other,
             }
@@ -227,12 +227,12 @@ impl Unpacker {
         &mut self,
         parent: &OwnedFd,
         name: &OsStr,
-        make: impl Fn() -> nix::Result<T>,
+        create: impl Fn() -> nix::Result<T>,
     ) -> Result<T> {
-        match make() {
+        match create() {
             Err(Errno::EEXIST) => {
                 self.discard(parent, name)?;
-                make().map_err(at).map_err(EntryError::Create)
+                create().map_err(at).map_err(EntryError::Create)
             }
             other => other.map_err(at).map_err(EntryError::Create),
         }
@@ -256,8 +256,8 @@ impl Unpacker {
             Some(map) => {
                 for Extent { offset, length } in map {
                     let mut at = *offset;
-                    let mut piece = data.by_ref().take(*length);
-                    copy(&mut piece, &mut self.buffer, |bytes| {
+                    let mut extent_data = data.by_ref().take(*length);
+                    copy(&mut extent_data, &mut self.buffer, |bytes| {
                         let written = file.write_all_at(bytes, at);
                         at += bytes.len() as u64;
                         written
@@ -266,21 +266,21 @@ impl Unpacker {
                 file.set_len(entry.size).map_err(EntryError::Write)?;
             }
         }
-        attributes(&file, entry)?;
+        set_attributes(&file, entry)?;
         let time = TimeSpec::new(entry.mtime.0, entry.mtime.1.into());
         futimens(&file, &time, &time).map_err(at).map_err(EntryError::Attributes)
     }
 
-    fn make_directory(&mut self, parent: &OwnedFd, name: &OsStr, entry: &Entry) -> Result<()> {
-        let make = || mkdirat(parent, name, Mode::from_bits_truncate(0o700));
+    fn create_directory(&mut self, parent: &OwnedFd, name: &OsStr, entry: &Entry) -> Result<()> {
+        let create = || mkdirat(parent, name, Mode::from_bits_truncate(0o700));
         let mut replaces_whiteout = false;
-        match make() {
+        match create() {
             Err(Errno::EEXIST) => {
-                let there = status(parent, name)?;
-                if !is(&there, SFlag::S_IFDIR) {
-                    replaces_whiteout = is_whiteout(&there);
+                let existing = status(parent, name)?;
+                if !is_type(&existing, SFlag::S_IFDIR) {
+                    replaces_whiteout = is_whiteout(&existing);
                     self.discard(parent, name)?;
-                    make().map_err(at).map_err(EntryError::Create)?;
+                    create().map_err(at).map_err(EntryError::Create)?;
                 }
             }
             other => other.map_err(at).map_err(EntryError::Create)?,
@@ -292,12 +292,12 @@ impl Unpacker {
             // The whiteout still applies: the lower directory's contents must stay hidden.
             mark_opaque(&fd)?;
         }
-        attributes(&File::from(fd), entry)
+        set_attributes(&File::from(fd), entry)
     }
 
     fn hard_link(&mut self, parent: &OwnedFd, name: &OsStr, link: &[u8]) -> Result<()> {
         let target = || String::from_utf8_lossy(link).into_owned();
-        let (directory, file) = Place::link_target(link)
+        let (directory, file) = EntryPath::link_target(link)
             .map_err(|source| EntryError::LinkPath { target: target(), source })?;
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY;
         let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { &directory };
@@ -306,8 +306,8 @@ impl Unpacker {
             _ => EntryError::Link { target: target(), source },
         };
         let from = open_in_root(&self.root, directory, flags, Mode::empty()).map_err(failed)?;
-        let make = || linkat(&from, file, parent, name, AtFlags::empty());
-        let made = match make() {
+        let create = || linkat(&from, file, parent, name, AtFlags::empty());
+        let created = match create() {
             Err(Errno::EEXIST) => {
                 let (old, new) = (status(&from, file)?, status(parent, name)?);
                 if (old.st_dev, old.st_ino) == (new.st_dev, new.st_ino) {
@@ -315,11 +315,11 @@ impl Unpacker {
                     return Ok(());
                 }
                 self.discard(parent, name)?;
-                make()
+                create()
             }
             other => other,
         };
-        made.map_err(|errno| failed(errno.into()))
+        created.map_err(|errno| failed(errno.into()))
     }
 
     fn node(&mut self, parent: &OwnedFd, name: &OsStr, entry: &Entry) -> Result<()> {
@@ -361,13 +361,13 @@ impl Unpacker {
 
 /// Creates a parent directory that the archive omits. Sets the mode explicitly, because the agent's
 /// umask may be restrictive.
-fn make_parent(parent: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
+fn create_parent(parent: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
     let mode = Mode::from_bits_truncate(0o755);
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     mkdirat(parent, name, mode)?;
-    let made = openat(parent, name, flags, Mode::empty())?;
-    fchmod(&made, mode)?;
-    Ok(made)
+    let created = openat(parent, name, flags, Mode::empty())?;
+    fchmod(&created, mode)?;
+    Ok(created)
 }
 
 /// Creates a whiteout. Whiteouts apply only to lower layers, so an entry of this layer with the
@@ -375,7 +375,7 @@ fn make_parent(parent: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
 fn whiteout(parent: &OwnedFd, name: &OsStr) -> Result<()> {
     match mknodat(parent, name, SFlag::S_IFCHR, Mode::empty(), 0) {
         Err(Errno::EEXIST) => {
-            if is(&status(parent, name)?, SFlag::S_IFDIR) {
+            if is_type(&status(parent, name)?, SFlag::S_IFDIR) {
                 let flags =
                     OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
                 let fd = openat(parent, name, flags, Mode::empty())
@@ -393,12 +393,12 @@ fn status(parent: &OwnedFd, name: &OsStr) -> Result<FileStat> {
     fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(at).map_err(EntryError::Create)
 }
 
-fn is(status: &FileStat, kind: SFlag) -> bool {
+fn is_type(status: &FileStat, kind: SFlag) -> bool {
     SFlag::from_bits_truncate(status.st_mode & SFlag::S_IFMT.bits()) == kind
 }
 
 fn is_whiteout(status: &FileStat) -> bool {
-    is(status, SFlag::S_IFCHR) && status.st_rdev == 0
+    is_type(status, SFlag::S_IFCHR) && status.st_rdev == 0
 }
 
 fn mark_opaque(directory: &impl AsFd) -> Result<()> {
@@ -423,12 +423,12 @@ fn copy(
 
 /// Sets owner, mode and xattrs, in that order, because chown clears set-ID bits and file
 /// capabilities.
-fn attributes(file: &File, entry: &Entry) -> Result<()> {
+fn set_attributes(file: &File, entry: &Entry) -> Result<()> {
     fchown(file, Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid)))
         .and_then(|()| fchmod(file, Mode::from_bits_truncate(entry.mode)))
         .map_err(at)
         .map_err(EntryError::Attributes)?;
-    for (name, value) in entry.xattrs.iter().filter(|(name, value)| is_kept(name, value)) {
+    for (name, value) in entry.xattrs.iter().filter(|(name, value)| is_allowed_xattr(name, value)) {
         match file.set_xattr(OsStr::from_bytes(name), value) {
             Ok(()) => {}
             // Almost all images run without their xattrs.
@@ -448,7 +448,7 @@ fn attributes(file: &File, entry: &Entry) -> Result<()> {
 
 /// Whether an image may set this xattr. File capabilities and `user.*` are allowed. Attributes that
 /// control overlayfs or security modules are not.
-fn is_kept(name: &[u8], value: &[u8]) -> bool {
+fn is_allowed_xattr(name: &[u8], value: &[u8]) -> bool {
     match name {
         b"security.capability" => !value.is_empty(),
         name => {

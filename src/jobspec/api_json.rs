@@ -5,19 +5,19 @@ use serde_json::Value as Out;
 
 use super::decode::attribute::float;
 use super::decode::defaults;
-use super::error::{Complaints, ParseError};
+use super::error::{Diagnostics, ParseError};
 use super::json::{self, Json, JsonNode};
-use super::schema::{Field, JOB, Kind, Object, Table};
-use super::source::{FileId, Source, Span, Texts};
+use super::schema::{BlockSchema, Field, JOB, Kind, Object};
+use super::source::{FileId, Source, SourceMap, Span};
 
 /// Parses a job that is bare or wrapped in `"Job"`.
 pub(crate) fn parse(source: &Source) -> Result<Object, ParseError> {
-    let mut texts = Texts::default();
-    let mut complaints = Complaints::default();
+    let mut sources = SourceMap::default();
+    let mut diagnostics = Diagnostics::default();
     let text = String::from_utf8_lossy(&source.bytes);
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    let file = texts.add(&source.name, text);
-    let mut reader = Reader { file, complaints: &mut complaints };
+    let file = sources.add(&source.name, text);
+    let mut reader = Reader { file, diagnostics: &mut diagnostics };
     let job = match json::parse(text) {
         Ok(json) => {
             let inner = member(&json, "Job").filter(|job| matches!(job.node, JsonNode::Object(_)));
@@ -25,11 +25,11 @@ pub(crate) fn parse(source: &Source) -> Result<Object, ParseError> {
         }
         Err(error) => {
             let span = reader.span(error.start, error.end);
-            complaints.add(span, error.title, error.detail);
+            diagnostics.add(span, error.title, error.detail);
             Object::new()
         }
     };
-    if complaints.is_empty() { Ok(job) } else { Err(complaints.into_error(&texts)) }
+    if diagnostics.is_empty() { Ok(job) } else { Err(diagnostics.into_error(&sources)) }
 }
 
 fn member<'j>(json: &'j Json, name: &str) -> Option<&'j Json> {
@@ -40,7 +40,7 @@ fn member<'j>(json: &'j Json, name: &str) -> Option<&'j Json> {
 
 struct Reader<'c> {
     file: FileId,
-    complaints: &'c mut Complaints,
+    diagnostics: &'c mut Diagnostics,
 }
 
 impl Reader<'_> {
@@ -49,7 +49,7 @@ impl Reader<'_> {
         Span { file: self.file, start: at(start), end: at(end) }
     }
 
-    fn wrong(&mut self, json: &Json, path: &str, wanted: &str) -> Out {
+    fn type_error(&mut self, json: &Json, path: &str, expected: &str) -> Out {
         let found = match json.node {
             JsonNode::Null => "null",
             JsonNode::Bool(_) => "a bool",
@@ -58,15 +58,15 @@ impl Reader<'_> {
             JsonNode::Array(_) => "a list",
             JsonNode::Object(_) => "an object",
         };
-        let detail = format!("{path} must be {wanted}, not {found}.");
-        self.complaints.add(self.span(json.start, json.end), "Failed to parse JSON job", detail);
+        let detail = format!("{path} must be {expected}, not {found}.");
+        self.diagnostics.add(self.span(json.start, json.end), "Failed to parse JSON job", detail);
         Out::Null
     }
 
-    fn object(&mut self, table: &'static Table, json: &Json, path: &str) -> Object {
+    fn object(&mut self, table: &'static BlockSchema, json: &Json, path: &str) -> Object {
         let mut object = defaults(table);
         if !matches!(json.node, JsonNode::Object(_)) {
-            self.wrong(json, path, "an object");
+            self.type_error(json, path, "an object");
             return object;
         }
         for field in table.fields.iter().filter(|field| !field.json.starts_with('@')) {
@@ -88,35 +88,36 @@ impl Reader<'_> {
                 JsonNode::String(text),
             ) => Out::from(text.as_str()),
             (Kind::Label(_) | Kind::Text | Kind::MaybeText | Kind::LooseText | Kind::Bytes, _) => {
-                self.wrong(json, path, "a string")
+                self.type_error(json, path, "a string")
             }
             (Kind::Bool | Kind::MaybeBool | Kind::LooseBool, JsonNode::Bool(truth)) => {
                 Out::from(*truth)
             }
             (Kind::Bool | Kind::MaybeBool | Kind::LooseBool, _) => {
-                self.wrong(json, path, "true or false")
+                self.type_error(json, path, "true or false")
             }
-            (Kind::Whole(range) | Kind::MaybeWhole(range), _) => {
-                self.whole(json, path, range.0, range.1)
+            (Kind::Int(range) | Kind::MaybeInt(range), _) => {
+                self.integer(json, path, range.0, range.1)
             }
-            (Kind::LooseNumber, _) => self.whole(json, path, -128, 127),
+            (Kind::LooseNumber, _) => self.integer(json, path, -128, 127),
             (Kind::Duration | Kind::MaybeDuration, JsonNode::String(_)) => {
-                self.wrong(json, path, "a whole number of nanoseconds")
+                self.type_error(json, path, "a whole number of nanoseconds")
             }
             (Kind::Duration | Kind::MaybeDuration, _) => {
-                self.whole(json, path, i64::MIN.into(), i64::MAX.into())
+                self.integer(json, path, i64::MIN.into(), i64::MAX.into())
             }
-            (Kind::Texts, _) => self.list(json, path, Self::text),
-            (Kind::Wholes(range), _) => self
-                .list(json, path, |reader, item, path| reader.whole(item, path, range.0, range.1)),
+            (Kind::TextList, _) => self.list(json, path, Self::text),
+            (Kind::IntList(range), _) => self.list(json, path, |reader, item, path| {
+                reader.integer(item, path, range.0, range.1)
+            }),
             (Kind::TextMap | Kind::TextBlock | Kind::TextBlockOrMap, _) => {
                 self.map(json, path, Self::text)
             }
-            (Kind::TextsBlock, _) => {
+            (Kind::TextListBlock, _) => {
                 self.map(json, path, |reader, item, path| reader.list(item, path, Self::text))
             }
-            (Kind::Free, _) => self.map(json, path, |_, item, _| free(item)),
-            (Kind::One(table) | Kind::Rare(table), _) => {
+            (Kind::Schemaless, _) => self.map(json, path, |_, item, _| schemaless(item)),
+            (Kind::One(table) | Kind::OneOrAbsent(table), _) => {
                 Out::Object(self.object(table, json, path))
             }
             (Kind::GroupScaling, _) => {
@@ -140,13 +141,13 @@ impl Reader<'_> {
             JsonNode::String(text) => Out::from(text.as_str()),
             // As in Go, null decodes to the empty string.
             JsonNode::Null => Out::from(""),
-            _ => self.wrong(json, path, "a string"),
+            _ => self.type_error(json, path, "a string"),
         }
     }
 
-    fn whole(&mut self, json: &Json, path: &str, low: i128, high: i128) -> Out {
+    fn integer(&mut self, json: &Json, path: &str, low: i128, high: i128) -> Out {
         let JsonNode::Number(number) = &json.node else {
-            return self.wrong(json, path, "a whole number");
+            return self.type_error(json, path, "a whole number");
         };
         let fits = number.to_i128().filter(|value| (low..=high).contains(value));
         match fits {
@@ -154,7 +155,7 @@ impl Reader<'_> {
                 .map(Out::from)
                 .or_else(|_| u64::try_from(value).map(Out::from))
                 .unwrap_or(Out::Null),
-            None => self.wrong(json, path, &format!("a whole number from {low} to {high}")),
+            None => self.type_error(json, path, &format!("a whole number from {low} to {high}")),
         }
     }
 
@@ -164,7 +165,9 @@ impl Reader<'_> {
         path: &str,
         mut each: impl FnMut(&mut Self, &Json, &str) -> Out,
     ) -> Out {
-        let JsonNode::Array(items) = &json.node else { return self.wrong(json, path, "a list") };
+        let JsonNode::Array(items) = &json.node else {
+            return self.type_error(json, path, "a list");
+        };
         let read = |(index, item)| each(self, item, &format!("{path}[{index}]"));
         Out::Array(items.iter().enumerate().map(read).collect())
     }
@@ -176,7 +179,7 @@ impl Reader<'_> {
         mut each: impl FnMut(&mut Self, &Json, &str) -> Out,
     ) -> Out {
         let JsonNode::Object(members) = &json.node else {
-            return self.wrong(json, path, "an object");
+            return self.type_error(json, path, "an object");
         };
         let mut object = Object::new();
         for member in members {
@@ -188,19 +191,19 @@ impl Reader<'_> {
 }
 
 /// Converts schemaless JSON. As in Go, numbers become 64-bit floats.
-fn free(json: &Json) -> Out {
+fn schemaless(json: &Json) -> Out {
     match &json.node {
         JsonNode::Null => Out::Null,
         JsonNode::Bool(truth) => Out::from(*truth),
         JsonNode::Number(number) => {
             let value = number.to_f64();
-            let whole = value.to_string().parse::<i64>();
-            whole.map_or_else(|_| float(value), Out::from)
+            let integer = value.to_string().parse::<i64>();
+            integer.map_or_else(|_| float(value), Out::from)
         }
         JsonNode::String(text) => Out::from(text.as_str()),
-        JsonNode::Array(items) => Out::Array(items.iter().map(free).collect()),
+        JsonNode::Array(items) => Out::Array(items.iter().map(schemaless).collect()),
         JsonNode::Object(members) => {
-            Out::Object(members.iter().map(|m| (m.name.clone(), free(&m.value))).collect())
+            Out::Object(members.iter().map(|m| (m.name.clone(), schemaless(&m.value))).collect())
         }
     }
 }

@@ -3,16 +3,16 @@
 
 use std::fmt::Write as _;
 
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
-use super::source::{Place, Span, Texts};
+use super::source::{SourceLocation, SourceMap, Span};
 
 /// Maximum number of stored diagnostics. Further ones are only counted.
-const KEPT: usize = 50;
+const MAX_DIAGNOSTICS: usize = 50;
 
 /// Diagnostic whose span has not been resolved to a line and column yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Complaint {
+pub(crate) struct RawDiagnostic {
     /// Source span; `None` if the error concerns the whole input.
     pub span: Option<Span>,
     /// Category of the error.
@@ -23,12 +23,12 @@ pub(crate) struct Complaint {
 
 /// Diagnostics in the order in which they were reported.
 #[derive(Debug, Default)]
-pub(crate) struct Complaints {
-    list: Vec<Complaint>,
+pub(crate) struct Diagnostics {
+    list: Vec<RawDiagnostic>,
     dropped: usize,
 }
 
-impl Complaints {
+impl Diagnostics {
     /// Adds a diagnostic, unless it is an exact duplicate.
     pub(crate) fn add(
         &mut self,
@@ -36,20 +36,24 @@ impl Complaints {
         summary: impl Into<String>,
         detail: impl Into<String>,
     ) {
-        self.push(Complaint { span: Some(span), summary: summary.into(), detail: detail.into() });
+        self.push(RawDiagnostic {
+            span: Some(span),
+            summary: summary.into(),
+            detail: detail.into(),
+        });
     }
 
     /// Adds a diagnostic without a location.
-    pub(crate) fn add_nowhere(&mut self, summary: impl Into<String>, detail: impl Into<String>) {
-        self.push(Complaint { span: None, summary: summary.into(), detail: detail.into() });
+    pub(crate) fn add_unlocated(&mut self, summary: impl Into<String>, detail: impl Into<String>) {
+        self.push(RawDiagnostic { span: None, summary: summary.into(), detail: detail.into() });
     }
 
-    pub(crate) fn push(&mut self, complaint: Complaint) {
-        if self.list.contains(&complaint) {
+    pub(crate) fn push(&mut self, diagnostic: RawDiagnostic) {
+        if self.list.contains(&diagnostic) {
             return;
         }
-        if self.list.len() < KEPT {
-            self.list.push(complaint);
+        if self.list.len() < MAX_DIAGNOSTICS {
+            self.list.push(diagnostic);
         } else {
             self.dropped += 1;
         }
@@ -57,7 +61,7 @@ impl Complaints {
 
     /// Returns whether further diagnostics are dropped, so that callers can skip costly formatting.
     pub(crate) fn is_full(&self) -> bool {
-        self.list.len() >= KEPT
+        self.list.len() >= MAX_DIAGNOSTICS
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -70,19 +74,19 @@ impl Complaints {
     }
 
     /// Removes and returns the diagnostics added since `mark`, for `try`, `can` and conditionals.
-    pub(crate) fn split_off(&mut self, mark: usize) -> Vec<Complaint> {
+    pub(crate) fn split_off(&mut self, mark: usize) -> Vec<RawDiagnostic> {
         self.list.split_off(mark.min(self.list.len()))
     }
 
     /// Resolves all spans and returns the final error.
-    pub(crate) fn into_error(self, texts: &Texts) -> ParseError {
+    pub(crate) fn into_error(self, sources: &SourceMap) -> ParseError {
         let mut diagnostics: Vec<Diagnostic> = self
             .list
             .into_iter()
-            .map(|complaint| Diagnostic {
-                place: complaint.span.map(|span| texts.locate(span)),
-                summary: complaint.summary,
-                detail: complaint.detail,
+            .map(|diagnostic| Diagnostic {
+                place: diagnostic.span.map(|span| sources.locate(span)),
+                summary: diagnostic.summary,
+                detail: diagnostic.detail,
             })
             .collect();
         if self.dropped > 0 {
@@ -100,7 +104,7 @@ impl Complaints {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
     /// Source location; `None` if the error concerns the whole input.
-    pub place: Option<Place>,
+    pub place: Option<SourceLocation>,
     /// Category of the error.
     pub summary: String,
     /// Details of the error.
@@ -134,8 +138,8 @@ impl ParseError {
     }
 
     /// Returns the error class, which is always invalid input.
-    pub fn kind(&self) -> Kind {
-        Kind::Invalid
+    pub fn kind(&self) -> ErrorKind {
+        ErrorKind::Invalid
     }
 }
 
@@ -164,10 +168,10 @@ impl std::error::Error for ParseError {}
 pub fn format_error(error: &ParseError) -> String {
     let mut out = String::new();
     for diagnostic in &error.diagnostics {
-        let told = diagnostic.to_string();
+        let message = diagnostic.to_string();
         // Omit Nomad's `<nil>` location. Writing to a `String` cannot fail.
-        let told = told.strip_prefix("<nil>: ").unwrap_or(&told);
-        writeln!(out, "{}", printable(told)).unwrap_or_default();
+        let message = message.strip_prefix("<nil>: ").unwrap_or(&message);
+        writeln!(out, "{}", printable(message)).unwrap_or_default();
         if let Some(place) = &diagnostic.place {
             underline(&mut out, place);
         }
@@ -175,7 +179,7 @@ pub fn format_error(error: &ParseError) -> String {
     out
 }
 
-fn underline(out: &mut String, place: &Place) {
+fn underline(out: &mut String, place: &SourceLocation) {
     const WIDTH: usize = 160;
     if place.start.line == 0 {
         return;
@@ -188,13 +192,13 @@ fn underline(out: &mut String, place: &Place) {
         .take(place.start.column - 1)
         .map(|c| if c == '\t' { '\t' } else { ' ' })
         .collect();
-    let room = line.chars().count().saturating_sub(place.start.column - 1);
+    let remaining = line.chars().count().saturating_sub(place.start.column - 1);
     let marked = if place.end.line == place.start.line {
         place.end.column.saturating_sub(place.start.column)
     } else {
-        room
+        remaining
     };
-    let carets = "^".repeat(marked.clamp(1, room.max(1)));
+    let carets = "^".repeat(marked.clamp(1, remaining.max(1)));
     writeln!(out, "  {number} | {}", printable(&line)).unwrap_or_default();
     writeln!(out, "  {margin} | {before}{carets}").unwrap_or_default();
 }

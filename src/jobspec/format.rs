@@ -87,9 +87,9 @@ impl<'a> Line<'a> {
 
 fn align(lines: &mut [Line<'_>], cell: Cell) {
     for neighbours in lines.chunk_by_mut(|one, next| one.has(cell) && next.has(cell)) {
-        let most = neighbours.iter().map(|line| line.columns(cell)).max().unwrap_or(0);
+        let widest = neighbours.iter().map(|line| line.columns(cell)).max().unwrap_or(0);
         for line in neighbours {
-            let spaces = most - line.columns(cell) + 1;
+            let spaces = widest - line.columns(cell) + 1;
             if let Some(first) = line.first(cell) {
                 first.spaces = spaces;
             }
@@ -192,14 +192,14 @@ fn space(pieces: &mut [Piece<'_>]) {
     let mut before = None;
     for at in 1..pieces.len() {
         if let [subject, after, ..] = &mut pieces[at - 1..] {
-            after.spaces = usize::from(is_apart(before, *subject, *after));
+            after.spaces = usize::from(needs_space(before, *subject, *after));
             before = Some(*subject);
         }
     }
 }
 
 /// Returns whether a space separates `subject` from `after`.
-fn is_apart(before: Option<Piece<'_>>, subject: Piece<'_>, after: Piece<'_>) -> bool {
+fn needs_space(before: Option<Piece<'_>>, subject: Piece<'_>, after: Piece<'_>) -> bool {
     use Kind::{
         CloseHeredoc, CloseQuote, CloseTemplate, HeredocText, Identifier, Number, OpenHeredoc,
         OpenQuote, QuotedText, Sign,

@@ -3,7 +3,7 @@
 
 /// Lexical context of a byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Within<'a> {
+enum LexState<'a> {
     Code,
     Quotes,
     /// Ends at the newline.
@@ -17,12 +17,12 @@ enum Within<'a> {
 /// Replaces the space just inside each brace with a newline. Byte offsets are preserved.
 pub fn spread(text: &str) -> String {
     let mut spread = text.to_owned().into_bytes();
-    let mut within = Within::Code;
+    let mut state = LexState::Code;
     let mut at = 0;
     while at < text.len() {
         let rest = &text.as_bytes()[at..];
-        let (next, length) = match within {
-            Within::Code => {
+        let (next, length) = match state {
+            LexState::Code => {
                 let space = match rest {
                     [b'{', b' ', ..] => Some(at + 1),
                     [b' ', b'}', ..] => Some(at),
@@ -33,37 +33,37 @@ pub fn spread(text: &str) -> String {
                 }
                 code(text, at)
             }
-            Within::Quotes if rest.starts_with(b"\\") => (within, 2),
-            Within::Quotes if rest.starts_with(b"\"") => (Within::Code, 1),
-            Within::Comment if rest.starts_with(b"\n") => (Within::Code, 1),
-            Within::LongComment if rest.starts_with(b"*/") => (Within::Code, 2),
-            Within::Heredoc(word) => {
+            LexState::Quotes if rest.starts_with(b"\\") => (state, 2),
+            LexState::Quotes if rest.starts_with(b"\"") => (LexState::Code, 1),
+            LexState::Comment if rest.starts_with(b"\n") => (LexState::Code, 1),
+            LexState::LongComment if rest.starts_with(b"*/") => (LexState::Code, 2),
+            LexState::Heredoc(word) => {
                 let line = rest.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
                 let ends = line.trim_ascii() == word.as_bytes();
-                (if ends { Within::Code } else { within }, line.len().max(1))
+                (if ends { LexState::Code } else { state }, line.len().max(1))
             }
-            Within::Quotes | Within::Comment | Within::LongComment => (within, 1),
+            LexState::Quotes | LexState::Comment | LexState::LongComment => (state, 1),
         };
-        (within, at) = (next, at + length);
+        (state, at) = (next, at + length);
     }
     // Only ASCII spaces were replaced, so the text is still UTF-8.
     String::from_utf8(spread).unwrap_or_else(|_| text.to_owned())
 }
 
 /// Returns the context that starts at `at`, and the length of its opening delimiter.
-fn code(text: &str, at: usize) -> (Within<'_>, usize) {
+fn code(text: &str, at: usize) -> (LexState<'_>, usize) {
     let rest = &text.as_bytes()[at..];
     match rest {
-        [b'"', ..] => (Within::Quotes, 1),
-        [b'#', ..] => (Within::Comment, 1),
-        [b'/', b'/', ..] => (Within::Comment, 2),
-        [b'/', b'*', ..] => (Within::LongComment, 2),
+        [b'"', ..] => (LexState::Quotes, 1),
+        [b'#', ..] => (LexState::Comment, 1),
+        [b'/', b'/', ..] => (LexState::Comment, 2),
+        [b'/', b'*', ..] => (LexState::LongComment, 2),
         [b'<', b'<', ..] => {
             let line = text.get(at + 2..).unwrap_or_default();
             let line = line.split_inclusive('\n').next().unwrap_or_default();
-            (Within::Heredoc(line.trim_start_matches('-').trim()), 2 + line.len())
+            (LexState::Heredoc(line.trim_start_matches('-').trim()), 2 + line.len())
         }
-        _ => (Within::Code, 1),
+        _ => (LexState::Code, 1),
     }
 }
 

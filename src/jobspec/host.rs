@@ -10,7 +10,7 @@ use super::error::ParseError;
 use super::source::Source;
 
 /// Maximum size of a job file or of a file that it includes, in bytes.
-const MAX_FILE: u64 = 4 << 20;
+const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Maximum number of files that `fileset` scans.
 const MAX_FILES: usize = 20_000;
 
@@ -73,8 +73,8 @@ impl Host for LocalHost {
             Err(error) => return Err(other(error)),
         };
         let mut bytes = Vec::new();
-        file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(other)?;
-        if u64::try_from(bytes.len()).unwrap_or(u64::MAX) > MAX_FILE {
+        file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(other)?;
+        if u64::try_from(bytes.len()).unwrap_or(u64::MAX) > MAX_FILE_BYTES {
             return Err(ReadError::TooLarge);
         }
         Ok(bytes)
@@ -173,13 +173,13 @@ fn random() -> [u8; 16] {
 /// Reads a job file or variable file. The path `-` means standard input.
 pub fn read_source(path: &str) -> Result<Source, ParseError> {
     let read = if path == "-" { standard_input() } else { LocalHost.read(path) };
-    let why = match read {
+    let reason = match read {
         Ok(bytes) => return Ok(Source::new(path, bytes)),
         Err(ReadError::Missing) => "no such file or directory".to_owned(),
         Err(ReadError::TooLarge) => "the file exceeds the 4 MiB limit".to_owned(),
-        Err(ReadError::Other(why)) => why,
+        Err(ReadError::Other(reason)) => reason,
     };
-    Err(ParseError::nowhere("Failed to read file", format!("failed to read {path:?}: {why}")))
+    Err(ParseError::nowhere("Failed to read file", format!("failed to read {path:?}: {reason}")))
 }
 
 fn standard_input() -> Result<Vec<u8>, ReadError> {

@@ -41,7 +41,7 @@ mod value;
 mod variable;
 
 use decode::Decoder;
-use error::Complaints;
+use error::Diagnostics;
 pub use error::{Diagnostic, ParseError, format_error};
 use eval::{Evaluator, Scope};
 pub use hcl1_compat::spread;
@@ -49,8 +49,8 @@ pub use host::{Entry, Host, LocalHost, NoFiles, ReadError, read_source};
 pub use init::{EXAMPLE, SHORT_EXAMPLE};
 use json::body::{Content, Reader};
 use schema::{JOB, Object};
-use source::Texts;
-pub use source::{Place, Position, Source};
+use source::SourceMap;
+pub use source::{Position, Source, SourceLocation};
 use syntax::{Block, Body, Input};
 use value::Value;
 use variable::Variables;
@@ -84,13 +84,13 @@ pub fn parse(
     inputs: &Inputs,
     host: &dyn Host,
 ) -> Result<serde_json::Value, ParseError> {
-    let mut texts = Texts::default();
-    let mut evaluator = Evaluator::new(host, Complaints::default());
-    let job = read(source, Content::File, &mut texts, &mut evaluator.complaints)
-        .and_then(|body| file(&body, inputs, &mut texts, &mut evaluator));
+    let mut sources = SourceMap::default();
+    let mut evaluator = Evaluator::new(host, Diagnostics::default());
+    let job = read(source, Content::File, &mut sources, &mut evaluator.diagnostics)
+        .and_then(|body| file(&body, inputs, &mut sources, &mut evaluator));
     match job {
-        Some(job) if evaluator.complaints.is_empty() => Ok(serde_json::Value::Object(job)),
-        _ => Err(evaluator.complaints.into_error(&texts)),
+        Some(job) if evaluator.diagnostics.is_empty() => Ok(serde_json::Value::Object(job)),
+        _ => Err(evaluator.diagnostics.into_error(&sources)),
     }
 }
 
@@ -107,32 +107,32 @@ pub fn parse_api_json(source: &Source, inputs: &Inputs) -> Result<serde_json::Va
 /// Parses an HCL file without a schema, such as a namespace or node pool specification. Attributes
 /// become keys, and each block type becomes a list nested under its labels.
 pub fn parse_plain(source: &Source, host: &dyn Host) -> Result<serde_json::Value, ParseError> {
-    let mut texts = Texts::default();
-    let mut evaluator = Evaluator::new(host, Complaints::default());
-    let body = read(source, Content::File, &mut texts, &mut evaluator.complaints);
-    let object =
-        body.map(|body| Decoder::new(&mut evaluator, &texts).free(&body, &Scope::default()));
+    let mut sources = SourceMap::default();
+    let mut evaluator = Evaluator::new(host, Diagnostics::default());
+    let body = read(source, Content::File, &mut sources, &mut evaluator.diagnostics);
+    let object = body
+        .map(|body| Decoder::new(&mut evaluator, &sources).schemaless(&body, &Scope::default()));
     match object {
-        Some(object) if evaluator.complaints.is_empty() => Ok(serde_json::Value::Object(object)),
-        _ => Err(evaluator.complaints.into_error(&texts)),
+        Some(object) if evaluator.diagnostics.is_empty() => Ok(serde_json::Value::Object(object)),
+        _ => Err(evaluator.diagnostics.into_error(&sources)),
     }
 }
 
 /// Formats an HCL file canonically, changing only whitespace. Fails on a syntax error.
 pub fn formatted(source: &Source) -> Result<String, ParseError> {
-    let (mut texts, mut complaints) = (Texts::default(), Complaints::default());
-    let is_read = read(source, Content::File, &mut texts, &mut complaints).is_some();
+    let (mut sources, mut diagnostics) = (SourceMap::default(), Diagnostics::default());
+    let is_parsed = read(source, Content::File, &mut sources, &mut diagnostics).is_some();
     let all = String::from_utf8_lossy(&source.bytes);
     // Drop the byte order mark, which has no meaning in UTF-8.
     let text = all.trim_start_matches('\u{feff}');
-    if is_read && text.trim_start().starts_with('{') {
+    if is_parsed && text.trim_start().starts_with('{') {
         // JSON is returned unchanged.
         return Ok(all.into_owned());
     }
-    let input = Input { text, file: texts.add(&source.name, text), base: 0 };
-    match syntax::scan::code(input, &mut complaints) {
-        Some(tokens) if is_read && complaints.is_empty() => Ok(format::format(input, &tokens)),
-        _ => Err(complaints.into_error(&texts)),
+    let input = Input { text, file: sources.add(&source.name, text), base: 0 };
+    match syntax::scan::code(input, &mut diagnostics) {
+        Some(tokens) if is_parsed && diagnostics.is_empty() => Ok(format::format(input, &tokens)),
+        _ => Err(diagnostics.into_error(&sources)),
     }
 }
 
@@ -146,12 +146,12 @@ pub fn parse_policy(text: &str) -> Result<serde_json::Value, ParseError> {
 fn read(
     source: &Source,
     content: Content,
-    texts: &mut Texts,
-    complaints: &mut Complaints,
+    sources: &mut SourceMap,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Body> {
     if source.bytes.len() > MAX_SOURCE {
         let detail = format!("{} has more than {MAX_SOURCE} bytes.", source.name);
-        complaints.add_nowhere("File too large", detail);
+        diagnostics.add_unlocated("File too large", detail);
         return None;
     }
     let bytes = source.bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&source.bytes);
@@ -159,26 +159,26 @@ fn read(
         Ok(text) => text,
         Err(error) => {
             let lossy = String::from_utf8_lossy(bytes);
-            let file = texts.add(&source.name, &lossy);
+            let file = sources.add(&source.name, &lossy);
             let at = error.valid_up_to();
             let span = Input { text: &lossy, file, base: 0 }.span(at, at + '\u{fffd}'.len_utf8());
             let detail = "All input files must be UTF-8 encoded. Ensure that UTF-8 encoding is selected in your \
                           editor.";
-            complaints.add(span, "Invalid character encoding", detail);
+            diagnostics.add(span, "Invalid character encoding", detail);
             return None;
         }
     };
-    let file = texts.add(&source.name, text);
+    let file = sources.add(&source.name, text);
     // As in Nomad, only spaces may precede the opening brace of a JSON file.
     if !text.trim_start_matches(' ').starts_with('{') {
-        return syntax::file(Input { text, file, base: 0 }, complaints);
+        return syntax::file(Input { text, file, base: 0 }, diagnostics);
     }
-    let mut reader = Reader { file, complaints };
+    let mut reader = Reader { file, diagnostics };
     match json::parse(text) {
         Ok(json) => Some(reader.body(&json, content)),
         Err(error) => {
             let span = Input { text, file, base: 0 }.span(error.start, error.end);
-            reader.complaints.add(span, error.title, error.detail);
+            reader.diagnostics.add(span, error.title, error.detail);
             None
         }
     }
@@ -187,36 +187,36 @@ fn read(
 fn file(
     body: &Body,
     inputs: &Inputs,
-    texts: &mut Texts,
+    sources: &mut SourceMap,
     evaluator: &mut Evaluator<'_>,
 ) -> Option<Object> {
-    check_top_level(body, &mut evaluator.complaints);
-    if !evaluator.complaints.is_empty() {
+    check_top_level(body, &mut evaluator.diagnostics);
+    if !evaluator.diagnostics.is_empty() {
         return None;
     }
-    let mut variables = Variables::new(evaluator, texts);
+    let mut variables = Variables::new(evaluator, sources);
     variables.declare(body);
     variables.collect(inputs);
     let values = variables.finish();
-    if !evaluator.complaints.is_empty() {
+    if !evaluator.diagnostics.is_empty() {
         return None;
     }
     let mut scope = Scope::default();
     scope.set("var", evaluator.sized(Value::object(values), body.missing).ok()?);
     let values = locals::locals(body, evaluator, &scope);
     scope.set("local", evaluator.sized(Value::object(values), body.missing).ok()?);
-    if !evaluator.complaints.is_empty() {
+    if !evaluator.diagnostics.is_empty() {
         return None;
     }
-    let block = only_job(body, texts, &mut evaluator.complaints)?;
-    let mut job = Decoder::new(evaluator, texts).body(&JOB, &block.body, &block.labels, &scope);
+    let block = only_job(body, sources, &mut evaluator.diagnostics)?;
+    let mut job = Decoder::new(evaluator, sources).body(&JOB, &block.body, &block.labels, &scope);
     let label = block.labels.first().map_or("", |label| &label.text);
     normalize::job(&mut job, label);
     Some(job)
 }
 
 /// Checks that the top level holds only `job`, `variable`, `variables` and `locals` blocks.
-fn check_top_level(body: &Body, complaints: &mut Complaints) {
+fn check_top_level(body: &Body, diagnostics: &mut Diagnostics) {
     const KNOWN: [(&str, usize); 4] =
         [("job", 1), ("variable", 1), ("variables", 0), ("locals", 0)];
     for attribute in &body.attributes {
@@ -226,41 +226,45 @@ fn check_top_level(body: &Body, complaints: &mut Complaints) {
             let hint = format!(" Did you mean to define a block of type \"{name}\"?");
             detail += &hint;
         }
-        complaints.add(attribute.name.span, "Unsupported argument", detail);
+        diagnostics.add(attribute.name.span, "Unsupported argument", detail);
     }
     for block in &body.blocks {
         let name = block.kind.text.as_ref();
         let Some((_, labels)) = KNOWN.iter().find(|(known, _)| *known == name) else {
             let mut detail = format!("Blocks of type \"{name}\" are not expected here.");
             detail += &eval::did_you_mean(name, KNOWN.map(|(known, _)| known));
-            complaints.add(block.kind.span, "Unsupported block type", detail);
+            diagnostics.add(block.kind.span, "Unsupported block type", detail);
             continue;
         };
         if block.labels.len() < *labels {
             let detail = format!("All {name} blocks must have {labels} labels (name).");
-            complaints.add(block.open, format!("Missing name for {name}"), detail);
+            diagnostics.add(block.open, format!("Missing name for {name}"), detail);
         } else if let Some(extra) = block.labels.get(*labels) {
             let detail = match labels {
                 0 => format!("No labels are expected for {name} blocks."),
                 _ => format!("Only {labels} labels (name) are expected for {name} blocks."),
             };
-            complaints.add(extra.span, format!("Extraneous label for {name}"), detail);
+            diagnostics.add(extra.span, format!("Extraneous label for {name}"), detail);
         }
     }
 }
 
-fn only_job<'b>(body: &'b Body, texts: &Texts, complaints: &mut Complaints) -> Option<&'b Block> {
+fn only_job<'b>(
+    body: &'b Body,
+    sources: &SourceMap,
+    diagnostics: &mut Diagnostics,
+) -> Option<&'b Block> {
     let mut jobs = body.blocks.iter().filter(|block| block.kind.text.as_ref() == "job");
     let Some(first) = jobs.next() else {
-        complaints.add_nowhere("Missing job block", "A job block is required");
+        diagnostics.add_unlocated("Missing job block", "A job block is required");
         return None;
     };
     for other in jobs {
-        let place = texts.locate(first.definition());
+        let location = sources.locate(first.definition());
         let detail = format!(
-            "Only one block of type \"job\" is allowed. Previous definition was at {place}."
+            "Only one block of type \"job\" is allowed. Previous definition was at {location}."
         );
-        complaints.add(other.definition(), "Duplicate job block", detail);
+        diagnostics.add(other.definition(), "Duplicate job block", detail);
     }
     Some(first)
 }

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use super::eval::{Evaluator, Failed, Scope};
+use super::eval::{ErrorReported, Evaluator, Scope};
 use super::syntax::walk::references;
 use super::syntax::{Attribute, Body, Step};
 use super::value::Value;
-use super::variable::refuse_blocks;
+use super::variable::reject_blocks;
 
 type Values = BTreeMap<Rc<str>, Value>;
 
@@ -26,10 +26,10 @@ struct Local<'f> {
 /// Returns the entries of the `local` object. Incomplete if a diagnostic was reported.
 pub(crate) fn locals(file: &Body, evaluator: &mut Evaluator<'_>, scope: &Scope<'_>) -> Values {
     let mut locals = declared(file, evaluator);
-    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, local) in &locals {
         for used in &local.waits_for {
-            users.entry(used).or_default().push(name);
+            dependents.entry(used).or_default().push(name);
         }
     }
     let is_ready = |local: &Local<'_>| local.waits_for.is_empty();
@@ -45,34 +45,34 @@ pub(crate) fn locals(file: &Body, evaluator: &mut Evaluator<'_>, scope: &Scope<'
         let name = &local.attribute.name.text;
         // Skip the dependents of a failed local, which would only repeat the error.
         let Ok(value) = evaluate(&local, &values, evaluator, scope) else {
-            forget(name, &users, &mut locals);
+            remove_dependents(name, &dependents, &mut locals);
             continue;
         };
         values.insert(Rc::clone(name), value);
-        for user in users.get(name.as_ref()).into_iter().flatten() {
-            if let Some(waiting) = locals.get_mut(user) {
+        for dependent in dependents.get(name.as_ref()).into_iter().flatten() {
+            if let Some(waiting) = locals.get_mut(dependent) {
                 waiting.waits_for.remove(name.as_ref());
                 if waiting.waits_for.is_empty() {
-                    ready.push_back(user);
+                    ready.push_back(dependent);
                 }
             }
         }
     }
-    complain_about_circle(&locals, evaluator);
+    report_cycle(&locals, evaluator);
     values
 }
 
 /// Removes all direct and indirect dependents of a failed local.
-fn forget<'f>(
+fn remove_dependents<'f>(
     failed: &str,
-    users: &BTreeMap<&'f str, Vec<&'f str>>,
+    dependents: &BTreeMap<&'f str, Vec<&'f str>>,
     locals: &mut BTreeMap<&'f str, Local<'f>>,
 ) {
-    let mut gone = vec![failed];
-    while let Some(name) = gone.pop() {
-        for user in users.get(name).into_iter().flatten() {
-            if locals.remove(user).is_some() {
-                gone.push(user);
+    let mut removed = vec![failed];
+    while let Some(name) = removed.pop() {
+        for dependent in dependents.get(name).into_iter().flatten() {
+            if locals.remove(dependent).is_some() {
+                removed.push(dependent);
             }
         }
     }
@@ -83,7 +83,7 @@ fn evaluate(
     values: &Values,
     evaluator: &mut Evaluator<'_>,
     scope: &Scope<'_>,
-) -> Result<Value, Failed> {
+) -> Result<Value, ErrorReported> {
     let expression = &local.attribute.value;
     let visible: Values = if local.uses_all {
         values.clone()
@@ -100,12 +100,12 @@ fn evaluate(
 fn declared<'f>(file: &'f Body, evaluator: &mut Evaluator<'_>) -> BTreeMap<&'f str, Local<'f>> {
     let mut all: BTreeMap<&str, Local<'_>> = BTreeMap::new();
     for block in file.blocks.iter().filter(|block| block.kind.text.as_ref() == "locals") {
-        refuse_blocks(evaluator, &block.body);
+        reject_blocks(evaluator, &block.body);
         for attribute in &block.body.attributes {
             let name = attribute.name.text.as_ref();
             if all.contains_key(name) {
                 let detail = format!("Duplicate {name} definition found.");
-                evaluator.complaints.add(attribute.name.span, "Duplicate value in locals", detail);
+                evaluator.diagnostics.add(attribute.name.span, "Duplicate value in locals", detail);
             } else {
                 all.insert(name, local(attribute));
             }
@@ -135,11 +135,11 @@ fn local(attribute: &Attribute) -> Local<'_> {
 }
 
 /// Reports the references between the locals that are left in, or depend on, a cycle.
-fn complain_about_circle(waiting: &BTreeMap<&str, Local<'_>>, evaluator: &mut Evaluator<'_>) {
+fn report_cycle(waiting: &BTreeMap<&str, Local<'_>>, evaluator: &mut Evaluator<'_>) {
     const SHOWN: usize = 5;
     let names: Vec<&str> = waiting.keys().copied().take(SHOWN).collect();
     for local in waiting.values().take(SHOWN) {
-        let place = references(&local.attribute.value).into_iter().find_map(|reference| {
+        let span = references(&local.attribute.value).into_iter().find_map(|reference| {
             let Some(Step::Attribute(name)) = reference.steps.first() else { return None };
             let waits = waiting.contains_key(name.text.as_ref());
             (reference.root.text.as_ref() == "local" && waits).then_some(name.span)
@@ -149,7 +149,7 @@ fn complain_about_circle(waiting: &BTreeMap<&str, Local<'_>>, evaluator: &mut Ev
              part of the cycle or depend on it: {}.",
             names.join(", ")
         );
-        let place = place.unwrap_or(local.attribute.value.span);
-        evaluator.complaints.add(place, "Circular local values", detail);
+        let span = span.unwrap_or(local.attribute.value.span);
+        evaluator.diagnostics.add(span, "Circular local values", detail);
     }
 }

@@ -20,14 +20,14 @@ pub(crate) fn job(job: &mut Object, label: &str) {
     let mut vault = job.shift_remove("@Vault").unwrap_or(Value::Null);
     default_vault(&mut vault);
     let secrets = job.shift_remove("@Secrets").unwrap_or(Value::Null);
-    own_groups(job);
+    wrap_ungrouped_tasks(job);
     for group in children(job, "TaskGroups") {
         normalize_group(group, &vault, &secrets);
     }
 }
 
 /// Wraps each task declared directly in the job in its own group, ahead of the declared groups.
-fn own_groups(job: &mut Object) {
+fn wrap_ungrouped_tasks(job: &mut Object) {
     let Some(Value::Array(tasks)) = job.shift_remove("@Tasks") else { return };
     let mut groups: Vec<Value> = tasks
         .into_iter()

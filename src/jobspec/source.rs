@@ -58,42 +58,42 @@ pub struct Position {
 }
 
 #[derive(Debug)]
-struct Text {
+struct SourceFile {
     name: String,
     text: String,
 }
 
 /// All source files of one parse, for resolving spans.
 #[derive(Debug, Default)]
-pub(crate) struct Texts(Vec<Rc<Text>>);
+pub(crate) struct SourceMap(Vec<Rc<SourceFile>>);
 
-impl Texts {
+impl SourceMap {
     /// Stores a file and returns the ID for its spans.
     pub(crate) fn add(&mut self, name: &str, text: &str) -> FileId {
         let id = FileId(u32::try_from(self.0.len()).unwrap_or(u32::MAX));
-        self.0.push(Rc::new(Text { name: name.to_owned(), text: text.to_owned() }));
+        self.0.push(Rc::new(SourceFile { name: name.to_owned(), text: text.to_owned() }));
         id
     }
 
-    fn get(&self, file: FileId) -> Option<&Text> {
+    fn get(&self, file: FileId) -> Option<&SourceFile> {
         self.0.get(usize::try_from(file.0).ok()?).map(Rc::as_ref)
     }
 
     /// Resolves a span to its file, line and column.
-    pub(crate) fn locate(&self, span: Span) -> Place {
+    pub(crate) fn locate(&self, span: Span) -> SourceLocation {
         let Some(file) = self.get(span.file) else {
-            return Place::unknown();
+            return SourceLocation::unknown();
         };
         let start = position(&file.text, span.start as usize);
         let end = position(&file.text, span.end as usize);
         let line = file.text.lines().nth(start.line - 1).unwrap_or("").to_owned();
-        Place { file: base_name(&file.name).to_owned(), start, end, line }
+        SourceLocation { file: base_name(&file.name).to_owned(), start, end, line }
     }
 }
 
 /// Resolved span, with its source line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     /// Base name of the file.
     pub file: String,
     /// Position of the first character.
@@ -104,14 +104,14 @@ pub struct Place {
     pub line: String,
 }
 
-impl Place {
+impl SourceLocation {
     fn unknown() -> Self {
         let none = Position { line: 0, column: 0 };
         Self { file: String::new(), start: none, end: none, line: String::new() }
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for SourceLocation {
     /// Uses Nomad's format: `file:line,column-column`, or `file:line,column-line,column` across
     /// lines.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

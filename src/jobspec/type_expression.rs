@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::error::Complaints;
+use super::error::Diagnostics;
 use super::syntax::{Expression, Node, ObjectKey};
 use super::value::{Type, Value};
 
@@ -15,7 +15,7 @@ const SUMMARY: &str = "Invalid type specification";
 pub(crate) fn read_type(
     expression: &Expression,
     any: bool,
-    complaints: &mut Complaints,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Type> {
     match &expression.node {
         Node::Traversal { root, steps, .. } if steps.is_empty() => match root.text.as_ref() {
@@ -26,30 +26,30 @@ pub(crate) fn read_type(
             "any" => {
                 let detail = "The keyword \"any\" cannot be used in this type specification: an exact type is \
                               required.";
-                refuse(expression, detail, complaints)
+                reject(expression, detail, diagnostics)
             }
             name @ ("list" | "map" | "set") => {
                 let detail = format!(
                     "The {name} type constructor requires one argument specifying the element type."
                 );
-                refuse(expression, detail, complaints)
+                reject(expression, detail, diagnostics)
             }
             "object" => {
                 let detail = "The object type constructor requires one argument specifying the attribute \
                               types and values as a map.";
-                refuse(expression, detail, complaints)
+                reject(expression, detail, diagnostics)
             }
             "tuple" => {
                 let detail = "The tuple type constructor requires one argument specifying the element types as a list.";
-                refuse(expression, detail, complaints)
+                reject(expression, detail, diagnostics)
             }
             name => {
                 let detail = format!("The keyword \"{name}\" is not a valid type specification.");
-                refuse(expression, detail, complaints)
+                reject(expression, detail, diagnostics)
             }
         },
         Node::Call { name, arguments, .. } => {
-            constructed(expression, &name.text, arguments, any, complaints)
+            constructed(expression, &name.text, arguments, any, diagnostics)
         }
         // String literals include the quoted types of JSON files.
         Node::Literal(Value::String(_) | _)
@@ -70,60 +70,66 @@ pub(crate) fn read_type(
         | Node::Parenthesis(_) => {
             let detail = "A type specification is either a primitive type keyword (bool, number, string) or a \
                           complex type constructor call, like list(string).";
-            refuse(expression, detail, complaints)
+            reject(expression, detail, diagnostics)
         }
     }
 }
 
-fn refuse(at: &Expression, detail: impl Into<String>, complaints: &mut Complaints) -> Option<Type> {
-    complaints.add(at.span, SUMMARY, detail);
+fn reject(
+    at: &Expression,
+    detail: impl Into<String>,
+    diagnostics: &mut Diagnostics,
+) -> Option<Type> {
+    diagnostics.add(at.span, SUMMARY, detail);
     None
 }
 
 fn constructed(
-    whole: &Expression,
+    call: &Expression,
     name: &str,
     arguments: &[Expression],
     any: bool,
-    complaints: &mut Complaints,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Type> {
     match (name, arguments) {
-        ("list", [of]) => Some(Type::List(Rc::new(read_type(of, any, complaints)?))),
-        ("set", [of]) => Some(Type::Set(Rc::new(read_type(of, any, complaints)?))),
-        ("map", [of]) => Some(Type::Map(Rc::new(read_type(of, any, complaints)?))),
+        ("list", [of]) => Some(Type::List(Rc::new(read_type(of, any, diagnostics)?))),
+        ("set", [of]) => Some(Type::Set(Rc::new(read_type(of, any, diagnostics)?))),
+        ("map", [of]) => Some(Type::Map(Rc::new(read_type(of, any, diagnostics)?))),
         ("tuple", [of]) => match &of.node {
-            Node::Tuple(places) => {
-                let places: Option<Vec<Type>> =
-                    places.iter().map(|place| read_type(place, any, complaints)).collect();
-                Some(Type::Tuple(Rc::new(places?)))
+            Node::Tuple(elements) => {
+                let elements: Option<Vec<Type>> =
+                    elements.iter().map(|element| read_type(element, any, diagnostics)).collect();
+                Some(Type::Tuple(Rc::new(elements?)))
             }
-            _ => refuse(of, "Tuple type constructor requires a list of element types.", complaints),
+            _ => {
+                reject(of, "Tuple type constructor requires a list of element types.", diagnostics)
+            }
         },
         ("object", [of]) => {
             if let Node::Object(items) = &of.node {
-                shape(items, any, complaints)
+                shape(items, any, diagnostics)
             } else {
                 let detail = "Object type constructor requires a map whose keys are attribute names and whose \
                           values are the corresponding attribute types.";
-                refuse(of, detail, complaints)
+                reject(of, detail, diagnostics)
             }
         }
         ("optional", _) => {
             let detail =
                 "Optional attribute modifier is only for type constraints, not for exact types.";
-            refuse(whole, detail, complaints)
+            reject(call, detail, diagnostics)
         }
         ("list" | "set" | "map" | "tuple" | "object", _) => {
             let detail = format!("The {name} type constructor requires exactly one argument.");
-            refuse(whole, detail, complaints)
+            reject(call, detail, diagnostics)
         }
         ("string" | "number" | "bool" | "any", _) => {
             let detail = format!("Primitive type keyword \"{name}\" does not expect arguments.");
-            refuse(whole, detail, complaints)
+            reject(call, detail, diagnostics)
         }
         _ => {
             let detail = format!("Keyword \"{name}\" is not a valid type constructor.");
-            refuse(whole, detail, complaints)
+            reject(call, detail, diagnostics)
         }
     }
 }
@@ -131,13 +137,13 @@ fn constructed(
 fn shape(
     items: &[(ObjectKey, Expression)],
     any: bool,
-    complaints: &mut Complaints,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Type> {
     let mut shape = BTreeMap::new();
     for (key, kind) in items {
         let ObjectKey::Name(name) = key else {
             let detail = "Object constructor map keys must be attribute names.";
-            return refuse(kind, detail, complaints);
+            return reject(kind, detail, diagnostics);
         };
         // As in Nomad, the error points at the function name only.
         if let Node::Call { name, .. } = &kind.node
@@ -145,10 +151,10 @@ fn shape(
         {
             let detail =
                 "Optional attribute modifier is only for type constraints, not for exact types.";
-            complaints.add(name.span, SUMMARY, detail);
+            diagnostics.add(name.span, SUMMARY, detail);
             return None;
         }
-        shape.insert(Rc::clone(&name.text), read_type(kind, any, complaints)?);
+        shape.insert(Rc::clone(&name.text), read_type(kind, any, diagnostics)?);
     }
     Some(Type::Object(Rc::new(shape)))
 }

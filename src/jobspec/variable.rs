@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::eval::{Evaluator, Failed, Names, Scope};
-use super::json::body::{Content, Strings};
-use super::source::{Span, Texts};
+use super::eval::{ErrorReported, Evaluator, Scope, UnknownNamePolicy};
+use super::json::body::{Content, StringMode};
+use super::source::{SourceMap, Span};
 use super::syntax::walk::references;
 use super::syntax::{self, Attribute, Block, Body, Expression, Input, Name, Step};
 use super::type_expression::read_type;
@@ -25,7 +25,7 @@ struct Variable {
     validations: Vec<Validation>,
     declared: Span,
     /// Whether an invalid value was assigned and already reported.
-    is_spoilt: bool,
+    has_invalid_value: bool,
 }
 
 /// A variable's value and its origin.
@@ -34,7 +34,7 @@ struct Assignment {
     value: Value,
     /// `default`, `env`, `varfile` or `cmd`.
     from: &'static str,
-    place: Option<Span>,
+    location: Option<Span>,
 }
 
 #[derive(Debug)]
@@ -49,12 +49,12 @@ struct Validation {
 pub(crate) struct Variables<'e, 'h> {
     declared: BTreeMap<Rc<str>, Variable>,
     evaluator: &'e mut Evaluator<'h>,
-    texts: &'e mut Texts,
+    sources: &'e mut SourceMap,
 }
 
 impl<'e, 'h> Variables<'e, 'h> {
-    pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e mut Texts) -> Self {
-        Self { declared: BTreeMap::new(), evaluator, texts }
+    pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, sources: &'e mut SourceMap) -> Self {
+        Self { declared: BTreeMap::new(), evaluator, sources }
     }
 
     /// Declares the variables of a job file.
@@ -66,21 +66,21 @@ impl<'e, 'h> Variables<'e, 'h> {
                     for attribute in &block.body.attributes {
                         self.declare_short(attribute);
                     }
-                    refuse_blocks(self.evaluator, &block.body);
+                    reject_blocks(self.evaluator, &block.body);
                 }
                 _ => {}
             }
         }
     }
 
-    fn complain(&mut self, span: Span, summary: impl Into<String>, detail: impl Into<String>) {
-        self.evaluator.complaints.add(span, summary, detail);
+    fn report(&mut self, span: Span, summary: impl Into<String>, detail: impl Into<String>) {
+        self.evaluator.diagnostics.add(span, summary, detail);
     }
 
     fn is_new(&mut self, name: &Name, block: Span) -> bool {
         if self.declared.contains_key(&name.text) {
             let detail = format!("Duplicate {} variable definition found.", name.text);
-            self.complain(block, "Duplicate variable", detail);
+            self.report(block, "Duplicate variable", detail);
             return false;
         }
         true
@@ -93,17 +93,21 @@ impl<'e, 'h> Variables<'e, 'h> {
         let Ok(value) = self.constant(&attribute.value) else { return };
         let variable = Variable {
             kind: Some(value.kind()),
-            value: Some(Assignment { value, from: "default", place: Some(attribute.value.span) }),
+            value: Some(Assignment {
+                value,
+                from: "default",
+                location: Some(attribute.value.span),
+            }),
             validations: Vec::new(),
             declared: attribute.name.span,
-            is_spoilt: false,
+            has_invalid_value: false,
         };
         self.declared.insert(Rc::clone(&attribute.name.text), variable);
     }
 
     /// Evaluates an expression in which variables and function calls are errors.
-    fn constant(&mut self, expression: &Expression) -> Result<Value, Failed> {
-        self.evaluator.evaluate_with(Names::Closed, expression, &Scope::default())
+    fn constant(&mut self, expression: &Expression) -> Result<Value, ErrorReported> {
+        self.evaluator.evaluate_with(UnknownNamePolicy::Reject, expression, &Scope::default())
     }
 
     fn constant_text(&mut self, expression: &Expression) -> Option<String> {
@@ -111,9 +115,9 @@ impl<'e, 'h> Variables<'e, 'h> {
         match convert(&value, &Type::String) {
             Ok(Value::String(text)) => Some(text.to_string()),
             Ok(_) => Some(String::new()),
-            Err(why) => {
-                let detail = format!("Unsuitable value: {why}");
-                self.complain(expression.start(), "Unsuitable value type", detail);
+            Err(reason) => {
+                let detail = format!("Unsuitable value: {reason}");
+                self.report(expression.start(), "Unsuitable value type", detail);
                 None
             }
         }
@@ -127,14 +131,14 @@ impl<'e, 'h> Variables<'e, 'h> {
         if !syntax::is_name(&name.text) {
             let detail = "A name must start with a letter or underscore and may contain only letters, digits, \
                           underscores, and dashes.";
-            self.complain(name.span, "Invalid variable name", detail);
+            self.report(name.span, "Invalid variable name", detail);
         }
         let mut variable = Variable {
             kind: None,
             value: None,
             validations: Vec::new(),
             declared: block.definition(),
-            is_spoilt: false,
+            has_invalid_value: false,
         };
         let mut default = None;
         for attribute in &block.body.attributes {
@@ -143,16 +147,16 @@ impl<'e, 'h> Variables<'e, 'h> {
                     self.constant_text(&attribute.value);
                 }
                 "type" => {
-                    let kind = read_type(&attribute.value, false, &mut self.evaluator.complaints);
+                    let kind = read_type(&attribute.value, false, &mut self.evaluator.diagnostics);
                     if kind.is_none() {
-                        return self.keep_unknown(name, variable);
+                        return self.declare_invalid(name, variable);
                     }
                     variable.kind = kind;
                 }
                 "default" => default = Some(&attribute.value),
                 other => {
                     let detail = format!("An argument named \"{other}\" is not expected here.");
-                    self.complain(attribute.name.span, "Unsupported argument", detail);
+                    self.report(attribute.name.span, "Unsupported argument", detail);
                 }
             }
         }
@@ -166,37 +170,37 @@ impl<'e, 'h> Variables<'e, 'h> {
             } else {
                 let detail =
                     format!("Blocks of type \"{}\" are not expected here.", inner.kind.text);
-                self.complain(inner.kind.span, "Unsupported block type", detail);
+                self.report(inner.kind.span, "Unsupported block type", detail);
             }
         }
         self.declared.insert(Rc::clone(&name.text), variable);
     }
 
     /// Registers an invalid declaration as declared and set, to avoid follow-up errors.
-    fn keep_unknown(&mut self, name: &Name, mut variable: Variable) {
-        variable.value = Some(Assignment { value: Value::NULL, from: "default", place: None });
+    fn declare_invalid(&mut self, name: &Name, mut variable: Variable) {
+        variable.value = Some(Assignment { value: Value::NULL, from: "default", location: None });
         variable.kind = Some(Type::Any);
         self.declared.insert(Rc::clone(&name.text), variable);
     }
 
     fn default_value(&mut self, variable: &mut Variable, default: &Expression) {
-        let place = Some(default.span);
+        let location = Some(default.span);
         let value = match self.constant(default) {
             Ok(value) => value,
-            Err(Failed) => Value::NULL,
+            Err(ErrorReported) => Value::NULL,
         };
         let value = match &variable.kind {
             None => value,
-            Some(kind) => convert(&value, kind).unwrap_or_else(|why| {
+            Some(kind) => convert(&value, kind).unwrap_or_else(|reason| {
                 let detail = format!(
-                    "This default value is not compatible with the variable's type constraint: {why}."
+                    "This default value is not compatible with the variable's type constraint: {reason}."
                 );
-                self.complain(default.span, "Invalid default value for variable", detail);
+                self.report(default.span, "Invalid default value for variable", detail);
                 Value::NULL
             }),
         };
         variable.kind.get_or_insert_with(|| value.kind());
-        variable.value = Some(Assignment { value, from: "default", place });
+        variable.value = Some(Assignment { value, from: "default", location });
     }
 
     fn validation(&mut self, variable: &str, block: &Block) -> Validation {
@@ -209,7 +213,7 @@ impl<'e, 'h> Variables<'e, 'h> {
             if find(name).is_none() {
                 let detail =
                     format!("The argument \"{name}\" is required, but no definition was found.");
-                self.complain(block.body.missing, "Missing required argument", detail);
+                self.report(block.body.missing, "Missing required argument", detail);
             }
         }
         if let Some(condition) = find("condition") {
@@ -218,8 +222,8 @@ impl<'e, 'h> Variables<'e, 'h> {
         }
         if let Some(message) = find("error_message") {
             validation.message = self.constant_text(&message.value).unwrap_or_default();
-            if let Some(why) = bad_message(&validation.message) {
-                self.complain(message.value.span, "Invalid validation error message", why);
+            if let Some(reason) = check_error_message(&validation.message) {
+                self.report(message.value.span, "Invalid validation error message", reason);
             }
         }
         validation
@@ -241,7 +245,7 @@ impl<'e, 'h> Variables<'e, 'h> {
                      var.{variable}."
                 );
                 let summary = "Invalid reference in variable validation";
-                self.complain(reference.whole.span, summary, detail);
+                self.report(reference.traversal.span, summary, detail);
             }
         }
         if own == 0 {
@@ -249,7 +253,7 @@ impl<'e, 'h> Variables<'e, 'h> {
                 "The condition for variable \"{variable}\" must refer to var.{variable} in order to test \
                  incoming values."
             );
-            self.complain(condition.span, "Invalid variable validation condition", detail);
+            self.report(condition.span, "Invalid variable validation condition", detail);
         }
     }
 
@@ -257,10 +261,10 @@ impl<'e, 'h> Variables<'e, 'h> {
     pub(crate) fn collect(&mut self, inputs: &Inputs) {
         self.collect_environment(&inputs.environment);
         for file in &inputs.var_files {
-            let mark = self.evaluator.complaints.len();
-            let content = Content::Attributes(Strings::Plain);
-            let body = read(file, content, self.texts, &mut self.evaluator.complaints);
-            if self.evaluator.complaints.len() > mark {
+            let mark = self.evaluator.diagnostics.len();
+            let content = Content::Attributes(StringMode::Plain);
+            let body = read(file, content, self.sources, &mut self.evaluator.diagnostics);
+            if self.evaluator.diagnostics.len() > mark {
                 continue;
             }
             if let Some(body) = body {
@@ -302,7 +306,7 @@ impl<'e, 'h> Variables<'e, 'h> {
                         "A {name:?} variable was passed in the command line but was not found in known \
                          variables. To declare variable {name:?}, place a variable block in your job file."
                     );
-                    self.evaluator.complaints.add_nowhere("Undefined -var variable", detail);
+                    self.evaluator.diagnostics.add_unlocated("Undefined -var variable", detail);
                 }
                 None => {}
             }
@@ -319,14 +323,14 @@ impl<'e, 'h> Variables<'e, 'h> {
         from: &'static str,
     ) -> Option<Assignment> {
         let source = if from == "env" { "env" } else { "arguments" };
-        let file = self.texts.add(&format!("<value for var.{name} from {source}>"), text);
+        let file = self.sources.add(&format!("<value for var.{name} from {source}>"), text);
         let input = Input { text, file, base: 0 };
-        let (value, place) = match kind {
+        let (value, location) = match kind {
             None | Some(Type::String | Type::Number) => {
                 (Value::string(text), input.span(0, text.len()))
             }
             Some(_) => {
-                let expression = syntax::expression(input, &mut self.evaluator.complaints)?;
+                let expression = syntax::expression(input, &mut self.evaluator.diagnostics)?;
                 (self.constant(&expression).ok()?, expression.span)
             }
         };
@@ -334,8 +338,8 @@ impl<'e, 'h> Variables<'e, 'h> {
             "env" => "Invalid value for variable",
             _ => "Invalid argument value for -var variable",
         };
-        let value = self.converted(name, value, kind, place, summary)?;
-        Some(Assignment { value, from, place: Some(place) })
+        let value = self.converted(name, value, kind, location, summary)?;
+        Some(Assignment { value, from, location: Some(location) })
     }
 
     fn converted(
@@ -343,17 +347,17 @@ impl<'e, 'h> Variables<'e, 'h> {
         name: &str,
         value: Value,
         kind: Option<&Type>,
-        place: Span,
+        location: Span,
         summary: &str,
     ) -> Option<Value> {
         let Some(kind) = kind else { return Some(value) };
         match convert(&value, kind) {
             Ok(value) => Some(value),
-            Err(why) => {
+            Err(reason) => {
                 let detail = format!(
-                    "The value for {name} is not compatible with the variable's type constraint: {why}."
+                    "The value for {name} is not compatible with the variable's type constraint: {reason}."
                 );
-                self.complain(place, summary, detail);
+                self.report(location, summary, detail);
                 None
             }
         }
@@ -364,7 +368,7 @@ impl<'e, 'h> Variables<'e, 'h> {
         let Some(variable) = variable else { return };
         match assigned {
             Some(assigned) => variable.value = Some(assigned),
-            None => variable.is_spoilt = true,
+            None => variable.has_invalid_value = true,
         }
     }
 
@@ -377,9 +381,9 @@ impl<'e, 'h> Variables<'e, 'h> {
                  declare variable \"{name}\", place this block in your job file. To set its value in {file}, \
                  write:\n    {name} = <value>"
             );
-            return self.complain(block.kind.span, "Variable declaration in a .var file", detail);
+            return self.report(block.kind.span, "Variable declaration in a .var file", detail);
         }
-        refuse_blocks(self.evaluator, body);
+        reject_blocks(self.evaluator, body);
         for attribute in &body.attributes {
             let name = attribute.name.text.as_ref();
             let Some(kind) = self.declared.get(name).map(|variable| variable.kind.clone()) else {
@@ -388,16 +392,16 @@ impl<'e, 'h> Variables<'e, 'h> {
                         "A {name:?} variable was set but was not found in known variables. To declare variable \
                          {name:?}, place a variable block in your job file."
                     );
-                    self.complain(attribute.name.span, "Undefined variable", detail);
+                    self.report(attribute.name.span, "Undefined variable", detail);
                 }
                 continue;
             };
             let Ok(value) = self.constant(&attribute.value) else { continue };
-            let place = attribute.value.span;
+            let location = attribute.value.span;
             let summary = "Invalid value for variable";
-            let value = self.converted(name, value, kind.as_ref(), place, summary);
+            let value = self.converted(name, value, kind.as_ref(), location, summary);
             let assigned =
-                value.map(|value| Assignment { value, from: "varfile", place: Some(place) });
+                value.map(|value| Assignment { value, from: "varfile", location: Some(location) });
             self.assign(name, assigned);
         }
     }
@@ -410,13 +414,13 @@ impl<'e, 'h> Variables<'e, 'h> {
             if let Some(assigned) = &variable.value {
                 self.validate(&name, &variable, assigned);
                 values.insert(name, assigned.value.clone());
-            } else if !variable.is_spoilt {
+            } else if !variable.has_invalid_value {
                 let detail = format!(
                     "A variable must be set or have a default value. Set it with -var {name}=…, in a variable \
                      file, or with NOMAD_VAR_{name} in the environment."
                 );
                 let summary = format!("Unset variable \"{name}\"");
-                self.complain(variable.declared, summary, detail);
+                self.report(variable.declared, summary, detail);
             }
         }
         values
@@ -428,7 +432,7 @@ impl<'e, 'h> Variables<'e, 'h> {
             let Some(condition) = &validation.condition else {
                 let detail = "validation requires a condition.";
                 let summary = "Invalid variable validation specification";
-                self.complain(validation.declared, summary, detail);
+                self.report(validation.declared, summary, detail);
                 continue;
             };
             let mut scope = Scope::default();
@@ -441,22 +445,22 @@ impl<'e, 'h> Variables<'e, 'h> {
             match convert(&result, &Type::Bool) {
                 Ok(Value::Bool(true)) => {}
                 Ok(Value::Bool(false)) => {
-                    let rule = self.texts.locate(validation.declared);
+                    let rule = self.sources.locate(validation.declared);
                     let detail = format!(
                         "{}\n\nThis was checked by the validation rule at {rule}.",
                         validation.message
                     );
                     let summary = format!("Invalid value for {} variable", assigned.from);
-                    let place = assigned.place.unwrap_or(validation.declared);
-                    self.complain(place, summary, detail);
+                    let location = assigned.location.unwrap_or(validation.declared);
+                    self.report(location, summary, detail);
                 }
                 Ok(_) => {
                     let detail = "Validation condition expression must return either true or false, not null.";
-                    self.complain(condition.span, SUMMARY, detail);
+                    self.report(condition.span, SUMMARY, detail);
                 }
-                Err(why) => {
-                    let detail = format!("Invalid validation condition result value: {why}.");
-                    self.complain(condition.span, SUMMARY, detail);
+                Err(reason) => {
+                    let detail = format!("Invalid validation condition result value: {reason}.");
+                    self.report(condition.span, SUMMARY, detail);
                 }
             }
         }
@@ -464,15 +468,15 @@ impl<'e, 'h> Variables<'e, 'h> {
 }
 
 /// Reports each block in a body that allows only attributes.
-pub(crate) fn refuse_blocks(evaluator: &mut Evaluator<'_>, body: &Body) {
+pub(crate) fn reject_blocks(evaluator: &mut Evaluator<'_>, body: &Body) {
     for block in &body.blocks {
         let summary = format!("Unexpected \"{}\" block", block.kind.text);
-        evaluator.complaints.add(block.kind.span, summary, "Blocks are not allowed here.");
+        evaluator.diagnostics.add(block.kind.span, summary, "Blocks are not allowed here.");
     }
 }
 
 /// Returns the problem with a validation's `error_message`, if any.
-fn bad_message(message: &str) -> Option<&'static str> {
+fn check_error_message(message: &str) -> Option<&'static str> {
     if message.is_empty() {
         return Some("An empty string is not a valid nor useful error message.");
     }

@@ -355,9 +355,10 @@ impl TaskState {
     /// maximum run duration, counts as finished.
     pub fn was_ended(&self) -> bool {
         let since = || self.events.iter().rev().take_while(|event| event.kind != "Started");
-        let is_served =
+        let is_natural_stop =
             |kind: &str| matches!(kind, "Main Tasks Dead" | "Leader Task Dead" | EXPIRED);
-        since().any(|event| event.kind == "Killing") && !since().any(|event| is_served(&event.kind))
+        since().any(|event| event.kind == "Killing")
+            && !since().any(|event| is_natural_stop(&event.kind))
     }
 
     /// Whether the task is dead and did not fail.

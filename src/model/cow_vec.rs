@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_shares_until_it_is_changed() {
+    fn clone_shares_items_until_modified() {
         let first = SharedVec::from(vec![1, 2]);
         let mut second = first.clone();
         assert_eq!(first.as_ptr(), second.as_ptr());

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cores_are_read_and_written_as_the_kernel_lists_them() {
+    fn parses_and_formats_cpu_lists() {
         assert_eq!(read("0-2,5\n"), [0, 1, 2, 5]);
         assert!(read("").is_empty());
         assert_eq!(read("x,3"), [3]);

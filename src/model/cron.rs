@@ -162,7 +162,7 @@ impl Cron {
         // time.
         loop {
             let offset = zone.to_offset(from);
-            let found = self.next_shown(offset.to_datetime(from))?;
+            let found = self.next_local(offset.to_datetime(from))?;
             let found = offset.to_timestamp(found).ok()?;
             match zone.following(from).next().map(|change| change.timestamp()) {
                 Some(change) if found >= change => from = change,
@@ -171,7 +171,7 @@ impl Cron {
         }
     }
 
-    fn next_shown(&self, from: DateTime) -> Option<DateTime> {
+    fn next_local(&self, from: DateTime) -> Option<DateTime> {
         let mut date = self.next_date(from.date())?;
         if date == from.date() {
             if let Some(time) = self.next_time(from.time()) {
@@ -215,8 +215,8 @@ impl Cron {
             (i16::from(from.hour()), i16::from(from.minute()), i16::from(from.second()));
         for &h in self.hours.range(hour..) {
             for &m in self.minutes.range(if h == hour { minute } else { 0 }..) {
-                let least = if (h, m) == (hour, minute) { second } else { 0 };
-                if let Some(&s) = self.seconds.range(least..).next() {
+                let min_second = if (h, m) == (hour, minute) { second } else { 0 };
+                if let Some(&s) = self.seconds.range(min_second..).next() {
                     let part = |value: i16| i8::try_from(value).ok();
                     return Time::new(part(h)?, part(m)?, part(s)?, 0).ok();
                 }
@@ -238,8 +238,8 @@ impl Special {
             Self::Last => date == date.last_of_month(),
             Self::LastWorkday => Some(date) == nearest_workday(date.last_of_month()),
             Self::NearestWorkday(day) => {
-                let meant = Date::new(date.year(), date.month(), day).ok();
-                meant.and_then(nearest_workday) == Some(date)
+                let target = Date::new(date.year(), date.month(), day).ok();
+                target.and_then(nearest_workday) == Some(date)
             }
             Self::LastOf(weekday) => {
                 date.weekday() == weekday && date.day() > date.days_in_month() - 7
@@ -327,23 +327,23 @@ impl Field {
         if from > to {
             return Err(CronError::Backwards(self.name, part.to_owned()));
         }
-        let of_week = self.name == WEEKDAY.name;
+        let is_weekday = self.name == WEEKDAY.name;
         let values = (from..=to).step_by(usize::try_from(step).unwrap_or(1));
-        Ok(values.map(|value| if of_week { value % 7 } else { value }).collect())
+        Ok(values.map(|value| if is_weekday { value % 7 } else { value }).collect())
     }
 
     /// Parses a number or a name. Sunday may be written as 7, and its name means 7 at the end of a
     /// range.
     fn value(&self, text: &str, part: &str) -> Result<i16, CronError> {
-        let of_week = self.name == WEEKDAY.name;
-        let called = |name: &&str| text == *name || Some(text) == name.get(..3);
-        if let Some(at) = self.names.iter().position(called) {
+        let is_weekday = self.name == WEEKDAY.name;
+        let matches_name = |name: &&str| text == *name || Some(text) == name.get(..3);
+        if let Some(at) = self.names.iter().position(matches_name) {
             let at = i16::try_from(at).unwrap_or_default();
             let ends_range = part.contains('-') && !part.starts_with(text);
-            return Ok(if of_week && at == 0 && ends_range { 7 } else { at + self.min });
+            return Ok(if is_weekday && at == 0 && ends_range { 7 } else { at + self.min });
         }
         let digits = if self.min > 99 { 4..=4 } else { 1..=2 };
-        let max = if of_week { 7 } else { self.max };
+        let max = if is_weekday { 7 } else { self.max };
         let number = Some(text)
             .filter(|text| digits.contains(&text.len()))
             .filter(|text| text.bytes().all(|b| b.is_ascii_digit()))
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_jump_leave_a_launch_out_and_clocks_that_go_back_repeat_it() {
+    fn dst_gap_skips_a_launch_and_dst_overlap_repeats_it() {
         let at = |after| next("30 2 * * *", "Europe/Berlin", after);
         assert_eq!(at("2026-03-28T23:30:00Z"), "2026-03-30T00:30:00Z");
         assert_eq!(at("2026-10-24T23:30:00Z"), "2026-10-25T00:30:00Z");
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn sunday_ends_a_week_as_well_as_it_begins_one() {
+    fn sunday_can_start_or_end_a_range() {
         let saturday = "2026-01-17T12:00:00Z";
         for spec in ["0 0 * * 1-7", "0 0 * * fri-sun", "0 0 * * sun-mon", "0 0 * * 07"] {
             assert_eq!(next(spec, "UTC", saturday), "2026-01-18T00:00:00Z", "{spec}");
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_several_specs_that_has_ended_does_not_end_the_others() {
+    fn exhausted_spec_does_not_stop_the_others() {
         let config = PeriodicConfig {
             specs: vec!["0 0 30 2 *".to_owned(), "0 0 * * *".to_owned()],
             time_zone: "UTC".to_owned(),

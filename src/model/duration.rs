@@ -96,13 +96,13 @@ fn parse_part<'a>(part: &'a str, text: &str) -> Result<(u64, &'a str), DurationE
 )]
 fn fraction_of(digits: &str, scale: u64) -> u64 {
     let mut value: u64 = 0;
-    let mut worth = 1.0;
+    let mut divisor = 1.0;
     for digit in digits.bytes() {
         let Some(next) = value.checked_mul(10).filter(|n| *n <= 1 << 62) else { break };
         value = next + u64::from(digit - b'0');
-        worth *= 10.0;
+        divisor *= 10.0;
     }
-    (value as f64 * (scale as f64 / worth)) as u64
+    (value as f64 * (scale as f64 / divisor)) as u64
 }
 
 /// Quotes like Go's `time` package, which escapes non-ASCII input byte by byte.

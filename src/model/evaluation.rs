@@ -48,7 +48,7 @@ pub struct Evaluation {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub status_description: String,
     /// Deprecated form of `wait_until`.
-    #[serde(skip_serializing_if = "is_no_time")]
+    #[serde(skip_serializing_if = "is_zero_duration")]
     pub wait: Nanos,
     /// Earliest time at which the evaluation may be processed.
     #[serde(with = "super::time::rfc3339", skip_serializing_if = "is_never")]
@@ -113,7 +113,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_no_time(time: &Nanos) -> bool {
+fn is_zero_duration(time: &Nanos) -> bool {
     time.0 == 0
 }
 

@@ -37,7 +37,10 @@ impl Gauge {
 }
 
 /// Converts an integer to a gauge value.
-#[expect(clippy::cast_precision_loss, reason = "gauges do not need more than 15 significant digits")]
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "gauges do not need more than 15 significant digits"
+)]
 pub fn float(number: impl Into<i128>) -> f64 {
     number.into() as f64
 }
@@ -47,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_launch_names_its_job() {
+    fn child_job_labels_include_the_parent() {
         let labels = launch("sum/periodic-1700000000", "sum");
         assert_eq!(labels[0], ("parent_id", "sum".to_owned()));
         assert_eq!(labels[1], ("periodic_id", "1700000000".to_owned()));

@@ -23,20 +23,20 @@ pub enum Algorithm {
 
 /// Distinguishes a root key's Ed25519 key from its RSA key, because many verifiers select keys by
 /// `kid` alone.
-const SECOND: &str = "-ed25519";
+const ED25519_KID_SUFFIX: &str = "-ed25519";
 
 impl Algorithm {
     /// Returns the `kid` of the root key's public key for this algorithm.
     pub fn key_id(self, root_key: &KeyId) -> String {
         match self {
-            Self::Ed25519 => format!("{root_key}{SECOND}"),
+            Self::Ed25519 => format!("{root_key}{ED25519_KID_SUFFIX}"),
             Self::Rsa => root_key.to_string(),
         }
     }
 
     fn root_key(self, key_id: &str) -> Option<KeyId> {
         match self {
-            Self::Ed25519 => key_id.strip_suffix(SECOND).map(KeyId::from),
+            Self::Ed25519 => key_id.strip_suffix(ED25519_KID_SUFFIX).map(KeyId::from),
             Self::Rsa => Some(KeyId::from(key_id)),
         }
     }
@@ -91,12 +91,12 @@ impl Claims {
 
     /// Whether the token is addressed to `audience` and has not expired.
     pub fn is_for(&self, audience: &str, now: Timestamp) -> bool {
-        let is_over = self.exp.is_some_and(|end| end <= now.0 / SECOND_NS);
-        !is_over && self.aud.iter().any(|one| one == audience)
+        let is_expired = self.exp.is_some_and(|end| end <= now.0 / NANOS_PER_SECOND);
+        !is_expired && self.aud.iter().any(|one| one == audience)
     }
 }
 
-const SECOND_NS: i64 = 1_000_000_000;
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// A decoded token. Its contents are untrusted until the signature is verified.
 #[derive(Debug, Clone)]

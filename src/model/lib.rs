@@ -68,7 +68,7 @@ pub use service::{
 };
 pub use snapshot::{Manifest, SealedKeyring, StoredRow};
 pub use task::Task;
-pub use time::{Nanos, Steady, Timestamp};
+pub use time::{MonotonicTime, Nanos, Timestamp};
 pub use variable::{Items, Sealed, SealedVariable, Variable, VariableLock, VariableMetadata};
 
 /// Position in the Raft log. Every row records the indexes at which it was created and last

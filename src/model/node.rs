@@ -106,16 +106,16 @@ impl Node {
     }
 
     /// Returns the events in a newer registration of this node that are not recorded yet.
-    pub fn news<'a>(&self, told: &'a Self) -> impl Iterator<Item = &'a NodeEvent> {
-        let has_forgotten = self.events.len() == Self::KEPT_EVENTS;
-        let oldest = self.events.first().filter(|_| has_forgotten).map(|event| event.timestamp);
+    pub fn news<'a>(&self, reported: &'a Self) -> impl Iterator<Item = &'a NodeEvent> {
+        let is_truncated = self.events.len() == Self::KEPT_EVENTS;
+        let oldest = self.events.first().filter(|_| is_truncated).map(|event| event.timestamp);
         let is_known = move |event: &NodeEvent| {
             oldest.is_some_and(|oldest| event.timestamp < oldest)
                 || self.events.iter().any(|known| {
                     known.timestamp == event.timestamp && known.message == event.message
                 })
         };
-        told.events.iter().filter(move |event| !is_known(event))
+        reported.events.iter().filter(move |event| !is_known(event))
     }
 
     /// Appends an event, dropping the oldest beyond [`Self::KEPT_EVENTS`].

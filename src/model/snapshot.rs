@@ -67,13 +67,13 @@ pub struct SealedKeyring {
     pub key_id: KeyId,
     /// The key, encrypted with the passphrase.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub under_passphrase: Option<UnderPassphrase>,
+    pub under_passphrase: Option<PassphraseWrappedKey>,
 }
 
 /// A key encrypted with AES-256-GCM under a key derived from a passphrase by PBKDF2-HMAC-SHA256.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct UnderPassphrase {
+pub struct PassphraseWrappedKey {
     /// Base64-encoded salt.
     pub salt: String,
     /// PBKDF2 iteration count.

@@ -150,14 +150,14 @@ impl Writer {
     }
 
     /// Writes a non-zero value or its opening. Always returns `false`.
-    fn something(&mut self, text: &str) -> bool {
+    fn write_value(&mut self, text: &str) -> bool {
         self.begin();
         self.out.push_str(text);
         false
     }
 
     /// Writes a zero value unless its field may be omitted. Always returns `true`.
-    fn nothing(&mut self, text: &str) -> bool {
+    fn write_zero(&mut self, text: &str) -> bool {
         if self.name.take().is_none() {
             self.out.push_str(text);
         }
@@ -177,14 +177,14 @@ impl Writer {
     }
 
     fn variant(&mut self, name: &str, open: &str) {
-        self.something("{");
+        self.write_value("{");
         self.quoted(name);
         self.out.push(':');
         self.out.push_str(open);
     }
 
     fn parts(&mut self, open: &str, close: &'static str, sparse: Sparse) -> Parts<'_> {
-        self.something(open);
+        self.write_value(open);
         Parts { writer: self, close, sparse, is_empty: true }
     }
 }
@@ -204,8 +204,8 @@ macro_rules! numbers {
     ($($method:ident: $kind:ty),* $(,)?) => {
         $(fn $method(self, value: $kind) -> Outcome {
             Ok(match value {
-                0 => self.nothing("0"),
-                _ => self.something(itoa::Buffer::new().format(value)),
+                0 => self.write_zero("0"),
+                _ => self.write_value(itoa::Buffer::new().format(value)),
             })
         })*
     };
@@ -228,7 +228,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_bool(self, value: bool) -> Outcome {
-        Ok(if value { self.something("true") } else { self.nothing("false") })
+        Ok(if value { self.write_value("true") } else { self.write_zero("false") })
     }
 
     fn serialize_f32(self, value: f32) -> Outcome {
@@ -236,7 +236,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_f64(self, value: f64) -> Outcome {
-        self.something(&serde_json::to_string(&value)?);
+        self.write_value(&serde_json::to_string(&value)?);
         Ok(value.to_bits() == 0)
     }
 
@@ -246,7 +246,7 @@ impl<'w> Serializer for &'w mut Writer {
 
     fn serialize_str(self, value: &str) -> Outcome {
         if value.is_empty() {
-            return Ok(self.nothing("\"\""));
+            return Ok(self.write_zero("\"\""));
         }
         self.quoted(value);
         Ok(false)
@@ -267,7 +267,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_unit(self) -> Outcome {
-        Ok(self.nothing("null"))
+        Ok(self.write_zero("null"))
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Outcome {
@@ -372,8 +372,8 @@ impl Parts<'_> {
 
     fn field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Result<(), Error> {
         let before = self.open_field(key);
-        let is_nothing = value.serialize(&mut *self.writer)?;
-        self.close_field(before, is_nothing);
+        let is_zero = value.serialize(&mut *self.writer)?;
+        self.close_field(before, is_zero);
         Ok(())
     }
 
@@ -388,8 +388,8 @@ impl Parts<'_> {
         before
     }
 
-    fn close_field(&mut self, before: usize, is_nothing: bool) {
-        if is_nothing && self.sparse == Sparse::Yes {
+    fn close_field(&mut self, before: usize, is_zero: bool) {
+        if is_zero && self.sparse == Sparse::Yes {
             // A list or object is only known to be empty after it has been written.
             self.writer.out.truncate(before);
         } else {
@@ -505,7 +505,7 @@ mod tests {
 
     #[test]
     #[expect(clippy::too_many_lines, reason = "a table with one line per type")]
-    fn what_is_left_out_is_nothing_by_default() {
+    fn sparse_structs_default_to_zero_values() {
         let all = defaults![
             model::acl::AclRole,
             model::acl::AclToken,
@@ -604,7 +604,7 @@ mod tests {
         let left = all.iter().filter(|(_, left)| left != "{}");
         let left: Vec<String> = left.map(|(path, left)| format!("{path} {left}")).collect();
         let never = "0001-01-01T00:00:00Z";
-        let wanted = [
+        let expected = [
             format!(r#"model::acl::AclToken {{"Type":"client","CreateTime":"{never}"}}"#),
             r#"model::service::AllocCheck {"Status":"success"}"#.to_owned(),
             format!(r#"model::allocation::AllocDeploymentStatus {{"Timestamp":"{never}"}}"#),
@@ -623,7 +623,7 @@ mod tests {
             r#"model::service::Registration {"Status":"success"}"#.to_owned(),
             r#"model::allocation::TaskState {"State":"pending"}"#.to_owned(),
         ];
-        assert_eq!(left, wanted);
+        assert_eq!(left, expected);
     }
 
     /// Covers every serde data type.
@@ -636,7 +636,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_escaping_is_found_anywhere_in_a_long_text() {
+    fn escapes_at_every_offset_of_a_long_string() {
         for (at, odd) in (0..40).flat_map(|at| ['"', '\\', '\u{1f}', 'ü'].map(|odd| (at, odd))) {
             let mut long = "x".repeat(39);
             long.insert(at, odd);
@@ -645,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_the_same() {
+    fn round_trips_every_serde_type() {
         let job = Job { id: "a \"b\"\n\u{1}ü".to_owned(), priority: -3, ..Job::default() };
         let named = |text: &str, list: &[u8], key| Shape::Named {
             text: text.to_owned(),

@@ -107,14 +107,14 @@ impl Task {
     /// Whether the task gets its own bridged network in a group with network `mode`. As in Nomad, a
     /// `docker` task is bridged even in a host-mode group unless it sets another `network_mode`.
     pub fn is_bridged(&self, mode: &str) -> bool {
-        let is_open = match self.driver.as_str() {
+        let may_bridge = match self.driver.as_str() {
             "docker" => matches!(mode, "" | "host"),
             "container" => mode.is_empty(),
             _ => false,
         };
-        let asked = self.config.as_ref().and_then(|config| config.get("network_mode"));
-        let asked = asked.and_then(Value::as_str).unwrap_or_default();
-        is_open && matches!(asked, "" | "default" | "bridge")
+        let network_mode = self.config.as_ref().and_then(|config| config.get("network_mode"));
+        let network_mode = network_mode.and_then(Value::as_str).unwrap_or_default();
+        may_bridge && matches!(network_mode, "" | "default" | "bridge")
     }
 
     /// Returns the container ports by label from the `port_map` setting, which predates Nomad 0.12.

@@ -83,9 +83,9 @@ impl Timestamp {
 /// process is off only by the wall-clock adjustments made since.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Steady(pub i64);
+pub struct MonotonicTime(pub i64);
 
-impl Steady {
+impl MonotonicTime {
     /// Adds `duration`, saturating on overflow.
     #[must_use]
     pub fn plus(self, duration: Nanos) -> Self {
@@ -142,7 +142,7 @@ mod tests {
     use super::Timestamp;
 
     #[test]
-    fn a_time_is_written_as_go_writes_it_and_read_back() {
+    fn rfc3339_round_trips_in_go_format() {
         let time = Timestamp(1_795_377_018_221_236_653);
         assert_eq!(time.rfc3339(), "2026-11-22T19:50:18.221236653Z");
         assert_eq!(Timestamp::parse_rfc3339(&time.rfc3339()), Some(time));

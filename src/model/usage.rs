@@ -63,11 +63,11 @@ impl Capacity {
 
     /// Computes the capacity of `node`.
     pub fn of(node: &Node) -> Self {
-        let (has, kept) = (&node.node_resources, &node.reserved_resources);
-        let mut cores = has.cpu.reservable_cpu_cores.clone();
-        cores.retain(|core| !kept.cpu.reserved_cpu_cores.contains(core));
+        let (total, reserved) = (&node.node_resources, &node.reserved_resources);
+        let mut cores = total.cpu.reservable_cpu_cores.clone();
+        cores.retain(|core| !reserved.cpu.reserved_cpu_cores.contains(core));
         cores.sort_unstable();
-        let addresses = has
+        let addresses = total
             .node_networks
             .iter()
             .flat_map(|network| &network.addresses)
@@ -78,18 +78,18 @@ impl Capacity {
                 kept_ports: PortRanges::parse(&address.reserved_ports),
             })
             .collect();
-        let or = |port: u16, usual: u16| if port == 0 { usual } else { port };
+        let or = |port: u16, default: u16| if port == 0 { default } else { port };
         Self {
-            cpu: has.cpu.cpu_shares - kept.cpu.cpu_shares,
-            memory: has.memory.memory_mb - kept.memory.memory_mb,
-            disk: has.disk.disk_mb - kept.disk.disk_mb,
+            cpu: total.cpu.cpu_shares - reserved.cpu.cpu_shares,
+            memory: total.memory.memory_mb - reserved.memory.memory_mb,
+            disk: total.disk.disk_mb - reserved.disk.disk_mb,
             max_allocs: node.node_max_allocs,
             cores,
-            mhz_per_core: has.cpu.cpu_shares / i64::from(has.cpu.total_cpu_cores.max(1)),
-            kept_ports: PortRanges::parse(&kept.networks.reserved_host_ports),
+            mhz_per_core: total.cpu.cpu_shares / i64::from(total.cpu.total_cpu_cores.max(1)),
+            kept_ports: PortRanges::parse(&reserved.networks.reserved_host_ports),
             addresses,
-            min_dynamic_port: or(has.min_dynamic_port, Self::MIN_DYNAMIC_PORT),
-            max_dynamic_port: or(has.max_dynamic_port, Self::MAX_DYNAMIC_PORT),
+            min_dynamic_port: or(total.min_dynamic_port, Self::MIN_DYNAMIC_PORT),
+            max_dynamic_port: or(total.max_dynamic_port, Self::MAX_DYNAMIC_PORT),
         }
     }
 
@@ -99,26 +99,26 @@ impl Capacity {
     /// Existing allocations may overlap while a replacement waits for its predecessor.
     pub fn holds(
         &self,
-        usage: &NodeUse,
+        usage: &NodeUsage,
         is_new: impl Fn(&AllocId) -> bool,
-    ) -> Result<(), Shortage> {
+    ) -> Result<(), ExhaustedDimension> {
         let lacks = |(core, holder): &(u16, AllocId)| {
             is_new(holder) && self.cores.binary_search(core).is_err()
         };
         if usage.cores.iter().any(lacks) || usage.has_shared_core(&is_new) {
-            return Err(Shortage::Cores);
+            return Err(ExhaustedDimension::Cores);
         }
         if usage.cpu > self.cpu {
-            return Err(Shortage::Cpu);
+            return Err(ExhaustedDimension::Cpu);
         }
         if usage.memory > self.memory {
-            return Err(Shortage::Memory);
+            return Err(ExhaustedDimension::Memory);
         }
         if usage.disk > self.disk {
-            return Err(Shortage::Disk);
+            return Err(ExhaustedDimension::Disk);
         }
         if self.max_allocs > 0 && usage.allocs > self.max_allocs {
-            return Err(Shortage::Allocs);
+            return Err(ExhaustedDimension::Allocs);
         }
         usage.port_collision(&is_new).map_or(Ok(()), Err)
     }
@@ -146,7 +146,7 @@ impl PortRanges {
 
 /// Resources in use on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeUse {
+pub struct NodeUsage {
     /// CPU in MHz.
     pub cpu: i64,
     /// Memory in MiB.
@@ -189,7 +189,7 @@ fn same_address(a: &str, b: &str) -> bool {
     a == b || any(a) || any(b)
 }
 
-impl NodeUse {
+impl NodeUsage {
     /// Sums the usage of `allocs`.
     pub fn of<'a>(allocs: impl IntoIterator<Item = &'a Allocation>) -> Self {
         let mut usage = Self::default();
@@ -207,7 +207,7 @@ impl NodeUse {
 
     /// Adds resources that `alloc` holds or would hold.
     pub fn claim(&mut self, alloc: &AllocId, resources: &AllocatedResources) {
-        let sum = Sum::of(resources);
+        let sum = PeakResources::of(resources);
         self.cpu += sum.cpu;
         self.memory += sum.memory;
         self.disk += resources.shared.disk_mb;
@@ -235,7 +235,7 @@ impl NodeUse {
         if alloc.is_client_terminal() {
             return;
         }
-        let sum = Sum::of(&alloc.allocated_resources);
+        let sum = PeakResources::of(&alloc.allocated_resources);
         self.cpu -= sum.cpu;
         self.memory -= sum.memory;
         self.disk -= alloc.allocated_resources.shared.disk_mb;
@@ -262,7 +262,7 @@ impl NodeUse {
         self.cores.windows(2).any(|pair| matches!(pair, [a, b] if is_taken(a, b)))
     }
 
-    fn port_collision(&self, is_new: impl Fn(&AllocId) -> bool) -> Option<Shortage> {
+    fn port_collision(&self, is_new: impl Fn(&AllocId) -> bool) -> Option<ExhaustedDimension> {
         self.ports.iter().filter(|port| is_new(&port.alloc)).find_map(|port| {
             let first = self.ports.partition_point(|used| used.port < port.port);
             let mut others = self.ports.get(first..)?.iter().take_while(|o| o.port == port.port);
@@ -270,7 +270,7 @@ impl NodeUse {
                 .find(|other| {
                     *other != port && other.collides(port.port, &port.address, port.shared)
                 })
-                .map(|other| Shortage::port(port, &other.alloc))
+                .map(|other| ExhaustedDimension::port(port, &other.alloc))
         })
     }
 }
@@ -278,23 +278,23 @@ impl NodeUse {
 /// Peak concurrent resource use of an allocation. Non-sidecar prestart tasks and poststop tasks
 /// never overlap with the main tasks, so they reuse their resources.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sum {
+pub struct PeakResources {
     /// CPU in MHz.
     pub cpu: i64,
     /// Memory in MiB.
     pub memory: i64,
 }
 
-impl Sum {
+impl PeakResources {
     /// Computes the peak use of an allocation with these resources.
     pub fn of(resources: &AllocatedResources) -> Self {
-        let (mut before, mut beside, mut main, mut after) =
+        let (mut before, mut sidecars, mut main, mut after) =
             (Self::default(), Self::default(), Self::default(), Self::default());
         for (name, task) in &resources.tasks {
             let lifecycle = resources.task_lifecycles.get(name).and_then(Option::as_ref);
             let part = match lifecycle.map(|l| (l.hook.as_str(), l.sidecar)) {
                 Some(("prestart", false)) => &mut before,
-                Some(("prestart", true)) => &mut beside,
+                Some(("prestart", true)) => &mut sidecars,
                 Some(("poststop", _)) => &mut after,
                 Some(_) | None => &mut main,
             };
@@ -304,15 +304,17 @@ impl Sum {
             part.memory = part.memory.saturating_add(task.memory.memory_mb);
         }
         Self {
-            cpu: beside.cpu.saturating_add(before.cpu.max(main.cpu).max(after.cpu)),
-            memory: beside.memory.saturating_add(before.memory.max(main.memory).max(after.memory)),
+            cpu: sidecars.cpu.saturating_add(before.cpu.max(main.cpu).max(after.cpu)),
+            memory: sidecars
+                .memory
+                .saturating_add(before.memory.max(main.memory).max(after.memory)),
         }
     }
 }
 
 /// The resource that a node lacks. Displays as Nomad's dimension name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shortage {
+pub enum ExhaustedDimension {
     /// CPU.
     Cpu,
     /// Memory.
@@ -343,7 +345,7 @@ pub enum Shortage {
     Devices,
 }
 
-impl Shortage {
+impl ExhaustedDimension {
     /// Returns the allocation that holds the conflicting port.
     pub fn holder(&self) -> Option<&AllocId> {
         match self {
@@ -364,7 +366,7 @@ impl Shortage {
     }
 }
 
-impl fmt::Display for Shortage {
+impl fmt::Display for ExhaustedDimension {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cpu => f.write_str("cpu"),
@@ -408,37 +410,37 @@ mod tests {
     }
 
     #[test]
-    fn what_is_added_and_removed_leaves_nothing() {
+    fn remove_reverses_add() {
         let (a, b) = (alloc("a", 10, 80), alloc("b", 20, 81));
-        let mut usage = NodeUse::of([&a, &b]);
+        let mut usage = NodeUsage::of([&a, &b]);
         assert_eq!((usage.memory, usage.allocs, usage.ports.len()), (30, 2, 2));
         usage.remove(&a);
         usage.remove(&b);
-        assert_eq!(usage, NodeUse::default());
+        assert_eq!(usage, NodeUsage::default());
     }
 
     #[test]
-    fn an_ended_allocation_takes_nothing_and_a_stopping_one_does() {
+    fn stopping_alloc_counts_until_client_terminal() {
         let mut ended = alloc("a", 10, 80);
         ended.client_status = ClientStatus::Complete;
         let mut stopping = alloc("b", 10, 80);
         stopping.desired_status = crate::DesiredStatus::Stop;
-        assert_eq!(NodeUse::of([&ended, &stopping]).memory, 10);
+        assert_eq!(NodeUsage::of([&ended, &stopping]).memory, 10);
     }
 
     #[test]
-    fn a_shortage_is_named() {
-        let usage = NodeUse::of([&alloc("a", 10, 80), &alloc("b", 20, 80)]);
+    fn reports_the_exhausted_dimension() {
+        let usage = NodeUsage::of([&alloc("a", 10, 80), &alloc("b", 20, 80)]);
         let is_new = |id: &AllocId| id.as_str() == "b";
-        assert_eq!(capacity(29).holds(&usage, is_new), Err(Shortage::Memory));
-        let lack = capacity(30).holds(&usage, is_new).unwrap_err();
-        assert_eq!(lack.to_string(), "network: reserved port collision http=80");
-        assert_eq!(lack.holder(), Some(&"a".into()));
+        assert_eq!(capacity(29).holds(&usage, is_new), Err(ExhaustedDimension::Memory));
+        let exhausted = capacity(30).holds(&usage, is_new).unwrap_err();
+        assert_eq!(exhausted.to_string(), "network: reserved port collision http=80");
+        assert_eq!(exhausted.holder(), Some(&"a".into()));
         assert!(capacity(30).holds(&usage, |id| id.as_str() == "c").is_ok());
     }
 
     #[test]
-    fn tasks_that_never_run_together_share_room() {
+    fn non_overlapping_tasks_share_resources() {
         let mut alloc = alloc("a", 100, 0);
         for (name, hook, sidecar, memory) in [
             ("init", "prestart", false, 300),
@@ -451,11 +453,11 @@ mod tests {
             let lifecycle = Lifecycle { hook: hook.into(), sidecar };
             alloc.allocated_resources.task_lifecycles.insert(name.into(), Some(lifecycle));
         }
-        assert_eq!(Sum::of(&alloc.allocated_resources).memory, 350);
+        assert_eq!(PeakResources::of(&alloc.allocated_resources).memory, 350);
     }
 
     #[test]
-    fn port_ranges_are_read() {
+    fn parses_port_ranges() {
         let ranges = PortRanges::parse("22, 80,8000-9000,x");
         assert!(ranges.contains(22) && ranges.contains(8500) && !ranges.contains(81));
     }

@@ -5,17 +5,18 @@ use std::io;
 use std::net::IpAddr;
 
 use super::error::NetworkError;
-use super::link::{Link, LinkAddress, Links};
+use super::link::{Link, LinkAddress, RouteSocket};
 use super::plan::Settings;
 use super::sysctl::{self, Sysctls};
 
 /// Locally administered MAC address: 02, then `stead` in ASCII. It is fixed so that it does not
 /// change as links are added.
-const HARDWARE: [u8; 6] = [0x02, b's', b't', b'e', b'a', b'd'];
+const MAC_ADDRESS: [u8; 6] = [0x02, b's', b't', b'e', b'a', b'd'];
 const DEFAULT_MTU: u32 = 1500;
 
 /// Link kinds whose presence suggests that another program relies on IP forwarding.
-const FORWARDERS: [&str; 8] = ["bridge", "tun", "wireguard", "vxlan", "ppp", "ipip", "gre", "sit"];
+const FORWARDING_LINK_KINDS: [&str; 8] =
+    ["bridge", "tun", "wireguard", "vxlan", "ppp", "ipip", "gre", "sit"];
 
 /// Desired state of the bridge.
 #[derive(Debug, Clone, Copy)]
@@ -33,20 +34,20 @@ impl Bridge<'_> {
     pub(crate) fn ensure(
         &self,
         known: Option<&Link>,
-        links: &mut Links,
+        links: &mut RouteSocket,
         sysctls: &mut Sysctls,
     ) -> Result<Link, NetworkError> {
         let failed = |action| move |source| self.failed(action, source);
         let link = match links.find(self.name).map_err(failed("find"))? {
             Some(link) if known.is_some_and(|known| known.index == link.index) => {
-                self.tune(sysctls)?;
+                self.apply_sysctls(sysctls)?;
                 return Ok(link);
             }
             Some(link) if link.kind == "bridge" => link,
             Some(_) => return Err(NetworkError::NotABridge { name: self.name.to_owned() }),
             None => self.create(links)?,
         };
-        self.tune(sysctls)?;
+        self.apply_sysctls(sysctls)?;
         let addresses = links.addresses().map_err(failed("list addresses"))?;
         for (address, prefix) in self.addresses() {
             let has = |a: &LinkAddress| a.index == link.index && a.address == address;
@@ -60,29 +61,36 @@ impl Bridge<'_> {
     }
 
     /// Removes the bridge and restores the sysctls. Returns every failure.
-    pub(crate) fn remove(&self, links: &mut Links, sysctls: &mut Sysctls) -> Vec<NetworkError> {
+    pub(crate) fn remove(
+        &self,
+        links: &mut RouteSocket,
+        sysctls: &mut Sysctls,
+    ) -> Vec<NetworkError> {
         let mut failures = Vec::new();
         if let Err(source) = links.delete(self.name) {
             failures.push(self.failed("delete", source));
         }
         let others = links.all().unwrap_or_default();
-        let others_forward = others.iter().any(|link| FORWARDERS.contains(&link.kind.as_str()));
-        let wanted = |key: &str| !others_forward || !is_relied_on(key);
-        if let Err(source) = sysctls.restore(wanted) {
+        let others_forward =
+            others.iter().any(|link| FORWARDING_LINK_KINDS.contains(&link.kind.as_str()));
+        let should_restore = |key: &str| !others_forward || !is_needed_for_forwarding(key);
+        if let Err(source) = sysctls.restore(should_restore) {
             let key = "all changed by stead".to_owned();
             failures.push(NetworkError::Sysctl { key, action: "restore", source });
         }
         failures
     }
 
-    fn create(&self, links: &mut Links) -> Result<Link, NetworkError> {
-        self.refuse_overlap(links)?;
+    fn create(&self, links: &mut RouteSocket) -> Result<Link, NetworkError> {
+        self.check_no_overlap(links)?;
         let failed = |action| move |source| self.failed(action, source);
         let mtu = match self.mtu {
             Some(mtu) => mtu,
-            None => links.default_mtu().map_err(failed("determine the MTU"))?.unwrap_or(DEFAULT_MTU),
+            None => {
+                links.default_mtu().map_err(failed("determine the MTU"))?.unwrap_or(DEFAULT_MTU)
+            }
         };
-        links.add_bridge(self.name, HARDWARE).map_err(failed("create"))?;
+        links.add_bridge(self.name, MAC_ADDRESS).map_err(failed("create"))?;
         let index = links.index(self.name).map_err(failed("find"))?;
         links.set_mtu(index, mtu).map_err(failed("set the MTU"))?;
         let found = links.find(self.name).map_err(failed("find"))?;
@@ -91,18 +99,18 @@ impl Bridge<'_> {
 
     /// Fails if another link has an address in the bridge's subnet, which would make routing
     /// ambiguous.
-    fn refuse_overlap(&self, links: &mut Links) -> Result<(), NetworkError> {
+    fn check_no_overlap(&self, links: &mut RouteSocket) -> Result<(), NetworkError> {
         let failed = |source| self.failed("list addresses", source);
         let addresses = links.addresses().map_err(failed)?;
         let Settings { subnet_v4, subnet_v6, .. } = self.settings;
-        let in_the_way = addresses.iter().find_map(|a| match a.address {
+        let conflict = addresses.iter().find_map(|a| match a.address {
             IpAddr::V4(v4) => subnet_v4.overlaps(v4, a.prefix).then(|| (a, subnet_v4.to_string())),
             IpAddr::V6(v6) => {
                 let subnet = subnet_v6.filter(|subnet| subnet.overlaps(v6, a.prefix))?;
                 Some((a, subnet.to_string()))
             }
         });
-        let Some((address, subnet)) = in_the_way else { return Ok(()) };
+        let Some((address, subnet)) = conflict else { return Ok(()) };
         let all = links.all().map_err(failed)?;
         let link = all.into_iter().find(|link| link.index == address.index);
         let link = link.map(|link| link.name).unwrap_or_default();
@@ -115,7 +123,7 @@ impl Bridge<'_> {
         std::iter::once((v4.gateway().into(), v4.prefix())).chain(v6)
     }
 
-    fn tune(&self, sysctls: &mut Sysctls) -> Result<(), NetworkError> {
+    fn apply_sysctls(&self, sysctls: &mut Sysctls) -> Result<(), NetworkError> {
         let mut set = |key: String, value: &str| match sysctls.set(&key, value) {
             Err(source) => Err(NetworkError::Sysctl { key, action: "set", source }),
             Ok(_) => Ok(()),
@@ -135,7 +143,7 @@ impl Bridge<'_> {
             // With forwarding on, router advertisements are ignored unless `accept_ra` is 2, so the
             // host could lose its IPv6 route. Set it first, because enabling forwarding drops such
             // routes immediately.
-            for link in sysctl::links_that_heed_advertisements() {
+            for link in sysctl::links_accepting_ra() {
                 set(format!("net/ipv6/conf/{link}/accept_ra"), "2")?;
             }
         }
@@ -147,9 +155,9 @@ impl Bridge<'_> {
     }
 }
 
-fn is_relied_on(key: &str) -> bool {
+fn is_needed_for_forwarding(key: &str) -> bool {
     key == "net/ipv4/ip_forward"
-        || key == sysctl::MIGRATE.0
+        || key == sysctl::TCP_MIGRATE_REQ.0
         || key == "net/ipv6/conf/all/forwarding"
         || key.ends_with("/accept_ra")
 }

@@ -14,19 +14,17 @@ use nix::unistd::geteuid;
 
 /// Result of locking a bridge.
 #[derive(Debug)]
-pub(crate) enum Claim {
+pub(crate) enum BridgeLock {
     /// This process holds the lock until the value is dropped.
-    Ours(#[expect(dead_code, reason = "held only to keep the socket name bound")] UnixListener),
+    Acquired(#[expect(dead_code, reason = "held only to keep the socket name bound")] UnixListener),
     /// An unprivileged process has bound the name. The agent proceeds without a lock.
     Ignored,
     /// Another agent holds the lock.
-    Theirs {
-        pid: i32,
-    },
+    HeldByOther { pid: i32 },
 }
 
 /// Returns whether a process has `CAP_NET_ADMIN`, given its `status` file (`proc_pid_status(5)`).
-fn can_make_links(status: &str) -> bool {
+fn has_net_admin(status: &str) -> bool {
     const NET_ADMIN: u32 = 12;
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let effective = effective.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
@@ -34,12 +32,12 @@ fn can_make_links(status: &str) -> bool {
 }
 
 /// Locks the named bridge in the calling thread's network namespace.
-pub(crate) fn claim(bridge: &str) -> io::Result<Claim> {
+pub(crate) fn acquire(bridge: &str) -> io::Result<BridgeLock> {
     let address = SocketAddr::from_abstract_name(format!("stead-network:{bridge}"))?;
     // Retry, because the owner can exit between the bind and the connect.
     for _ in 0..3 {
         match UnixListener::bind_addr(&address) {
-            Ok(listener) => return Ok(Claim::Ours(listener)),
+            Ok(listener) => return Ok(BridgeLock::Acquired(listener)),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             Err(error) => return Err(error),
         }
@@ -57,11 +55,15 @@ pub(crate) fn claim(bridge: &str) -> io::Result<Claim> {
                     Err(_) => continue,
                 },
             };
-            let may = is_owner && status.is_none_or(|status| can_make_links(&status));
-            return Ok(if may { Claim::Theirs { pid: owner.pid() } } else { Claim::Ignored });
+            let is_privileged = is_owner && status.is_none_or(|status| has_net_admin(&status));
+            return Ok(if is_privileged {
+                BridgeLock::HeldByOther { pid: owner.pid() }
+            } else {
+                BridgeLock::Ignored
+            });
         }
     }
-    Ok(Claim::Ignored)
+    Ok(BridgeLock::Ignored)
 }
 
 #[cfg(test)]
@@ -69,11 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_in_a_container_makes_no_links() {
+    fn container_root_lacks_net_admin() {
         // Docker's default capabilities, then the full set.
         let status = |set: &str| format!("Name:\tperl\nCapPrm:\t{set}\nCapEff:\t{set}\n");
-        assert!(!can_make_links(&status("00000000a80425fb")));
-        assert!(can_make_links(&status("000001ffffffffff")));
-        assert!(!can_make_links(""));
+        assert!(!has_net_admin(&status("00000000a80425fb")));
+        assert!(has_net_admin(&status("000001ffffffffff")));
+        assert!(!has_net_admin(""));
     }
 }

@@ -13,13 +13,13 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::netlink::wire::{Attributes, Message, attributes, half};
+use super::netlink::wire::{Attributes, Message, as_u16, attributes};
 use super::netlink::{Netlink, Protocol};
 
 /// Debounces setups and teardowns, and keeps the scan from competing with a task start.
-const AFTER: Duration = Duration::from_millis(250);
+const FLUSH_DELAY: Duration = Duration::from_millis(250);
 
-const SUBSYSTEM: u16 = half(libc::NFNL_SUBSYS_CTNETLINK) << 8;
+const SUBSYSTEM: u16 = as_u16(libc::NFNL_SUBSYS_CTNETLINK) << 8;
 const GET: u16 = SUBSYSTEM | 1;
 const DELETE: u16 = SUBSYSTEM | 2;
 
@@ -45,18 +45,18 @@ struct Flow {
 
 /// Ports whose DNAT target has changed, and the thread that flushes their flows.
 #[derive(Debug, Default)]
-pub(crate) struct Redirected {
+pub(crate) struct ChangedPorts {
     ports: BTreeSet<u16>,
     due: Option<Instant>,
-    walk: Option<JoinHandle<()>>,
+    flush: Option<JoinHandle<()>>,
 }
 
-impl Redirected {
+impl ChangedPorts {
     /// Schedules a flush of `ports`.
-    pub(crate) fn note(&mut self, ports: impl Iterator<Item = u16>, now: Instant) {
+    pub(crate) fn schedule(&mut self, ports: impl Iterator<Item = u16>, now: Instant) {
         self.ports.extend(ports);
         if !self.ports.is_empty() && self.due.is_none() {
-            self.due = Some(now + AFTER);
+            self.due = Some(now + FLUSH_DELAY);
         }
     }
 
@@ -66,42 +66,42 @@ impl Redirected {
     }
 
     /// Starts a flush in the calling thread's network namespace, if one is due and none is running.
-    pub(crate) fn begin(&mut self, now: Instant) {
+    pub(crate) fn flush_if_due(&mut self, now: Instant) {
         if self.due.is_none_or(|due| due > now) {
             return;
         }
-        if self.walk.as_ref().is_some_and(|walk| !walk.is_finished()) {
-            self.due = Some(now + AFTER);
+        if self.flush.as_ref().is_some_and(|flush| !flush.is_finished()) {
+            self.due = Some(now + FLUSH_DELAY);
             return;
         }
         self.due = None;
         let ports = std::mem::take(&mut self.ports);
-        let walk = move || {
-            if let Err(error) = forget_udp(&ports) {
+        let flush = move || {
+            if let Err(error) = flush_udp_flows(&ports) {
                 tracing::debug!(%error, "network: failed to flush stale UDP conntrack entries");
             }
         };
         // Best effort: skip the flush if no thread can be spawned.
-        self.walk = std::thread::Builder::new().name("conntrack".to_owned()).spawn(walk).ok();
+        self.flush = std::thread::Builder::new().name("conntrack".to_owned()).spawn(flush).ok();
     }
 
     /// Waits for a running flush.
     pub(crate) fn finish(self) {
-        if let Some(walk) = self.walk {
+        if let Some(flush) = self.flush {
             // A panic has already been printed, and nothing depends on the result.
-            walk.join().unwrap_or_default();
+            flush.join().unwrap_or_default();
         }
     }
 }
 
 /// Deletes every UDP flow whose original destination port is in `ports`.
-fn forget_udp(ports: &BTreeSet<u16>) -> io::Result<()> {
+fn flush_udp_flows(ports: &BTreeSet<u16>) -> io::Result<()> {
     let mut netlink = Netlink::open(Protocol::Netfilter)?;
     // A filtered dump covers only one address family.
     for family in [libc::AF_INET, libc::AF_INET6] {
         let mut flows = Vec::new();
-        let ask = all_udp(half(family).to_le_bytes()[0]);
-        netlink.dump(ask, |reply| flows.extend(flow_to(ports, reply.body)))?;
+        let request = dump_udp_request(as_u16(family).to_le_bytes()[0]);
+        netlink.dump(request, |reply| flows.extend(flow_to(ports, reply.body)))?;
         for flow in flows {
             match netlink.request(flow.delete()) {
                 // The entry has already expired.
@@ -115,17 +115,17 @@ fn forget_udp(ports: &BTreeSet<u16>) -> io::Result<()> {
 
 /// Builds a dump request for UDP flows. Kernels before 5.8 ignore the filter and return all flows,
 /// which is only slower.
-fn all_udp(family: u8) -> Message {
-    let mut wanted = Attributes::default();
-    wanted.nested(TUPLE_ORIGINAL, |tuple| {
+fn dump_udp_request(family: u8) -> Message {
+    let mut filter_spec = Attributes::default();
+    filter_spec.nested(TUPLE_ORIGINAL, |tuple| {
         tuple.nested(TUPLE_PROTO, |protocol| {
             protocol.bytes(PROTO_NUMBER, &[UDP]);
         });
     });
-    wanted.nested(FILTER, |filter| {
+    filter_spec.nested(FILTER, |filter| {
         filter.u32(FILTER_ORIGINAL, FILTER_PROTO_NUMBER);
     });
-    Message::new(GET, 0, &[family, 0, 0, 0], &wanted)
+    Message::new(GET, 0, &[family, 0, 0, 0], &filter_spec)
 }
 
 fn flow_to(ports: &BTreeSet<u16>, body: &[u8]) -> Option<Flow> {
@@ -134,20 +134,20 @@ fn flow_to(ports: &BTreeSet<u16>, body: &[u8]) -> Option<Flow> {
     let (_, protocol) = attributes(original).find(|(kind, _)| *kind == TUPLE_PROTO)?;
     let part = |kind: u16| attributes(protocol).find(|(k, _)| *k == kind).map(|(_, v)| v);
     let port = part(PROTO_DESTINATION)?.first_chunk().map(|c| u16::from_be_bytes(*c))?;
-    let wanted = part(PROTO_NUMBER)? == [UDP] && ports.contains(&port);
+    let filter_spec = part(PROTO_NUMBER)? == [UDP] && ports.contains(&port);
     let (family, zone) = (*body.first()?, find(ZONE).map(<[u8]>::to_vec));
-    wanted.then(|| Flow { family, original: original.to_vec(), zone })
+    filter_spec.then(|| Flow { family, original: original.to_vec(), zone })
 }
 
 impl Flow {
     /// Builds a delete request with the full tuple. A request without one would flush the whole
     /// table.
     fn delete(&self) -> Message {
-        let mut named = Attributes::default();
-        named.nested_after(TUPLE_ORIGINAL, &self.original, |_| ());
+        let mut key = Attributes::default();
+        key.nested_after(TUPLE_ORIGINAL, &self.original, |_| ());
         if let Some(zone) = &self.zone {
-            named.bytes(ZONE, zone);
+            key.bytes(ZONE, zone);
         }
-        Message::new(DELETE, 0, &[self.family, 0, 0, 0], &named)
+        Message::new(DELETE, 0, &[self.family, 0, 0, 0], &key)
     }
 }

@@ -15,7 +15,8 @@ pub(crate) const CHAIN: &str = "DOCKER-USER";
 
 /// Returns the rules that accept traffic from and to the bridge.
 fn rules(bridge: &str) -> [String; 2] {
-    ["-i", "-o"].map(|way| format!("{way} {bridge} -m comment --comment stead -j ACCEPT"))
+    ["-i", "-o"]
+        .map(|direction| format!("{direction} {bridge} -m comment --comment stead -j ACCEPT"))
 }
 
 fn existing(listing: &str) -> Vec<String> {
@@ -23,24 +24,24 @@ fn existing(listing: &str) -> Vec<String> {
     listing.lines().filter_map(rule).collect()
 }
 
-fn arguments(order: &str, rule: &str) -> Vec<String> {
-    order.split(' ').chain(rule.split(' ')).map(str::to_owned).collect()
+fn arguments(operation: &str, rule: &str) -> Vec<String> {
+    operation.split(' ').chain(rule.split(' ')).map(str::to_owned).collect()
 }
 
 /// Returns the iptables arguments that add the rules missing from `listing`.
 pub(crate) fn admit(listing: &str, bridge: &str) -> Vec<Vec<String>> {
     let existing = existing(listing);
     let returns = existing.last().is_some_and(|rule| rule == "-j RETURN");
-    let place = existing.len() + usize::from(!returns);
+    let position = existing.len() + usize::from(!returns);
     let missing = rules(bridge).into_iter().filter(|rule| !existing.contains(rule));
-    missing.map(|rule| arguments(&format!("-I {CHAIN} {place}"), &rule)).collect()
+    missing.map(|rule| arguments(&format!("-I {CHAIN} {position}"), &rule)).collect()
 }
 
 /// Returns the iptables arguments that delete stead's rules from `listing`.
 pub(crate) fn withdraw(listing: &str, bridge: &str) -> Vec<Vec<String>> {
     let ours = rules(bridge);
-    let left = existing(listing).into_iter().filter(|rule| ours.contains(rule));
-    left.map(|rule| arguments(&format!("-D {CHAIN}"), &rule)).collect()
+    let present = existing(listing).into_iter().filter(|rule| ours.contains(rule));
+    present.map(|rule| arguments(&format!("-D {CHAIN}"), &rule)).collect()
 }
 
 #[cfg(test)]
@@ -50,8 +51,8 @@ mod tests {
     const IN: &str = "-i stead0 -m comment --comment stead -j ACCEPT";
     const OUT: &str = "-o stead0 -m comment --comment stead -j ACCEPT";
 
-    fn said(orders: &[Vec<String>]) -> Vec<String> {
-        orders.iter().map(|order| order.join(" ")).collect()
+    fn joined(commands: &[Vec<String>]) -> Vec<String> {
+        commands.iter().map(|operation| operation.join(" ")).collect()
     }
 
     #[test]
@@ -59,16 +60,16 @@ mod tests {
         let with_return =
             "-N DOCKER-USER\n-A DOCKER-USER -s 10.0.0.0/8 -j DROP\n-A DOCKER-USER -j RETURN\n";
         let expected = [format!("-I DOCKER-USER 2 {IN}"), format!("-I DOCKER-USER 2 {OUT}")];
-        assert_eq!(said(&admit(with_return, "stead0")), expected);
+        assert_eq!(joined(&admit(with_return, "stead0")), expected);
         let empty = [format!("-I DOCKER-USER 1 {IN}"), format!("-I DOCKER-USER 1 {OUT}")];
-        assert_eq!(said(&admit("-N DOCKER-USER\n", "stead0")), empty);
+        assert_eq!(joined(&admit("-N DOCKER-USER\n", "stead0")), empty);
     }
 
     #[test]
-    fn what_is_there_is_not_added_again_and_all_of_it_is_taken_away() {
-        let there = format!("-A DOCKER-USER {IN}\n-A DOCKER-USER -i stead0 -j ACCEPT\n");
-        assert_eq!(said(&admit(&there, "stead0")), [format!("-I DOCKER-USER 3 {OUT}")]);
-        assert_eq!(said(&withdraw(&there, "stead0")), [format!("-D DOCKER-USER {IN}")]);
-        assert!(withdraw(&there, "stead1").is_empty());
+    fn admit_adds_only_missing_rules_and_withdraw_removes_only_ours() {
+        let listing = format!("-A DOCKER-USER {IN}\n-A DOCKER-USER -i stead0 -j ACCEPT\n");
+        assert_eq!(joined(&admit(&listing, "stead0")), [format!("-I DOCKER-USER 3 {OUT}")]);
+        assert_eq!(joined(&withdraw(&listing, "stead0")), [format!("-D DOCKER-USER {IN}")]);
+        assert!(withdraw(&listing, "stead1").is_empty());
     }
 }

@@ -3,10 +3,10 @@
 use std::io;
 use std::net::IpAddr;
 
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::plan::PlanError;
-use super::port_owner::HeldBy;
+use super::port_owner::PortOwnerInfo;
 use super::types::Protocol;
 
 /// Error from a network operation.
@@ -30,7 +30,7 @@ pub enum NetworkError {
         /// The address that could not be bound.
         address: IpAddr,
         /// The process that is using the port.
-        holder: HeldBy,
+        holder: PortOwnerInfo,
     },
     /// The port could not be bound for another reason.
     #[error("port `{label}`: failed to bind {port}/{protocol} on {address}")]
@@ -154,23 +154,23 @@ pub enum NetworkError {
 
 impl NetworkError {
     /// Returns the error class to report to the caller.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Plan(PlanError::PortTaken { .. }) | Self::PortHeld { .. } => Kind::Conflict,
-            Self::Plan(PlanError::SubnetFull(_)) | Self::Busy => Kind::Busy,
+            Self::Plan(PlanError::PortTaken { .. }) | Self::PortHeld { .. } => ErrorKind::Conflict,
+            Self::Plan(PlanError::SubnetFull(_)) | Self::Busy => ErrorKind::Busy,
             Self::Plan(_)
             | Self::SubnetInUse { .. }
             | Self::NotABridge { .. }
-            | Self::BridgeName(_) => Kind::Invalid,
+            | Self::BridgeName(_) => ErrorKind::Invalid,
             Self::Bind { .. }
             | Self::Namespace { .. }
             | Self::Link { .. }
             | Self::Rules { .. }
             | Self::Sysctl { .. }
             | Self::Open { .. }
-            | Self::Teardown { .. } => Kind::Internal,
-            Self::InUse(_) | Self::Owned { .. } => Kind::Conflict,
-            Self::Closed => Kind::Unavailable,
+            | Self::Teardown { .. } => ErrorKind::Internal,
+            Self::InUse(_) | Self::Owned { .. } => ErrorKind::Conflict,
+            Self::Closed => ErrorKind::Unavailable,
         }
     }
 }

@@ -8,11 +8,11 @@ use super::types::{Attachment, NetworkPlan};
 
 /// Quad9 and Cloudflare, used when no host resolver is reachable from a namespace. Docker falls
 /// back to Google's in the same way.
-const FALLBACK: [&str; 2] = ["9.9.9.9", "1.1.1.1"];
+const FALLBACK_RESOLVERS: [&str; 2] = ["9.9.9.9", "1.1.1.1"];
 
 /// Stub addresses of systemd-resolved. Its upstream servers are in the second of
 /// [`HOST_RESOLV_CONFS`].
-const RESOLVED: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
+const SYSTEMD_RESOLVED_STUBS: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 
 /// The host's `resolv.conf` files, in order of preference.
 pub const HOST_RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
@@ -38,11 +38,11 @@ pub fn texts(
     plan: &NetworkPlan,
     extra_hosts: &[(String, IpAddr)],
     host_resolv_confs: &[&str],
-    own_searches: &[String],
+    service_domains: &[String],
 ) -> TaskFiles {
     TaskFiles {
         hosts: hosts(plan, extra_hosts),
-        resolv_conf: resolv_conf(plan, host_resolv_confs, own_searches),
+        resolv_conf: resolv_conf(plan, host_resolv_confs, service_domains),
         hostname: format!("{}\n", plan.hostname),
     }
 }
@@ -52,17 +52,18 @@ pub fn nameservers<'a>(host_resolv_confs: &[&'a str]) -> Vec<&'a str> {
     let known = |text: &&'a str| {
         let mut servers = parse(text).servers;
         // systemd-resolved may be configured to forward to the agent, which would create a loop.
-        servers.retain(|server| !RESOLVED.contains(server));
+        servers.retain(|server| !SYSTEMD_RESOLVED_STUBS.contains(server));
         servers
     };
     let found = host_resolv_confs.iter().map(known).find(|servers| !servers.is_empty());
-    found.unwrap_or_else(|| FALLBACK.to_vec())
+    found.unwrap_or_else(|| FALLBACK_RESOLVERS.to_vec())
 }
 
 /// Returns the host's first IPv4 resolver that tasks can reach, other than `gateway`, which
 /// redirects to it.
 pub fn first_reachable(host_resolv_confs: &[String], gateway: Ipv4Addr) -> Option<Ipv4Addr> {
-    let servers = host_resolv_confs.iter().flat_map(|text| parse(text).servers).chain(FALLBACK);
+    let servers =
+        host_resolv_confs.iter().flat_map(|text| parse(text).servers).chain(FALLBACK_RESOLVERS);
     servers
         .filter(|server| reachable(server))
         .filter_map(|server| server.parse().ok())
@@ -111,7 +112,7 @@ struct Resolver<'a> {
 
 /// As in Nomad, fields that the `dns` block omits come from the host. Unlike Nomad, in bridge mode
 /// the resolver is the gateway, which also resolves service names.
-fn resolv_conf(plan: &NetworkPlan, host: &[&str], own_searches: &[String]) -> String {
+fn resolv_conf(plan: &NetworkPlan, host: &[&str], service_domains: &[String]) -> String {
     let shares_host = matches!(plan.attachment, Attachment::Host);
     let mut chosen = Resolver::default();
     for text in host {
@@ -129,34 +130,34 @@ fn resolv_conf(plan: &NetworkPlan, host: &[&str], own_searches: &[String]) -> St
         }
     }
     if chosen.servers.is_empty() {
-        chosen.servers = FALLBACK.to_vec();
+        chosen.servers = FALLBACK_RESOLVERS.to_vec();
     }
-    let is_free = plan.dns.as_ref().is_none_or(|dns| dns.servers.is_empty());
+    let uses_default_servers = plan.dns.as_ref().is_none_or(|dns| dns.servers.is_empty());
     let gateway = match &plan.attachment {
-        Attachment::Bridge { v4, .. } if is_free && !own_searches.is_empty() => {
+        Attachment::Bridge { v4, .. } if uses_default_servers && !service_domains.is_empty() => {
             Some(v4.gateway.to_string())
         }
         Attachment::Bridge { .. } | Attachment::None { .. } | Attachment::Host => None,
     };
     if let Some(gateway) = &gateway {
         chosen.servers = vec![gateway];
-        chosen.searches.splice(..0, own_searches.iter().map(String::as_str));
+        chosen.searches.splice(..0, service_domains.iter().map(String::as_str));
     }
     let Some(dns) = &plan.dns else {
-        return written(&chosen.servers, &chosen.searches, &chosen.options);
+        return format_resolv_conf(&chosen.servers, &chosen.searches, &chosen.options);
     };
-    written(
-        &or(&dns.servers, chosen.servers),
-        &or(&dns.searches, chosen.searches),
-        &or(&dns.options, chosen.options),
+    format_resolv_conf(
+        &override_or(&dns.servers, chosen.servers),
+        &override_or(&dns.searches, chosen.searches),
+        &override_or(&dns.options, chosen.options),
     )
 }
 
-fn or<'a>(wanted: &'a [String], host: Vec<&'a str>) -> Vec<&'a str> {
-    if wanted.is_empty() {
+fn override_or<'a>(overrides: &'a [String], host: Vec<&'a str>) -> Vec<&'a str> {
+    if overrides.is_empty() {
         return host;
     }
-    wanted.iter().map(String::as_str).filter(|word| one_word(word)).collect()
+    overrides.iter().map(String::as_str).filter(|word| is_single_word(word)).collect()
 }
 
 fn parse(text: &str) -> Resolver<'_> {
@@ -184,11 +185,11 @@ fn reachable(server: &str) -> bool {
     })
 }
 
-fn one_word(word: &str) -> bool {
+fn is_single_word(word: &str) -> bool {
     !word.is_empty() && !word.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
-fn written(servers: &[&str], searches: &[&str], options: &[&str]) -> String {
+fn format_resolv_conf(servers: &[&str], searches: &[&str], options: &[&str]) -> String {
     let mut text = String::new();
     for server in servers {
         text.push_str("nameserver ");
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_file_knows_the_task_itself_and_the_extra_hosts() {
+    fn hosts_file_lists_the_task_and_extra_hosts() {
         let extra = [
             ("db".to_owned(), IpAddr::from([10, 0, 0, 9])),
             ("evil\n1.2.3.4 bank".to_owned(), IpAddr::from([10, 0, 0, 9])),
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_resolvers_are_left_out_and_the_next_file_is_asked() {
+    fn loopback_resolvers_fall_through_to_the_next_file() {
         let stub = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch lan\n";
         let upstream = "# by systemd-resolved\nnameserver 192.168.1.1\nnameserver fe80::1%eth0\n";
         let text = texts(&bridge(None), &[], &[stub, upstream], &[]).resolv_conf;
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dns_block_replaces_what_it_names() {
+    fn dns_block_overrides_only_the_fields_it_sets() {
         let dns = Dns {
             servers: vec!["10.0.0.53".to_owned(), "x\nsearch evil".to_owned()],
             searches: vec![],
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gateway_answers_when_the_agent_knows_names() {
+    fn gateway_is_the_resolver_when_service_dns_is_enabled() {
         let own = ["team.service.stead".to_owned(), "service.stead".to_owned()];
         let host = ["nameserver 192.168.1.1\nsearch lan\noptions edns0\n"];
         let text = |dns| texts(&bridge(dns), &[], &host, &own).resolv_conf;
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn without_an_agent_the_first_resolver_answers_that_tasks_reach() {
+    fn fallback_is_the_first_reachable_host_resolver() {
         let first = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
             first_reachable(&texts, [172, 26, 64, 1].into()).unwrap().to_string()

@@ -13,12 +13,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use super::netns;
-use super::nftables::Nat;
-use super::rules::{Family, PROBE_PORT, ProbeTarget, Reach};
+use super::nftables::Nftables;
+use super::rules::{Family, ForwardingMode, PROBE_PORT, ProbeTarget};
 
 /// Times to poll the counters, in milliseconds after sending. The second poll usually decides. The
 /// later ones resend a lost packet.
-const LOOKS_MS: [u64; 8] = [0, 2, 20, 100, 300, 1100, 1200, 2300];
+const POLL_SCHEDULE_MS: [u64; 8] = [0, 2, 20, 100, 300, 1100, 1200, 2300];
 
 /// A probe in progress.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Probe {
     namespace: File,
     sent: Instant,
     before: Counts,
-    looks: usize,
+    polls: usize,
     /// The previous poll saw the packet at the forward hook.
     seen: bool,
 }
@@ -41,9 +41,9 @@ struct Counts {
 
 /// Result of polling a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum ProbeResult {
     /// Poll again at the due time.
-    Later,
+    Pending,
     /// The packet never reached the forward hook, for example because the host has no default
     /// route.
     Unknown,
@@ -56,49 +56,53 @@ pub(crate) enum Look {
 impl Probe {
     /// Sends a probe from `namespace`, which must be attached to the bridge.
     pub(crate) fn send(
-        nat: &mut Nat,
+        nftables: &mut Nftables,
         namespace: File,
         family: Family,
         now: Instant,
     ) -> io::Result<Self> {
-        let before = Counts::read(nat, family)?;
+        let before = Counts::read(nftables, family)?;
         send_from(&namespace, family)?;
-        Ok(Self { family, namespace, sent: now, before, looks: 0, seen: false })
+        Ok(Self { family, namespace, sent: now, before, polls: 0, seen: false })
     }
 
     /// Returns the time of the next poll.
     pub(crate) fn due(&self) -> Instant {
-        let last = LOOKS_MS.len() - 1;
-        self.sent + Duration::from_millis(LOOKS_MS[self.looks.min(last)])
+        let last = POLL_SCHEDULE_MS.len() - 1;
+        self.sent + Duration::from_millis(POLL_SCHEDULE_MS[self.polls.min(last)])
     }
 
     /// Reads the counters and resends the packet if it seems lost.
-    pub(crate) fn look(&mut self, nat: &mut Nat) -> Look {
+    pub(crate) fn poll(&mut self, nftables: &mut Nftables) -> ProbeResult {
         // The counters are missing if the table was just deleted.
-        let Ok(now) = Counts::read(nat, self.family) else { return Look::Unknown };
-        let found = self.judge(now);
-        if found == Look::Later
+        let Ok(now) = Counts::read(nftables, self.family) else { return ProbeResult::Unknown };
+        let result = self.evaluate(now);
+        if result == ProbeResult::Pending
             && !self.seen
-            && self.looks > 1
+            && self.polls > 1
             && send_from(&self.namespace, self.family).is_err()
         {
-            return Look::Unknown;
+            return ProbeResult::Unknown;
         }
-        found
+        result
     }
 
-    fn judge(&mut self, now: Counts) -> Look {
+    fn evaluate(&mut self, now: Counts) -> ProbeResult {
         if now.passed > self.before.passed {
-            return Look::Passed;
+            return ProbeResult::Passed;
         }
         // A packet traverses both counters in one pass, so one that has not passed by the next poll
         // was dropped.
         if self.seen {
-            return Look::Dropped;
+            return ProbeResult::Dropped;
         }
         self.seen = now.seen > self.before.seen;
-        self.looks += 1;
-        if self.looks < LOOKS_MS.len() { Look::Later } else { Look::Unknown }
+        self.polls += 1;
+        if self.polls < POLL_SCHEDULE_MS.len() {
+            ProbeResult::Pending
+        } else {
+            ProbeResult::Unknown
+        }
     }
 }
 
@@ -113,20 +117,24 @@ fn send_from(namespace: &File, family: Family) -> io::Result<()> {
 }
 
 impl Counts {
-    fn read(nat: &mut Nat, family: Family) -> io::Result<Self> {
+    fn read(nftables: &mut Nftables, family: Family) -> io::Result<Self> {
         let ProbeTarget { seen, passed, .. } = ProbeTarget::of(family);
-        Ok(Self { seen: nat.count(seen)?, passed: nat.count(passed)? })
+        Ok(Self { seen: nftables.count(seen)?, passed: nftables.count(passed)? })
     }
 }
 
 /// Returns the forwarding mode after a probe of `family`.
-pub(crate) fn reach(before: Reach, family: Family, look: Look) -> Reach {
-    match (family, look) {
-        (_, Look::Later | Look::Unknown) => before,
-        (Family::V4, Look::Passed) if before == Reach::ForwardedV4 => before,
-        (_, Look::Passed) => Reach::Forwarded,
-        (Family::V4, Look::Dropped) => Reach::Proxied,
-        (Family::V6, Look::Dropped) => Reach::ForwardedV4,
+pub(crate) fn next_mode(
+    before: ForwardingMode,
+    family: Family,
+    poll: ProbeResult,
+) -> ForwardingMode {
+    match (family, poll) {
+        (_, ProbeResult::Pending | ProbeResult::Unknown) => before,
+        (Family::V4, ProbeResult::Passed) if before == ForwardingMode::ForwardedV4 => before,
+        (_, ProbeResult::Passed) => ForwardingMode::Forwarded,
+        (Family::V4, ProbeResult::Dropped) => ForwardingMode::Proxied,
+        (Family::V6, ProbeResult::Dropped) => ForwardingMode::ForwardedV4,
     }
 }
 
@@ -156,29 +164,29 @@ mod tests {
             namespace,
             sent: clock::monotonic(),
             before,
-            looks: 0,
+            polls: 0,
             seen: false,
         }
     }
 
     #[test]
-    fn what_passed_was_forwarded() {
-        assert_eq!(probe().judge(Counts { seen: 4, passed: 3 }), Look::Passed);
+    fn packet_counted_twice_has_passed() {
+        assert_eq!(probe().evaluate(Counts { seen: 4, passed: 3 }), ProbeResult::Passed);
     }
 
     #[test]
-    fn what_was_seen_and_did_not_pass_by_the_next_look_was_dropped() {
+    fn packet_seen_but_not_passed_by_the_next_poll_was_dropped() {
         let mut probe = probe();
-        assert_eq!(probe.judge(Counts { seen: 4, passed: 2 }), Look::Later);
-        assert_eq!(probe.judge(Counts { seen: 4, passed: 2 }), Look::Dropped);
+        assert_eq!(probe.evaluate(Counts { seen: 4, passed: 2 }), ProbeResult::Pending);
+        assert_eq!(probe.evaluate(Counts { seen: 4, passed: 2 }), ProbeResult::Dropped);
     }
 
     #[test]
-    fn what_never_came_says_nothing() {
+    fn packet_never_seen_is_inconclusive() {
         let mut probe = probe();
-        for _ in 1..LOOKS_MS.len() {
-            assert_eq!(probe.judge(Counts { seen: 3, passed: 2 }), Look::Later);
+        for _ in 1..POLL_SCHEDULE_MS.len() {
+            assert_eq!(probe.evaluate(Counts { seen: 3, passed: 2 }), ProbeResult::Pending);
         }
-        assert_eq!(probe.judge(Counts { seen: 3, passed: 2 }), Look::Unknown);
+        assert_eq!(probe.evaluate(Counts { seen: 3, passed: 2 }), ProbeResult::Unknown);
     }
 }

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::types::{Address4, Address6};
 
-const GATEWAY: u32 = 1;
-const FIRST: u32 = 2;
+const GATEWAY_OFFSET: u32 = 1;
+const FIRST_LEASE_OFFSET: u32 = 2;
 
 /// An IPv4 subnet, such as `172.26.64.0/20`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +64,7 @@ impl Subnet4 {
 
     /// Returns the bridge's address.
     pub fn gateway(self) -> Ipv4Addr {
-        self.at(GATEWAY)
+        self.at(GATEWAY_OFFSET)
     }
 
     /// Returns whether the two subnets share any address.
@@ -108,7 +108,7 @@ impl Subnet6 {
 
     /// Returns the bridge's address.
     pub fn gateway(self) -> Ipv6Addr {
-        self.at(GATEWAY)
+        self.at(GATEWAY_OFFSET)
     }
 
     /// Returns whether the two subnets share any address.
@@ -134,12 +134,12 @@ impl std::str::FromStr for Subnet4 {
     type Err = SubnetError;
 
     fn from_str(text: &str) -> Result<Self, SubnetError> {
-        let refuse = |reason| SubnetError { text: text.to_owned(), reason };
-        let (address, prefix) = text.split_once('/').ok_or_else(|| refuse("no prefix length"))?;
-        let address: Ipv4Addr = address.parse().map_err(|_| refuse("not an IPv4 address"))?;
-        let prefix: u8 = prefix.parse().map_err(|_| refuse("prefix length is not a number"))?;
+        let invalid = |reason| SubnetError { text: text.to_owned(), reason };
+        let (address, prefix) = text.split_once('/').ok_or_else(|| invalid("no prefix length"))?;
+        let address: Ipv4Addr = address.parse().map_err(|_| invalid("not an IPv4 address"))?;
+        let prefix: u8 = prefix.parse().map_err(|_| invalid("prefix length is not a number"))?;
         if !(8..=29).contains(&prefix) {
-            return Err(refuse("the prefix length must be between 8 and 29"));
+            return Err(invalid("the prefix length must be between 8 and 29"));
         }
         Ok(Self { network: Ipv4Addr::from(u32::from(address) & mask4(prefix)), prefix })
     }
@@ -149,12 +149,12 @@ impl std::str::FromStr for Subnet6 {
     type Err = SubnetError;
 
     fn from_str(text: &str) -> Result<Self, SubnetError> {
-        let refuse = |reason| SubnetError { text: text.to_owned(), reason };
-        let (address, prefix) = text.split_once('/').ok_or_else(|| refuse("no prefix length"))?;
-        let address: Ipv6Addr = address.parse().map_err(|_| refuse("not an IPv6 address"))?;
-        let prefix: u8 = prefix.parse().map_err(|_| refuse("prefix length is not a number"))?;
+        let invalid = |reason| SubnetError { text: text.to_owned(), reason };
+        let (address, prefix) = text.split_once('/').ok_or_else(|| invalid("no prefix length"))?;
+        let address: Ipv6Addr = address.parse().map_err(|_| invalid("not an IPv6 address"))?;
+        let prefix: u8 = prefix.parse().map_err(|_| invalid("prefix length is not a number"))?;
         if !(16..=96).contains(&prefix) {
-            return Err(refuse("the prefix length must be between 16 and 96"));
+            return Err(invalid("the prefix length must be between 16 and 96"));
         }
         Ok(Self { network: Ipv6Addr::from(u128::from(address) & mask6(prefix)), prefix })
     }
@@ -212,19 +212,21 @@ pub struct Pool {
 impl Pool {
     /// Creates a pool with no leases.
     pub fn new(v4: Subnet4, v6: Option<Subnet6>) -> Self {
-        Self { v4, v6, leased: BTreeSet::new(), latest: GATEWAY }
+        Self { v4, v6, leased: BTreeSet::new(), latest: GATEWAY_OFFSET }
     }
 
     /// Returns the next free offset without leasing it (see [`Self::take`]), or `None` if the pool
     /// is exhausted.
     pub fn free(&self) -> Option<u32> {
         let after = first_gap(&self.leased, self.latest.saturating_add(1), self.v4.last());
-        after.or_else(|| first_gap(&self.leased, FIRST, self.latest.min(self.v4.last())))
+        after.or_else(|| {
+            first_gap(&self.leased, FIRST_LEASE_OFFSET, self.latest.min(self.v4.last()))
+        })
     }
 
     /// Leases `offset`. Returns `false` if it is already leased or outside the subnet.
     pub fn take(&mut self, offset: u32) -> bool {
-        if !(FIRST..=self.v4.last()).contains(&offset) || !self.leased.insert(offset) {
+        if !(FIRST_LEASE_OFFSET..=self.v4.last()).contains(&offset) || !self.leased.insert(offset) {
             return false;
         }
         self.latest = offset;

@@ -57,15 +57,15 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use actor::{Actor, Request};
 pub use error::NetworkError;
 pub use plan::Settings;
-pub use rules::Reach;
-use stead_sys::tasks::Stop;
+pub use rules::ForwardingMode;
+use stead_sys::tasks::CancellationToken;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use types::Published;
+use types::PortBindings;
 pub use types::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
 
 /// Capacity of the actor's request queue. Each request takes a few milliseconds.
-const MAILBOX: usize = 1024;
+const MAILBOX_CAPACITY: usize = 1024;
 
 /// Network configuration of a node.
 #[derive(Debug, Clone)]
@@ -111,16 +111,16 @@ impl NetworkConfig {
 
     /// Path of the file that records the original values of changed sysctls.
     fn sysctls_file(&self) -> PathBuf {
-        self.own_path("sysctls.json")
+        self.runtime_path("sysctls.json")
     }
 
     fn netns_dir(&self) -> PathBuf {
-        self.own_path("netns")
+        self.runtime_path("netns")
     }
 
     /// Prefixes non-default bridge names, so that agents with different bridges can share the
     /// runtime directory.
-    fn own_path(&self, name: &str) -> PathBuf {
+    fn runtime_path(&self, name: &str) -> PathBuf {
         if self.bridge == rules::DEFAULT_BRIDGE {
             return self.runtime_dir.join(name);
         }
@@ -164,12 +164,15 @@ pub struct Restored {
 /// Probes the kernel features that bridge mode needs, in a temporary namespace. Returns the name
 /// and error of each missing one.
 pub fn missing_features() -> Vec<(&'static str, std::io::Error)> {
-    type Try = fn() -> std::io::Result<()>;
-    let tries: [(&'static str, Try); 2] = [
-        ("nftables", || nftables::Nat::open("stead-try".to_owned())?.delete("stead-try")),
-        ("bridges", || link::Links::open()?.add_bridge("stead-try", [2, 0, 0, 0, 0, 1])),
+    type Probe = fn() -> std::io::Result<()>;
+    let probes: [(&'static str, Probe); 2] = [
+        ("nftables", || nftables::Nftables::open("stead-try".to_owned())?.delete("stead-try")),
+        ("bridges", || link::RouteSocket::open()?.add_bridge("stead-try", [2, 0, 0, 0, 0, 1])),
     ];
-    tries.into_iter().filter_map(|(name, work)| Some((name, netns::apart(work).err()?))).collect()
+    probes
+        .into_iter()
+        .filter_map(|(name, work)| Some((name, netns::in_new_namespace(work).err()?)))
+        .collect()
 }
 
 /// Returns instructions for a host firewall that drops the default bridge's forwarded traffic.
@@ -181,7 +184,7 @@ pub fn firewall_advice() -> String {
 #[derive(Debug, Clone)]
 pub struct Network {
     requests: Arc<SyncSender<Request>>,
-    reach: watch::Receiver<Reach>,
+    reach: watch::Receiver<ForwardingMode>,
 }
 
 impl Network {
@@ -193,17 +196,17 @@ impl Network {
     pub async fn open(
         config: NetworkConfig,
         plans: Vec<NetworkPlan>,
-        stop: &Stop,
+        stop: &CancellationToken,
     ) -> Result<(Self, Restored), NetworkError> {
-        let (requests, mailbox) = sync_channel(MAILBOX);
+        let (requests, mailbox) = sync_channel(MAILBOX_CAPACITY);
         let requests = Arc::new(requests);
-        let (reach_in, reach) = watch::channel(Reach::Forwarded);
+        let (reach_tx, reach) = watch::channel(ForwardingMode::Forwarded);
         let (ready, opened) = oneshot::channel();
         let (weak, runtime, stop) = (Arc::downgrade(&requests), Handle::current(), stop.clone());
         let work = move || {
             // Registering sockets and spawning tasks need a runtime context.
             let _entered = runtime.enter();
-            let opened = Actor::open(config, runtime.clone(), stop, weak, reach_in);
+            let opened = Actor::open(config, runtime.clone(), stop, weak, reach_tx);
             serve(opened, plans, ready, &mailbox);
         };
         let thread = std::thread::Builder::new().name("network".to_owned()).spawn(work);
@@ -216,7 +219,7 @@ impl Network {
     /// allocation returns its existing network.
     pub async fn setup(&self, request: &NetworkRequest) -> Result<NetworkStatus, NetworkError> {
         let request = Box::new(request.clone());
-        self.ask(|reply| Request::SetUp(request, reply)).await
+        self.call(|reply| Request::SetUp(request, reply)).await
     }
 
     /// Moves published ports to the node's current addresses, grouped by interface. Returns the
@@ -224,26 +227,26 @@ impl Network {
     pub async fn follow(
         &self,
         host_networks: Vec<Vec<IpAddr>>,
-        published: Vec<Published>,
+        published: Vec<PortBindings>,
     ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
-        self.ask(|reply| Request::Follow(host_networks, published, reply)).await
+        self.call(|reply| Request::Follow(host_networks, published, reply)).await
     }
 
     /// Removes the allocation's network, including a partial setup. Idempotent.
     pub async fn teardown(&self, alloc_id: &str) -> Result<(), NetworkError> {
         let alloc_id = alloc_id.to_owned();
-        self.ask(|reply| Request::TearDown(alloc_id, reply)).await
+        self.call(|reply| Request::TearDown(alloc_id, reply)).await
     }
 
     /// Removes the bridge and the table and restores the sysctls, returning the host to its state
     /// before the first setup. Fails while any allocation has a network.
     pub async fn remove_all(&self) -> Result<(), NetworkError> {
-        self.ask(Request::RemoveAll).await
+        self.call(Request::RemoveAll).await
     }
 
     /// Watches whether packets are forwarded, or a host firewall forces published ports onto the
     /// userland proxy.
-    pub fn reach(&self) -> watch::Receiver<Reach> {
+    pub fn reach(&self) -> watch::Receiver<ForwardingMode> {
         self.reach.clone()
     }
 
@@ -256,13 +259,13 @@ impl Network {
         }
     }
 
-    async fn ask<T>(
+    async fn call<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<T, NetworkError>>) -> Request,
     ) -> Result<T, NetworkError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.send(request(reply))?;
-        answer.await.map_err(|_| NetworkError::Closed)?
+        response.await.map_err(|_| NetworkError::Closed)?
     }
 
     fn send(&self, request: Request) -> Result<(), NetworkError> {
@@ -300,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kernel_setting_alone_is_something_left() {
+    fn sysctl_record_alone_counts_as_leftover_state() {
         let dir = tempfile::tempdir().unwrap();
         let config = NetworkConfig::new(dir.path().to_owned());
         assert!(!config.is_left());

@@ -5,13 +5,13 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
-use super::netlink::wire::{Attributes, Message, attributes, half, text, u32_of};
+use super::netlink::wire::{Attributes, Message, as_u16, attributes, text, u32_of};
 use super::netlink::{Netlink, Protocol};
 
 /// Index of `lo` in every namespace.
 pub(crate) const LOOPBACK: u32 = 1;
 
-const CREATE_NEW: u16 = half(libc::NLM_F_CREATE | libc::NLM_F_EXCL);
+const CREATE_NEW: u16 = as_u16(libc::NLM_F_CREATE | libc::NLM_F_EXCL);
 const UP: u32 = libc::IFF_UP as u32;
 const RUNNING: u32 = libc::IFF_RUNNING as u32;
 const IFINFOMSG: usize = 16;
@@ -56,14 +56,14 @@ pub(crate) struct Veth<'a> {
     /// Name of the peer end.
     pub(crate) peer: &'a str,
     /// MAC address of the peer end.
-    pub(crate) hardware: [u8; 6],
+    pub(crate) mac: [u8; 6],
     /// Namespace in which the peer end is created.
     pub(crate) namespace: BorrowedFd<'a>,
 }
 
 /// An rtnetlink connection.
 #[derive(Debug)]
-pub(crate) struct Links {
+pub(crate) struct RouteSocket {
     netlink: Netlink,
 }
 
@@ -88,7 +88,7 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-impl Links {
+impl RouteSocket {
     pub(crate) fn open() -> io::Result<Self> {
         Ok(Self { netlink: Netlink::open(Protocol::Route)? })
     }
@@ -152,10 +152,10 @@ impl Links {
 
     /// Creates a bridge. The explicit MAC address keeps it from changing as ports are added and
     /// removed.
-    pub(crate) fn add_bridge(&mut self, name: &str, hardware: [u8; 6]) -> io::Result<()> {
+    pub(crate) fn add_bridge(&mut self, name: &str, mac: [u8; 6]) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, name);
-        wanted.bytes(libc::IFLA_ADDRESS, &hardware);
+        wanted.bytes(libc::IFLA_ADDRESS, &mac);
         wanted.nested(libc::IFLA_LINKINFO, |info| {
             info.text(libc::IFLA_INFO_KIND, "bridge");
         });
@@ -174,7 +174,7 @@ impl Links {
                 data.nested_after(VETH_PEER, &ifinfo(0, 0, 0, 0), |peer| {
                     peer.text(libc::IFLA_IFNAME, veth.peer).u32(libc::IFLA_MTU, veth.mtu);
                     peer.u32(libc::IFLA_NET_NS_FD, namespace);
-                    peer.bytes(libc::IFLA_ADDRESS, &veth.hardware);
+                    peer.bytes(libc::IFLA_ADDRESS, &veth.mac);
                 });
             });
         });
@@ -182,7 +182,7 @@ impl Links {
     }
 
     /// Attaches a link to a bridge.
-    pub(crate) fn join(&mut self, port: &str, bridge: u32) -> io::Result<()> {
+    pub(crate) fn set_master(&mut self, port: &str, bridge: u32) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, port).u32(libc::IFLA_MASTER, bridge);
         self.request(libc::RTM_NEWLINK, 0, &ifinfo(0, 0, 0, 0), &wanted)
@@ -190,7 +190,7 @@ impl Links {
 
     /// Enables hairpin mode on a bridge port. A namespace needs it to reach its own published port
     /// when `br_netfilter` applies DNAT inside the bridge.
-    pub(crate) fn hairpin(&mut self, port: &str) -> io::Result<()> {
+    pub(crate) fn enable_hairpin(&mut self, port: &str) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, port).nested(libc::IFLA_LINKINFO, |info| {
             info.text(libc::IFLA_INFO_SLAVE_KIND, "bridge");

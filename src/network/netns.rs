@@ -9,7 +9,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{FsType, fstatfs};
 
-use super::link::Links;
+use super::link::RouteSocket;
 use super::sysctl;
 
 /// `NSFS_MAGIC` from `linux/magic.h`.
@@ -21,7 +21,7 @@ const NSFS: FsType = FsType(0x6e73_6673);
 /// detection is unnecessary because the agent assigns all addresses. As in Docker, ports below 1024
 /// need no privilege and `ping` needs no raw socket.
 const SYSCTLS: [(&str, &str); 6] = [
-    sysctl::MIGRATE,
+    sysctl::TCP_MIGRATE_REQ,
     ("net/ipv6/conf/default/accept_ra", "0"),
     ("net/ipv6/conf/default/accept_dad", "0"),
     ("net/ipv6/conf/all/accept_dad", "0"),
@@ -31,35 +31,35 @@ const SYSCTLS: [(&str, &str); 6] = [
 
 /// A newly created namespace.
 #[derive(Debug)]
-pub(crate) struct Made {
+pub(crate) struct NewNetns {
     /// Keeps the namespace alive, and identifies it when a link is created in it.
     pub(crate) namespace: File,
     /// An rtnetlink connection inside the namespace.
-    pub(crate) links: Links,
+    pub(crate) links: RouteSocket,
 }
 
 /// Creates a namespace at `path` with its loopback up. Cleans up on failure.
-pub(crate) fn create(path: &Path) -> io::Result<Made> {
+pub(crate) fn create(path: &Path) -> io::Result<NewNetns> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;
     }
     File::create_new(path)?;
     let target = path.to_owned();
-    let made = apart(move || {
+    let created = in_new_namespace(move || {
         for (key, value) in SYSCTLS {
             // Best effort: some keys are missing without IPv6, and none is essential.
             std::fs::write(Path::new("/proc/sys").join(key), value).unwrap_or_default();
         }
-        let mut links = Links::open()?;
+        let mut links = RouteSocket::open()?;
         links.up(super::link::LOOPBACK)?;
-        let own = Path::new("/proc/thread-self/ns/net");
-        mount(Some(own), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-        Ok(Made { namespace: File::open(own)?, links })
+        let current = Path::new("/proc/thread-self/ns/net");
+        mount(Some(current), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        Ok(NewNetns { namespace: File::open(current)?, links })
     });
-    if made.is_err() {
+    if created.is_err() {
         delete(path).unwrap_or_default();
     }
-    made
+    created
 }
 
 /// Opens a namespace. Fails if the file is not a namespace mount.
@@ -109,7 +109,7 @@ pub(crate) fn inside<T: Send + 'static>(
 }
 
 /// Runs `work` on a temporary thread inside a new namespace.
-pub(crate) fn apart<T: Send + 'static>(
+pub(crate) fn in_new_namespace<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     in_fresh_thread(move || {

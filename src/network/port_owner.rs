@@ -8,7 +8,7 @@ use super::types::Protocol;
 
 /// A process that has bound a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct PortOwner {
     /// Process name, as `ps` shows it.
     pub name: String,
     /// Process ID.
@@ -19,36 +19,36 @@ pub struct Holder {
 
 /// Result of looking up a port's owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HeldBy {
+pub enum PortOwnerInfo {
     /// The owning process was found.
-    Process(Holder),
+    Process(PortOwner),
     /// No visible process owns the socket. It belongs to the kernel (NFS, for example) or to
     /// another PID namespace.
     Unseen,
 }
 
-impl HeldBy {
+impl PortOwnerInfo {
     /// Returns whether the owner is the current process.
     pub fn is_own(&self) -> bool {
         let own = i32::try_from(std::process::id()).ok();
-        matches!(self, Self::Process(holder) if Some(holder.pid) == own)
+        matches!(self, Self::Process(owner) if Some(owner.pid) == own)
     }
 }
 
-impl fmt::Display for HeldBy {
+impl fmt::Display for PortOwnerInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Process(Holder { name, pid, unit: Some(unit) }) => {
+            Self::Process(PortOwner { name, pid, unit: Some(unit) }) => {
                 write!(f, "{name} (pid {pid}, {unit})")
             }
-            Self::Process(Holder { name, pid, unit: None }) => write!(f, "{name} (pid {pid})"),
+            Self::Process(PortOwner { name, pid, unit: None }) => write!(f, "{name} (pid {pid})"),
             Self::Unseen => f.write_str("an unknown process"),
         }
     }
 }
 
 /// Finds the process that prevents binding `port` on `address` in this thread's network namespace.
-pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> HeldBy {
+pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> PortOwnerInfo {
     let tables: [&str; 2] = match protocol {
         Protocol::Tcp => ["tcp", "tcp6"],
         Protocol::Udp => ["udp", "udp6"],
@@ -60,13 +60,13 @@ pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> HeldBy {
         let text = std::fs::read_to_string(path).unwrap_or_default();
         inodes.extend(text.lines().filter_map(|line| {
             let row = Row::parse(line)?;
-            row.in_the_way(address, port).then_some(row)
+            row.conflicts_with(address, port).then_some(row)
         }));
     }
     // A listener always conflicts and other sockets only sometimes, so try listeners first.
     inodes.sort_by_key(|row| !row.listens);
     let found = inodes.iter().find_map(|row| process_with(row.inode));
-    found.map_or(HeldBy::Unseen, HeldBy::Process)
+    found.map_or(PortOwnerInfo::Unseen, PortOwnerInfo::Process)
 }
 
 /// A row of `/proc/net/{tcp,udp}{,6}` (see `proc_net_tcp.txt` in the kernel documentation).
@@ -93,12 +93,12 @@ impl Row {
         })
     }
 
-    fn in_the_way(&self, address: IpAddr, port: u16) -> bool {
-        let wild = |a: IpAddr| a.is_unspecified();
+    fn conflicts_with(&self, address: IpAddr, port: u16) -> bool {
+        let is_wildcard = |a: IpAddr| a.is_unspecified();
         // `::` also covers IPv4 unless `IPV6_V6ONLY` is set, which the table does not show.
         let same = self.address == address
-            || (wild(self.address) && (self.address.is_ipv6() || address.is_ipv4()))
-            || (wild(address) && (address.is_ipv6() || self.address.is_ipv4()));
+            || (is_wildcard(self.address) && (self.address.is_ipv6() || address.is_ipv4()))
+            || (is_wildcard(address) && (address.is_ipv6() || self.address.is_ipv4()));
         self.port == port && self.inode != 0 && same
     }
 }
@@ -118,19 +118,20 @@ fn parse_address(hex: &str) -> Option<IpAddr> {
     }
 }
 
-fn process_with(inode: u64) -> Option<Holder> {
-    let wanted = format!("socket:[{inode}]");
+fn process_with(inode: u64) -> Option<PortOwner> {
+    let socket_link = format!("socket:[{inode}]");
     let processes = std::fs::read_dir("/proc").ok()?.flatten();
     let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let pid = pids.find(|pid| {
         let Ok(files) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
         files.flatten().any(|file| {
-            std::fs::read_link(file.path()).is_ok_and(|link| link.as_os_str() == wanted.as_str())
+            std::fs::read_link(file.path())
+                .is_ok_and(|link| link.as_os_str() == socket_link.as_str())
         })
     })?;
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-    Some(Holder { name: printable(name.trim_end()), pid, unit: unit(&groups) })
+    Some(PortOwner { name: printable(name.trim_end()), pid, unit: unit(&groups) })
 }
 
 /// Replaces control characters, because a process chooses its own name.
@@ -153,16 +154,16 @@ mod tests {
         let row = Row::parse(line).unwrap();
         let address = IpAddr::from([127, 0, 0, 1]);
         assert_eq!(row, Row { address, port: 8080, listens: true, inode: 2021 });
-        assert!(row.in_the_way(IpAddr::from([0, 0, 0, 0]), 8080));
-        assert!(!row.in_the_way(IpAddr::from([10, 0, 0, 1]), 8080));
+        assert!(row.conflicts_with(IpAddr::from([0, 0, 0, 0]), 8080));
+        assert!(!row.conflicts_with(IpAddr::from([10, 0, 0, 1]), 8080));
         assert_eq!(Row::parse("  sl  local_address rem_address   st"), None);
     }
 
     #[test]
-    fn a_wild_ipv6_socket_is_in_the_way_of_ipv4() {
+    fn wildcard_ipv6_socket_conflicts_with_ipv4() {
         let zero = "0".repeat(32);
         let line = format!(" 0: {zero}:0050 {zero}:0000 0A 0:0 0:0 0 0 0 77 1");
-        assert!(Row::parse(&line).unwrap().in_the_way(IpAddr::from([10, 0, 0, 1]), 80));
+        assert!(Row::parse(&line).unwrap().conflicts_with(IpAddr::from([10, 0, 0, 1]), 80));
     }
 
     #[test]

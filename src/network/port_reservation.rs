@@ -12,14 +12,14 @@ use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpFreebind;
 use socket2::{Domain, Socket, Type};
 
-use super::types::{NetworkPlan, PlannedPort, Protocol, Scope};
+use super::types::{BindScope, NetworkPlan, PlannedPort, Protocol};
 
 /// Listen backlog of the proxy.
 const BACKLOG: i32 = 128;
 
 /// Failure to bind a port.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct BindError {
     pub(crate) port: PlannedPort,
     pub(crate) protocol: Protocol,
     pub(crate) address: IpAddr,
@@ -28,7 +28,7 @@ pub(crate) struct Refused {
 
 /// A bound socket and the port that its traffic is proxied to.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct ReservedPort {
     pub(crate) socket: Socket,
     pub(crate) protocol: Protocol,
     /// Port inside the namespace.
@@ -36,27 +36,27 @@ pub(crate) struct Held {
 }
 
 /// Binds all ports of `plan`, or none on failure. `with_v6` is whether the host has IPv6.
-pub(crate) fn bind_all(plan: &NetworkPlan, with_v6: bool) -> Result<Vec<Held>, Refused> {
-    let mut held = Vec::new();
+pub(crate) fn bind_all(plan: &NetworkPlan, with_v6: bool) -> Result<Vec<ReservedPort>, BindError> {
+    let mut reserved = Vec::new();
     for port in &plan.ports {
         for protocol in port.protocols.each() {
             for address in addresses(&port.scope, with_v6) {
                 let socket = bind(*protocol, address, port.host_port).map_err(|source| {
-                    Refused { port: port.clone(), protocol: *protocol, address, source }
+                    BindError { port: port.clone(), protocol: *protocol, address, source }
                 })?;
-                held.push(Held { socket, protocol: *protocol, to: port.to });
+                reserved.push(ReservedPort { socket, protocol: *protocol, to: port.to });
             }
         }
     }
-    Ok(held)
+    Ok(reserved)
 }
 
 /// Returns the addresses to bind. One socket on `::` covers both families.
-fn addresses(scope: &Scope, with_v6: bool) -> Vec<IpAddr> {
+fn addresses(scope: &BindScope, with_v6: bool) -> Vec<IpAddr> {
     match scope {
-        Scope::Every if with_v6 => vec![Ipv6Addr::UNSPECIFIED.into()],
-        Scope::Every => vec![Ipv4Addr::UNSPECIFIED.into()],
-        Scope::At(addresses) => {
+        BindScope::Every if with_v6 => vec![Ipv6Addr::UNSPECIFIED.into()],
+        BindScope::Every => vec![Ipv4Addr::UNSPECIFIED.into()],
+        BindScope::At(addresses) => {
             addresses.iter().copied().filter(|a| with_v6 || a.is_ipv4()).collect()
         }
     }

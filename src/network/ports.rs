@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::types::{NetworkPlan, Protocol, Scope};
+use super::types::{BindScope, NetworkPlan, Protocol};
 
 #[derive(Debug, Clone)]
 struct Claim {
-    scope: Scope,
+    scope: BindScope,
     alloc_id: String,
 }
 
@@ -21,7 +21,7 @@ pub struct Ports {
 
 impl Ports {
     /// Returns the allocation that publishes `port` on any address in `scope`.
-    pub fn owner(&self, protocol: Protocol, port: u16, scope: &Scope) -> Option<&str> {
+    pub fn owner(&self, protocol: Protocol, port: u16, scope: &BindScope) -> Option<&str> {
         self.claims
             .get(&(protocol, port))?
             .iter()
@@ -48,9 +48,11 @@ impl Ports {
     }
 }
 
-fn overlap(one: &Scope, other: &Scope) -> bool {
+fn overlap(one: &BindScope, other: &BindScope) -> bool {
     match (one, other) {
-        (Scope::Every, _) | (_, Scope::Every) => true,
-        (Scope::At(one), Scope::At(other)) => one.iter().any(|a: &IpAddr| other.contains(a)),
+        (BindScope::Every, _) | (_, BindScope::Every) => true,
+        (BindScope::At(one), BindScope::At(other)) => {
+            one.iter().any(|a: &IpAddr| other.contains(a))
+        }
     }
 }

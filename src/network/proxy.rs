@@ -9,37 +9,37 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use super::port_reservation::Held;
+use super::port_reservation::ReservedPort;
 use super::types::Protocol;
-use super::udp::{Ends, Published};
+use super::udp::{DatagramAddrs, UdpListener};
 
 /// Maximum concurrent connections or flows per socket. Beyond it, TCP clients wait and UDP
 /// datagrams are dropped.
-const LIMIT: usize = 512;
+const MAX_FLOWS: usize = 512;
 /// Idle timeout of a UDP flow. Matches conntrack's timeout for flows with replies.
-const UDP_IDLE: Duration = Duration::from_mins(2);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Delay after an accept error that would recur immediately, such as running out of file
 /// descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
-const DATAGRAM: usize = 65_536;
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_DATAGRAM_BYTES: usize = 65_536;
 
 /// Proxies the reserved port until `tasks` is cancelled. `targets` are the namespace's addresses,
 /// tried in order.
-pub(crate) fn serve(held: Held, targets: &[IpAddr], tasks: &Tasks) -> io::Result<()> {
+pub(crate) fn serve(reserved: ReservedPort, targets: &[IpAddr], tasks: &TaskSet) -> io::Result<()> {
     let targets: Arc<[SocketAddr]> =
-        targets.iter().map(|ip| SocketAddr::new(*ip, held.to)).collect();
-    match held.protocol {
+        targets.iter().map(|ip| SocketAddr::new(*ip, reserved.to)).collect();
+    match reserved.protocol {
         Protocol::Tcp => {
-            let listener = TcpListener::from_std(held.socket.into())?;
+            let listener = TcpListener::from_std(reserved.socket.into())?;
             let owner = tasks.clone();
             tasks.spawn("published tcp port", tcp(listener, targets, owner));
         }
         Protocol::Udp => {
-            let socket = Arc::new(Published::new(held.socket.into())?);
+            let socket = Arc::new(UdpListener::new(reserved.socket.into())?);
             let owner = tasks.clone();
             tasks.spawn("published udp port", udp(socket, targets, owner));
         }
@@ -47,20 +47,20 @@ pub(crate) fn serve(held: Held, targets: &[IpAddr], tasks: &Tasks) -> io::Result
     Ok(())
 }
 
-async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: Tasks) {
+async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: TaskSet) {
     let stop = tasks.stop_token();
-    let places = Arc::new(Semaphore::new(LIMIT));
+    let permits = Arc::new(Semaphore::new(MAX_FLOWS));
     loop {
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancel-safe: an unacquired permit or unaccepted connection remains available.
             accepted = async {
-                let place = Arc::clone(&places).acquire_owned().await;
-                (place, listener.accept().await)
+                let permit = Arc::clone(&permits).acquire_owned().await;
+                (permit, listener.accept().await)
             } => accepted,
         };
-        let (Ok(place), Ok((client, _))) = accepted else {
+        let (Ok(permit), Ok((client, _))) = accepted else {
             pause(&stop).await;
             continue;
         };
@@ -68,7 +68,7 @@ async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: Tasks) {
         tasks.spawn("proxied connection", async move {
             // Ignore errors. The client sees its connection close in every case.
             drop(stop.run_until_cancelled(relay(client, &targets)).await);
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -81,44 +81,46 @@ async fn relay(mut client: TcpStream, targets: &[SocketAddr]) -> io::Result<()> 
     Ok(())
 }
 
-async fn udp(socket: Arc<Published>, targets: Arc<[SocketAddr]>, tasks: Tasks) {
+async fn udp(socket: Arc<UdpListener>, targets: Arc<[SocketAddr]>, tasks: TaskSet) {
     let stop = tasks.stop_token();
     let mut flows = Flows { socket, targets, tasks, open: HashMap::new() };
     // Waiting for readability is cancel-safe.
     while let Some(Ok(())) = stop.run_until_cancelled(flows.socket.readable()).await {
         // Most published ports never receive a datagram here, so allocate the buffer on demand.
-        let mut buffer = vec![0; DATAGRAM];
-        while let Ok((length, ends)) = flows.socket.try_receive(&mut buffer) {
-            flows.pass_on(ends, &buffer[..length]).await;
+        let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+        while let Ok((length, addrs)) = flows.socket.try_receive(&mut buffer) {
+            flows.forward(addrs, &buffer[..length]).await;
         }
     }
 }
 
 /// Proxied flows of one published UDP port.
 struct Flows {
-    socket: Arc<Published>,
+    socket: Arc<UdpListener>,
     targets: Arc<[SocketAddr]>,
-    tasks: Tasks,
-    open: HashMap<Ends, Arc<UdpSocket>>,
+    tasks: TaskSet,
+    open: HashMap<DatagramAddrs, Arc<UdpSocket>>,
 }
 
 impl Flows {
-    async fn pass_on(&mut self, ends: Ends, datagram: &[u8]) {
+    async fn forward(&mut self, addrs: DatagramAddrs, datagram: &[u8]) {
         // Drop flows whose reply task has exited and released its reference.
         self.open.retain(|_, flow| Arc::strong_count(flow) > 1);
-        if !self.open.contains_key(&ends) {
-            if self.open.len() >= LIMIT {
+        if !self.open.contains_key(&addrs) {
+            if self.open.len() >= MAX_FLOWS {
                 return;
             }
             let Ok(flow) = flow_to(&self.targets).await else { return };
             let flow = Arc::new(flow);
-            self.open.insert(ends, Arc::clone(&flow));
-            let (back, stop) = (Arc::clone(&self.socket), self.tasks.stop_token());
+            self.open.insert(addrs, Arc::clone(&flow));
+            let (listener, stop) = (Arc::clone(&self.socket), self.tasks.stop_token());
             self.tasks.spawn("proxied datagrams", async move {
-                stop.run_until_cancelled(answers(&flow, &back, &ends)).await.unwrap_or_default();
+                stop.run_until_cancelled(relay_replies(&flow, &listener, &addrs))
+                    .await
+                    .unwrap_or_default();
             });
         }
-        if let Some(flow) = self.open.get(&ends) {
+        if let Some(flow) = self.open.get(&addrs) {
             // UDP delivery is best effort.
             flow.send(datagram).await.unwrap_or_default();
         }
@@ -136,12 +138,12 @@ async fn flow_to(targets: &[SocketAddr]) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-async fn answers(flow: &UdpSocket, back: &Published, ends: &Ends) {
-    while let Ok(Ok(())) = tokio::time::timeout(UDP_IDLE, flow.readable()).await {
-        let mut buffer = vec![0; DATAGRAM];
+async fn relay_replies(flow: &UdpSocket, listener: &UdpListener, addrs: &DatagramAddrs) {
+    while let Ok(Ok(())) = tokio::time::timeout(UDP_IDLE_TIMEOUT, flow.readable()).await {
+        let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         loop {
             match flow.try_recv(&mut buffer) {
-                Ok(length) => back.answer(&buffer[..length], ends).unwrap_or_default(),
+                Ok(length) => listener.reply(&buffer[..length], addrs).unwrap_or_default(),
                 // Nothing is listening in the namespace yet.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -151,6 +153,6 @@ async fn answers(flow: &UdpSocket, back: &Published, ends: &Ends) {
     }
 }
 
-async fn pause(stop: &Stop) {
-    stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.unwrap_or_default();
+async fn pause(stop: &CancellationToken) {
+    stop.run_until_cancelled(tokio::time::sleep(ACCEPT_RETRY_INTERVAL)).await.unwrap_or_default();
 }

@@ -19,7 +19,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::dns;
 use super::ipam::{Subnet4, Subnet6};
-use super::types::{Attachment, NetworkPlan, Protocol, Scope};
+use super::types::{Attachment, BindScope, NetworkPlan, Protocol};
 
 /// Returns the name of the `inet` table: `stead` for the default bridge, otherwise
 /// `stead-<bridge>`.
@@ -64,7 +64,7 @@ impl ProbeTarget {
 
 /// Data path of published ports, which depends on whether the host forwards packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum ForwardingMode {
     /// The kernel applies DNAT, which preserves the client's address.
     Forwarded,
     /// Only IPv4 is forwarded. IPv6 clients go through the userland proxy.
@@ -83,7 +83,7 @@ pub struct TableInput<'a> {
     /// The bridge's IPv6 subnet.
     pub subnet_v6: Option<Subnet6>,
     /// Selects the families for which incoming packets get DNAT.
-    pub reach: Reach,
+    pub reach: ForwardingMode,
 }
 
 /// IP address family.
@@ -240,11 +240,11 @@ pub fn table(input: &TableInput<'_>) -> Table {
         rules,
     };
     chains.extend(match input.reach {
-        Reach::Forwarded => Some(prerouting(redirects(Map::all()))),
-        Reach::ForwardedV4 => {
+        ForwardingMode::Forwarded => Some(prerouting(redirects(Map::all()))),
+        ForwardingMode::ForwardedV4 => {
             Some(prerouting(redirects(Map::all().filter(|map| map.family == Family::V4))))
         }
-        Reach::Proxied => None,
+        ForwardingMode::Proxied => None,
     });
     chains.extend(probes(input));
     let targets = [Family::V4, Family::V6].map(ProbeTarget::of);
@@ -265,9 +265,9 @@ fn guard(input: &TableInput<'_>) -> Chain {
     let mut rules = vec![vec![E::Family(Family::V4), loopback, from_elsewhere(), E::Drop]];
     for protocol in [Protocol::Tcp, Protocol::Udp] {
         let gateway = destination(input.subnet_v4.gateway().octets(), [255; 4]);
-        let question = [E::Family(Family::V4), E::Protocol(protocol), gateway, E::Port(dns::PORT)];
-        let from_nobody = [from_elsewhere(), E::NotFrom(input.bridge.to_owned()), E::Drop];
-        rules.push(question.into_iter().chain(from_nobody).collect());
+        let dns_query = [E::Family(Family::V4), E::Protocol(protocol), gateway, E::Port(dns::PORT)];
+        let not_from_tasks = [from_elsewhere(), E::NotFrom(input.bridge.to_owned()), E::Drop];
+        rules.push(dns_query.into_iter().chain(not_from_tasks).collect());
     }
     Chain { name: "guard", hook: Hook::Prerouting, priority: -300, nat: false, rules }
 }
@@ -338,14 +338,14 @@ fn probes(input: &TableInput<'_>) -> [Chain; 2] {
     let (mut seen, mut passed) = (Vec::new(), Vec::new());
     for (family, network, mask) in networks(input) {
         let target = ProbeTarget::of(family);
-        let whole = match family {
+        let host_mask = match family {
             Family::V4 => [u8::MAX; 4].into(),
             Family::V6 => [u8::MAX; 16].into(),
         };
         let probe = vec![
             E::Family(family),
             E::Source { network, mask },
-            E::Destination { network: target.address, mask: whole },
+            E::Destination { network: target.address, mask: host_mask },
             E::Protocol(Protocol::Udp),
             E::Port(PROBE_PORT),
         ];
@@ -372,13 +372,13 @@ pub fn elements(plan: &NetworkPlan) -> Vec<Element> {
                 });
             };
             match &port.scope {
-                Scope::Every => {
+                BindScope::Every => {
                     push(Family::V4, None, v4.address.into());
                     if let Some(v6) = v6 {
                         push(Family::V6, None, v6.address.into());
                     }
                 }
-                Scope::At(addresses) => {
+                BindScope::At(addresses) => {
                     for address in addresses {
                         match (address, v6) {
                             (IpAddr::V4(_), _) => {
@@ -402,12 +402,12 @@ mod tests {
     use super::*;
     use crate::types::{Address4, Address6, PlannedPort, Protocols};
 
-    fn input(reach: Reach) -> TableInput<'static> {
+    fn input(reach: ForwardingMode) -> TableInput<'static> {
         let subnet_v6 = Some("fd00::/64".parse().unwrap());
         TableInput { bridge: "stead0", subnet_v4: Subnet4::DEFAULT, subnet_v6, reach }
     }
 
-    fn plan(scope: Scope, protocols: Protocols) -> NetworkPlan {
+    fn plan(scope: BindScope, protocols: Protocols) -> NetworkPlan {
         let address = [172, 26, 64, 2].into();
         let gateway = [172, 26, 64, 1].into();
         let v6 = ("fd00::2".parse().unwrap(), "fd00::1".parse().unwrap());
@@ -432,7 +432,7 @@ mod tests {
         }
     }
 
-    fn shown(plan: &NetworkPlan) -> Vec<String> {
+    fn formatted(plan: &NetworkPlan) -> Vec<String> {
         let show = |e: Element| {
             let at = e.address.map(|a| format!("{a} ")).unwrap_or_default();
             format!("{}: {at}{} -> {} {}", e.map.name(), e.port, e.target, e.target_port)
@@ -442,48 +442,53 @@ mod tests {
 
     #[test]
     fn a_port_on_every_address_is_in_the_maps_without_addresses() {
-        let shown = shown(&plan(Scope::Every, Protocols::Both));
+        let formatted = formatted(&plan(BindScope::Every, Protocols::Both));
         let expected = [
             "tcp4: 8080 -> 172.26.64.2 80",
             "tcp6: 8080 -> fd00::2 80",
             "udp4: 8080 -> 172.26.64.2 80",
             "udp6: 8080 -> fd00::2 80",
         ];
-        assert_eq!(shown, expected);
+        assert_eq!(formatted, expected);
     }
 
     #[test]
-    fn a_port_on_some_addresses_leaves_ipv6_loopback_to_its_socket() {
+    fn ipv6_loopback_gets_no_map_element() {
         let addresses = ["192.168.1.5", "fd11::5", "127.0.0.1", "::1"].map(|a| a.parse().unwrap());
-        let shown = shown(&plan(Scope::At(addresses.to_vec()), Protocols::Tcp));
+        let formatted = formatted(&plan(BindScope::At(addresses.to_vec()), Protocols::Tcp));
         let expected = [
             "tcp4_at: 192.168.1.5 8080 -> 172.26.64.2 80",
             "tcp6_at: fd11::5 8080 -> fd00::2 80",
             "tcp4_at: 127.0.0.1 8080 -> 172.26.64.2 80",
         ];
-        assert_eq!(shown, expected);
+        assert_eq!(formatted, expected);
     }
 
     #[test]
-    fn nothing_is_redirected_on_arrival_when_it_could_not_be_forwarded() {
+    fn proxied_mode_has_no_prerouting_chain() {
         let names =
             |reach| table(&input(reach)).chains.iter().map(|chain| chain.name).collect::<Vec<_>>();
-        assert!(names(Reach::Forwarded).contains(&"prerouting"));
-        assert!(!names(Reach::Proxied).contains(&"prerouting"));
-        assert!(names(Reach::Proxied).contains(&"output"));
+        assert!(names(ForwardingMode::Forwarded).contains(&"prerouting"));
+        assert!(!names(ForwardingMode::Proxied).contains(&"prerouting"));
+        assert!(names(ForwardingMode::Proxied).contains(&"output"));
     }
 
     #[test]
-    fn every_rule_that_looks_into_a_header_has_checked_the_family_first() {
-        for rule in table(&input(Reach::Forwarded)).chains.iter().flat_map(|chain| &chain.rules) {
-            let looks = rule.iter().position(|e| {
+    fn rules_match_the_family_before_reading_a_header() {
+        for rule in
+            table(&input(ForwardingMode::Forwarded)).chains.iter().flat_map(|chain| &chain.rules)
+        {
+            let header_match = rule.iter().position(|e| {
                 matches!(
                     e,
                     E::Source { .. } | E::Destination { .. } | E::Redirect(_) | E::Masquerade
                 )
             });
             let family = rule.iter().position(|e| matches!(e, E::Family(_)));
-            assert!(looks.is_none() || family < looks && family.is_some(), "{rule:?}");
+            assert!(
+                header_match.is_none() || family < header_match && family.is_some(),
+                "{rule:?}"
+            );
         }
     }
 }

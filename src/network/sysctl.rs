@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Moves unaccepted connections to another listener on the same port when theirs closes (Linux
 /// 5.14). Caddy opens a new listener on each reload, and pending connections would otherwise be
 /// reset.
-pub(crate) const MIGRATE: (&str, &str) = ("net/ipv4/tcp_migrate_req", "1");
+pub(crate) const TCP_MIGRATE_REQ: (&str, &str) = ("net/ipv4/tcp_migrate_req", "1");
 
 /// Original and new value of a sysctl.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl Sysctls {
     }
 
     /// Like [`Self::set`], but only logs a failure. For optional sysctls that the kernel may lack.
-    pub(crate) fn prefer(&mut self, (key, value): (&str, &str)) {
+    pub(crate) fn set_optional(&mut self, (key, value): (&str, &str)) {
         if let Err(error) = self.set(key, value) {
             tracing::debug!(%error, key, "network: failed to set an optional sysctl");
         }
@@ -64,17 +64,17 @@ impl Sysctls {
 
     /// Restores each changed sysctl that `should_restore` accepts and that still has the value set
     /// here. Clears the record.
-    pub(crate) fn restore(&mut self, wanted: impl Fn(&str) -> bool) -> io::Result<()> {
+    pub(crate) fn restore(&mut self, should_restore: impl Fn(&str) -> bool) -> io::Result<()> {
         let mut result = Ok(());
         for (key, change) in std::mem::take(&mut self.changes).into_iter().rev() {
             // A per-link sysctl is gone if the link is.
             let still_ours = read(&key).is_ok_and(|now| now == change.ours);
-            if still_ours && wanted(&key) {
+            if still_ours && should_restore(&key) {
                 let written = write(&key, &change.before);
                 result = result.and(written);
             }
         }
-        let removed = stead_sys::fs::remove_written(&self.file);
+        let removed = stead_sys::fs::remove_with_temporaries(&self.file);
         result.and(removed)
     }
 
@@ -94,21 +94,21 @@ pub(crate) fn has_ipv6() -> bool {
 
 /// Disables IPv6 on a bridge port's host side, where it would configure an address and multicast it
 /// to all other ports. Bridged traffic is unaffected.
-pub(crate) fn mute_ipv6(port: &str) {
+pub(crate) fn disable_ipv6(port: &str) {
     // Best effort. The key is missing without IPv6.
     write(&format!("net/ipv6/conf/{port}/disable_ipv6"), "1").unwrap_or_default();
 }
 
 /// Returns the links with `accept_ra = 1`, which accept router advertisements only while forwarding
 /// is off.
-pub(crate) fn links_that_heed_advertisements() -> Vec<String> {
+pub(crate) fn links_accepting_ra() -> Vec<String> {
     let Ok(entries) = std::fs::read_dir("/proc/sys/net/ipv6/conf") else { return Vec::new() };
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let hears = |name: &String| {
+    let accepts_ra = |name: &String| {
         !matches!(name.as_str(), "all" | "lo")
             && read(&format!("net/ipv6/conf/{name}/accept_ra")).is_ok_and(|value| value == "1")
     };
-    names.filter(hears).collect()
+    names.filter(accepts_ra).collect()
 }
 
 pub(crate) fn read(key: &str) -> io::Result<String> {

@@ -107,7 +107,7 @@ pub struct NetworkRequest {
 
 /// Current host addresses of an allocation's ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Published {
+pub struct PortBindings {
     /// Allocation ID.
     pub alloc_id: String,
     /// Port label and host address pairs.
@@ -117,7 +117,7 @@ pub struct Published {
 /// Host addresses that a port is published on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum BindScope {
     /// All addresses of both families.
     Every,
     /// Only the listed addresses.
@@ -130,7 +130,7 @@ pub struct PlannedPort {
     /// Port label in the job file.
     pub label: String,
     /// Host addresses that it is published on.
-    pub scope: Scope,
+    pub scope: BindScope,
     /// Host port.
     pub host_port: u16,
     /// Port inside the namespace.

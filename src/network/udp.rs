@@ -15,19 +15,19 @@ use tokio::net::UdpSocket;
 
 /// Source of a datagram, and the host address it was sent to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Ends {
+pub(crate) struct DatagramAddrs {
     pub(crate) client: SocketAddr,
     local: IpAddr,
 }
 
 /// A UDP socket with packet info enabled. An IPv6 socket reports IPv4 addresses in mapped form.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct UdpListener {
     socket: UdpSocket,
     is_v6: bool,
 }
 
-impl Published {
+impl UdpListener {
     pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
         let is_v6 = socket.local_addr()?.is_ipv6();
         if is_v6 {
@@ -43,19 +43,19 @@ impl Published {
     }
 
     /// Receives a datagram without waiting.
-    pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
+    pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, DatagramAddrs)> {
         self.socket.try_io(Interest::READABLE, || {
             if self.is_v6 { self.receive_v6(buffer) } else { self.receive_v4(buffer) }
         })
     }
 
     /// Sends a reply without waiting. Fails if the socket is not writable.
-    pub(crate) fn answer(&self, datagram: &[u8], ends: &Ends) -> io::Result<()> {
+    pub(crate) fn reply(&self, datagram: &[u8], addrs: &DatagramAddrs) -> io::Result<()> {
         self.socket.try_io(Interest::WRITABLE, || {
             let fd = self.socket.as_raw_fd();
             let data = [IoSlice::new(datagram)];
             let flags = MsgFlags::empty();
-            match (ends.client, ends.local) {
+            match (addrs.client, addrs.local) {
                 (SocketAddr::V4(client), IpAddr::V4(local)) => {
                     let local = libc::in_addr { s_addr: u32::from(local).to_be() };
                     let any = libc::in_addr { s_addr: 0 };
@@ -79,7 +79,7 @@ impl Published {
         })
     }
 
-    fn receive_v4(&self, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
+    fn receive_v4(&self, buffer: &mut [u8]) -> io::Result<(usize, DatagramAddrs)> {
         let mut data = [IoSliceMut::new(buffer)];
         let mut control = nix::cmsg_space!(libc::in_pktinfo);
         let fd = self.socket.as_raw_fd();
@@ -92,10 +92,10 @@ impl Published {
         });
         let client = message.address.map(SocketAddrV4::from);
         let (client, local) = client.zip(local).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((message.bytes, Ends { client: client.into(), local: local.into() }))
+        Ok((message.bytes, DatagramAddrs { client: client.into(), local: local.into() }))
     }
 
-    fn receive_v6(&self, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
+    fn receive_v6(&self, buffer: &mut [u8]) -> io::Result<(usize, DatagramAddrs)> {
         let mut data = [IoSliceMut::new(buffer)];
         let mut control = nix::cmsg_space!(libc::in6_pktinfo);
         let fd = self.socket.as_raw_fd();
@@ -108,6 +108,6 @@ impl Published {
         });
         let client = message.address.map(SocketAddrV6::from);
         let (client, local) = client.zip(local).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((message.bytes, Ends { client: client.into(), local: local.into() }))
+        Ok((message.bytes, DatagramAddrs { client: client.into(), local: local.into() }))
     }
 }

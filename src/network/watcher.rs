@@ -6,21 +6,21 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::actor::Request;
 use super::netlink::Notifications;
-use super::nftables::Foreign;
+use super::nftables::ExternalChange;
 
 /// Debounces bursts of changes, and prevents a busy loop with a program that reverts every repair.
-const SETTLE: Duration = Duration::from_millis(50);
-const BUFFER: usize = 16 * 1024;
+const DEBOUNCE: Duration = Duration::from_millis(50);
+const BUFFER_BYTES: usize = 16 * 1024;
 
 /// Identifies this agent's table and changes.
 #[derive(Debug, Clone)]
-pub(crate) struct Own {
+pub(crate) struct OwnTable {
     /// Netlink port ID from which this agent sends changes.
     pub(crate) port: u32,
     /// Table name.
@@ -28,12 +28,16 @@ pub(crate) struct Own {
 }
 
 /// Starts watching the calling thread's network namespace.
-pub(crate) fn start(tasks: &Tasks, own: Own, owner: Weak<SyncSender<Request>>) -> io::Result<()> {
+pub(crate) fn start(
+    tasks: &TaskSet,
+    own: OwnTable,
+    mailbox: Weak<SyncSender<Request>>,
+) -> io::Result<()> {
     let notifications = readable(Notifications::nftables()?)?;
     let stop = tasks.stop_token();
     tasks.spawn("watch", async move {
         // Cancel-safe: unread notifications stay in the socket.
-        stop.run_until_cancelled(watch(notifications, own, owner)).await.unwrap_or_default();
+        stop.run_until_cancelled(watch(notifications, own, mailbox)).await.unwrap_or_default();
     });
     Ok(())
 }
@@ -46,34 +50,40 @@ fn readable(notifications: Notifications) -> io::Result<AsyncFd<Notifications>> 
     registered.map_err(io::Error::from)
 }
 
-async fn watch(notifications: AsyncFd<Notifications>, own: Own, owner: Weak<SyncSender<Request>>) {
+async fn watch(
+    notifications: AsyncFd<Notifications>,
+    own: OwnTable,
+    mailbox: Weak<SyncSender<Request>>,
+) {
     while let Ok(mut ready) = notifications.readable().await {
         let seen = drain(notifications.get_ref(), &own);
         ready.clear_ready();
-        let is_busy = |owner: Arc<SyncSender<Request>>| {
-            matches!(owner.try_send(Request::Changed(seen)), Err(TrySendError::Full(_)))
+        let is_busy = |mailbox: Arc<SyncSender<Request>>| {
+            matches!(mailbox.try_send(Request::Changed(seen)), Err(TrySendError::Full(_)))
         };
-        while seen.any && owner.upgrade().is_some_and(is_busy) {
-            tokio::time::sleep(SETTLE).await;
+        while seen.any && mailbox.upgrade().is_some_and(is_busy) {
+            tokio::time::sleep(DEBOUNCE).await;
         }
-        if owner.strong_count() == 0 {
+        if mailbox.strong_count() == 0 {
             return;
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(DEBOUNCE).await;
     }
 }
 
-fn drain(notifications: &Notifications, own: &Own) -> Foreign {
-    let mut buffer = vec![0; BUFFER];
-    let mut seen = Foreign::default();
+fn drain(notifications: &Notifications, own: &OwnTable) -> ExternalChange {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut seen = ExternalChange::default();
     loop {
         match notifications.next(&mut buffer) {
-            Ok(Some(datagram)) => seen = seen.and(Foreign::read(datagram, own.port, &own.table)),
+            Ok(Some(datagram)) => {
+                seen = seen.merge(ExternalChange::read(datagram, own.port, &own.table));
+            }
             Ok(None) => return seen,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             // Notifications were lost, so assume that anything may have changed.
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
-                seen = Foreign { ours: true, any: true };
+                seen = ExternalChange { ours: true, any: true };
             }
             Err(error) => {
                 tracing::warn!(%error, "network: failed to read nftables notifications");

@@ -12,21 +12,21 @@ use stead_state::{Change, Command, EventBatch, Reply, State, apply};
 
 /// The state index and the reply for each command of a batch.
 #[derive(Debug, Clone, Default)]
-pub struct Answers(pub(crate) Vec<(Index, Reply)>);
+pub struct BatchReplies(pub(crate) Vec<(Index, Reply)>);
 
 /// Rows and events changed by one or more entries.
 #[derive(Default)]
-pub(crate) struct Effects {
+pub(crate) struct StateDelta {
     pub(crate) changes: Vec<Change>,
     pub(crate) batches: Vec<EventBatch>,
     /// Whether a snapshot restore replaced all rows.
     pub(crate) is_replaced: bool,
 }
 
-impl Effects {
+impl StateDelta {
     /// Applies `commands` to `state` and accumulates their changes.
-    pub(crate) fn apply(&mut self, state: &mut State, commands: Vec<Command>) -> Answers {
-        let answers = commands.into_iter().map(|command| {
+    pub(crate) fn apply(&mut self, state: &mut State, commands: Vec<Command>) -> BatchReplies {
+        let replies = commands.into_iter().map(|command| {
             let index = state.index().saturating_add(1);
             let applied = apply(state, &command, index);
             self.is_replaced |= applied.is_replaced;
@@ -34,7 +34,7 @@ impl Effects {
             self.batches.push(EventBatch { index, events: applied.events });
             (state.index(), applied.reply)
         });
-        Answers(answers.collect())
+        BatchReplies(replies.collect())
     }
 }
 
@@ -42,21 +42,21 @@ impl Effects {
 pub(crate) struct Speculation {
     pub(crate) base: Arc<State>,
     pub(crate) state: State,
-    pub(crate) effects: Effects,
-    pub(crate) answers: Answers,
+    pub(crate) delta: StateDelta,
+    pub(crate) replies: BatchReplies,
 }
 
 impl Speculation {
     pub(crate) fn new(base: Arc<State>, commands: Vec<Command>) -> Self {
-        let (mut state, mut effects) = (State::clone(&base), Effects::default());
-        let answers = effects.apply(&mut state, commands);
-        Self { base, state, effects, answers }
+        let (mut state, mut delta) = (State::clone(&base), StateDelta::default());
+        let replies = delta.apply(&mut state, commands);
+        Self { base, state, delta, replies }
     }
 
     /// Returns whether the speculation started from `published` and nothing has been applied
     /// `since`. Comparing indexes is not enough, because a snapshot from another cluster may have
     /// the same index.
-    pub(crate) fn holds(&self, published: &Arc<State>, since: &Effects) -> bool {
+    pub(crate) fn is_valid(&self, published: &Arc<State>, since: &StateDelta) -> bool {
         Arc::ptr_eq(&self.base, published) && since.batches.is_empty()
     }
 }

@@ -13,7 +13,7 @@ pub struct Batch(Arc<Inner>);
 
 struct Inner {
     /// Present until the batch is applied. The log and the other servers need only `text`.
-    work: Mutex<Option<Work>>,
+    work: Mutex<Option<BatchWork>>,
     /// Empty if the log is in memory only.
     text: String,
     /// Number of commands.
@@ -21,11 +21,11 @@ struct Inner {
 }
 
 /// A batch's input to the state machine.
-pub(crate) enum Work {
+pub(crate) enum BatchWork {
     /// Commands to apply.
-    Due(Vec<Command>),
+    Pending(Vec<Command>),
     /// The result of applying the commands speculatively to a copy of the state.
-    Ahead(Box<Speculation>),
+    Speculated(Box<Speculation>),
 }
 
 impl Batch {
@@ -41,25 +41,25 @@ impl Batch {
         if !texts.is_empty() {
             text.push(']');
         }
-        Self::of(commands, text)
+        Self::from_parts(commands, text)
     }
 
     /// Parses a batch from its form in the log.
     pub(crate) fn parse(text: String) -> Result<Self, serde_json::Error> {
-        let commands = commands_of(&text)?;
-        Ok(Self::of(commands, text))
+        let commands = parse_commands(&text)?;
+        Ok(Self::from_parts(commands, text))
     }
 
-    fn of(commands: Vec<Command>, text: String) -> Self {
+    fn from_parts(commands: Vec<Command>, text: String) -> Self {
         let count = commands.len();
-        Self(Arc::new(Inner { work: Mutex::new(Some(Work::Due(commands))), text, count }))
+        Self(Arc::new(Inner { work: Mutex::new(Some(BatchWork::Pending(commands))), text, count }))
     }
 
     pub(crate) fn count(&self) -> usize {
         self.0.count
     }
 
-    fn work(&self) -> MutexGuard<'_, Option<Work>> {
+    fn work(&self) -> MutexGuard<'_, Option<BatchWork>> {
         self.0.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -72,8 +72,10 @@ impl Batch {
             return;
         }
         let mut work = self.work();
-        if let Some(Work::Due(commands)) = work.take_if(|work| matches!(work, Work::Due(_))) {
-            *work = Some(Work::Ahead(Box::new(Speculation::new(base, commands))));
+        if let Some(BatchWork::Pending(commands)) =
+            work.take_if(|work| matches!(work, BatchWork::Pending(_)))
+        {
+            *work = Some(BatchWork::Speculated(Box::new(Speculation::new(base, commands))));
         }
     }
 
@@ -84,13 +86,17 @@ impl Batch {
     /// machine, so there is no second call.
     pub(crate) fn take(
         &self,
-        holds: impl FnOnce(&Speculation) -> bool,
-    ) -> Result<Work, serde_json::Error> {
-        let kept = self.work().take();
-        match kept {
-            Some(Work::Due(commands)) => Ok(Work::Due(commands)),
-            Some(Work::Ahead(speculation)) if holds(&speculation) => Ok(Work::Ahead(speculation)),
-            Some(Work::Ahead(_)) | None => commands_of(self.text()).map(Work::Due),
+        is_valid: impl FnOnce(&Speculation) -> bool,
+    ) -> Result<BatchWork, serde_json::Error> {
+        let cached = self.work().take();
+        match cached {
+            Some(BatchWork::Pending(commands)) => Ok(BatchWork::Pending(commands)),
+            Some(BatchWork::Speculated(speculation)) if is_valid(&speculation) => {
+                Ok(BatchWork::Speculated(speculation))
+            }
+            Some(BatchWork::Speculated(_)) | None => {
+                parse_commands(self.text()).map(BatchWork::Pending)
+            }
         }
     }
 
@@ -100,7 +106,7 @@ impl Batch {
     }
 }
 
-fn commands_of(text: &str) -> Result<Vec<Command>, serde_json::Error> {
+fn parse_commands(text: &str) -> Result<Vec<Command>, serde_json::Error> {
     // Parse from bytes, as the HTTP layer does, so that each type's deserializer is compiled only
     // once.
     serde_json::from_slice(text.as_bytes())

@@ -32,7 +32,7 @@ impl RaftConfig {
             bootstrap: Bootstrap::Alone,
             timing: Timing::default(),
             retention: Retention::default(),
-            transport: Arc::new(super::net::Unconnected),
+            transport: Arc::new(super::net::NullTransport),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use stead_state::disk::DiskError;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::leadership::Peer;
 
@@ -45,12 +45,12 @@ pub enum OpenError {
 
 impl OpenError {
     /// Returns the error class.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Timing(_) | Self::Recovery { .. } => Kind::Invalid,
+            Self::Timing(_) | Self::Recovery { .. } => ErrorKind::Invalid,
             Self::State(error) => error.kind(),
             Self::Directory { .. } | Self::Log(_) | Self::Start(_) | Self::Bootstrap(_) => {
-                Kind::Internal
+                ErrorKind::Internal
             }
         }
     }
@@ -105,13 +105,13 @@ impl ProposeError {
     }
 
     /// Returns the error class.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NotLeader { .. } | Self::Unavailable { .. } => Kind::Unavailable,
-            Self::NoSpace | Self::NoWrites | Self::Unknown => Kind::Unavailable,
-            Self::Busy => Kind::Busy,
-            Self::Invalid(_) => Kind::Invalid,
-            Self::Stopped(_) => Kind::Internal,
+            Self::NotLeader { .. } | Self::Unavailable { .. } => ErrorKind::Unavailable,
+            Self::NoSpace | Self::NoWrites | Self::Unknown => ErrorKind::Unavailable,
+            Self::Busy => ErrorKind::Busy,
+            Self::Invalid(_) => ErrorKind::Invalid,
+            Self::Stopped(_) => ErrorKind::Internal,
         }
     }
 }
@@ -194,18 +194,18 @@ pub enum RpcError {
 
 impl RpcError {
     /// Returns the error class.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Malformed { .. }
             | Self::Format { .. }
             | Self::Entry { .. }
-            | Self::SnapshotRow { .. } => Kind::Invalid,
+            | Self::SnapshotRow { .. } => ErrorKind::Invalid,
             Self::Target { .. }
             | Self::Cluster { .. }
             | Self::Lost { .. }
             | Self::Barred(_)
-            | Self::SnapshotPart { .. } => Kind::Conflict,
-            Self::Stopped(_) => Kind::Unavailable,
+            | Self::SnapshotPart { .. } => ErrorKind::Conflict,
+            Self::Stopped(_) => ErrorKind::Unavailable,
         }
     }
 }

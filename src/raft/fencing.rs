@@ -16,28 +16,28 @@ use tokio::sync::watch;
 
 /// Reason for fencing a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum FenceReason {
     /// A forced recovery on another server removed this one.
     Recovered,
     /// This server's disk was rolled back.
-    Older,
+    RolledBack,
     /// The leader's disk was rolled back.
-    Newer,
+    LeaderRolledBack,
 }
 
-impl Why {
-    const ALL: [Self; 3] = [Self::Recovered, Self::Older, Self::Newer];
+impl FenceReason {
+    const ALL: [Self; 3] = [Self::Recovered, Self::RolledBack, Self::LeaderRolledBack];
 
-    fn word(self) -> &'static str {
+    fn marker_name(self) -> &'static str {
         match self {
             Self::Recovered => "recovered",
-            Self::Older => "older",
-            Self::Newer => "newer",
+            Self::RolledBack => "older",
+            Self::LeaderRolledBack => "newer",
         }
     }
 
     /// Returns the error message of a server fenced for this reason.
-    pub(crate) fn text(self) -> &'static str {
+    pub(crate) fn message(self) -> &'static str {
         match self {
             Self::Recovered => {
                 "this server was removed by a forced recovery on another server; hint: to \
@@ -45,13 +45,13 @@ impl Why {
                  start it again; to continue from this server's data instead, stop the other \
                  server and run `stead operator raft recover` here"
             }
-            Self::Older => {
+            Self::RolledBack => {
                 "this server's disk was rolled back, for example to a VM snapshot: it lacks \
                  entries that it acknowledged and may not vote; hint: to rejoin as a new \
                  member, stop it, delete `server` in its data directory, start it again and \
                  run `stead operator grow`"
             }
-            Self::Newer => {
+            Self::LeaderRolledBack => {
                 "this server has entries that the leader lacks because the leader's disk was \
                  rolled back, for example to a VM snapshot; hint: to continue from the \
                  leader's data, stop this server, delete `server` in its data directory and \
@@ -64,93 +64,102 @@ impl Why {
     /// Returns whether the server must also reject votes and appends, because its log must not
     /// count.
     pub(crate) fn is_barred(self) -> bool {
-        matches!(self, Self::Older | Self::Newer)
+        matches!(self, Self::RolledBack | Self::LeaderRolledBack)
     }
 }
 
 /// The server that caused the fence, and the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct FenceNotice {
     pub(crate) by: u64,
-    pub(crate) why: Why,
+    pub(crate) reason: FenceReason,
 }
 
-impl Told {
+impl FenceNotice {
     /// Parses the marker file. A malformed marker still fences the server.
-    fn parse(text: &str) -> Self {
-        let text = text.trim();
-        let (by, word) = text.split_once(' ').unwrap_or((text, ""));
-        let why = Why::ALL.into_iter().find(|why| why.word() == word);
-        Self { by: by.parse().unwrap_or_default(), why: why.unwrap_or(Why::Recovered) }
+    fn parse(message: &str) -> Self {
+        let message = message.trim();
+        let (by, marker_name) = message.split_once(' ').unwrap_or((message, ""));
+        let reason =
+            FenceReason::ALL.into_iter().find(|reason| reason.marker_name() == marker_name);
+        Self {
+            by: by.parse().unwrap_or_default(),
+            reason: reason.unwrap_or(FenceReason::Recovered),
+        }
     }
 }
 
 /// This server's fencing state.
 #[derive(Debug)]
-pub(crate) struct Outcast {
-    told: watch::Sender<Option<Told>>,
+pub(crate) struct Fence {
+    notice: watch::Sender<Option<FenceNotice>>,
     /// Marker file. It is next to the log, so that deleting the log removes it. `None` for an
     /// in-memory log.
-    mark: Option<PathBuf>,
+    marker: Option<PathBuf>,
 }
 
-impl Outcast {
+impl Fence {
     /// Loads the state from the marker in the log's directory.
-    pub(crate) fn known(directory: Option<&Path>) -> Self {
-        let mark = directory.map(mark);
-        let text = mark.as_ref().and_then(|mark| std::fs::read_to_string(mark).ok());
-        let told = text.map(|text| Told::parse(&text));
-        if let Some(told) = told {
-            tracing::error!("{}", told.why.text());
+    pub(crate) fn load(directory: Option<&Path>) -> Self {
+        let marker = directory.map(marker);
+        let message = marker.as_ref().and_then(|marker| std::fs::read_to_string(marker).ok());
+        let notice = message.map(|message| FenceNotice::parse(&message));
+        if let Some(notice) = notice {
+            tracing::error!("{}", notice.reason.message());
         }
-        Self { told: watch::Sender::new(told), mark }
+        Self { notice: watch::Sender::new(notice), marker }
     }
 
     /// Returns the reason if this server is fenced.
-    pub(crate) fn why(&self) -> Option<Why> {
-        self.told.borrow().map(|told| told.why)
+    pub(crate) fn reason(&self) -> Option<FenceReason> {
+        self.notice.borrow().map(|notice| notice.reason)
     }
 
     /// Subscribes to changes of the fencing state.
-    pub(crate) fn follow(&self) -> watch::Receiver<Option<Told>> {
-        self.told.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<FenceNotice>> {
+        self.notice.subscribe()
     }
 
     /// Fences this server and persists the marker.
-    pub(crate) fn tell(&self, by: u64, why: Why) {
-        if self.told.send_replace(Some(Told { by, why })).is_some_and(|told| told.why == why) {
+    pub(crate) fn set(&self, by: u64, reason: FenceReason) {
+        if self
+            .notice
+            .send_replace(Some(FenceNotice { by, reason }))
+            .is_some_and(|notice| notice.reason == reason)
+        {
             return;
         }
-        tracing::error!(by, "{}", why.text());
+        tracing::error!(by, "{}", reason.message());
         // This blocking write is acceptable: it happens at most once per log.
-        let text = format!("{by} {}", why.word());
-        let kept = self.mark.as_ref().map(|mark| fs::write_atomic(mark, text.as_bytes(), 0o600));
-        if let Some(Err(error)) = kept {
+        let message = format!("{by} {}", reason.marker_name());
+        let written =
+            self.marker.as_ref().map(|marker| fs::write_atomic(marker, message.as_bytes(), 0o600));
+        if let Some(Err(error)) = written {
             // The server is fenced again after its next start.
             tracing::warn!(%error, "failed to persist the fencing marker");
         }
     }
 
     /// Lifts the fence after the server has rejoined a cluster.
-    pub(crate) fn take_back(&self) {
+    pub(crate) fn lift(&self) {
         tracing::info!("server rejoined a cluster and is no longer fenced");
-        let forgiven = self.mark.as_ref().and_then(|mark| mark.parent()).map(forgive);
-        if let Some(Err(error)) = forgiven {
+        let removed = self.marker.as_ref().and_then(|marker| marker.parent()).map(remove_marker);
+        if let Some(Err(error)) = removed {
             tracing::warn!(%error, "failed to remove the fencing marker");
         }
-        self.told.send_replace(None);
+        self.notice.send_replace(None);
     }
 }
 
 /// Removes the fencing marker in `directory`, if there is one.
-pub(crate) fn forgive(directory: &Path) -> std::io::Result<()> {
-    match std::fs::remove_file(mark(directory)) {
+pub(crate) fn remove_marker(directory: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(marker(directory)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-fn mark(directory: &Path) -> PathBuf {
+fn marker(directory: &Path) -> PathBuf {
     directory.join("given-up")
 }
 
@@ -159,17 +168,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_kept_in_mind_until_a_cluster_has_it_again() {
+    fn fence_persists_until_lifted() {
         let dir = tempfile::tempdir().unwrap();
-        let known = || Outcast::known(Some(dir.path()));
-        assert_eq!(known().why(), None);
-        for why in Why::ALL {
-            known().tell(7, why);
-            assert_eq!(*known().follow().borrow(), Some(Told { by: 7, why }));
+        let load = || Fence::load(Some(dir.path()));
+        assert_eq!(load().reason(), None);
+        for reason in FenceReason::ALL {
+            load().set(7, reason);
+            assert_eq!(*load().subscribe().borrow(), Some(FenceNotice { by: 7, reason }));
         }
-        known().take_back();
-        assert_eq!(known().why(), None);
+        load().lift();
+        assert_eq!(load().reason(), None);
         // The format of older versions.
-        assert_eq!(Told::parse("9"), Told { by: 9, why: Why::Recovered });
+        assert_eq!(FenceNotice::parse("9"), FenceNotice { by: 9, reason: FenceReason::Recovered });
     }
 }

@@ -18,7 +18,7 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// ID of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct StoredLogId {
     /// Term in which the entry was written.
     pub(crate) term: u64,
     /// ID of the leader that wrote it.
@@ -26,21 +26,21 @@ pub(crate) struct Position {
     pub(crate) index: u64,
 }
 
-impl From<LogId> for Position {
+impl From<LogId> for StoredLogId {
     fn from(id: LogId) -> Self {
         Self { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
     }
 }
 
-impl From<Position> for LogId {
-    fn from(position: Position) -> Self {
+impl From<StoredLogId> for LogId {
+    fn from(position: StoredLogId) -> Self {
         Self { leader_id: LeaderId::new(position.term, position.node), index: position.index }
     }
 }
 
 /// The server that this server voted for or follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ballot {
+pub(crate) struct StoredVote {
     pub(crate) term: u64,
     /// ID of the candidate or leader.
     pub(crate) node: u64,
@@ -48,26 +48,26 @@ pub(crate) struct Ballot {
     pub(crate) committed: bool,
 }
 
-impl From<&Vote> for Ballot {
+impl From<&Vote> for StoredVote {
     fn from(vote: &Vote) -> Self {
         Self { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
     }
 }
 
-impl From<Ballot> for Vote {
-    fn from(ballot: Ballot) -> Self {
-        Self { leader_id: LeaderId::new(ballot.term, ballot.node), committed: ballot.committed }
+impl From<StoredVote> for Vote {
+    fn from(stored: StoredVote) -> Self {
+        Self { leader_id: LeaderId::new(stored.term, stored.node), committed: stored.committed }
     }
 }
 
 /// Cluster membership: the voter sets (two during a joint change) and every member's record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Circle {
+pub(crate) struct MembershipConfig {
     pub(crate) voters: Vec<BTreeSet<u64>>,
     pub(crate) members: BTreeMap<u64, Member>,
 }
 
-impl From<&Membership> for Circle {
+impl From<&Membership> for MembershipConfig {
     fn from(membership: &Membership) -> Self {
         Self {
             voters: membership.get_joint_config().clone(),
@@ -76,8 +76,8 @@ impl From<&Membership> for Circle {
     }
 }
 
-impl From<Circle> for Membership {
-    fn from(circle: Circle) -> Self {
+impl From<MembershipConfig> for Membership {
+    fn from(circle: MembershipConfig) -> Self {
         if circle.voters.is_empty() {
             return Self::default();
         }
@@ -100,44 +100,44 @@ impl Extended for Membership {
 
 /// A membership and the ID of the entry that set it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlacedCircle {
-    pub(crate) position: Option<Position>,
-    pub(crate) circle: Circle,
+pub(crate) struct MembershipRecord {
+    pub(crate) position: Option<StoredLogId>,
+    pub(crate) circle: MembershipConfig,
 }
 
-impl From<&StoredMembership> for PlacedCircle {
+impl From<&StoredMembership> for MembershipRecord {
     fn from(stored: &StoredMembership) -> Self {
         Self {
-            position: (*stored.log_id()).map(Position::from),
-            circle: Circle::from(stored.membership()),
+            position: (*stored.log_id()).map(StoredLogId::from),
+            circle: MembershipConfig::from(stored.membership()),
         }
     }
 }
 
-impl From<PlacedCircle> for StoredMembership {
-    fn from(placed: PlacedCircle) -> Self {
-        Self::new(placed.position.map(LogId::from), placed.circle.into())
+impl From<MembershipRecord> for StoredMembership {
+    fn from(record: MembershipRecord) -> Self {
+        Self::new(record.position.map(LogId::from), record.circle.into())
     }
 }
 
 /// The last log ID and the membership that a snapshot covers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SnapshotHead {
-    pub(crate) position: Option<Position>,
-    pub(crate) membership: PlacedCircle,
+pub(crate) struct SnapshotHeader {
+    pub(crate) position: Option<StoredLogId>,
+    pub(crate) membership: MembershipRecord,
 }
 
-impl From<&SnapshotMeta> for SnapshotHead {
+impl From<&SnapshotMeta> for SnapshotHeader {
     fn from(meta: &SnapshotMeta) -> Self {
         Self {
-            position: meta.last_log_id.map(Position::from),
-            membership: PlacedCircle::from(&meta.last_membership),
+            position: meta.last_log_id.map(StoredLogId::from),
+            membership: MembershipRecord::from(&meta.last_membership),
         }
     }
 }
 
-impl From<SnapshotHead> for SnapshotMeta {
-    fn from(head: SnapshotHead) -> Self {
+impl From<SnapshotHeader> for SnapshotMeta {
+    fn from(head: SnapshotHeader) -> Self {
         Self {
             last_log_id: head.position.map(LogId::from),
             last_membership: head.membership.into(),
@@ -158,8 +158,8 @@ pub(crate) enum EntryKind {
 
 /// A log entry with its body in JSON.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Line {
-    pub(crate) position: Position,
+pub(crate) struct EncodedEntry {
+    pub(crate) position: StoredLogId,
     pub(crate) kind: EntryKind,
     /// An array of commands, a [`MembershipConfig`], or `null`.
     pub(crate) body: Box<RawValue>,
@@ -168,52 +168,53 @@ pub(crate) struct Line {
 /// Failure to decode a log entry.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to decode log entry {index}")]
-pub(crate) struct LineError {
+pub(crate) struct DecodeError {
     pub(crate) index: u64,
     #[source]
     pub(crate) source: serde_json::Error,
 }
 
 /// Returns an entry's kind and JSON body.
-pub(crate) fn entry_text(entry: &Entry) -> (EntryKind, String) {
+pub(crate) fn encode_entry(entry: &Entry) -> (EntryKind, String) {
     match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, "null".to_owned()),
         EntryPayload::Normal(batch) => (EntryKind::Commands, batch.text().to_owned()),
         EntryPayload::Membership(membership) => {
             // Serializing IDs and strings cannot fail.
-            let text = serde_json::to_string(&Circle::from(membership)).unwrap_or_default();
+            let text =
+                serde_json::to_string(&MembershipConfig::from(membership)).unwrap_or_default();
             (EntryKind::Membership, text)
         }
     }
 }
 
 /// Decodes an entry from its kind and JSON body.
-pub(crate) fn entry_of(
-    position: Position,
+pub(crate) fn decode_entry(
+    position: StoredLogId,
     kind: EntryKind,
     text: String,
-) -> Result<Entry, LineError> {
-    let wrong = |source| LineError { index: position.index, source };
+) -> Result<Entry, DecodeError> {
+    let decode_error = |source| DecodeError { index: position.index, source };
     let payload = match kind {
         EntryKind::Blank => EntryPayload::Blank,
-        EntryKind::Commands => EntryPayload::Normal(Batch::parse(text).map_err(wrong)?),
+        EntryKind::Commands => EntryPayload::Normal(Batch::parse(text).map_err(decode_error)?),
         EntryKind::Membership => {
-            let circle: Circle = serde_json::from_str(&text).map_err(wrong)?;
+            let circle: MembershipConfig = serde_json::from_str(&text).map_err(decode_error)?;
             EntryPayload::Membership(circle.into())
         }
     };
     Ok(Entry { log_id: position.into(), payload })
 }
 
-impl Line {
-    pub(crate) fn of(entry: &Entry) -> Result<Self, LineError> {
-        let (kind, text) = entry_text(entry);
+impl EncodedEntry {
+    pub(crate) fn from_entry(entry: &Entry) -> Result<Self, DecodeError> {
+        let (kind, text) = encode_entry(entry);
         let index = entry.log_id.index;
-        let body = RawValue::from_string(text).map_err(|source| LineError { index, source })?;
+        let body = RawValue::from_string(text).map_err(|source| DecodeError { index, source })?;
         Ok(Self { position: entry.log_id.into(), kind, body })
     }
 
-    pub(crate) fn into_entry(self) -> Result<Entry, LineError> {
-        entry_of(self.position, self.kind, self.body.get().to_owned())
+    pub(crate) fn into_entry(self) -> Result<Entry, DecodeError> {
+        decode_entry(self.position, self.kind, self.body.get().to_owned())
     }
 }

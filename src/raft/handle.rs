@@ -14,41 +14,42 @@ use openraft::raft::ReadPolicy;
 use openraft::{Config, Instant as _, SnapshotPolicy};
 use stead_model::{Index, Timestamp, sparse_json};
 use stead_state::disk::Disk;
-use stead_state::{Command, Intent, Reply, State, Watch};
+use stead_state::{Command, Operation, Reply, State, Watch};
 use stead_sys::clock;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config::{Bootstrap, RaftConfig, Retention, Storage, Timing};
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use super::error::{OpenError, ProposeError, RpcError};
-use super::fencing::Outcast;
+use super::fencing::Fence;
 use super::leadership::{self, Leadership};
 use super::log::{DiskState, LogStore};
 use super::members::{self, MemberChange, MemberStatus, MembershipError, Progress};
-use super::net::{Acked, Desk, Network, Reached, RpcKind, Sendings, serve};
+use super::net::{
+    AckedLogIds, Network, ReachableSince, RpcHandler, RpcKind, SnapshotProgress, serve,
+};
 use super::proposer::{self, Proposal};
 use super::recovery;
-use super::state_machine::Machine;
-use super::state_writer::{self, Keeper};
+use super::state_machine::StateMachine;
+use super::state_writer::{self, StateWriter};
 use super::stats::RaftStats;
 use super::types::{Member, Openraft};
 
 /// Time the background tasks have to stop.
-const GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Time without a leader after which requests fail immediately. Nomad's `rpc_hold_timeout`.
-const LOST: Duration = Duration::from_secs(5);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time a proposal keeps waiting after a disk error. The peers may commit it, or the disk may
 /// recover.
-const FAILING: Duration = Duration::from_secs(3);
+const DISK_FAILURE_GRACE: Duration = Duration::from_secs(3);
 /// Nearly all proposals complete within this time and need only one timer. The other timeouts start
 /// after it.
-const USUAL: Duration = Duration::from_millis(50);
+const FAST_PATH_TIMEOUT: Duration = Duration::from_millis(50);
 /// Slack added when polling for the loss of the leader.
-const AGAIN: Duration = Duration::from_millis(50);
+const LEADERLESS_POLL_SLACK: Duration = Duration::from_millis(50);
 /// Error for adding peers to an in-memory server.
-const KEEPS_NOTHING: &str =
-    "this server keeps its log in memory only and cannot replicate it";
+const IN_MEMORY_ONLY: &str = "this server keeps its log in memory only and cannot replicate it";
 
 /// Handle of a Raft server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -59,23 +60,23 @@ pub struct RaftHandle {
 #[derive(Debug)]
 struct Inner {
     id: u64,
-    desk: Desk,
+    handler: RpcHandler,
     log: LogStore,
-    keeper: Option<Keeper>,
+    state_writer: Option<StateWriter>,
     proposals: mpsc::Sender<Proposal>,
     /// Number of proposals in flight. The only one in flight bypasses the proposer task.
-    direct: AtomicUsize,
+    in_flight: AtomicUsize,
     leadership: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<MemberStatus>>,
-    sendings: Sendings,
-    reached: Reached,
+    snapshot_progress: SnapshotProgress,
+    reached: ReachableSince,
     started: Timestamp,
-    outcast: Arc<Outcast>,
+    fence: Arc<Fence>,
     /// The reason with which the cluster rejected this server. Never held across an await.
     refusal: Mutex<Option<String>>,
-    room: Room,
+    disk_space: DiskSpace,
     timing: Timing,
-    tasks: Tasks,
+    tasks: TaskSet,
 }
 
 /// Opens the storage, starts Raft and bootstraps a single-server cluster if configured. Returns as
@@ -91,27 +92,27 @@ pub async fn open(config: RaftConfig) -> Result<RaftHandle, OpenError> {
 /// Starts Raft on opened storage.
 pub(crate) async fn start(
     config: RaftConfig,
-    (log, keeper, watch, mut machine): Opened,
+    (log, state_writer, watch, mut machine): OpenedStorage,
 ) -> Result<RaftHandle, OpenError> {
     let id = log.node();
     let settings = settings(config.timing, config.retention)?;
-    let (listed, members) = watch::channel(Vec::new());
-    let (sendings, reached) = (Sendings::default(), Reached::default());
+    let (members_tx, members) = watch::channel(Vec::new());
+    let (snapshot_progress, reached) = (SnapshotProgress::default(), ReachableSince::default());
     let directory = match config.storage {
         Storage::Memory => None,
         Storage::Directory(path) => Some(path),
     };
-    let outcast = Arc::new(Outcast::known(directory.as_deref()));
+    let fence = Arc::new(Fence::load(directory.as_deref()));
     let network = Network {
-        own: id,
+        own_id: id,
         transport: config.transport,
         watch: watch.clone(),
         members: members.clone(),
-        sendings: sendings.clone(),
+        snapshot_progress: snapshot_progress.clone(),
         reached: Arc::clone(&reached),
-        outcast: Arc::clone(&outcast),
+        fence: Arc::clone(&fence),
         log: log.clone(),
-        acked: Acked::default(),
+        acked: AckedLogIds::default(),
     };
     leadership::skip_terms(&log, &mut machine)
         .await
@@ -127,32 +128,32 @@ pub(crate) async fn start(
         let elected = raft.trigger().elect(false).await;
         elected.map_err(|fatal| OpenError::Start(fatal.to_string()))?;
     }
-    let tasks = Tasks::new("raft", &Stop::new());
-    let (told, leadership) = watch::channel(Leadership::Follower { leader: None });
-    listed.send_replace(members::list(&raft));
-    let told = (told, listed);
+    let tasks = TaskSet::new("raft", &CancellationToken::new());
+    let (leadership_tx, leadership) = watch::channel(Leadership::Follower { leader: None });
+    members_tx.send_replace(members::list(&raft));
+    let leadership_tx = (leadership_tx, members_tx);
     let following =
-        leadership::follow(raft.clone(), told, Arc::clone(&outcast), tasks.stop_token());
+        leadership::follow(raft.clone(), leadership_tx, Arc::clone(&fence), tasks.stop_token());
     tasks.spawn("leadership", following);
     let (proposals, mailbox) = proposer::mailbox();
     tasks.spawn("proposer", proposer::run(raft.clone(), mailbox, tasks.stop_token()));
-    let desk = Desk::new(id, raft, watch, (log.clone(), Arc::clone(&outcast)));
-    let (direct, timing) = (AtomicUsize::new(0), config.timing);
+    let handler = RpcHandler::new(id, raft, watch, (log.clone(), Arc::clone(&fence)));
+    let (in_flight, timing) = (AtomicUsize::new(0), config.timing);
     let inner = Inner {
         id,
-        desk,
+        handler,
         log,
-        keeper,
+        state_writer,
         proposals,
-        direct,
+        in_flight,
         leadership,
         members,
-        sendings,
+        snapshot_progress,
         reached,
         started: Timestamp(clock::unix_nanos()),
-        outcast,
+        fence,
         refusal: Mutex::default(),
-        room: Room::of(directory),
+        disk_space: DiskSpace::new(directory),
         timing,
         tasks,
     };
@@ -163,27 +164,28 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(crate) type Opened = (LogStore, Option<Keeper>, Watch, Machine);
+pub(crate) type OpenedStorage = (LogStore, Option<StateWriter>, Watch, StateMachine);
 
 /// Returns storage with an in-memory state, which is rebuilt by replaying `log`.
-pub(crate) fn without_disk(log: LogStore) -> Opened {
+pub(crate) fn without_disk(log: LogStore) -> OpenedStorage {
     let watch = Watch::new(Arc::new(State::new()));
-    (log, None, watch.clone(), Machine::in_memory(watch))
+    (log, None, watch.clone(), StateMachine::in_memory(watch))
 }
 
-fn open_directory(path: &Path) -> Result<Opened, OpenError> {
+fn open_directory(path: &Path) -> Result<OpenedStorage, OpenError> {
     let directory = |source| OpenError::Directory { path: path.to_owned(), source };
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(directory)?;
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(directory)?;
     let (disk, loaded) = Disk::open(&path.join("state.db")).map_err(OpenError::State)?;
     let applied = loaded.meta.get(state_writer::MEMBERSHIP).map(String::as_str);
-    recovery::take(path, applied).map_err(|source| OpenError::Recovery { source })?;
+    recovery::recover_if_requested(path, applied)
+        .map_err(|source| OpenError::Recovery { source })?;
     let log = LogStore::open(&path.join("raft.db")).map_err(OpenError::Log)?;
     let watch = Watch::new(Arc::new(loaded.state.clone()));
-    let keeper = Keeper::start(disk).map_err(directory)?;
-    let machine = Machine::loaded(loaded, keeper.clone(), watch.clone())
+    let state_writer = StateWriter::start(disk).map_err(directory)?;
+    let machine = StateMachine::loaded(loaded, state_writer.clone(), watch.clone())
         .map_err(|error| OpenError::Start(format!("state.db: {error}")))?;
-    Ok((log, Some(keeper), watch, machine))
+    Ok((log, Some(state_writer), watch, machine))
 }
 
 fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {
@@ -213,17 +215,17 @@ fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {
 
 fn is_only_voter(raft: &Openraft, id: u64) -> bool {
     let metrics = raft.server_metrics();
-    let seen = metrics.borrow_watched();
-    let sets = seen.membership_config.membership().get_joint_config();
+    let current = metrics.borrow_watched();
+    let sets = current.membership_config.membership().get_joint_config();
     !sets.is_empty() && sets.iter().all(|voters| voters.iter().eq([&id]))
 }
 
 async fn bootstrap(raft: &Openraft, members: BTreeMap<u64, Member>) -> Result<(), OpenError> {
-    let wrong = |text: String| OpenError::Bootstrap(text);
-    if raft.is_initialized().await.map_err(|error| wrong(error.to_string()))? {
+    let bootstrap_error = |text: String| OpenError::Bootstrap(text);
+    if raft.is_initialized().await.map_err(|error| bootstrap_error(error.to_string()))? {
         return Ok(());
     }
-    raft.initialize(members).await.map_err(|error| wrong(error.to_string()))
+    raft.initialize(members).await.map_err(|error| bootstrap_error(error.to_string()))
 }
 
 impl RaftHandle {
@@ -234,12 +236,12 @@ impl RaftHandle {
 
     /// Returns the latest state snapshot on this server. It may be slightly stale on a follower.
     pub fn state(&self) -> Arc<State> {
-        self.inner.desk.watch.state()
+        self.inner.handler.watch.state()
     }
 
     /// Returns the watch for blocking on state changes.
     pub fn watch(&self) -> &Watch {
-        &self.inner.desk.watch
+        &self.inner.handler.watch
     }
 
     /// Subscribes to leadership changes.
@@ -251,12 +253,12 @@ impl RaftHandle {
     /// quorum acknowledgement.
     pub fn last_contact(&self) -> Duration {
         if !self.inner.leadership.borrow().is_leader() {
-            return self.inner.desk.silence();
+            return self.inner.handler.silence();
         }
         let is_alone = self.is_alone();
-        let metrics = self.inner.desk.raft.metrics();
-        let seen = metrics.borrow_watched();
-        let acked = seen.last_quorum_acked.filter(|_| !is_alone);
+        let metrics = self.inner.handler.raft.metrics();
+        let current = metrics.borrow_watched();
+        let acked = current.last_quorum_acked.filter(|_| !is_alone);
         acked.map(|at| at.into_inner().elapsed()).unwrap_or_default()
     }
 
@@ -265,27 +267,27 @@ impl RaftHandle {
     pub fn is_led(&self) -> bool {
         let is_known =
             !matches!(*self.inner.leadership.borrow(), Leadership::Follower { leader: None });
-        let patience = Duration::from_millis(self.inner.timing.election_max_ms);
-        is_known && self.last_contact() <= patience
+        let timeout = Duration::from_millis(self.inner.timing.election_max_ms);
+        is_known && self.last_contact() <= timeout
     }
 
     /// Returns whether this server holds the leader lease. Followers wait at least
     /// `election_min_ms` before electing another leader.
     pub fn is_sure_to_lead(&self) -> bool {
-        let patience = Duration::from_millis(self.inner.timing.election_min_ms);
-        self.inner.leadership.borrow().is_leader() && self.last_contact() < patience
+        let timeout = Duration::from_millis(self.inner.timing.election_min_ms);
+        self.inner.leadership.borrow().is_leader() && self.last_contact() < timeout
     }
 
     /// Returns whether this server is the only voter.
     fn is_alone(&self) -> bool {
-        is_only_voter(&self.inner.desk.raft, self.inner.id)
+        is_only_voter(&self.inner.handler.raft, self.inner.id)
     }
 
     /// Returns whether the server is fenced or has had no leader for longer than an election takes.
     /// Waiting for a leader is then pointless.
     pub fn is_lost(&self) -> bool {
         // A single voter always becomes leader, however long its log replay takes.
-        self.is_outcast() || !self.is_alone() && self.last_contact() > LOST
+        self.is_outcast() || !self.is_alone() && self.last_contact() > LEADERLESS_TIMEOUT
     }
 
     /// Returns whether the cluster rejected this server.
@@ -295,14 +297,17 @@ impl RaftHandle {
 
     /// Returns whether this server is fenced.
     pub fn is_outcast(&self) -> bool {
-        self.inner.outcast.why().is_some()
+        self.inner.fence.reason().is_some()
     }
 
     /// Completes when [`RaftHandle::is_lost`] becomes true.
     pub async fn lost(&self) {
         while !self.is_lost() {
             // Sleep until the earliest time at which that can happen.
-            tokio::time::sleep(LOST.saturating_sub(self.last_contact()) + AGAIN).await;
+            tokio::time::sleep(
+                LEADERLESS_TIMEOUT.saturating_sub(self.last_contact()) + LEADERLESS_POLL_SLACK,
+            )
+            .await;
         }
     }
 
@@ -311,26 +316,26 @@ impl RaftHandle {
     /// Call this only on the leader.
     pub async fn is_newest(&self) -> bool {
         let policy = ReadPolicy::ReadIndex;
-        self.is_alone() || self.inner.desk.raft.ensure_linearizable(policy).await.is_ok()
+        self.is_alone() || self.inner.handler.raft.ensure_linearizable(policy).await.is_ok()
     }
 
     /// Proposes an operation and waits until it is applied locally. Returns the resulting state
     /// index and the reply. A rejection by the state machine is a reply, not an error.
-    pub async fn propose(&self, intent: Intent) -> Result<(Index, Reply), ProposeError> {
+    pub async fn propose(&self, intent: Operation) -> Result<(Index, Reply), ProposeError> {
         self.in_time(pin!(self.submit(intent))).await?
     }
 
     /// Like [`RaftHandle::propose`], but without a timeout.
-    pub async fn submit(&self, intent: Intent) -> Result<(Index, Reply), ProposeError> {
-        let trouble = if intent.adds() { self.disk_trouble() } else { self.log_trouble() };
-        if let Some(trouble) = self.exile().or(trouble) {
-            return Err(trouble);
+    pub async fn submit(&self, intent: Operation) -> Result<(Index, Reply), ProposeError> {
+        let disk_error = if intent.adds() { self.disk_trouble() } else { self.log_error() };
+        if let Some(disk_error) = self.fenced_error().or(disk_error) {
+            return Err(disk_error);
         }
         let time = Timestamp(clock::unix_nanos());
         let command = Command { time, intent }.detached();
-        let text = self.inner.log.is_kept().then(|| sparse_json::text(&command));
+        let text = self.inner.log.is_durable().then(|| sparse_json::text(&command));
         let text = text.transpose().map_err(|error| ProposeError::Invalid(error.to_string()))?;
-        self.propose_text(command, text).await.map_err(|error| self.explained(error))
+        self.propose_text(command, text).await.map_err(|error| self.with_cause(error))
     }
 
     /// Applies the proposal timeout to `proposal`. A proposal that times out may still commit
@@ -339,33 +344,33 @@ impl RaftHandle {
         &self,
         proposal: impl Future<Output = T> + Unpin,
     ) -> Result<T, ProposeError> {
-        let given_up = async {
-            tokio::time::sleep(USUAL).await;
-            Box::pin(self.hopeless()).await;
+        let timed_out = async {
+            tokio::time::sleep(FAST_PATH_TIMEOUT).await;
+            Box::pin(self.proposal_deadline()).await;
         };
         tokio::select! {
             biased;
             // Cancelling does not withdraw the entry from the log.
             proposed = proposal => Ok(proposed),
-            () = given_up => Err(self.explained(ProposeError::no_quorum())),
+            () = timed_out => Err(self.with_cause(ProposeError::no_quorum())),
         }
     }
 
     /// Completes when waiting for a proposal has become pointless.
-    async fn hopeless(&self) {
+    async fn proposal_deadline(&self) {
         tokio::select! {
             biased;
             () = tokio::time::sleep(Duration::from_millis(self.inner.timing.propose_ms)) => {}
             () = self.lost(), if !self.is_alone() => {}
-            () = self.stuck() => {}
+            () = self.disk_keeps_failing() => {}
         }
     }
 
     /// Completes when the log's disk keeps failing.
-    async fn stuck(&self) {
-        while self.log_trouble().is_none() {
+    async fn disk_keeps_failing(&self) {
+        while self.log_error().is_none() {
             self.inner.log.failed().await;
-            tokio::time::sleep(FAILING).await;
+            tokio::time::sleep(DISK_FAILURE_GRACE).await;
         }
     }
 
@@ -375,27 +380,33 @@ impl RaftHandle {
         text: Option<String>,
     ) -> Result<(Index, Reply), ProposeError> {
         // With nothing else in flight, bypassing the proposer task saves two wake-ups.
-        let direct = Direct::enter(&self.inner.direct);
-        if direct.is_alone {
-            let desk = &self.inner.desk;
+        let in_flight = InFlightGuard::enter(&self.inner.in_flight);
+        if in_flight.is_alone {
+            let handler = &self.inner.handler;
             // Boxed, because the future is kilobytes large and would be moved with every proposal.
-            return Box::pin(proposer::alone(&desk.raft, &desk.watch, command, text)).await;
+            return Box::pin(proposer::propose_single(
+                &handler.raft,
+                &handler.watch,
+                command,
+                text,
+            ))
+            .await;
         }
-        let (answer, answered) = oneshot::channel();
-        let proposal = Proposal { command, text, answer };
+        let (reply, reply_rx) = oneshot::channel();
+        let proposal = Proposal { command, text, reply };
         self.inner.proposals.try_send(proposal).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("shut down".to_owned()),
         })?;
-        answered.await.unwrap_or_else(|_| Err(ProposeError::Stopped("shut down".to_owned())))
+        reply_rx.await.unwrap_or_else(|_| Err(ProposeError::Stopped("shut down".to_owned())))
     }
 
     /// Replaces a bare `Unavailable` with the most specific known cause.
-    fn explained(&self, error: ProposeError) -> ProposeError {
+    fn with_cause(&self, error: ProposeError) -> ProposeError {
         match error {
             ProposeError::Unavailable { .. } => self
-                .exile()
-                .or_else(|| self.log_trouble())
+                .fenced_error()
+                .or_else(|| self.log_error())
                 .unwrap_or_else(|| ProposeError::Unavailable { reason: self.quorum() }),
             ProposeError::NotLeader { .. }
             | ProposeError::Busy
@@ -407,13 +418,13 @@ impl RaftHandle {
         }
     }
 
-    fn exile(&self) -> Option<ProposeError> {
-        let why = self.inner.outcast.why()?;
-        Some(ProposeError::Unavailable { reason: why.text().to_owned() })
+    fn fenced_error(&self) -> Option<ProposeError> {
+        let reason = self.inner.fence.reason()?;
+        Some(ProposeError::Unavailable { reason: reason.message().to_owned() })
     }
 
     /// Returns the error if the log is currently unwritable.
-    fn log_trouble(&self) -> Option<ProposeError> {
+    fn log_error(&self) -> Option<ProposeError> {
         match self.inner.log.disk() {
             DiskState::Good => None,
             DiskState::Full => Some(ProposeError::NoSpace),
@@ -424,13 +435,14 @@ impl RaftHandle {
     /// Returns the error if the log's disk cannot take new data. If the free space is unknown, the
     /// write itself reports the failure.
     pub fn disk_trouble(&self) -> Option<ProposeError> {
-        self.log_trouble().or_else(|| self.inner.room.is_full().then_some(ProposeError::NoSpace))
+        self.log_error()
+            .or_else(|| self.inner.disk_space.is_full().then_some(ProposeError::NoSpace))
     }
 
     /// Describes why there is no quorum, and the remedy.
     pub fn quorum(&self) -> String {
-        if let Some(why) = self.inner.outcast.why() {
-            return why.text().to_owned();
+        if let Some(reason) = self.inner.fence.reason() {
+            return reason.message().to_owned();
         }
         if let Some(refusal) = lock(&self.inner.refusal).clone() {
             return refusal;
@@ -454,7 +466,7 @@ impl RaftHandle {
 
     /// Returns the cluster members known to this server.
     pub fn members(&self) -> Vec<MemberStatus> {
-        let (mut members, is_led) = (members::list(&self.inner.desk.raft), self.is_led());
+        let (mut members, is_led) = (members::list(&self.inner.handler.raft), self.is_led());
         for member in &mut members {
             member.is_leader &= is_led;
         }
@@ -468,15 +480,15 @@ impl RaftHandle {
 
     /// Bootstraps a cluster of `members`. Does nothing on a server that is already in a cluster.
     pub async fn bootstrap(&self, members: BTreeMap<u64, Member>) -> Result<(), OpenError> {
-        if members.len() > 1 && !self.inner.log.is_kept() {
-            return Err(OpenError::Bootstrap(KEEPS_NOTHING.to_owned()));
+        if members.len() > 1 && !self.inner.log.is_durable() {
+            return Err(OpenError::Bootstrap(IN_MEMORY_ONLY.to_owned()));
         }
-        bootstrap(&self.inner.desk.raft, members).await
+        bootstrap(&self.inner.handler.raft, members).await
     }
 
     /// Returns the replication progress of each peer. Empty unless this server is the leader.
     pub fn progress(&self) -> BTreeMap<u64, Progress> {
-        members::progress(&self.inner.desk.raft, &self.inner.sendings)
+        members::progress(&self.inner.handler.raft, &self.inner.snapshot_progress)
     }
 
     /// Returns whether the last RPC to server `id` failed.
@@ -504,17 +516,17 @@ impl RaftHandle {
     /// Records or clears the cluster's rejection of this server. A rejected server starts no
     /// elections.
     pub fn note_refusal(&self, refusal: Option<String>) {
-        let elects = refusal.is_none() && self.inner.outcast.why().is_none();
+        let elects = refusal.is_none() && self.inner.fence.reason().is_none();
         let before = std::mem::replace(&mut *lock(&self.inner.refusal), refusal.clone());
         if before != refusal {
-            self.inner.desk.raft.runtime_config().elect(elects);
+            self.inner.handler.raft.runtime_config().elect(elects);
             refusal.inspect(|refusal| tracing::error!("{refusal}"));
         }
     }
 
     /// Returns whether a joint membership change is in progress.
     pub fn is_changing(&self) -> bool {
-        members::is_changing(&self.inner.desk.raft)
+        members::is_changing(&self.inner.handler.raft)
     }
 
     /// Changes the membership, with the proposal timeout. Without it, a leader that moved and was
@@ -524,11 +536,11 @@ impl RaftHandle {
     /// not stop between them.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MembershipError> {
         let attempt = change.attempt();
-        if matches!(change, MemberChange::TakeIn(..)) && !self.inner.log.is_kept() {
-            return Err(MembershipError { attempt, reason: KEEPS_NOTHING.to_owned() });
+        if matches!(change, MemberChange::TakeIn(..)) && !self.inner.log.is_durable() {
+            return Err(MembershipError { attempt, reason: IN_MEMORY_ONLY.to_owned() });
         }
         let changing =
-            self.inner.tasks.persist("members", change.make(self.inner.desk.raft.clone()));
+            self.inner.tasks.persist("members", change.commit(self.inner.handler.raft.clone()));
         let changed = self.in_time(changing).await;
         changed.map_err(|error| MembershipError { attempt, reason: error.to_string() })?
     }
@@ -536,32 +548,32 @@ impl RaftHandle {
     /// Starts a leadership transfer to another voter. [`RaftHandle::leadership`] reports the
     /// outcome.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), ProposeError> {
-        let asked = self.inner.desk.raft.trigger().transfer_leader(to).await;
-        asked.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
+        let triggered = self.inner.handler.raft.trigger().transfer_leader(to).await;
+        triggered.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
     }
 
     /// Triggers a snapshot, which syncs the state and allows the log to be purged.
     pub async fn snapshot(&self) -> Result<(), ProposeError> {
-        let asked = self.inner.desk.raft.trigger().snapshot().await;
-        asked.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
+        let triggered = self.inner.handler.raft.trigger().snapshot().await;
+        triggered.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
     }
 
     /// Handles a Raft RPC. The transport passes the body unchanged.
     pub async fn handle_rpc(&self, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
-        serve(&self.inner.desk, kind, body).await
+        serve(&self.inner.handler, kind, body).await
     }
 
     /// Returns counters for `agent-info` and metrics.
     pub fn stats(&self) -> RaftStats {
-        let metrics = self.inner.desk.raft.metrics();
-        let seen = metrics.borrow_watched();
+        let metrics = self.inner.handler.raft.metrics();
+        let current = metrics.borrow_watched();
         let (transactions, entries) = self.inner.log.written();
         RaftStats {
-            term: seen.current_term,
-            last_log_index: seen.last_log_index.unwrap_or_default(),
-            applied_index: seen.last_applied.map_or(0, |id| id.index),
-            snapshot_index: seen.snapshot.map_or(0, |id| id.index),
-            purged_index: seen.purged.map_or(0, |id| id.index),
+            term: current.current_term,
+            last_log_index: current.last_log_index.unwrap_or_default(),
+            applied_index: current.last_applied.map_or(0, |id| id.index),
+            snapshot_index: current.snapshot.map_or(0, |id| id.index),
+            purged_index: current.purged.map_or(0, |id| id.index),
             transactions,
             entries,
         }
@@ -570,33 +582,33 @@ impl RaftHandle {
     /// Stops Raft. Everything committed is on disk when this returns.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
-        if !inner.tasks.shutdown(GRACE).await {
+        if !inner.tasks.shutdown(SHUTDOWN_GRACE).await {
             tracing::warn!("raft tasks did not stop within the grace period");
         }
-        if let Err(error) = inner.desk.raft.shutdown().await {
+        if let Err(error) = inner.handler.raft.shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
         inner.log.close().await;
-        if let Some(keeper) = &inner.keeper {
-            keeper.close().await;
+        if let Some(state_writer) = &inner.state_writer {
+            state_writer.close().await;
         }
     }
 }
 
 /// Counts a proposal as in flight, and records whether it is the only one.
-struct Direct<'a> {
+struct InFlightGuard<'a> {
     count: &'a AtomicUsize,
     is_alone: bool,
 }
 
-impl<'a> Direct<'a> {
+impl<'a> InFlightGuard<'a> {
     fn enter(count: &'a AtomicUsize) -> Self {
         let is_alone = count.fetch_add(1, Ordering::Relaxed) == 0;
         Self { count, is_alone }
     }
 }
 
-impl Drop for Direct<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
     }

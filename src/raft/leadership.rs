@@ -9,22 +9,22 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use stead_sys::clock;
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::watch;
 
-use super::fencing::{Outcast, Told};
+use super::fencing::{Fence, FenceNotice};
 use super::log::LogStore;
-use super::members::{MemberStatus, end_change, is_changing, list, peer};
-use super::state_machine::Machine;
+use super::members::{MemberStatus, finish_joint_change, is_changing, list, peer};
+use super::state_machine::StateMachine;
 use super::types::{Member, Openraft, Vote};
 
 /// Delay before a new leader retries its barrier.
-const AGAIN: Duration = Duration::from_millis(10);
+const BARRIER_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of one barrier attempt.
-const BARRIER: Duration = Duration::from_secs(2);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// 2026-01-01 in Unix nanoseconds, the epoch of clock-derived terms.
-const YEAR_2026: i64 = 1_767_225_600_000_000_000;
+const TERM_EPOCH_NS: i64 = 1_767_225_600_000_000_000;
 
 /// This server's view of the leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,44 +69,44 @@ pub struct Peer {
 /// leader, and stops its heartbeats so that its followers notice.
 pub(crate) async fn follow(
     raft: Openraft,
-    (leads, members): (watch::Sender<Leadership>, watch::Sender<Vec<MemberStatus>>),
-    outcast: Arc<Outcast>,
-    stop: Stop,
+    (leadership, members): (watch::Sender<Leadership>, watch::Sender<Vec<MemberStatus>>),
+    fence: Arc<Fence>,
+    stop: CancellationToken,
 ) {
-    let mut given_up = outcast.follow();
+    let mut notices = fence.subscribe();
     let mut metrics = raft.server_metrics();
     loop {
-        let told = *given_up.borrow_and_update();
-        let (state, leader, term, count, is_had) = {
-            let seen = metrics.borrow_watched();
-            let term = seen.vote.leader_id.term;
-            let membership = seen.membership_config.membership();
-            let follows = seen.current_leader.is_some_and(|leader| leader != seen.id);
-            let is_had = told.is_some_and(|Told { by, why }| {
+        let notice = *notices.borrow_and_update();
+        let (state, leader, term, count, is_readmitted) = {
+            let current = metrics.borrow_watched();
+            let term = current.vote.leader_id.term;
+            let membership = current.membership_config.membership();
+            let follows = current.current_leader.is_some_and(|leader| leader != current.id);
+            let is_readmitted = notice.is_some_and(|FenceNotice { by, reason: why }| {
                 follows && !why.is_barred() && membership.get_node(&by).is_none()
             });
-            (seen.state, seen.current_leader, term, membership.nodes().count(), is_had)
+            (current.state, current.current_leader, term, membership.nodes().count(), is_readmitted)
         };
-        if is_had {
-            outcast.take_back();
+        if is_readmitted {
+            fence.lift();
         }
         // A single server needs no heartbeat or election timer.
         let is_alone = count == 1 && state == ServerState::Leader;
         raft.runtime_config().tick(!is_alone);
         let mut is_settled = true;
-        let is_given_up = told.is_some() && !is_had;
-        if told.is_some() {
-            raft.runtime_config().heartbeat(!is_given_up);
-            raft.runtime_config().elect(!is_given_up);
+        let is_fenced = notice.is_some() && !is_readmitted;
+        if notice.is_some() {
+            raft.runtime_config().heartbeat(!is_fenced);
+            raft.runtime_config().elect(!is_fenced);
         }
-        let now = if is_given_up {
+        let now = if is_fenced {
             Leadership::Follower { leader: None }
         } else if state == ServerState::Leader {
             let leading = Leadership::Leader { term };
-            let is_known = *leads.borrow() == leading;
+            let is_known = *leadership.borrow() == leading;
             if !is_known {
                 // It may have been leader in an earlier term, with another leader in between.
-                tell(&leads, Leadership::Follower { leader: None });
+                publish(&leadership, Leadership::Follower { leader: None });
             }
             // Barrier: once this entry is applied, so are all entries of earlier leaders.
             if is_known || is_ready(&raft, &stop).await {
@@ -118,14 +118,14 @@ pub(crate) async fn follow(
         } else {
             Leadership::Follower { leader: leader.and_then(|id| peer(&raft, id)) }
         };
-        tell(&leads, now);
-        tell(&members, list(&raft));
+        publish(&leadership, now);
+        publish(&members, list(&raft));
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Polls only while a new leader waits for its first quorum.
-            () = tokio::time::sleep(AGAIN), if !is_settled => {}
-            Ok(()) = given_up.changed() => {}
+            () = tokio::time::sleep(BARRIER_RETRY_INTERVAL), if !is_settled => {}
+            Ok(()) = notices.changed() => {}
             // Cancel-safe: the next iteration reads the latest metrics.
             changed = metrics.changed() => if changed.is_err() { return },
         }
@@ -133,8 +133,8 @@ pub(crate) async fn follow(
 }
 
 /// Sends `now` only if it differs from the current value.
-fn tell<T: PartialEq>(told: &watch::Sender<T>, now: T) {
-    told.send_if_modified(|before| {
+fn publish<T: PartialEq>(notice: &watch::Sender<T>, now: T) {
+    notice.send_if_modified(|before| {
         let changed = *before != now;
         *before = now;
         changed
@@ -144,7 +144,7 @@ fn tell<T: PartialEq>(told: &watch::Sender<T>, now: T) {
 /// Returns whether all earlier entries are applied and no joint change is pending. The previous
 /// leader may have crashed between the two steps of a voter change. False until a quorum
 /// acknowledges this leader.
-async fn is_ready(raft: &Openraft, stop: &Stop) -> bool {
+async fn is_ready(raft: &Openraft, stop: &CancellationToken) -> bool {
     if !is_caught_up(raft, stop).await {
         return false;
     }
@@ -156,16 +156,16 @@ async fn is_ready(raft: &Openraft, stop: &Stop) -> bool {
         biased;
         () = stop.cancelled() => false,
         // Cancelling leaves the change in flight. The next iteration checks its progress.
-        ended = tokio::time::timeout(BARRIER, end_change(raft)) => ended.unwrap_or(false),
+        ended = tokio::time::timeout(BARRIER_TIMEOUT, finish_joint_change(raft)) => ended.unwrap_or(false),
     }
 }
 
-async fn is_caught_up(raft: &Openraft, stop: &Stop) -> bool {
+async fn is_caught_up(raft: &Openraft, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
         // Cancelling leaves a blank entry in flight, which is harmless.
-        written = tokio::time::timeout(BARRIER, raft.write_blank()) => {
+        written = tokio::time::timeout(BARRIER_TIMEOUT, raft.write_blank()) => {
             matches!(written, Ok(Ok(_)))
         }
     }
@@ -176,7 +176,7 @@ async fn is_caught_up(raft: &Openraft, stop: &Stop) -> bool {
 /// A server restored from an old disk image would otherwise reuse the log IDs of entries it has
 /// lost, and a learner that has those entries could not detect the difference. The new term is
 /// higher than any earlier one unless the clock went back too.
-pub(crate) async fn skip_terms(log: &LogStore, machine: &mut Machine) -> std::io::Result<()> {
+pub(crate) async fn skip_terms(log: &LogStore, machine: &mut StateMachine) -> std::io::Result<()> {
     let (_, membership) = machine.applied_state().await?;
     let applied_at = membership.log_id().map_or(0, |id| id.index);
     // The log is ahead of the state, unless it was reset by a snapshot.
@@ -187,8 +187,8 @@ pub(crate) async fn skip_terms(log: &LogStore, machine: &mut Machine) -> std::io
     );
     let is_alone = voters == BTreeSet::from([log.node()]);
     let mut log = log.clone();
-    if let Some(vote) = log.read_vote().await?.filter(|_| is_alone && log.is_kept()) {
-        let tenths = clock::unix_nanos().saturating_sub(YEAR_2026) / 100_000_000;
+    if let Some(vote) = log.read_vote().await?.filter(|_| is_alone && log.is_durable()) {
+        let tenths = clock::unix_nanos().saturating_sub(TERM_EPOCH_NS) / 100_000_000;
         let term = vote.leader_id.term.max(u64::try_from(tenths).unwrap_or_default());
         log.save_vote(&Vote::new(term, log.node())).await?;
     }

@@ -62,7 +62,9 @@ pub use handle::{RaftHandle, open};
 pub use leadership::{Leadership, Peer};
 pub use log::LogError;
 pub use members::{MemberChange, MemberStatus, MembershipError, Progress, Role};
-pub use net::{RpcKind, Transport, TransportError, Unconnected};
-pub use recovery::{RecoveryError, belongs, given_up, named, prepare, withdraw};
+pub use net::{NullTransport, RpcKind, Transport, TransportError};
+pub use recovery::{
+    RecoveryError, cancel_recovery, has_cluster, named, peers_to_remove, prepare_recovery,
+};
 pub use stats::RaftStats;
 pub use types::Member;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ForwardReason;
 use openraft::{ChangeMembers, Instant as _};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::leadership::Peer;
-use super::net::Sendings;
+use super::net::SnapshotProgress;
 use super::types::{Member, Openraft};
 
 /// Delay before retrying the second step of a voter change.
-const AGAIN: Duration = Duration::from_millis(100);
+const JOINT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A member's role in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,8 +49,8 @@ pub struct MembershipError {
 
 impl MembershipError {
     /// Returns the error class.
-    pub fn kind(&self) -> Kind {
-        Kind::Unavailable
+    pub fn kind(&self) -> ErrorKind {
+        ErrorKind::Unavailable
     }
 }
 
@@ -78,7 +78,7 @@ impl MemberChange {
     }
 
     /// Commits the change, without a timeout.
-    pub(crate) async fn make(self, raft: Openraft) -> Result<(), MembershipError> {
+    pub(crate) async fn commit(self, raft: Openraft) -> Result<(), MembershipError> {
         let attempt = self.attempt();
         let change = |change: ChangeMembers<u64, Member>| raft.change_membership(change, true);
         let changed = match self {
@@ -91,12 +91,12 @@ impl MemberChange {
                 // After a slow first step the leader's lease may have expired. Without this retry,
                 // only a new leader would complete the change.
                 let forward = changed.as_ref().err().and_then(|error| error.forward_to_leader());
-                let is_late =
+                let lease_expired =
                     forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
-                if !is_late || !is_changing(&raft) {
+                if !lease_expired || !is_changing(&raft) {
                     break changed;
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(JOINT_RETRY_INTERVAL).await;
             },
             Self::Remove(ids) => change(ChangeMembers::RemoveNodes(ids)).await,
         };
@@ -106,8 +106,8 @@ impl MemberChange {
 
 pub(crate) fn list(raft: &Openraft) -> Vec<MemberStatus> {
     let metrics = raft.metrics();
-    let seen = metrics.borrow_watched();
-    let membership = seen.membership_config.membership();
+    let current = metrics.borrow_watched();
+    let membership = current.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     membership
         .nodes()
@@ -115,29 +115,29 @@ pub(crate) fn list(raft: &Openraft) -> Vec<MemberStatus> {
             id: *id,
             member: member.clone(),
             role: if voters.contains(id) { Role::Voter } else { Role::Learner },
-            is_leader: seen.current_leader == Some(*id),
+            is_leader: current.current_leader == Some(*id),
         })
         .collect()
 }
 
 pub(crate) fn peer(raft: &Openraft, id: u64) -> Option<Peer> {
     let metrics = raft.server_metrics();
-    let seen = metrics.borrow_watched();
-    let member = seen.membership_config.membership().get_node(&id)?.clone();
+    let current = metrics.borrow_watched();
+    let member = current.membership_config.membership().get_node(&id)?.clone();
     Some(Peer { id, member })
 }
 
 /// Returns whether a joint change is in progress.
 pub(crate) fn is_changing(raft: &Openraft) -> bool {
     let metrics = raft.server_metrics();
-    let seen = metrics.borrow_watched();
-    seen.membership_config.membership().get_joint_config().len() > 1
+    let current = metrics.borrow_watched();
+    current.membership_config.membership().get_joint_config().len() > 1
 }
 
 /// Completes a joint change that an earlier leader left unfinished.
-pub(crate) async fn end_change(raft: &Openraft) -> bool {
-    let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
-    raft.change_membership(nobody, true).await.is_ok()
+pub(crate) async fn finish_joint_change(raft: &Openraft) -> bool {
+    let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+    raft.change_membership(no_change, true).await.is_ok()
 }
 
 /// A peer's replication progress, as seen by the leader.
@@ -152,18 +152,21 @@ pub struct Progress {
 }
 
 /// Returns the progress of each peer. Empty unless this server is the leader.
-pub(crate) fn progress(raft: &Openraft, sendings: &Sendings) -> BTreeMap<u64, Progress> {
+pub(crate) fn progress(raft: &Openraft, snapshots: &SnapshotProgress) -> BTreeMap<u64, Progress> {
     let metrics = raft.metrics();
-    let seen = metrics.borrow_watched();
-    let heard = |id: &u64| {
-        let at = seen.heartbeat.as_ref().and_then(|heard| heard.get(id).copied().flatten());
+    let current = metrics.borrow_watched();
+    let last_contact = |id: &u64| {
+        let at = current
+            .heartbeat
+            .as_ref()
+            .and_then(|last_contact| last_contact.get(id).copied().flatten());
         at.map(|at| at.into_inner().elapsed())
     };
-    let known = seen.replication.iter().flatten();
+    let known = current.replication.iter().flatten();
     known
         .map(|(id, matching)| {
             let index = matching.as_ref().map(|entry| entry.index);
-            (*id, Progress { index, silence: heard(id), rows: sendings.of(*id) })
+            (*id, Progress { index, silence: last_contact(id), rows: snapshots.get(*id) })
         })
         .collect()
 }

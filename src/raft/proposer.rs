@@ -12,82 +12,89 @@ use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use stead_model::Index;
 use stead_state::{Command, Reply, Watch};
 use stead_sys::clock;
-use stead_sys::tasks::{Stop, after_the_ready};
+use stead_sys::tasks::{CancellationToken, yield_to_ready};
 use tokio::sync::{mpsc, oneshot};
 
-use super::apply::Answers;
+use super::apply::BatchReplies;
 use super::batch::Batch;
 use super::error::ProposeError;
 use super::leadership::Peer;
 use super::types::{Openraft, Types};
 
 /// Maximum entries in flight.
-const UNDER_WAY: usize = 2;
+const MAX_IN_FLIGHT: usize = 2;
 /// Maximum commands per entry.
-const COMMANDS: usize = 512;
+const MAX_BATCH_COMMANDS: usize = 512;
 /// Batches up to this size are not split. Applying them is cheaper than another fsync.
-const FEW: usize = 16;
+const MIN_SPLIT_COMMANDS: usize = 16;
 /// Approximate size limit of an entry.
-const BYTES: usize = 1 << 20;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Time a write is retried while the leader's lease is expired.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LEASE_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between those retries.
-const AGAIN: Duration = Duration::from_millis(50);
+const LEASE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum queued proposals.
-const MAILBOX: usize = 4096;
+const MAILBOX_CAPACITY: usize = 4096;
 
-pub(crate) type Answer = Result<(Index, Reply), ProposeError>;
+pub(crate) type ProposeResult = Result<(Index, Reply), ProposeError>;
 
 /// A command, its JSON encoding and the channel for its reply.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(crate) text: Option<String>,
-    pub(crate) answer: oneshot::Sender<Answer>,
+    pub(crate) reply: oneshot::Sender<ProposeResult>,
 }
 
 pub(crate) fn mailbox() -> (mpsc::Sender<Proposal>, mpsc::Receiver<Proposal>) {
-    mpsc::channel(MAILBOX)
+    mpsc::channel(MAILBOX_CAPACITY)
 }
 
 /// Batches and proposes commands until `stop`, or until all senders are dropped.
-pub(crate) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, stop: Stop) {
-    let mut under_way = FuturesUnordered::new();
-    let (mut left, mut carried) = (None, 0);
+pub(crate) async fn run(
+    raft: Openraft,
+    mut mailbox: mpsc::Receiver<Proposal>,
+    stop: CancellationToken,
+) {
+    let mut in_flight = FuturesUnordered::new();
+    let (mut overflow, mut commands_in_flight) = (None, 0);
     loop {
         let first = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancel-safe: the futures stay in `in_flight`.
-            Some(count) = under_way.next() => {
-                carried -= count;
+            Some(count) = in_flight.next() => {
+                commands_in_flight -= count;
                 continue;
             }
             // Cancel-safe: a proposal is dequeued only when this completes.
-            first = next(&mut left, &mut mailbox), if under_way.len() < UNDER_WAY => first,
+            first = next(&mut overflow, &mut mailbox), if in_flight.len() < MAX_IN_FLIGHT => first,
         };
         let Some(first) = first else { return };
         // Callers that got their replies together also return together. Yield, so that the first
         // does not get an fsync to itself.
-        after_the_ready().await;
-        let most = share(1 + mailbox.len(), carried);
-        let (batch, answers) = pack(first, most, &mut mailbox, &mut left);
-        carried += answers.len();
-        under_way.push(propose(&raft, batch, answers));
+        yield_to_ready().await;
+        let max_commands = batch_size(1 + mailbox.len(), commands_in_flight);
+        let (batch, replies) = pack(first, max_commands, &mut mailbox, &mut overflow);
+        commands_in_flight += replies.len();
+        in_flight.push(propose(&raft, batch, replies));
     }
 }
 
 /// Returns the size of the next batch, given the queued commands and those already in flight. A
 /// long queue is split evenly, so that the disk and the CPU work in parallel instead of in turns.
-fn share(waiting: usize, carried: usize) -> usize {
-    (waiting + carried).div_ceil(UNDER_WAY).clamp(FEW, COMMANDS).min(waiting)
+fn batch_size(waiting: usize, commands_in_flight: usize) -> usize {
+    (waiting + commands_in_flight)
+        .div_ceil(MAX_IN_FLIGHT)
+        .clamp(MIN_SPLIT_COMMANDS, MAX_BATCH_COMMANDS)
+        .min(waiting)
 }
 
 async fn next(
-    left: &mut Option<Proposal>,
+    overflow: &mut Option<Proposal>,
     mailbox: &mut mpsc::Receiver<Proposal>,
 ) -> Option<Proposal> {
-    match left.take() {
+    match overflow.take() {
         Some(proposal) => Some(proposal),
         None => mailbox.recv().await,
     }
@@ -96,55 +103,62 @@ async fn next(
 /// Builds a batch from `first` and the queue, up to `max_commands` and the size limit.
 fn pack(
     first: Proposal,
-    most: usize,
+    max_commands: usize,
     mailbox: &mut mpsc::Receiver<Proposal>,
-    left: &mut Option<Proposal>,
-) -> (Batch, Vec<oneshot::Sender<Answer>>) {
-    let (mut commands, mut texts, mut answers) =
-        (Vec::with_capacity(most), Vec::with_capacity(most), Vec::with_capacity(most));
+    overflow: &mut Option<Proposal>,
+) -> (Batch, Vec<oneshot::Sender<ProposeResult>>) {
+    let (mut commands, mut texts, mut replies) = (
+        Vec::with_capacity(max_commands),
+        Vec::with_capacity(max_commands),
+        Vec::with_capacity(max_commands),
+    );
     let mut bytes = 0;
     let mut take = |proposal: Proposal| {
         commands.push(proposal.command);
         texts.extend(proposal.text);
-        answers.push(proposal.answer);
+        replies.push(proposal.reply);
     };
     bytes += first.text.as_ref().map_or(0, String::len);
     take(first);
-    for _ in 1..most {
+    for _ in 1..max_commands {
         let Ok(proposal) = mailbox.try_recv() else { break };
         bytes += proposal.text.as_ref().map_or(0, String::len);
-        if bytes > BYTES {
-            *left = Some(proposal);
+        if bytes > MAX_BATCH_BYTES {
+            *overflow = Some(proposal);
             break;
         }
         take(proposal);
     }
-    (Batch::new(commands, &texts), answers)
+    (Batch::new(commands, &texts), replies)
 }
 
 /// Commits a batch, sends the replies and returns their number.
-async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Answer>>) -> usize {
-    let count = answers.len();
-    let results: Vec<Answer> = match write(raft, batch).await {
-        Ok(Answers(results)) => results.into_iter().map(Ok).collect(),
+async fn propose(
+    raft: &Openraft,
+    batch: Batch,
+    replies: Vec<oneshot::Sender<ProposeResult>>,
+) -> usize {
+    let count = replies.len();
+    let results: Vec<ProposeResult> = match write(raft, batch).await {
+        Ok(BatchReplies(results)) => results.into_iter().map(Ok).collect(),
         Err(error) => vec![Err(error); count],
     };
-    for (answer, result) in answers.into_iter().zip(results) {
+    for (reply, result) in replies.into_iter().zip(results) {
         // The caller may have timed out.
-        let _gone = answer.send(result).is_err();
+        let _gone = reply.send(result).is_err();
     }
     count
 }
 
 /// Commits one command while no other is in flight, and applies it speculatively during the fsync.
-pub(crate) async fn alone(
+pub(crate) async fn propose_single(
     raft: &Openraft,
     watch: &Watch,
     command: Command,
     text: Option<String>,
-) -> Answer {
+) -> ProposeResult {
     let batch = Batch::new(vec![command], text.as_slice());
-    let ahead = async {
+    let speculation = async {
         // Let openraft hand the entry to the log writer first.
         tokio::task::yield_now().await;
         batch.speculate(watch.state());
@@ -154,7 +168,7 @@ pub(crate) async fn alone(
         biased;
         written = write(raft, batch.clone()) => written,
         // Cancel-safe: without a speculative result, the state machine applies the command itself.
-        never = ahead => never,
+        never = speculation => never,
     };
     let no_reply = || ProposeError::Stopped("a command was applied without a reply".to_owned());
     written?.0.pop().ok_or_else(no_reply)
@@ -162,22 +176,22 @@ pub(crate) async fn alone(
 
 /// Commits a batch. Retries while the lease is expired, in which case nothing was appended. A
 /// follower's disk may stall for a second.
-async fn write(raft: &Openraft, batch: Batch) -> Result<Answers, ProposeError> {
-    let deadline = clock::monotonic() + PATIENCE;
+async fn write(raft: &Openraft, batch: Batch) -> Result<BatchReplies, ProposeError> {
+    let deadline = clock::monotonic() + LEASE_RETRY_TIMEOUT;
     loop {
-        let refused = match raft.client_write(batch.clone()).await {
+        let failure = match raft.client_write(batch.clone()).await {
             Ok(response) => return Ok(response.data),
-            Err(error) => refusal(error),
+            Err(error) => propose_error(error),
         };
-        if refused != ProposeError::no_quorum() || clock::monotonic() > deadline {
-            return Err(refused);
+        if failure != ProposeError::no_quorum() || clock::monotonic() > deadline {
+            return Err(failure);
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(LEASE_RETRY_INTERVAL).await;
     }
 }
 
 /// Converts openraft's write error.
-fn refusal(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
+fn propose_error(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             if forward.reason == ForwardReason::LeaseExpired {
@@ -200,9 +214,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_go_together_and_a_crowd_in_halves() {
-        assert_eq!([share(1, 0), share(12, 0), share(3, 60)], [1, 12, 3]);
-        assert_eq!([share(64, 0), share(63, 1), share(32, 32)], [32; 3]);
-        assert_eq!(share(MAILBOX, 0), COMMANDS);
+    fn short_queues_are_one_batch_and_long_queues_are_halved() {
+        assert_eq!([batch_size(1, 0), batch_size(12, 0), batch_size(3, 60)], [1, 12, 3]);
+        assert_eq!([batch_size(64, 0), batch_size(63, 1), batch_size(32, 32)], [32; 3]);
+        assert_eq!(batch_size(MAILBOX_CAPACITY, 0), MAX_BATCH_COMMANDS);
     }
 }

@@ -16,11 +16,11 @@ use std::collections::BTreeSet;
 
 /// Entries that a server may lag and still count as caught up. The log keeps growing during the
 /// check.
-const CLOSE: u64 = 256;
+const MAX_LAG_ENTRIES: u64 = 256;
 
 /// The leader's current view of a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Seat {
+pub struct ServerStatus {
     /// Server ID.
     pub id: u64,
     /// Human-readable name.
@@ -38,7 +38,7 @@ pub struct Seat {
     pub fault: Option<String>,
 }
 
-impl Seat {
+impl ServerStatus {
     /// Returns the reason why the server cannot vote yet.
     fn obstacle(&self) -> Option<String> {
         if self.is_leader {
@@ -47,10 +47,14 @@ impl Seat {
         match (&self.fault, self.behind) {
             (Some(fault), _) => Some(format!("`{}`: {fault}", self.name)),
             (None, None) => {
-                let far = self.rows.map(|(sent, all)| format!(": {sent} of {all} rows"));
-                Some(format!("`{}` is receiving the state{}", self.name, far.unwrap_or_default()))
+                let progress = self.rows.map(|(sent, all)| format!(": {sent} of {all} rows"));
+                Some(format!(
+                    "`{}` is receiving the state{}",
+                    self.name,
+                    progress.unwrap_or_default()
+                ))
             }
-            (None, Some(behind)) if behind > CLOSE => {
+            (None, Some(behind)) if behind > MAX_LAG_ENTRIES => {
                 Some(format!("`{}` is {behind} log entries behind", self.name))
             }
             (None, Some(_)) => None,
@@ -73,14 +77,14 @@ pub enum Step {
 
 /// Returns the next step towards `to` voters. `is_changing` is true during a joint membership
 /// change.
-pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
+pub fn next(servers: &[ServerStatus], is_changing: bool, to: usize) -> Step {
     if to == 0 {
         return Step::Refuse("a cluster needs at least one voter".to_owned());
     }
     if to.is_multiple_of(2) {
-        let (fewer, borne) = (to - 1, (to - 1) / 2);
+        let (fewer, tolerated) = (to - 1, (to - 1) / 2);
         let text = format!(
-            "{to} voters tolerate {borne} failures, the same as {fewer}; hint: choose an odd \
+            "{to} voters tolerate {tolerated} failures, the same as {fewer}; hint: choose an odd \
              number"
         );
         return Step::Refuse(text);
@@ -89,21 +93,22 @@ pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
         return Step::Wait("a voter change is in progress".to_owned());
     }
     // Prefer the leader, which stays, and then the current voters.
-    let mut fit: Vec<&Seat> = seats.iter().filter(|seat| seat.obstacle().is_none()).collect();
-    fit.sort_by_key(|seat| (!seat.is_leader, !seat.is_voter, seat.id));
-    let voters = seats.iter().filter(|seat| seat.is_voter).count();
-    let fit_voters = fit.iter().filter(|seat| seat.is_voter).count();
+    let mut fit: Vec<&ServerStatus> =
+        servers.iter().filter(|server| server.obstacle().is_none()).collect();
+    fit.sort_by_key(|server| (!server.is_leader, !server.is_voter, server.id));
+    let voters = servers.iter().filter(|server| server.is_voter).count();
+    let fit_voters = fit.iter().filter(|server| server.is_voter).count();
     // A lost voter keeps its vote until it returns or is replaced. Until then the cluster tolerates
     // fewer failures, so the resize is not done.
     if voters == to && fit_voters == to {
         return Step::Done;
     }
     if fit.len() >= to {
-        return Step::Change(fit.into_iter().take(to).map(|seat| seat.id).collect());
+        return Step::Change(fit.into_iter().take(to).map(|server| server.id).collect());
     }
-    let mut reasons: Vec<String> = seats.iter().filter_map(Seat::obstacle).collect();
-    if seats.len() < to {
-        let missing = to - seats.len();
+    let mut reasons: Vec<String> = servers.iter().filter_map(ServerStatus::obstacle).collect();
+    if servers.len() < to {
+        let missing = to - servers.len();
         let noun = if missing == 1 { "server" } else { "servers" };
         reasons.insert(0, format!("{missing} more {noun} must join"));
     }
@@ -116,40 +121,40 @@ mod tests {
 
     use super::*;
 
-    fn seat(id: u64, is_voter: bool) -> Seat {
+    fn server(id: u64, is_voter: bool) -> ServerStatus {
         let (name, behind) = (format!("s{id}"), Some(0));
-        Seat { id, name, is_voter, is_leader: id == 1, behind, ..Seat::default() }
+        ServerStatus { id, name, is_voter, is_leader: id == 1, behind, ..ServerStatus::default() }
     }
 
     #[test]
-    fn one_becomes_three_when_both_others_are_well() {
-        let alone = [seat(1, true)];
+    fn grows_to_three_once_both_learners_are_healthy() {
+        let alone = [server(1, true)];
         assert_eq!(next(&alone, false, 3), Step::Wait("2 more servers must join".into()));
-        let mut three = [seat(1, true), seat(2, false), seat(3, false)];
+        let mut three = [server(1, true), server(2, false), server(3, false)];
         three[1].behind = None;
         three[2].fault = Some("its clock is 9 s ahead".into());
         let text = "`s2` is receiving the state; `s3`: its clock is 9 s ahead";
         assert_eq!(next(&three, false, 3), Step::Wait(text.into()));
-        let three = [seat(1, true), seat(2, false), seat(3, false)];
+        let three = [server(1, true), server(2, false), server(3, false)];
         assert_eq!(next(&three, false, 3), Step::Change([1, 2, 3].into()));
         assert_eq!(next(&three, false, 1), Step::Done);
-        assert!(matches!(next(&three, false, 2), Step::Refuse(why) if why.contains("odd")));
-        let mut lost = vec![seat(1, true), seat(2, true), seat(3, true)];
+        assert!(matches!(next(&three, false, 2), Step::Refuse(reason) if reason.contains("odd")));
+        let mut lost = vec![server(1, true), server(2, true), server(3, true)];
         lost[1].fault = Some("unreachable".into());
         assert_eq!(next(&lost, false, 3), Step::Wait("`s2`: unreachable".into()));
-        lost.push(Seat { behind: None, ..seat(4, false) });
+        lost.push(ServerStatus { behind: None, ..server(4, false) });
         assert!(
-            matches!(next(&lost, false, 3), Step::Wait(why) if why.contains("receiving the state"))
+            matches!(next(&lost, false, 3), Step::Wait(reason) if reason.contains("receiving the state"))
         );
         lost[3].behind = Some(0);
         assert_eq!(next(&lost, false, 3), Step::Change([1, 3, 4].into()));
-        let grown = [seat(1, true), seat(2, true), seat(3, true)];
+        let grown = [server(1, true), server(2, true), server(3, true)];
         assert_eq!(next(&grown, false, 1), Step::Change([1].into()));
     }
 
     /// Model of a cluster whose servers can crash and whose messages can be lost.
     #[derive(Debug)]
-    struct World {
+    struct Model {
         /// Two sets during a joint change.
         voters: Vec<BTreeSet<u64>>,
         joined: BTreeSet<u64>,
@@ -158,7 +163,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone, Copy)]
-    enum Fate {
+    enum Event {
         /// The command runs one step, which takes effect.
         Done,
         /// The command's request is lost.
@@ -169,25 +174,26 @@ mod tests {
         Crash(u64),
         Start(u64),
         /// The operator requests a different number of voters.
-        Ask(usize),
+        Request(usize),
     }
 
-    fn fate() -> impl Strategy<Value = Fate> {
+    fn event() -> impl Strategy<Value = Event> {
         prop_oneof![
-            4 => Just(Fate::Done),
-            1 => Just(Fate::Lost),
-            2 => Just(Fate::Half),
-            2 => (2..=4_u64).prop_map(Fate::Join),
-            2 => (1..=4_u64).prop_map(Fate::Crash),
-            3 => (1..=4_u64).prop_map(Fate::Start),
-            1 => prop_oneof![Just(1), Just(3)].prop_map(Fate::Ask),
+            4 => Just(Event::Done),
+            1 => Just(Event::Lost),
+            2 => Just(Event::Half),
+            2 => (2..=4_u64).prop_map(Event::Join),
+            2 => (1..=4_u64).prop_map(Event::Crash),
+            3 => (1..=4_u64).prop_map(Event::Start),
+            1 => prop_oneof![Just(1), Just(3)].prop_map(Event::Request),
         ]
     }
 
-    impl World {
+    impl Model {
         fn has_quorum(&self) -> bool {
-            let lives = |set: &BTreeSet<u64>| set.difference(&self.down).count() * 2 > set.len();
-            self.voters.iter().all(lives)
+            let has_majority =
+                |set: &BTreeSet<u64>| set.difference(&self.down).count() * 2 > set.len();
+            self.voters.iter().all(has_majority)
         }
 
         /// Models Raft: with a quorum, a live voter becomes leader and completes any joint change.
@@ -205,35 +211,35 @@ mod tests {
             }
         }
 
-        fn look(&self, to: usize) -> Step {
-            let seats: Vec<Seat> = self
+        fn plan(&self, to: usize) -> Step {
+            let servers: Vec<ServerStatus> = self
                 .joined
                 .iter()
                 .map(|id| {
                     let is_down = self.down.contains(id);
                     let fault = is_down.then(|| "unreachable".to_owned());
                     let is_leader = *id == self.leader;
-                    Seat { is_leader, fault, ..seat(*id, self.voters[0].contains(id)) }
+                    ServerStatus { is_leader, fault, ..server(*id, self.voters[0].contains(id)) }
                 })
                 .collect();
-            next(&seats, self.voters.len() > 1, to)
+            next(&servers, self.voters.len() > 1, to)
         }
 
-        fn meet(&mut self, fate: Fate, to: &mut usize) {
-            match fate {
-                Fate::Join(id) => drop(self.joined.insert(id)),
-                Fate::Crash(id) => drop(self.down.insert(id)),
-                Fate::Start(id) => drop(self.down.remove(&id)),
-                Fate::Ask(other) => *to = other,
-                Fate::Lost => {}
-                Fate::Done | Fate::Half => {
+        fn apply(&mut self, event: Event, to: &mut usize) {
+            match event {
+                Event::Join(id) => drop(self.joined.insert(id)),
+                Event::Crash(id) => drop(self.down.insert(id)),
+                Event::Start(id) => drop(self.down.remove(&id)),
+                Event::Request(other) => *to = other,
+                Event::Lost => {}
+                Event::Done | Event::Half => {
                     if !self.has_quorum() || self.down.contains(&self.leader) {
                         return;
                     }
-                    let Step::Change(voters) = self.look(*to) else { return };
+                    let Step::Change(voters) = self.plan(*to) else { return };
                     assert!(voters.contains(&self.leader) && voters.is_subset(&self.joined));
                     self.voters.push(voters);
-                    if matches!(fate, Fate::Half) {
+                    if matches!(event, Event::Half) {
                         self.down.insert(self.leader);
                     }
                 }
@@ -245,26 +251,26 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(10_000))]
         #[test]
-        fn it_rests_at_one_or_three_whatever_dies(fates in proptest::collection::vec(fate(), 0..40)) {
+        fn settles_at_one_or_three_voters_under_any_crashes(events in proptest::collection::vec(event(), 0..40)) {
             let joined = BTreeSet::from([1]);
-            let mut world = World { voters: vec![joined.clone()], joined, down: BTreeSet::new(), leader: 1 };
+            let mut world = Model { voters: vec![joined.clone()], joined, down: BTreeSet::new(), leader: 1 };
             let mut to = 3;
-            for fate in fates {
-                world.meet(fate, &mut to);
+            for event in events {
+                world.apply(event, &mut to);
                 for set in &world.voters {
                     prop_assert!([1, 3].contains(&set.len()), "{world:?}");
                 }
-                let has_way = world.voters.len() == 1 || !world.has_quorum();
-                prop_assert!(has_way, "a joint change is stuck despite a quorum: {world:?}");
+                let is_consistent = world.voters.len() == 1 || !world.has_quorum();
+                prop_assert!(is_consistent, "a joint change is stuck despite a quorum: {world:?}");
             }
             // Once all servers are up, the command completes.
             world.down.clear();
             world.elect();
-            for fate in [Fate::Join(2), Fate::Join(3), Fate::Done] {
-                world.meet(fate, &mut to);
+            for event in [Event::Join(2), Event::Join(3), Event::Done] {
+                world.apply(event, &mut to);
             }
             prop_assert_eq!((world.voters.len(), world.voters[0].len()), (1, to));
-            prop_assert_eq!(world.look(to), Step::Done);
+            prop_assert_eq!(world.plan(to), Step::Done);
         }
     }
 }

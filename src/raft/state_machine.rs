@@ -8,29 +8,29 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use stead_state::disk::Loaded;
 use stead_state::{State, Watch};
-use stead_sys::tasks::after_the_ready;
+use stead_sys::tasks::yield_to_ready;
 
-use super::apply::{Answers, Effects};
-use super::batch::{Batch, Work};
-use super::format::{PlacedCircle, Position};
-use super::state_writer::{APPLIED, Facts, Keeper, MEMBERSHIP};
+use super::apply::{BatchReplies, StateDelta};
+use super::batch::{Batch, BatchWork};
+use super::format::{MembershipRecord, StoredLogId};
+use super::state_writer::{APPLIED, AppliedMeta, MEMBERSHIP, StateWriter};
 use super::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 
 /// Maximum entries applied before the state is published.
-const TOGETHER: usize = 256;
+const MAX_APPLY_BATCH: usize = 256;
 
 /// The replicated state, with its log position, its watch and its disk writer.
 #[derive(Debug)]
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     state: State,
-    place: Arc<Mutex<Place>>,
+    published: Arc<Mutex<AppliedState>>,
     watch: Watch,
-    keeper: Option<Keeper>,
+    state_writer: Option<StateWriter>,
 }
 
 /// A published state and its log position.
 #[derive(Debug, Clone, Default)]
-struct Place {
+struct AppliedState {
     applied: Option<LogId>,
     membership: Arc<StoredMembership>,
     /// The state as of `applied`.
@@ -39,37 +39,42 @@ struct Place {
     has_snapshot: bool,
 }
 
-impl Place {
+impl AppliedState {
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: (*self.membership).clone() }
     }
 
-    fn facts(&self) -> Facts {
-        Facts { applied: self.applied, membership: Arc::clone(&self.membership) }
+    fn applied_meta(&self) -> AppliedMeta {
+        AppliedMeta { applied: self.applied, membership: Arc::clone(&self.membership) }
     }
 }
 
-fn lock(place: &Mutex<Place>) -> MutexGuard<'_, Place> {
-    place.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(published: &Mutex<AppliedState>) -> MutexGuard<'_, AppliedState> {
+    published.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Machine {
+impl StateMachine {
     /// Returns an empty state machine that is not persisted.
     pub(crate) fn in_memory(watch: Watch) -> Self {
-        let place = Place { state: watch.state(), ..Place::default() };
-        Self { state: State::new(), place: Arc::new(Mutex::new(place)), watch, keeper: None }
+        let published = AppliedState { state: watch.state(), ..AppliedState::default() };
+        Self {
+            state: State::new(),
+            published: Arc::new(Mutex::new(published)),
+            watch,
+            state_writer: None,
+        }
     }
 
     /// Returns a state machine for the state loaded from disk.
     pub(crate) fn loaded(
         loaded: Loaded,
-        keeper: Keeper,
+        state_writer: StateWriter,
         watch: Watch,
     ) -> Result<Self, serde_json::Error> {
-        let fact = |key: &str| loaded.meta.get(key).map_or("null", String::as_str);
-        let applied: Option<Position> = serde_json::from_str(fact(APPLIED))?;
-        let membership: Option<PlacedCircle> = serde_json::from_str(fact(MEMBERSHIP))?;
-        let place = Place {
+        let stored = |key: &str| loaded.meta.get(key).map_or("null", String::as_str);
+        let applied: Option<StoredLogId> = serde_json::from_str(stored(APPLIED))?;
+        let membership: Option<MembershipRecord> = serde_json::from_str(stored(MEMBERSHIP))?;
+        let published = AppliedState {
             applied: applied.map(LogId::from),
             membership: Arc::new(membership.unwrap_or_default().into()),
             state: watch.state(),
@@ -77,105 +82,115 @@ impl Machine {
         };
         Ok(Self {
             state: loaded.state,
-            place: Arc::new(Mutex::new(place)),
+            published: Arc::new(Mutex::new(published)),
             watch,
-            keeper: Some(keeper),
+            state_writer: Some(state_writer),
         })
     }
 
     /// Applies a batch, or adopts its speculative result. In that case the replaced state is stored
     /// in `outdated` for the caller to free.
-    fn carry_out(
+    fn apply_batch(
         &mut self,
         batch: &Batch,
-        done: &mut Effects,
+        delta: &mut StateDelta,
         outdated: &mut Option<Arc<State>>,
-    ) -> io::Result<Answers> {
-        match batch.take(|ahead| ahead.holds(&lock(&self.place).state, done))? {
-            Work::Due(commands) => Ok(done.apply(&mut self.state, commands)),
-            Work::Ahead(ahead) => {
-                (self.state, *done, *outdated) = (ahead.state, ahead.effects, Some(ahead.base));
-                Ok(ahead.answers)
+    ) -> io::Result<BatchReplies> {
+        match batch.take(|speculation| speculation.is_valid(&lock(&self.published).state, delta))? {
+            BatchWork::Pending(commands) => Ok(delta.apply(&mut self.state, commands)),
+            BatchWork::Speculated(speculation) => {
+                (self.state, *delta, *outdated) =
+                    (speculation.state, speculation.delta, Some(speculation.base));
+                Ok(speculation.replies)
             }
         }
     }
 
     /// Publishes the applied state. Runs before the proposers receive their replies.
-    fn publish(&self, applied: Option<LogId>, membership: Option<StoredMembership>, done: Effects) {
+    fn publish(
+        &self,
+        applied: Option<LogId>,
+        membership: Option<StoredMembership>,
+        delta: StateDelta,
+    ) {
         let state = Arc::new(self.state.clone());
-        let facts = {
-            let mut place = lock(&self.place);
-            place.applied = applied.or(place.applied);
+        let applied_meta = {
+            let mut published = lock(&self.published);
+            published.applied = applied.or(published.applied);
             if let Some(membership) = membership {
-                place.membership = Arc::new(membership);
+                published.membership = Arc::new(membership);
             }
-            place.state = Arc::clone(&state);
-            place.facts()
+            published.state = Arc::clone(&state);
+            published.applied_meta()
         };
-        if let Some(keeper) = &self.keeper {
-            if done.is_replaced {
-                keeper.note_whole(Arc::clone(&state), facts);
+        if let Some(state_writer) = &self.state_writer {
+            if delta.is_replaced {
+                state_writer.queue_all(Arc::clone(&state), applied_meta);
             } else {
-                let rows = done.changes.iter().map(|change| change.row.clone());
-                keeper.note(Arc::clone(&state), rows, facts);
+                let rows = delta.changes.iter().map(|change| change.row.clone());
+                state_writer.queue_rows(Arc::clone(&state), rows, applied_meta);
             }
         }
-        if done.is_replaced {
+        if delta.is_replaced {
             self.watch.replace(Arc::clone(&state));
         }
-        self.watch.publish(state, &done.changes, done.batches);
+        self.watch.publish(state, &delta.changes, delta.batches);
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = Arc<State>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let place = lock(&self.place);
-        Ok((place.applied, (*place.membership).clone()))
+        let published = lock(&self.published);
+        Ok((published.applied, (*published.membership).clone()))
     }
 
     async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut entries = entries.ready_chunks(TOGETHER);
+        let mut entries = entries.ready_chunks(MAX_APPLY_BATCH);
         while let Some(chunk) = entries.next().await {
-            let mut done = Effects::default();
-            let mut answered: Vec<(ApplyResponder<Types>, Answers)> = Vec::new();
+            let mut delta = StateDelta::default();
+            let mut responses: Vec<(ApplyResponder<Types>, BatchReplies)> = Vec::new();
             let (mut last, mut membership, mut outdated) = (None, None, None);
             for entry in chunk {
                 let (entry, responder) = entry?;
                 last = Some(entry.log_id);
-                let answers = match entry.payload {
-                    EntryPayload::Blank => Answers::default(),
+                let replies = match entry.payload {
+                    EntryPayload::Blank => BatchReplies::default(),
                     EntryPayload::Normal(batch) => {
-                        self.carry_out(&batch, &mut done, &mut outdated)?
+                        self.apply_batch(&batch, &mut delta, &mut outdated)?
                     }
-                    EntryPayload::Membership(circle) => {
-                        membership = Some(StoredMembership::new(last, circle));
-                        Answers::default()
+                    EntryPayload::Membership(config) => {
+                        membership = Some(StoredMembership::new(last, config));
+                        BatchReplies::default()
                     }
                 };
-                answered.extend(responder.map(|responder| (responder, answers)));
+                responses.extend(responder.map(|responder| (responder, replies)));
             }
-            self.publish(last, membership, done);
-            for (responder, answers) in answered {
-                responder.send(answers);
+            self.publish(last, membership, delta);
+            for (responder, replies) in responses {
+                responder.send(replies);
             }
             if let Some(outdated) = outdated {
                 // Let a single writer receive its reply before the old state is freed.
-                after_the_ready().await;
+                yield_to_ready().await;
                 drop(outdated);
             }
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        let place = lock(&self.place).clone();
-        Builder { taken: place, place: Arc::clone(&self.place), keeper: self.keeper.clone() }
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
+        let published = lock(&self.published).clone();
+        StateSnapshotBuilder {
+            taken: published,
+            published: Arc::clone(&self.published),
+            state_writer: self.state_writer.clone(),
+        }
     }
 
     async fn install_snapshot(
@@ -184,20 +199,20 @@ impl RaftStateMachine<Types> for Machine {
         snapshot: Arc<State>,
     ) -> Result<(), io::Error> {
         self.state = State::clone(&snapshot);
-        let facts = {
-            let mut place = lock(&self.place);
-            *place = Place {
+        let applied_meta = {
+            let mut published = lock(&self.published);
+            *published = AppliedState {
                 applied: meta.last_log_id,
                 membership: Arc::new(meta.last_membership.clone()),
                 state: Arc::clone(&snapshot),
                 has_snapshot: true,
             };
-            place.facts()
+            published.applied_meta()
         };
-        if let Some(keeper) = &self.keeper {
-            keeper.note_whole(Arc::clone(&snapshot), facts);
+        if let Some(state_writer) = &self.state_writer {
+            state_writer.queue_all(Arc::clone(&snapshot), applied_meta);
             // openraft purges the log up to the snapshot, so the state must be durable.
-            keeper.sync().await?;
+            state_writer.sync().await?;
         }
         self.watch.replace(snapshot);
         Ok(())
@@ -206,29 +221,29 @@ impl RaftStateMachine<Types> for Machine {
     /// Returns the latest state, which is at least as new as the last snapshot built. A snapshot is
     /// only a pointer to a state.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        let place = lock(&self.place);
-        Ok(place
+        let published = lock(&self.published);
+        Ok(published
             .has_snapshot
-            .then(|| Snapshot { meta: place.meta(), snapshot: Arc::clone(&place.state) }))
+            .then(|| Snapshot { meta: published.meta(), snapshot: Arc::clone(&published.state) }))
     }
 }
 
 /// Builds a snapshot by syncing the state to disk, after which the log can be purged.
 #[derive(Debug)]
-pub(crate) struct Builder {
-    taken: Place,
-    place: Arc<Mutex<Place>>,
-    keeper: Option<Keeper>,
+pub(crate) struct StateSnapshotBuilder {
+    taken: AppliedState,
+    published: Arc<Mutex<AppliedState>>,
+    state_writer: Option<StateWriter>,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
     type SnapshotData = Arc<State>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        if let Some(keeper) = &self.keeper {
-            keeper.sync().await?;
+        if let Some(state_writer) = &self.state_writer {
+            state_writer.sync().await?;
         }
-        lock(&self.place).has_snapshot = true;
+        lock(&self.published).has_snapshot = true;
         Ok(Snapshot { meta: self.taken.meta(), snapshot: Arc::clone(&self.taken.state) })
     }
 }
@@ -236,23 +251,23 @@ impl RaftSnapshotBuilder<Types> for Builder {
 #[cfg(test)]
 mod tests {
     use stead_model::{Timestamp, sparse_json};
-    use stead_state::{Command, Intent};
+    use stead_state::{Command, Operation};
 
     use super::*;
     use crate::types::Entry;
 
     /// Returns a batch that sets the cluster ID, applied speculatively to the published state. Only
     /// the first ID takes effect.
-    fn naming(name: &str, watch: &Watch) -> Batch {
-        let command = Command { time: Timestamp(1), intent: Intent::SetClusterId(name.into()) };
+    fn set_cluster_id(name: &str, watch: &Watch) -> Batch {
+        let command = Command { time: Timestamp(1), intent: Operation::SetClusterId(name.into()) };
         let text = sparse_json::text(&command).unwrap();
         let batch = Batch::new(vec![command], &[text]);
         batch.speculate(watch.state());
         batch
     }
 
-    async fn commit(machine: &mut Machine, batches: &[Batch]) {
-        let log_id = Position { term: 1, node: 1, index: 1 }.into();
+    async fn commit(machine: &mut StateMachine, batches: &[Batch]) {
+        let log_id = StoredLogId { term: 1, node: 1, index: 1 }.into();
         let entry = |batch: &Batch| Entry { log_id, payload: EntryPayload::Normal(batch.clone()) };
         let entries: Vec<_> = batches.iter().map(|batch| Ok((entry(batch), None))).collect();
         machine.apply(futures::stream::iter(entries)).await.unwrap();
@@ -263,11 +278,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_speculation_that_is_overtaken_is_applied_anew() {
+    async fn stale_speculation_is_reapplied() {
         for together in [1, 2] {
             let watch = Watch::new(Arc::default());
-            let mut machine = Machine::in_memory(watch.clone());
-            let batches = [naming("first", &watch), naming("second", &watch)];
+            let mut machine = StateMachine::in_memory(watch.clone());
+            let batches = [set_cluster_id("first", &watch), set_cluster_id("second", &watch)];
             assert_eq!(seen(&watch), (0, None), "nothing is committed yet");
             for chunk in batches.chunks(together) {
                 commit(&mut machine, chunk).await;
@@ -277,30 +292,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_speculation_does_not_undo_a_snapshot_that_came_meanwhile() {
+    async fn speculation_does_not_overwrite_an_installed_snapshot() {
         let (here, there) = (Watch::new(Arc::default()), Watch::new(Arc::default()));
-        commit(&mut Machine::in_memory(there.clone()), &[naming("theirs", &there)]).await;
-        let mut machine = Machine::in_memory(here.clone());
-        let batch = naming("ours", &here);
-        machine.install_snapshot(&Place::default().meta(), there.state()).await.unwrap();
+        commit(&mut StateMachine::in_memory(there.clone()), &[set_cluster_id("theirs", &there)])
+            .await;
+        let mut machine = StateMachine::in_memory(here.clone());
+        let batch = set_cluster_id("ours", &here);
+        machine.install_snapshot(&AppliedState::default().meta(), there.state()).await.unwrap();
         commit(&mut machine, &[batch]).await;
         assert_eq!(seen(&here), (2, Some("theirs".to_owned())));
     }
 
     #[test]
-    fn a_batch_without_a_text_keeps_its_commands() {
-        let batch = Batch::new(vec![Command { time: Timestamp(1), intent: Intent::Noop }], &[]);
+    fn batch_without_json_is_not_speculated() {
+        let batch = Batch::new(vec![Command { time: Timestamp(1), intent: Operation::Noop }], &[]);
         batch.speculate(Arc::default());
-        assert!(matches!(batch.take(|_| false), Ok(Work::Due(commands)) if commands.len() == 1));
+        assert!(
+            matches!(batch.take(|_| false), Ok(BatchWork::Pending(commands)) if commands.len() == 1)
+        );
     }
 
     #[test]
-    fn a_speculation_holds_only_for_its_own_snapshot() {
+    fn speculation_is_valid_only_for_its_base_state() {
         let watch = Watch::new(Arc::default());
         let after = |state: Arc<State>| {
-            naming("any", &watch).take(|ahead| ahead.holds(&state, &Effects::default())).unwrap()
+            set_cluster_id("any", &watch)
+                .take(|speculation| speculation.is_valid(&state, &StateDelta::default()))
+                .unwrap()
         };
-        assert!(matches!(after(watch.state()), Work::Ahead(_)));
-        assert!(matches!(after(Arc::default()), Work::Due(commands) if commands.len() == 1));
+        assert!(matches!(after(watch.state()), BatchWork::Speculated(_)));
+        assert!(
+            matches!(after(Arc::default()), BatchWork::Pending(commands) if commands.len() == 1)
+        );
     }
 }

@@ -10,13 +10,13 @@ use stead_state::disk::{Disk, DiskError};
 use stead_state::{RowKey, State};
 use tokio::sync::oneshot;
 
-use super::format::{PlacedCircle, Position};
+use super::format::{MembershipRecord, StoredLogId};
 use super::types::{LogId, StoredMembership};
 
 /// Time changes are batched before they are written.
-const GATHER: Duration = Duration::from_secs(1);
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
 /// Delay after a failed write.
-const AGAIN: Duration = Duration::from_secs(1);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Metadata keys in `state.db`.
 pub(crate) const APPLIED: &str = "raft.applied";
@@ -24,25 +24,25 @@ pub(crate) const MEMBERSHIP: &str = "raft.membership";
 
 /// Raft metadata stored with the rows.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Facts {
+pub(crate) struct AppliedMeta {
     /// Last log entry that the state includes.
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: Arc<StoredMembership>,
 }
 
-impl Facts {
-    fn texts(&self) -> [(&'static str, String); 2] {
+impl AppliedMeta {
+    fn encode(&self) -> [(&'static str, String); 2] {
         // Serializing IDs and strings cannot fail.
         let text = |value: serde_json::Result<String>| value.unwrap_or_default();
-        let applied = serde_json::to_string(&self.applied.map(Position::from));
-        let membership = serde_json::to_string(&PlacedCircle::from(&*self.membership));
+        let applied = serde_json::to_string(&self.applied.map(StoredLogId::from));
+        let membership = serde_json::to_string(&MembershipRecord::from(&*self.membership));
         [(APPLIED, text(applied)), (MEMBERSHIP, text(membership))]
     }
 }
 
 /// Handle of the writer thread. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Keeper {
+pub(crate) struct StateWriter {
     shared: Arc<Shared>,
 }
 
@@ -57,10 +57,10 @@ struct Shared {
 struct Pending {
     /// The latest state, or `None` if nothing is pending.
     state: Option<Arc<State>>,
-    facts: Facts,
+    meta: AppliedMeta,
     rows: HashSet<RowKey>,
     /// Rewrite all rows instead of only `rows`.
-    is_whole: bool,
+    is_full_rewrite: bool,
     /// Callers waiting for the write to be durable.
     waiting: Vec<oneshot::Sender<Result<(), String>>>,
     is_closing: bool,
@@ -70,7 +70,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Keeper {
+impl StateWriter {
     /// Starts the writer thread.
     pub(crate) fn start(disk: Disk) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
@@ -78,25 +78,25 @@ impl Keeper {
             changed: Condvar::new(),
             thread: Mutex::default(),
         });
-        let own = Arc::clone(&shared);
+        let worker = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("state-writer".to_owned())
-            .spawn(move || own.work(disk))?;
+            .spawn(move || worker.work(disk))?;
         *lock(&shared.thread) = Some(thread);
         Ok(Self { shared })
     }
 
     /// Queues `rows` to be written from `state`.
-    pub(crate) fn note(
+    pub(crate) fn queue_rows(
         &self,
         state: Arc<State>,
         rows: impl IntoIterator<Item = RowKey>,
-        facts: Facts,
+        meta: AppliedMeta,
     ) {
         let mut pending = lock(&self.shared.pending);
         let was_empty = pending.state.is_none();
         pending.state = Some(state);
-        pending.facts = facts;
+        pending.meta = meta;
         pending.rows.extend(rows);
         drop(pending);
         if was_empty {
@@ -105,12 +105,12 @@ impl Keeper {
     }
 
     /// Queues a replacement of all rows with `state`.
-    pub(crate) fn note_whole(&self, state: Arc<State>, facts: Facts) {
+    pub(crate) fn queue_all(&self, state: Arc<State>, meta: AppliedMeta) {
         let mut pending = lock(&self.shared.pending);
         pending.state = Some(state);
-        pending.facts = facts;
+        pending.meta = meta;
         pending.rows.clear();
-        pending.is_whole = true;
+        pending.is_full_rewrite = true;
         drop(pending);
         self.shared.changed.notify_one();
     }
@@ -138,36 +138,36 @@ impl Keeper {
 
 impl Shared {
     fn work(&self, mut disk: Disk) {
-        let mut is_told = false;
+        let mut was_failing = false;
         loop {
-            let Pending { state, facts, rows, is_whole, waiting, is_closing } = self.next();
+            let Pending { state, meta, rows, is_full_rewrite, waiting, is_closing } = self.next();
             let mut result = match &state {
                 None => Ok(()),
-                Some(state) if is_whole => disk.replace(state, &facts.texts()),
+                Some(state) if is_full_rewrite => disk.replace(state, &meta.encode()),
                 Some(state) => {
                     // Write in on-disk order.
                     let mut rows: Vec<&RowKey> = rows.iter().collect();
                     rows.sort_unstable();
-                    disk.save(state, rows, &facts.texts())
+                    disk.save(state, rows, &meta.encode())
                 }
             };
             if result.is_ok() && !waiting.is_empty() {
                 result = disk.sync();
             }
-            let told = result.as_ref().copied().map_err(chain);
-            if !std::mem::replace(&mut is_told, told.is_err())
-                && let Err(text) = &told
+            let outcome = result.as_ref().copied().map_err(chain);
+            if !std::mem::replace(&mut was_failing, outcome.is_err())
+                && let Err(text) = &outcome
             {
                 tracing::error!(error = %text, "failed to write state.db; the changes remain in the raft log");
             }
-            if told.is_err() && !is_closing {
+            if outcome.is_err() && !is_closing {
                 // Retry instead of failing: an error would stop openraft, and the disk may recover.
-                self.put_back(Pending { state, facts, rows, is_whole, waiting, is_closing });
+                self.requeue(Pending { state, meta, rows, is_full_rewrite, waiting, is_closing });
                 continue;
             }
             for waiter in waiting {
                 // The receiver is gone if openraft has stopped.
-                let _gone = waiter.send(told.clone()).is_err();
+                let _gone = waiter.send(outcome.clone()).is_err();
             }
             if is_closing {
                 return;
@@ -183,27 +183,30 @@ impl Shared {
         }
         let is_urgent = |pending: &mut Pending| !pending.waiting.is_empty() || pending.is_closing;
         if !is_urgent(&mut pending) {
-            let (gathered, _) = self
+            let (batched, _) = self
                 .changed
-                .wait_timeout_while(pending, GATHER, |pending| !is_urgent(pending))
+                .wait_timeout_while(pending, BATCH_WINDOW, |pending| !is_urgent(pending))
                 .unwrap_or_else(PoisonError::into_inner);
-            pending = gathered;
+            pending = batched;
         }
         let is_closing = pending.is_closing;
         std::mem::replace(&mut *pending, Pending { is_closing, ..Pending::default() })
     }
 
     /// Merges a failed write into the pending changes and waits before the retry.
-    fn put_back(&self, left: Pending) {
+    fn requeue(&self, failed: Pending) {
         let mut pending = lock(&self.pending);
-        pending.rows.extend(left.rows);
-        pending.is_whole |= left.is_whole;
-        pending.waiting.extend(left.waiting);
+        pending.rows.extend(failed.rows);
+        pending.is_full_rewrite |= failed.is_full_rewrite;
+        pending.waiting.extend(failed.waiting);
         if pending.state.is_none() {
-            pending.state = left.state;
-            pending.facts = left.facts;
+            pending.state = failed.state;
+            pending.meta = failed.meta;
         }
-        drop(self.changed.wait_timeout_while(pending, AGAIN, |pending| !pending.is_closing));
+        drop(
+            self.changed
+                .wait_timeout_while(pending, WRITE_RETRY_INTERVAL, |pending| !pending.is_closing),
+        );
     }
 }
 

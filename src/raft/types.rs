@@ -8,11 +8,11 @@ use openraft::type_config::alias::{
 use serde::{Deserialize, Serialize};
 use stead_state::State;
 
-use super::apply::Answers;
+use super::apply::BatchReplies;
 use super::batch::Batch;
 
 openraft::declare_raft_types!(
-    pub Types: D = Batch, R = Answers, NodeId = u64, Node = Member
+    pub Types: D = Batch, R = BatchReplies, NodeId = u64, Node = Member
 );
 
 pub(crate) type Entry = EntryOf<Types>;
@@ -23,7 +23,7 @@ pub(crate) type SnapshotMeta = SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = SnapshotOf<Types, Arc<State>>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
-pub(crate) type Openraft = openraft::Raft<Types, super::state_machine::Machine>;
+pub(crate) type Openraft = openraft::Raft<Types, super::state_machine::StateMachine>;
 
 /// A server's record in the membership. Servers are identified by a random ID, never by address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

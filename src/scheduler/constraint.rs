@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use regex::Regex;
 use stead_model::{Affinity, Constraint, Node};
 
-use super::version::{Conditions, Flavour, Version};
+use super::version::{Version, VersionConstraints, VersionSyntax};
 
 /// The `distinct_hosts` operator. It depends on other allocations, so it is checked separately.
 pub const DISTINCT_HOSTS: &str = "distinct_hosts";
@@ -44,12 +44,12 @@ pub fn escapes_class(target: &str) -> bool {
 
 /// Cache of compiled regular expressions and version constraints, shared across nodes.
 #[derive(Debug, Default)]
-pub struct Compiled {
+pub struct ConstraintCache {
     patterns: BTreeMap<String, Option<Regex>>,
-    conditions: BTreeMap<(bool, String), Option<Conditions>>,
+    conditions: BTreeMap<(bool, String), Option<VersionConstraints>>,
 }
 
-impl Compiled {
+impl ConstraintCache {
     /// Evaluates `left operator right`. An operand is `None` if the node lacks the attribute.
     pub fn holds(&mut self, operator: &str, left: Option<&str>, right: Option<&str>) -> bool {
         match (operator, left, right) {
@@ -57,18 +57,18 @@ impl Compiled {
             ("is_set", left, _) => left.is_some(),
             ("is_not_set", left, _) => left.is_none(),
             ("!=" | "not", left, right) => left != right,
-            (_, Some(left), Some(right)) => self.holds_for(operator, left, right),
+            (_, Some(left), Some(right)) => self.compare(operator, left, right),
             (_, _, _) => false,
         }
     }
 
-    fn holds_for(&mut self, operator: &str, left: &str, right: &str) -> bool {
+    fn compare(&mut self, operator: &str, left: &str, right: &str) -> bool {
         match operator {
             "=" | "==" | "is" => left == right,
             "<" | "<=" | ">" | ">=" => ordered(operator, left, right),
             "regexp" => self.pattern(right).is_some_and(|p| p.is_match(left)),
-            "version" => self.conditions(Flavour::Version, left, right),
-            "semver" => self.conditions(Flavour::Semver, left, right),
+            "version" => self.conditions(VersionSyntax::Version, left, right),
+            "semver" => self.conditions(VersionSyntax::Semver, left, right),
             "set_contains" | "set_contains_all" => {
                 let have = set(left);
                 set(right).iter().all(|wanted| have.contains(wanted))
@@ -88,10 +88,10 @@ impl Compiled {
         self.patterns.get(text)?.as_ref()
     }
 
-    fn conditions(&mut self, flavour: Flavour, left: &str, right: &str) -> bool {
-        let key = (flavour == Flavour::Semver, right.to_owned());
+    fn conditions(&mut self, syntax: VersionSyntax, left: &str, right: &str) -> bool {
+        let key = (syntax == VersionSyntax::Semver, right.to_owned());
         let conditions =
-            self.conditions.entry(key).or_insert_with(|| Conditions::parse(flavour, right));
+            self.conditions.entry(key).or_insert_with(|| VersionConstraints::parse(syntax, right));
         let Some(conditions) = conditions else { return false };
         Version::parse(left).is_some_and(|version| conditions.hold(&version))
     }

@@ -10,7 +10,7 @@ use super::input::Lookup;
 
 /// Allocation counts per value of one node property.
 #[derive(Debug, Clone)]
-pub struct PropertyUse {
+pub struct PropertySet {
     /// The property, for example `${meta.rack}`.
     pub attribute: String,
     /// The group whose allocations are counted, or `None` for the whole job.
@@ -18,7 +18,7 @@ pub struct PropertyUse {
     counts: BTreeMap<String, i64>,
 }
 
-impl PropertyUse {
+impl PropertySet {
     /// Counts the non-terminal allocations in `allocs`.
     pub fn of<'a>(
         attribute: &str,
@@ -70,7 +70,7 @@ impl PropertyUse {
 /// A `distinct_property` constraint with its limit.
 #[derive(Debug, Clone)]
 pub struct DistinctProperty {
-    usage: PropertyUse,
+    usage: PropertySet,
     limit: i64,
 }
 
@@ -84,7 +84,7 @@ impl DistinctProperty {
         lookup: &'a dyn Lookup,
     ) -> impl Iterator<Item = Self> + 'a {
         constraints.iter().filter(|c| c.operator == DISTINCT_PROPERTY).map(move |constraint| Self {
-            usage: PropertyUse::of(&constraint.left, group, allocs.iter().map(|a| &**a), lookup),
+            usage: PropertySet::of(&constraint.left, group, allocs.iter().map(|a| &**a), lookup),
             limit: constraint.right.parse().unwrap_or(1),
         })
     }
@@ -117,6 +117,6 @@ impl DistinctProperty {
 }
 
 /// Whether `constraints` include `distinct_hosts`. As in Nomad, the value `false` disables it.
-pub fn wants_distinct_hosts(constraints: &[Constraint]) -> bool {
+pub fn has_distinct_hosts(constraints: &[Constraint]) -> bool {
     constraints.iter().any(|c| c.operator == DISTINCT_HOSTS && c.right != "false")
 }

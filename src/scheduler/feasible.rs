@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use stead_model::node::NodeDevice;
 use stead_model::{Constraint, Job, Node, TaskGroup};
 
-use super::constraint::{Compiled, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
+use super::constraint::{ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
 use super::input::NodeSet;
 
 /// The feasibility checks of one task group.
@@ -28,11 +28,11 @@ pub struct Requirements {
 #[derive(Debug)]
 struct Check {
     label: String,
-    what: What,
+    kind: CheckKind,
 }
 
 #[derive(Debug)]
-enum What {
+enum CheckKind {
     Constraint(Constraint),
     Driver(String),
     NetworkMode(String),
@@ -44,7 +44,7 @@ enum What {
     Device(String),
     /// A feature that this version does not implement, so no node passes. Running without it would
     /// do harm: a database without its volume would lose data.
-    Missing,
+    Unsupported,
 }
 
 impl Requirements {
@@ -56,7 +56,7 @@ impl Requirements {
             // Unlike Nomad's, these labels name the missing driver, network, volume or device.
             all.push(Check {
                 label: format!("missing drivers: {driver}"),
-                what: What::Driver(driver),
+                kind: CheckKind::Driver(driver),
             });
         }
         let tasks = group.tasks.iter().flat_map(|task| &task.constraints);
@@ -64,12 +64,15 @@ impl Requirements {
             if constraint.operator == DISTINCT_HOSTS || constraint.operator == DISTINCT_PROPERTY {
                 continue;
             }
-            all.push(Check { label: text(constraint), what: What::Constraint(constraint.clone()) });
+            all.push(Check {
+                label: text(constraint),
+                kind: CheckKind::Constraint(constraint.clone()),
+            });
         }
         for network in &group.networks {
             if !matches!(network.mode.as_str(), "" | "host" | "none") {
-                let what = What::NetworkMode(network.mode.clone());
-                all.push(Check { label: format!("missing network: {}", network.mode), what });
+                let kind = CheckKind::NetworkMode(network.mode.clone());
+                all.push(Check { label: format!("missing network: {}", network.mode), kind });
             }
             for port in network.ports() {
                 if !matches!(port.host_network.as_str(), "" | "default")
@@ -79,48 +82,56 @@ impl Requirements {
                         "missing host network \"{}\" for port \"{}\"",
                         port.host_network, port.label
                     );
-                    let what = What::HostNetwork(port.host_network.clone());
-                    all.push(Check { label, what });
+                    let kind = CheckKind::HostNetwork(port.host_network.clone());
+                    all.push(Check { label, kind });
                 }
             }
         }
         for volume in group.volumes.values().filter(|v| v.kind == "host" || v.kind.is_empty()) {
-            let what =
-                What::HostVolume { source: volume.source.clone(), writable: !volume.read_only };
+            let kind = CheckKind::HostVolume {
+                source: volume.source.clone(),
+                writable: !volume.read_only,
+            };
             let label = format!("missing compatible host volumes: {}", volume.source);
-            all.push(Check { label, what });
+            all.push(Check { label, kind });
         }
         for device in group.tasks.iter().flat_map(|task| &task.resources.devices) {
             let label = format!("missing devices: {}", device.name);
-            all.push(Check { label, what: What::Device(device.name.clone()) });
+            all.push(Check { label, kind: CheckKind::Device(device.name.clone()) });
         }
-        all.extend(missing(group).map(|label| Check { label, what: What::Missing }));
+        all.extend(
+            unsupported_features(group).map(|label| Check { label, kind: CheckKind::Unsupported }),
+        );
         let (escaped, shared) = all.into_iter().partition(Check::escapes);
         Self { shared, escaped, classes: vec![None; nodes.classes()] }
     }
 
     /// Checks the node at index `at` of `nodes`. The error is the label of the first failed check.
-    pub fn allow(&mut self, nodes: &NodeSet, at: u32, compiled: &mut Compiled) -> Result<(), &str> {
+    pub fn allow(
+        &mut self,
+        nodes: &NodeSet,
+        at: u32,
+        cache: &mut ConstraintCache,
+    ) -> Result<(), &str> {
         let node = nodes.node(at);
         let class = nodes.class(at).map(|class| class as usize);
-        let known = class.and_then(|class| self.classes.get(class).copied().flatten());
-        let shared = known.unwrap_or_else(|| {
+        let cached = class.and_then(|class| self.classes.get(class).copied().flatten());
+        let shared = cached.unwrap_or_else(|| {
             // Always check the same representative node, which stays in the CPU cache.
             let example = nodes.class(at).map_or(&**node, |class| nodes.example(class));
-            first_unmet(&self.shared, example, compiled)
+            first_unmet(&self.shared, example, cache)
         });
         if let Some(slot) = class.and_then(|class| self.classes.get_mut(class)) {
             *slot = Some(shared);
         }
         shared.map_err(|unmet| self.shared[unmet].label.as_str())?;
-        first_unmet(&self.escaped, node, compiled)
-            .map_err(|unmet| self.escaped[unmet].label.as_str())
+        first_unmet(&self.escaped, node, cache).map_err(|unmet| self.escaped[unmet].label.as_str())
     }
 
     /// Checks a node that is not in the evaluation's node set.
-    pub fn allow_one(&self, node: &Node, compiled: &mut Compiled) -> bool {
-        first_unmet(&self.shared, node, compiled).is_ok()
-            && first_unmet(&self.escaped, node, compiled).is_ok()
+    pub fn allow_one(&self, node: &Node, cache: &mut ConstraintCache) -> bool {
+        first_unmet(&self.shared, node, cache).is_ok()
+            && first_unmet(&self.escaped, node, cache).is_ok()
     }
 
     /// Whether any check must run on every node.
@@ -130,82 +141,85 @@ impl Requirements {
 
     /// Returns the classes checked so far, and whether each is feasible.
     pub fn classes(&self) -> impl Iterator<Item = (u32, bool)> + '_ {
-        (0u32..).zip(&self.classes).filter_map(|(class, known)| Some((class, (*known)?.is_ok())))
+        (0u32..).zip(&self.classes).filter_map(|(class, cached)| Some((class, (*cached)?.is_ok())))
     }
 }
 
-fn first_unmet(checks: &[Check], node: &Node, compiled: &mut Compiled) -> Result<(), usize> {
-    checks.iter().position(|check| !check.holds(node, compiled)).map_or(Ok(()), Err)
+fn first_unmet(checks: &[Check], node: &Node, cache: &mut ConstraintCache) -> Result<(), usize> {
+    checks.iter().position(|check| !check.holds(node, cache)).map_or(Ok(()), Err)
 }
 
 impl Check {
     fn escapes(&self) -> bool {
-        match &self.what {
-            What::Constraint(constraint) => {
+        match &self.kind {
+            CheckKind::Constraint(constraint) => {
                 escapes_class(&constraint.left) || escapes_class(&constraint.right)
             }
-            What::Driver(_)
-            | What::NetworkMode(_)
-            | What::HostNetwork(_)
-            | What::HostVolume { .. }
-            | What::Device(_)
-            | What::Missing => false,
+            CheckKind::Driver(_)
+            | CheckKind::NetworkMode(_)
+            | CheckKind::HostNetwork(_)
+            | CheckKind::HostVolume { .. }
+            | CheckKind::Device(_)
+            | CheckKind::Unsupported => false,
         }
     }
 
-    fn holds(&self, node: &Node, compiled: &mut Compiled) -> bool {
-        match &self.what {
-            What::Constraint(constraint) => compiled.meets(node, constraint),
-            What::Driver(driver) => has_driver(node, driver),
-            What::NetworkMode(mode) => has_network_mode(node, mode),
-            What::HostNetwork(name) => {
+    fn holds(&self, node: &Node, cache: &mut ConstraintCache) -> bool {
+        match &self.kind {
+            CheckKind::Constraint(constraint) => cache.meets(node, constraint),
+            CheckKind::Driver(driver) => has_driver(node, driver),
+            CheckKind::NetworkMode(mode) => has_network_mode(node, mode),
+            CheckKind::HostNetwork(name) => {
                 let addresses = node.node_resources.node_networks.iter().flat_map(|n| &n.addresses);
                 addresses.into_iter().any(|address| address.alias == *name)
             }
-            What::HostVolume { source, writable } => node
+            CheckKind::HostVolume { source, writable } => node
                 .host_volumes
                 .get(source.as_str())
                 .is_some_and(|volume| !(*writable && volume.read_only)),
-            What::Device(name) => {
-                node.node_resources.devices.iter().any(|device| is_device(device, name))
+            CheckKind::Device(name) => {
+                node.node_resources.devices.iter().any(|device| device_matches(device, name))
             }
-            What::Missing => false,
+            CheckKind::Unsupported => false,
         }
     }
 }
 
 /// Whether `device` matches a request of the form `type`, `vendor/type` or `vendor/type/model`.
-fn is_device(device: &NodeDevice, name: &str) -> bool {
+fn device_matches(device: &NodeDevice, name: &str) -> bool {
     let NodeDevice { vendor, kind, name: model, .. } = device;
     match name.splitn(3, '/').collect::<Vec<_>>()[..] {
         [wanted] => wanted == kind,
-        [by, wanted] => (by, wanted) == (vendor, kind),
-        [by, wanted, called] => (by, wanted, called) == (vendor, kind, model),
+        [wanted_vendor, wanted] => (wanted_vendor, wanted) == (vendor, kind),
+        [wanted_vendor, wanted, wanted_model] => {
+            (wanted_vendor, wanted, wanted_model) == (vendor, kind, model)
+        }
         _ => false,
     }
 }
 
 /// Whether `group` needs a device or an unsupported feature. A node that lacks it counts as a
 /// placement failure, not as one that the job excludes.
-pub(crate) fn is_demanding(group: &TaskGroup) -> bool {
-    missing(group).next().is_some()
+pub(crate) fn needs_special_resources(group: &TaskGroup) -> bool {
+    unsupported_features(group).next().is_some()
         || group.tasks.iter().any(|task| !task.resources.devices.is_empty())
 }
 
 /// Returns labels for the unsupported features that `group` needs.
-fn missing(group: &TaskGroup) -> impl Iterator<Item = String> {
+fn unsupported_features(group: &TaskGroup) -> impl Iterator<Item = String> {
     let volumes = group.volumes.values().filter_map(|volume| match volume.kind.as_str() {
         "csi" => Some(format!("missing CSI Volume {}", volume.source)),
         // These are dynamic host volumes, which the servers would have to create.
-        _ if volume.sticky || volume.per_alloc => {
-            Some(format!("missing compatible host volumes: {} (sticky or per_alloc)", volume.source))
-        }
+        _ if volume.sticky || volume.per_alloc => Some(format!(
+            "missing compatible host volumes: {} (sticky or per_alloc)",
+            volume.source
+        )),
         _ => None,
     });
-    let meshed = group.all_services().filter(|service| service.connect.is_some());
-    let meshed = meshed
+    let connect_services = group.all_services().filter(|service| service.connect.is_some());
+    let connect_services = connect_services
         .map(|service| format!("missing Consul: service {} uses Consul Connect", service.name));
-    volumes.chain(meshed)
+    volumes.chain(connect_services)
 }
 
 /// Whether `driver` is detected and healthy on `node`.

@@ -13,22 +13,22 @@ use stead_model::{
 
 use super::input::Input;
 use super::outcome::Outcome;
-use super::placer::{Placed, Placer, Wish};
-use super::reconcile::{Changes, Place, Reconciler, Stop, reason};
+use super::placer::{Placement, Placer, SelectOptions};
+use super::reconcile::{Changes, PlaceRequest, Reconciler, StopRequest, reason};
 use super::reschedule;
 
 /// Schedules an evaluation of a service or batch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     let mut placer = Placer::new(input, seed);
     let changes = Reconciler::new(input, &mut placer, now).reconcile();
-    let mut draft = Draft::new(input, placer, now);
-    draft.carry_out(changes);
-    draft.finish()
+    let mut builder = PlanBuilder::new(input, placer, now);
+    builder.apply_changes(changes);
+    builder.finish()
 }
 
 /// Builds the plan and outcome of one evaluation.
 #[derive(Debug)]
-pub(crate) struct Draft<'a> {
+pub(crate) struct PlanBuilder<'a> {
     pub(crate) input: &'a Input<'a>,
     pub(crate) placer: Placer<'a>,
     pub(crate) now: Timestamp,
@@ -37,7 +37,7 @@ pub(crate) struct Draft<'a> {
     preemptions: BTreeMap<String, u64>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> PlanBuilder<'a> {
     pub(crate) fn new(input: &'a Input<'a>, placer: Placer<'a>, now: Timestamp) -> Self {
         let plan = Plan {
             eval_id: input.eval.id.clone(),
@@ -51,7 +51,7 @@ impl<'a> Draft<'a> {
         Self { input, placer, now, outcome, preemptions: BTreeMap::new() }
     }
 
-    fn carry_out(&mut self, changes: Changes) {
+    fn apply_changes(&mut self, changes: Changes) {
         let Changes {
             place,
             replace,
@@ -90,7 +90,7 @@ impl<'a> Draft<'a> {
             self.update(note.detached());
         }
         let replacements = replace.into_iter().filter_map(|alloc| {
-            Some(Place {
+            Some(PlaceRequest {
                 name: alloc.name.clone(),
                 group: alloc.task_group.clone(),
                 job: self.input.job.clone()?,
@@ -100,7 +100,7 @@ impl<'a> Draft<'a> {
                 previous: Some(alloc),
             })
         });
-        let all: Vec<Place> = replacements.chain(place).collect();
+        let all: Vec<PlaceRequest> = replacements.chain(place).collect();
         for place in all {
             self.place(&place, &deployment_id);
         }
@@ -114,22 +114,22 @@ impl<'a> Draft<'a> {
 
     /// Adds a stop to the plan. The caller must already have released its resources with
     /// `Placer::leave`.
-    pub(crate) fn stop(&mut self, stop: &Stop) {
-        let mut ended = stop.alloc.detached();
-        ended.desired_status = DesiredStatus::Stop;
-        stop.reason.clone_into(&mut ended.desired_description);
+    pub(crate) fn stop(&mut self, stop: &StopRequest) {
+        let mut stopped = stop.alloc.detached();
+        stopped.desired_status = DesiredStatus::Stop;
+        stop.reason.clone_into(&mut stopped.desired_description);
         if let Some(status) = stop.client_status {
-            ended.client_status = status;
+            stopped.client_status = status;
         }
         if !stop.follow_up.is_empty() {
-            ended.followup_eval_id = stop.follow_up.clone();
+            stopped.followup_eval_id = stop.follow_up.clone();
         }
-        ended.modify_time = self.now;
-        let node = ended.node_id.clone();
-        self.outcome.plan.node_update.entry(node).or_default().push(ended);
+        stopped.modify_time = self.now;
+        let node = stopped.node_id.clone();
+        self.outcome.plan.node_update.entry(node).or_default().push(stopped);
     }
 
-    fn place(&mut self, place: &Place, deployment: &stead_model::DeploymentId) {
+    fn place(&mut self, place: &PlaceRequest, deployment: &stead_model::DeploymentId) {
         if let Some(failed) = self.outcome.failed.get_mut(&place.group) {
             failed.coalesced_failures += 1;
             self.queue(&place.group);
@@ -139,18 +139,19 @@ impl<'a> Draft<'a> {
         let previous = place.previous.as_deref();
         let penalised = penalised(previous);
         let sticky = previous.filter(|_| group.ephemeral_disk.sticky && !place.reschedule);
-        let wish = Wish { penalised: &penalised, preferred: sticky.map(|alloc| &alloc.node_id) };
+        let options =
+            SelectOptions { penalised: &penalised, preferred: sticky.map(|alloc| &alloc.node_id) };
         let stops = place.stops.zip(place.previous.clone());
         if let Some((_, alloc)) = &stops {
             self.placer.leave(alloc);
         }
-        match self.placer.place(&place.job, group, &wish) {
+        match self.placer.place(&place.job, group, &options) {
             Ok(placed) => {
                 if let Some((reason, alloc)) = stops {
                     let follow_up = EvalId::default();
-                    self.stop(&Stop { alloc, client_status: None, reason, follow_up });
+                    self.stop(&StopRequest { alloc, client_status: None, reason, follow_up });
                 }
-                self.settle(place, placed, deployment);
+                self.add_placement(place, placed, deployment);
             }
             Err(metrics) => {
                 if let Some((_, alloc)) = &stops {
@@ -170,7 +171,12 @@ impl<'a> Draft<'a> {
         *self.outcome.queued.entry(group.to_owned()).or_default() += 1;
     }
 
-    fn settle(&mut self, place: &Place, placed: Placed, deployment: &stead_model::DeploymentId) {
+    fn add_placement(
+        &mut self,
+        place: &PlaceRequest,
+        placed: Placement,
+        deployment: &stead_model::DeploymentId,
+    ) {
         let is_current =
             self.input.job.as_ref().is_some_and(|job| job.version == place.job.version);
         let mut alloc = self.allocation(&place.job, &place.group, place.name.clone(), placed);
@@ -198,7 +204,7 @@ impl<'a> Draft<'a> {
         job: &Arc<Job>,
         group: &str,
         name: String,
-        placed: Placed,
+        placed: Placement,
     ) -> Allocation {
         let id = AllocId::from(self.placer.fresh_id());
         self.placer.take(&placed.node, group, &id, &placed.resources);
@@ -227,7 +233,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds the evictions that a placement requires to the plan. Returns the evicted IDs.
-    fn evict(&mut self, group: &str, by: &AllocId, placed: &Placed) -> Vec<AllocId> {
+    fn evict(&mut self, group: &str, by: &AllocId, placed: &Placement) -> Vec<AllocId> {
         for victim in &placed.preempted {
             let mut evicted = victim.detached();
             evicted.desired_status = DesiredStatus::Evict;
@@ -251,8 +257,8 @@ impl<'a> Draft<'a> {
             for (group, count) in self.preemptions {
                 annotations.desired_tg_updates.entry(group).or_default().preemptions += count;
             }
-            let gone = self.outcome.plan.node_preemptions.values().flatten();
-            annotations.preempted_allocs = gone.map(stub).collect();
+            let preempted = self.outcome.plan.node_preemptions.values().flatten();
+            annotations.preempted_allocs = preempted.map(stub).collect();
         }
         self.outcome
     }

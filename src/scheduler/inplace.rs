@@ -63,7 +63,7 @@ fn task_differs(a: &Task, b: &Task) -> bool {
 }
 
 /// Whether the templates of any task in the group have changed.
-pub fn are_rewritten(old: &Job, new: &Job, group: &str) -> bool {
+pub fn templates_changed(old: &Job, new: &Job, group: &str) -> bool {
     let groups = old.group(group).zip(new.group(group));
     groups.is_some_and(|(old, new)| !old.has_templates_of(new))
 }
@@ -71,13 +71,13 @@ pub fn are_rewritten(old: &Job, new: &Job, group: &str) -> bool {
 /// Whether a template change is destructive. New text is applied in place only if the task is
 /// long-running and is notified by `signal` or `script`. With `noop` it would miss the change.
 fn templates_differ(a: &Task, b: &Task) -> bool {
-    let runs_on = b.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar);
+    let is_long_running = b.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar);
     let (a, b) = (&a.templates, &b.templates);
     let same = |(a, b): (&Template, &Template)| {
-        let is_told = matches!(b.change_mode.as_str(), "signal" | "script");
-        let goes_on = runs_on && is_told && !b.envvars;
+        let is_notified = matches!(b.change_mode.as_str(), "signal" | "script");
+        let keeps_running = is_long_running && is_notified && !b.envvars;
         let rewritten = || Template { embedded_tmpl: b.embedded_tmpl.clone(), ..a.clone() };
-        a == b || (goes_on && !a.embedded_tmpl.is_empty() && rewritten() == *b)
+        a == b || (keeps_running && !a.embedded_tmpl.is_empty() && rewritten() == *b)
     };
     a.len() != b.len() || !a.iter().zip(b).all(same)
 }
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_new_text_that_stops_nobody_is_changed_in_place() {
+    fn template_text_changes_in_place_only_if_the_task_keeps_running() {
         let template = |mode: &str, text: &str| Template {
             dest_path: "local/app.conf".to_owned(),
             embedded_tmpl: text.to_owned(),
@@ -150,7 +150,10 @@ mod tests {
         let task = |template| Task { templates: vec![template], ..Task::default() };
         let differ = |a, b| templates_differ(&task(a), &task(b));
         assert!(!differ(template("signal", "a"), template("signal", "b")));
-        assert!(differ(template("noop", "a"), template("noop", "b")), "the task would not be notified");
+        assert!(
+            differ(template("noop", "a"), template("noop", "b")),
+            "the task would not be notified"
+        );
         assert!(!differ(template("restart", "a"), template("restart", "a")));
         assert!(differ(template("restart", "a"), template("restart", "b")));
         assert!(differ(template("signal", "a"), template("noop", "b")));

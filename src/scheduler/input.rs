@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use stead_model::hash::HashMap;
 use stead_model::job::JobType;
-use stead_model::usage::{Capacity, NodeUse};
+use stead_model::usage::{Capacity, NodeUsage};
 use stead_model::{
     AllocId, Allocation, Deployment, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Node,
     NodeId, Timestamp, glob,
@@ -79,7 +79,7 @@ pub trait Lookup: fmt::Debug {
     /// Returns a node by ID.
     fn node(&self, id: &NodeId) -> Option<Arc<Node>>;
     /// Returns the resources allocated on a node.
-    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse>;
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUsage>;
     /// Returns an allocation by ID.
     fn alloc(&self, id: &AllocId) -> Option<Arc<Allocation>>;
     /// Returns a node's allocations, of all jobs, that are not client-terminal.
@@ -101,7 +101,7 @@ pub struct NodeSet {
     capacities: Vec<Capacity>,
     classes: Vec<Option<u32>>,
     /// The first node of each computed class.
-    examples: Vec<Arc<Node>>,
+    representatives: Vec<Arc<Node>>,
     at: HashMap<NodeId, u32>,
     by_datacenter: BTreeMap<String, i64>,
     in_pool: i64,
@@ -125,8 +125,8 @@ impl NodeSet {
             *set.by_datacenter.entry(node.datacenter.clone()).or_default() += 1;
             let class = (!node.computed_class.is_empty()).then(|| {
                 *class_ids.entry(node.computed_class.clone()).or_insert_with(|| {
-                    set.examples.push(Arc::clone(node));
-                    u32::try_from(set.examples.len() - 1).unwrap_or(u32::MAX)
+                    set.representatives.push(Arc::clone(node));
+                    u32::try_from(set.representatives.len() - 1).unwrap_or(u32::MAX)
                 })
             });
             set.classes.push(class);
@@ -175,12 +175,12 @@ impl NodeSet {
 
     /// Returns the representative node of a class.
     pub fn example(&self, class: u32) -> &Node {
-        &self.examples[class as usize]
+        &self.representatives[class as usize]
     }
 
     /// Returns the number of classes.
     pub fn classes(&self) -> usize {
-        self.examples.len()
+        self.representatives.len()
     }
 
     /// Returns the index of a node, or `None` if it is not in the set.
@@ -216,7 +216,7 @@ fn is_in_pool(node: &Node, pool: &str) -> bool {
 /// Whether a pattern matches the node's datacenter. `*` matches any sequence of characters and `?`
 /// matches one.
 pub fn in_datacenters(node: &Node, patterns: &[String]) -> bool {
-    patterns.iter().any(|pattern| glob::fits(pattern, &node.datacenter))
+    patterns.iter().any(|pattern| glob::matches(pattern, &node.datacenter))
 }
 
 /// Scoring algorithm for nodes with enough capacity.

@@ -12,17 +12,19 @@ use super::outcome::Outcome;
 /// Returns the invariants that `outcome` violates for `input`.
 pub fn problems(input: &Input<'_>, outcome: &Outcome) -> Vec<String> {
     let mut problems = Vec::new();
-    nodes_hold_what_they_get(input, outcome, &mut problems);
-    ids_are_unique(input, outcome, &mut problems);
-    groups_are_not_exceeded(input, outcome, &mut problems);
-    follow_ups_exist(outcome, &mut problems);
+    check_node_capacity(input, outcome, &mut problems);
+    check_unique_ids(input, outcome, &mut problems);
+    check_group_counts(input, outcome, &mut problems);
+    check_follow_ups(outcome, &mut problems);
     if !outcome.failed.is_empty() && outcome.blocked.is_none() {
         problems.push("a placement failed, but there is no blocked evaluation".to_owned());
     }
     for (group, queued) in &outcome.queued {
         if (*queued > 0) != outcome.failed.contains_key(group) {
-            problems.push(format!("group `{group}` has {queued} queued allocations, which contradicts its failure \
-             metrics"));
+            problems.push(format!(
+                "group `{group}` has {queued} queued allocations, which contradicts its failure \
+             metrics"
+            ));
         }
     }
     problems
@@ -41,7 +43,7 @@ fn is_new(input: &Input<'_>, id: &AllocId) -> bool {
     input.allocs.iter().all(|alloc| alloc.id != *id)
 }
 
-fn nodes_hold_what_they_get(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
+fn check_node_capacity(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
     for (id, allocs) in &outcome.plan.node_allocation {
         let Some(node) = input.lookup.node(id) else {
             problems.push(format!("node {id} does not exist"));
@@ -52,10 +54,10 @@ fn nodes_hold_what_they_get(input: &Input<'_>, outcome: &Outcome, problems: &mut
             problems.push(format!("node {id} is not ready for this job"));
         }
         let mut usage = input.lookup.usage(id).into_owned();
-        let here = |alloc: &&Allocation| alloc.node_id == *id;
+        let on_node = |alloc: &&Allocation| alloc.node_id == *id;
         let before = |wanted: &AllocId| input.lookup.alloc(wanted);
-        for gone in stopped(outcome).filter(here).chain(allocs) {
-            if let Some(known) = before(&gone.id) {
+        for removed in stopped(outcome).filter(on_node).chain(allocs) {
+            if let Some(known) = before(&removed.id) {
                 usage.remove(&known);
             }
         }
@@ -73,7 +75,7 @@ fn nodes_hold_what_they_get(input: &Input<'_>, outcome: &Outcome, problems: &mut
     }
 }
 
-fn ids_are_unique(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
+fn check_unique_ids(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
     let mut seen = BTreeSet::new();
     for alloc in placed(outcome).chain(stopped(outcome)) {
         if !seen.insert(&alloc.id) {
@@ -93,42 +95,43 @@ fn ids_are_unique(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<Strin
 
 /// Checks that no group exceeds its count after the plan, ignoring canaries and allocations on
 /// disconnected nodes.
-fn groups_are_not_exceeded(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
+fn check_group_counts(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
     let Some(job) = input.job.as_ref().filter(|job| !job.is_stopped()) else {
         if placed(outcome).any(|alloc| is_new(input, &alloc.id)) {
             problems.push("an allocation is placed for a stopped job".to_owned());
         }
         return;
     };
-    let gone: BTreeSet<&AllocId> = stopped(outcome).map(|alloc| &alloc.id).collect();
+    let removed: BTreeSet<&AllocId> = stopped(outcome).map(|alloc| &alloc.id).collect();
     // An allocation on a disconnected node may coexist with its replacement.
     let unknown: BTreeSet<&AllocId> = placed(outcome)
         .filter(|alloc| alloc.client_status == ClientStatus::Unknown)
         .map(|alloc| &alloc.id)
         .collect();
     for group in &job.task_groups {
-        let of_group = |alloc: &&Allocation| alloc.task_group == group.name;
+        let in_group = |alloc: &&Allocation| alloc.task_group == group.name;
         let is_canary = |alloc: &Allocation| {
             alloc.deployment_status.as_ref().is_some_and(|status| status.canary)
         };
-        let stay = input.allocs.iter().map(|alloc| &**alloc).filter(of_group).filter(|alloc| {
-            !alloc.is_terminal()
-                && !gone.contains(&alloc.id)
-                && !is_canary(alloc)
-                && !unknown.contains(&alloc.id)
-                && alloc.client_status != ClientStatus::Unknown
-        });
+        let remaining =
+            input.allocs.iter().map(|alloc| &**alloc).filter(in_group).filter(|alloc| {
+                !alloc.is_terminal()
+                    && !removed.contains(&alloc.id)
+                    && !is_canary(alloc)
+                    && !unknown.contains(&alloc.id)
+                    && alloc.client_status != ClientStatus::Unknown
+            });
         let fresh: Vec<&Allocation> = placed(outcome)
-            .filter(of_group)
+            .filter(in_group)
             .filter(|alloc| is_new(input, &alloc.id) && !is_canary(alloc))
             .collect();
         let mut per_node: BTreeMap<_, i64> = BTreeMap::new();
-        let stay: Vec<&Allocation> = stay.collect();
-        for alloc in stay.iter().chain(&fresh) {
+        let remaining: Vec<&Allocation> = remaining.collect();
+        for alloc in remaining.iter().chain(&fresh) {
             *per_node.entry(&alloc.node_id).or_default() += 1;
         }
-        let per_job = i64::try_from(stay.len() + fresh.len()).unwrap_or(i64::MAX);
-        let most = group.count;
+        let per_job = i64::try_from(remaining.len() + fresh.len()).unwrap_or(i64::MAX);
+        let desired = group.count;
         let is_system =
             matches!(job.kind, stead_model::JobType::System | stead_model::JobType::Sysbatch);
         if is_system && !fresh.is_empty() && per_node.values().any(|count| *count > 1) {
@@ -136,21 +139,27 @@ fn groups_are_not_exceeded(input: &Input<'_>, outcome: &Outcome, problems: &mut 
         }
         if !is_system
             && !fresh.is_empty()
-            && per_job > most
+            && per_job > desired
             && input.eval.status != stead_model::EvalStatus::Blocked
         {
-            problems.push(format!("group `{}` has {per_job} allocations, but its count is {most}", group.name));
+            problems.push(format!(
+                "group `{}` has {per_job} allocations, but its count is {desired}",
+                group.name
+            ));
         }
     }
 }
 
-fn follow_ups_exist(outcome: &Outcome, problems: &mut Vec<String>) {
+fn check_follow_ups(outcome: &Outcome, problems: &mut Vec<String>) {
     let known: BTreeSet<_> = outcome.follow_ups.iter().map(|eval| &eval.id).collect();
     for alloc in placed(outcome).filter(|alloc| !alloc.followup_eval_id.is_empty()) {
         if !known.contains(&alloc.followup_eval_id)
             && outcome.plan.eval_id != alloc.followup_eval_id
         {
-            problems.push(format!("alloc {} references a follow-up evaluation that does not exist", alloc.id));
+            problems.push(format!(
+                "alloc {} references a follow-up evaluation that does not exist",
+                alloc.id
+            ));
         }
     }
 }

@@ -8,47 +8,51 @@
 
 use std::sync::Arc;
 
-use stead_model::usage::{Capacity, NodeUse, Shortage, Sum};
+use stead_model::usage::{Capacity, ExhaustedDimension, NodeUsage, PeakResources};
 use stead_model::{Allocation, JobKey};
 
-use super::assign::Ask;
+use super::assign::ResourceAsk;
 use super::rank::as_f64;
 
 /// Minimum priority difference between the preempting job and a victim.
-const PRIORITY_GAP: i64 = 10;
+const MIN_PRIORITY_DELTA: i64 = 10;
 /// Cost added for each eviction beyond a group's `migrate.max_parallel`.
-const CROWD_PENALTY: f64 = 50.0;
+const MAX_PARALLEL_PENALTY: f64 = 50.0;
 
 /// Returns the allocations to evict from a node so that the request fits. Returns `None` if that is
 /// impossible, or if it will fit once allocations that are already stopping have exited.
 pub fn victims(
-    ask: &Ask,
+    ask: &ResourceAsk,
     capacity: &Capacity,
-    usage: &NodeUse,
+    usage: &NodeUsage,
     others: &[Arc<Allocation>],
-    asker: (&JobKey, i64),
+    preemptor: (&JobKey, i64),
 ) -> Option<Vec<Arc<Allocation>>> {
-    let (key, priority) = asker;
-    let may_go = |alloc: &&Arc<Allocation>| {
-        priority_of(alloc) <= priority - PRIORITY_GAP && alloc.job_key() != *key
+    let (key, priority) = preemptor;
+    let is_preemptible = |alloc: &&Arc<Allocation>| {
+        priority_of(alloc) <= priority - MIN_PRIORITY_DELTA && alloc.job_key() != *key
     };
     // Stopping allocations free their resources soon, so do not evict others for them.
-    let mut soon = usage.clone();
-    others.iter().filter(|alloc| alloc.is_server_terminal()).for_each(|alloc| soon.remove(alloc));
-    if ask.fits(capacity, &soon).is_ok() {
+    let mut usage_after_stops = usage.clone();
+    others
+        .iter()
+        .filter(|alloc| alloc.is_server_terminal())
+        .for_each(|alloc| usage_after_stops.remove(alloc));
+    if ask.fits(capacity, &usage_after_stops).is_ok() {
         return None;
     }
-    let mut left: Vec<Arc<Allocation>> = others.iter().filter(may_go).cloned().collect();
+    let mut candidates: Vec<Arc<Allocation>> =
+        others.iter().filter(is_preemptible).cloned().collect();
     let mut usage = usage.clone();
-    let mut gone: Vec<Arc<Allocation>> = Vec::new();
+    let mut evicted: Vec<Arc<Allocation>> = Vec::new();
     while let Err(shortage) = ask.fits(capacity, &usage) {
-        let next = choose(&shortage, &left, &gone, ask)?;
-        let next = left.swap_remove(next);
+        let next = next_victim(&shortage, &candidates, &evicted, ask)?;
+        let next = candidates.swap_remove(next);
         usage.remove(&next);
-        gone.push(next);
+        evicted.push(next);
     }
-    spare(ask, capacity, &mut usage, &mut gone);
-    Some(gone)
+    drop_unneeded_victims(ask, capacity, &mut usage, &mut evicted);
+    Some(evicted)
 }
 
 fn priority_of(alloc: &Allocation) -> i64 {
@@ -57,53 +61,59 @@ fn priority_of(alloc: &Allocation) -> i64 {
 
 /// Picks the next victim: the holder of a conflicting port, or else the cheapest allocation of the
 /// lowest priority.
-fn choose(
-    shortage: &Shortage,
-    left: &[Arc<Allocation>],
-    gone: &[Arc<Allocation>],
-    ask: &Ask,
+fn next_victim(
+    shortage: &ExhaustedDimension,
+    candidates: &[Arc<Allocation>],
+    evicted: &[Arc<Allocation>],
+    ask: &ResourceAsk,
 ) -> Option<usize> {
     if let Some(holder) = shortage.holder() {
-        return left.iter().position(|alloc| alloc.id == *holder);
+        return candidates.iter().position(|alloc| alloc.id == *holder);
     }
-    let lowest = left.iter().map(|alloc| priority_of(alloc)).min()?;
-    let cost = |alloc: &Arc<Allocation>| distance(ask.sum(), alloc) + crowd(alloc, gone);
-    (0..left.len())
-        .filter(|at| priority_of(&left[*at]) == lowest)
-        .min_by(|a, b| cost(&left[*a]).total_cmp(&cost(&left[*b])))
+    let lowest = candidates.iter().map(|alloc| priority_of(alloc)).min()?;
+    let cost =
+        |alloc: &Arc<Allocation>| distance(ask.sum(), alloc) + max_parallel_penalty(alloc, evicted);
+    (0..candidates.len())
+        .filter(|at| priority_of(&candidates[*at]) == lowest)
+        .min_by(|a, b| cost(&candidates[*a]).total_cmp(&cost(&candidates[*b])))
 }
 
 /// Relative distance between an allocation's resources and the request.
-fn distance(ask: Sum, alloc: &Allocation) -> f64 {
-    let has = Sum::of(&alloc.allocated_resources);
+fn distance(ask: PeakResources, alloc: &Allocation) -> f64 {
+    let has = PeakResources::of(&alloc.allocated_resources);
     let part = |wanted: i64, has: i64| {
         if wanted == 0 { 0.0 } else { (as_f64(wanted) - as_f64(has)) / as_f64(wanted) }
     };
     part(ask.cpu, has.cpu).hypot(part(ask.memory, has.memory))
 }
 
-fn crowd(alloc: &Allocation, gone: &[Arc<Allocation>]) -> f64 {
+fn max_parallel_penalty(alloc: &Allocation, evicted: &[Arc<Allocation>]) -> f64 {
     let parallel =
         alloc.group().and_then(|group| group.migrate.as_ref()).map_or(1, |m| m.max_parallel);
     let same = |other: &&Arc<Allocation>| {
         other.task_group == alloc.task_group && other.job_key() == alloc.job_key()
     };
-    let already = i64::try_from(gone.iter().filter(same).count()).unwrap_or(i64::MAX);
+    let already = i64::try_from(evicted.iter().filter(same).count()).unwrap_or(i64::MAX);
     if parallel > 0 && already + 1 > parallel {
-        as_f64(already + 1 - parallel) * CROWD_PENALTY
+        as_f64(already + 1 - parallel) * MAX_PARALLEL_PENALTY
     } else {
         0.0
     }
 }
 
 /// Removes victims that are not needed for the request to fit, highest priority first.
-fn spare(ask: &Ask, capacity: &Capacity, usage: &mut NodeUse, gone: &mut Vec<Arc<Allocation>>) {
-    let mut order: Vec<Arc<Allocation>> = gone.clone();
+fn drop_unneeded_victims(
+    ask: &ResourceAsk,
+    capacity: &Capacity,
+    usage: &mut NodeUsage,
+    evicted: &mut Vec<Arc<Allocation>>,
+) {
+    let mut order: Vec<Arc<Allocation>> = evicted.clone();
     order.sort_by_key(|alloc| std::cmp::Reverse(priority_of(alloc)));
     for alloc in order {
         usage.add(&alloc);
         if ask.fits(capacity, usage).is_ok() {
-            gone.retain(|other| other.id != alloc.id);
+            evicted.retain(|other| other.id != alloc.id);
         } else {
             usage.remove(&alloc);
         }

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 use stead_model::metric::NodeScore;
-use stead_model::usage::{Capacity, Sum};
+use stead_model::usage::{Capacity, PeakResources};
 use stead_model::{Affinity, Job, Node, NodeId, TaskGroup};
 
-use super::constraint::Compiled;
+use super::constraint::ConstraintCache;
 use super::input::Algorithm;
 
 /// Maximum raw bin-packing score, before normalization to 0..1.
@@ -19,7 +19,7 @@ const BINPACK_MAX: f64 = 18.0;
 #[derive(Debug, Clone, Default)]
 pub struct Score {
     /// Components reported in placement metrics.
-    shown: SmallVec<[(&'static str, f64); 4]>,
+    reported: SmallVec<[(&'static str, f64); 4]>,
     sum: f64,
     parts: f64,
 }
@@ -34,7 +34,7 @@ impl Score {
 
     /// Reports a component without adding it to the mean.
     pub fn show(&mut self, name: &'static str, value: f64) {
-        self.shown.push((name, value));
+        self.reported.push((name, value));
     }
 
     /// Reports a component, and adds it to the mean unless it is zero.
@@ -51,13 +51,13 @@ impl Score {
     pub fn explain(&self, node: &NodeId) -> NodeScore {
         // `collect` would first sort a temporary copy.
         let mut scores = BTreeMap::new();
-        scores.extend(self.shown.iter().map(|(name, value)| (Cow::Borrowed(*name), *value)));
+        scores.extend(self.reported.iter().map(|(name, value)| (Cow::Borrowed(*name), *value)));
         NodeScore { node_id: node.clone(), scores, norm_score: self.mean() }
     }
 }
 
 /// Scores the node's utilization after placement, from 0 to 1, with Google's `BestFit` v3.
-pub fn packing(algorithm: Algorithm, capacity: &Capacity, taken: Sum) -> f64 {
+pub fn packing(algorithm: Algorithm, capacity: &Capacity, taken: PeakResources) -> f64 {
     let free = |taken: i64, has: i64| {
         if has <= 0 { 0.0 } else { 1.0 - as_f64(taken) / as_f64(has) }
     };
@@ -82,12 +82,12 @@ pub fn affinities(job: &Job, group: &TaskGroup) -> Vec<Affinity> {
 }
 
 /// Returns the weights of the affinities that `node` matches, as a fraction of the total weight.
-pub fn affinity(wishes: &[Affinity], node: &Node, compiled: &mut Compiled) -> f64 {
-    let all: f64 = wishes.iter().map(|w| f64::from(w.weight).abs()).sum();
-    let met: f64 = wishes
+pub fn affinity(node_affinities: &[Affinity], node: &Node, cache: &mut ConstraintCache) -> f64 {
+    let all: f64 = node_affinities.iter().map(|w| f64::from(w.weight).abs()).sum();
+    let met: f64 = node_affinities
         .iter()
-        .filter(|wish| compiled.matches(node, wish))
-        .map(|wish| f64::from(wish.weight))
+        .filter(|entry| cache.matches(node, entry))
+        .map(|entry| f64::from(entry.weight))
         // `sum` of an empty iterator would be -0.
         .fold(0.0, |sum, weight| sum + weight);
     if all == 0.0 { 0.0 } else { met / all }

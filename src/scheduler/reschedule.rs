@@ -6,14 +6,14 @@ use stead_model::policy::ReschedulePolicy;
 use stead_model::{Allocation, Nanos, Timestamp};
 
 /// Reschedule events to retain when attempts are unlimited.
-const KEPT_EVENTS: usize = 5;
+const MAX_TRACKED_EVENTS: usize = 5;
 
 /// Returns the time at which `alloc` should be rescheduled, or `None` if it is not eligible.
 pub fn due(alloc: &Allocation) -> Option<Timestamp> {
     let policy = policy_of(alloc)?;
     let failed_at = ended_at(alloc);
-    let gone = alloc.desired_status == DesiredStatus::Stop;
-    if gone || alloc.client_status != ClientStatus::Failed || failed_at.is_never() {
+    let is_stopped = alloc.desired_status == DesiredStatus::Stop;
+    if is_stopped || alloc.client_status != ClientStatus::Failed || failed_at.is_never() {
         return None;
     }
     is_eligible(alloc, policy, failed_at).then(|| failed_at.plus(next_delay(alloc)))
@@ -71,8 +71,8 @@ pub fn delay(policy: &ReschedulePolicy, events: &[RescheduleEvent], failed_at: T
     if policy.max_delay.0 <= 0 || next <= policy.max_delay {
         return next;
     }
-    let lived = failed_at.since(last.reschedule_time);
-    if lived > policy.max_delay { policy.delay } else { policy.max_delay }
+    let uptime = failed_at.since(last.reschedule_time);
+    if uptime > policy.max_delay { policy.delay } else { policy.max_delay }
 }
 
 /// Builds the reschedule tracker for the replacement of `alloc`.
@@ -84,7 +84,7 @@ pub fn tracker(alloc: &Allocation, now: Timestamp) -> RescheduleTracker {
             events.retain(|event| now.since(event.reschedule_time) <= policy.interval);
         }
         Some(_) | None => {
-            let surplus = events.len().saturating_sub(KEPT_EVENTS - 1);
+            let surplus = events.len().saturating_sub(MAX_TRACKED_EVENTS - 1);
             events.drain(..surplus);
         }
     }

@@ -2,9 +2,9 @@
 
 /// A seeded pseudo-random generator (`SplitMix64`). Not cryptographically secure.
 #[derive(Debug, Clone)]
-pub struct Sequence(u64);
+pub struct Rng(u64);
 
-impl Sequence {
+impl Rng {
     /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -38,11 +38,11 @@ impl Sequence {
 
 #[cfg(test)]
 mod tests {
-    use super::Sequence;
+    use super::Rng;
 
     #[test]
     fn the_same_seed_gives_the_same_ids() {
-        let (mut a, mut b, mut c) = (Sequence::new(7), Sequence::new(7), Sequence::new(8));
+        let (mut a, mut b, mut c) = (Rng::new(7), Rng::new(7), Rng::new(8));
         let id = a.uuid();
         assert_eq!(id, b.uuid());
         assert_ne!(id, c.uuid());
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn numbers_stay_below_their_bound() {
-        let mut seed = Sequence::new(1);
+        let mut seed = Rng::new(1);
         assert!((0..1000).all(|_| seed.below(7) < 7));
         assert_eq!(seed.below(0), 0);
     }

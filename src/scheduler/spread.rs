@@ -7,16 +7,16 @@ use std::sync::Arc;
 use stead_model::{Allocation, Job, Node, TaskGroup};
 
 use super::constraint::resolve;
-use super::distinct::PropertyUse;
+use super::distinct::PropertySet;
 use super::input::Lookup;
 
 /// The spreads of one group, including the job's.
 #[derive(Debug, Clone)]
-pub struct Spreads(Vec<One>);
+pub struct Spreads(Vec<SpreadState>);
 
 #[derive(Debug, Clone)]
-struct One {
-    usage: PropertyUse,
+struct SpreadState {
+    usage: PropertySet,
     /// Desired allocation count per value. The key `None` covers all other values. Empty for an
     /// even spread.
     desired: BTreeMap<Option<String>, f64>,
@@ -34,8 +34,8 @@ impl Spreads {
     ) -> Self {
         let spreads: Vec<_> = group.spreads.iter().chain(&job.spreads).collect();
         let weights: f64 = spreads.iter().map(|s| f64::from(s.weight)).sum();
-        let count = small(group.count);
-        let one = |spread: &&stead_model::Spread| {
+        let count = as_f64(group.count);
+        let state = |spread: &&stead_model::Spread| {
             let mut desired: BTreeMap<Option<String>, f64> = spread
                 .targets
                 .iter()
@@ -46,13 +46,13 @@ impl Spreads {
                 desired.insert(None, count - sum);
             }
             let allocs = allocs.iter().map(|a| &**a);
-            One {
-                usage: PropertyUse::of(&spread.attribute, Some(&group.name), allocs, lookup),
+            SpreadState {
+                usage: PropertySet::of(&spread.attribute, Some(&group.name), allocs, lookup),
                 desired,
                 share: f64::from(spread.weight) / weights,
             }
         };
-        Self(spreads.iter().map(one).collect())
+        Self(spreads.iter().map(state).collect())
     }
 
     /// Whether the group has no spreads.
@@ -63,35 +63,35 @@ impl Spreads {
     /// Records that an allocation of `group` is added to (`by` = 1) or removed from (`by` = -1)
     /// `node`.
     pub fn change(&mut self, group: &str, node: &Node, by: i64) {
-        self.0.iter_mut().for_each(|one| one.usage.change(group, node, by));
+        self.0.iter_mut().for_each(|state| state.usage.change(group, node, by));
     }
 
     /// Sums the scores of `node` over all spreads. As in Nomad, a missing attribute scores -1.
     pub fn score(&self, node: &Node) -> f64 {
-        self.0.iter().map(|one| one.score(node)).sum()
+        self.0.iter().map(|state| state.score(node)).sum()
     }
 }
 
-impl One {
+impl SpreadState {
     fn score(&self, node: &Node) -> f64 {
         let Some(value) = resolve(&self.usage.attribute, node) else { return -1.0 };
         if self.desired.is_empty() {
-            return self.even(value);
+            return self.even_score(value);
         }
         let named = self.desired.get(&Some(value.to_owned()));
         let (wanted, used) = match (named, self.desired.get(&None)) {
             (Some(wanted), _) => (*wanted, self.usage.used(value)),
-            (None, Some(rest)) => (*rest, self.used_by_the_rest()),
+            (None, Some(rest)) => (*rest, self.untargeted_count()),
             (None, None) => return -1.0,
         };
         if wanted == 0.0 {
             return -1.0;
         }
-        (wanted - small(used + 1)) / wanted * self.share
+        (wanted - as_f64(used + 1)) / wanted * self.share
     }
 
     /// Counts the allocations on values without an explicit target.
-    fn used_by_the_rest(&self) -> i64 {
+    fn untargeted_count(&self) -> i64 {
         let counts = self.usage.counts().iter();
         let rest = counts.filter(|(value, _)| !self.desired.contains_key(&Some((*value).clone())));
         rest.map(|(_, count)| count).sum()
@@ -99,24 +99,24 @@ impl One {
 
     /// Scores an even spread as Nomad does: unweighted, positive for the least used values, and -1
     /// if all are equal.
-    fn even(&self, value: &str) -> f64 {
+    fn even_score(&self, value: &str) -> f64 {
         let counts = self.usage.counts();
         let (Some(&min), Some(&max)) = (counts.values().min(), counts.values().max()) else {
             return 0.0;
         };
         let current = self.usage.used(value);
         if current != min {
-            small(min - current) / small(min)
+            as_f64(min - current) / as_f64(min)
         } else if min == max {
             -1.0
         } else {
-            small(max - min) / small(min)
+            as_f64(max - min) / as_f64(min)
         }
     }
 }
 
 /// Allocation counts are far below 2⁵³, so no precision is lost.
 #[expect(clippy::cast_precision_loss, reason = "counts of allocations are small")]
-fn small(count: i64) -> f64 {
+fn as_f64(count: i64) -> f64 {
     count as f64
 }

@@ -13,7 +13,7 @@ use regex::Regex;
 
 /// Rules for parsing and comparing versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Flavour {
+pub enum VersionSyntax {
     /// The `version` operator.
     Version,
     /// The `semver` operator.
@@ -25,7 +25,7 @@ pub enum Flavour {
 pub struct Version {
     segments: Vec<i64>,
     /// Number of segments in the input, before padding.
-    written: usize,
+    given_segments: usize,
     prerelease: String,
     metadata: String,
 }
@@ -60,12 +60,12 @@ impl Version {
         let part = |at: usize| found.get(at).map_or("", |m| m.as_str());
         let mut segments =
             part(1).split('.').map(|s| s.parse().ok()).collect::<Option<Vec<i64>>>()?;
-        let written = segments.len();
-        segments.resize(written.max(3), 0);
+        let given_segments = segments.len();
+        segments.resize(given_segments.max(3), 0);
         let prerelease = if part(2).is_empty() { part(3) } else { part(2) };
         Some(Self {
             segments,
-            written,
+            given_segments,
             prerelease: prerelease.to_owned(),
             metadata: part(4).to_owned(),
         })
@@ -156,31 +156,31 @@ enum Operator {
 
 /// A list of constraints that must all hold, for example `>= 1.2, < 2`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Conditions {
-    flavour: Flavour,
+pub struct VersionConstraints {
+    syntax: VersionSyntax,
     all: Vec<(Operator, Version)>,
 }
 
-impl Conditions {
+impl VersionConstraints {
     /// Parses comma-separated constraints. Returns `None` if any is invalid.
-    pub fn parse(flavour: Flavour, text: &str) -> Option<Self> {
-        let all = text.split(',').map(|one| condition(flavour, one)).collect::<Option<Vec<_>>>()?;
-        Some(Self { flavour, all })
+    pub fn parse(syntax: VersionSyntax, text: &str) -> Option<Self> {
+        let all = text.split(',').map(|one| condition(syntax, one)).collect::<Option<Vec<_>>>()?;
+        Some(Self { syntax, all })
     }
 
     /// Whether `version` satisfies all constraints.
     pub fn hold(&self, version: &Version) -> bool {
-        self.all.iter().all(|(operator, wanted)| match self.flavour {
-            Flavour::Version => holds(*operator, version, wanted),
-            Flavour::Semver => ordered(*operator, version, wanted),
+        self.all.iter().all(|(operator, bound)| match self.syntax {
+            VersionSyntax::Version => holds(*operator, version, bound),
+            VersionSyntax::Semver => ordered(*operator, version, bound),
         })
     }
 }
 
-fn condition(flavour: Flavour, text: &str) -> Option<(Operator, Version)> {
-    let pattern = match flavour {
-        Flavour::Version => &VERSION_CONDITION,
-        Flavour::Semver => &SEMVER_CONDITION,
+fn condition(syntax: VersionSyntax, text: &str) -> Option<(Operator, Version)> {
+    let pattern = match syntax {
+        VersionSyntax::Version => &VERSION_CONDITION,
+        VersionSyntax::Semver => &SEMVER_CONDITION,
     };
     let found = pattern.captures(text)?;
     let operator = match &found[1] {
@@ -192,15 +192,15 @@ fn condition(flavour: Flavour, text: &str) -> Option<(Operator, Version)> {
         "<=" => Operator::LessOrEqual,
         _ => Operator::Pessimistic,
     };
-    let version = match flavour {
-        Flavour::Version => Version::parse(&found[2])?,
-        Flavour::Semver => Version::parse_strict(&found[2])?,
+    let version = match syntax {
+        VersionSyntax::Version => Version::parse(&found[2])?,
+        VersionSyntax::Semver => Version::parse_strict(&found[2])?,
     };
     Some((operator, version))
 }
 
-fn ordered(operator: Operator, version: &Version, wanted: &Version) -> bool {
-    let order = version.compare(wanted);
+fn ordered(operator: Operator, version: &Version, bound: &Version) -> bool {
+    let order = version.compare(bound);
     match operator {
         Operator::Equal => order.is_eq(),
         Operator::NotEqual => order.is_ne(),
@@ -212,31 +212,31 @@ fn ordered(operator: Operator, version: &Version, wanted: &Version) -> bool {
     }
 }
 
-fn holds(operator: Operator, version: &Version, wanted: &Version) -> bool {
+fn holds(operator: Operator, version: &Version, bound: &Version) -> bool {
     match operator {
-        Operator::Equal | Operator::NotEqual => ordered(operator, version, wanted),
+        Operator::Equal | Operator::NotEqual => ordered(operator, version, bound),
         Operator::Greater | Operator::Less | Operator::GreaterOrEqual | Operator::LessOrEqual => {
-            prereleases_agree(version, wanted) && ordered(operator, version, wanted)
+            prereleases_agree(version, bound) && ordered(operator, version, bound)
         }
-        Operator::Pessimistic => pessimistic(version, wanted),
+        Operator::Pessimistic => pessimistic(version, bound),
     }
 }
 
 /// A pre-release version matches only a pre-release constraint with the same numeric segments.
-fn prereleases_agree(version: &Version, wanted: &Version) -> bool {
-    version.is_release() || (!wanted.is_release() && version.compare_segments(wanted).is_eq())
+fn prereleases_agree(version: &Version, bound: &Version) -> bool {
+    version.is_release() || (!bound.is_release() && version.compare_segments(bound).is_eq())
 }
 
 /// Implements `~> 1.2.3`: at least that version, and equal in all given segments but the last.
-fn pessimistic(version: &Version, wanted: &Version) -> bool {
-    if !prereleases_agree(version, wanted)
-        || (!wanted.is_release() && version.is_release())
-        || version.compare(wanted).is_lt()
-        || wanted.segments.len() > version.segments.len()
+fn pessimistic(version: &Version, bound: &Version) -> bool {
+    if !prereleases_agree(version, bound)
+        || (!bound.is_release() && version.is_release())
+        || version.compare(bound).is_lt()
+        || bound.segments.len() > version.segments.len()
     {
         return false;
     }
-    let fixed = wanted.written.saturating_sub(1);
-    version.segments.iter().zip(&wanted.segments).take(fixed).all(|(a, b)| a == b)
-        && version.segments.get(fixed) >= wanted.segments.get(fixed)
+    let fixed = bound.given_segments.saturating_sub(1);
+    version.segments.iter().zip(&bound.segments).take(fixed).all(|(a, b)| a == b)
+        && version.segments.get(fixed) >= bound.segments.get(fixed)
 }

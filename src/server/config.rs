@@ -6,7 +6,7 @@ use stead_model::Nanos;
 use stead_scheduler::Config as SchedulerConfig;
 
 use super::leader::gc::Thresholds;
-use super::leader::heartbeat::Pace;
+use super::leader::heartbeat::HeartbeatConfig;
 use crate::secrets::{KeyEncryptionKey, Keyring};
 
 /// Settings of a server.
@@ -16,7 +16,7 @@ pub struct ServerConfig {
     /// disk.
     pub workers: usize,
     /// Heartbeat timing.
-    pub pace: Pace,
+    pub pace: HeartbeatConfig,
     /// Retention of terminal objects.
     pub keep: Thresholds,
     /// Maximum number of nodes. Bounds the registrations that a holder of a client certificate can
@@ -46,7 +46,7 @@ impl Default for ServerConfig {
     fn default() -> Self {
         Self {
             workers: 32,
-            pace: Pace::default(),
+            pace: HeartbeatConfig::default(),
             keep: Thresholds::default(),
             most_nodes: 10_000,
             collect_every: Nanos::from_secs(300),

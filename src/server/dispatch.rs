@@ -48,36 +48,39 @@ pub(crate) fn launched(parent: &Job, at: Timestamp, now: Timestamp) -> Job {
 /// Validates a dispatch and builds the child job. `unique` is the suffix of its ID.
 pub(crate) fn dispatched(
     parent: &Job,
-    with: &Dispatch,
+    request: &Dispatch,
     unique: &str,
     now: Timestamp,
 ) -> Result<Job, String> {
-    check(parent, with)?;
+    check(parent, request)?;
     let second = now.0.div_euclid(1_000_000_000);
-    let prefix =
-        if with.id_prefix.is_empty() { String::new() } else { format!("{}-", with.id_prefix) };
+    let prefix = if request.id_prefix.is_empty() {
+        String::new()
+    } else {
+        format!("{}-", request.id_prefix)
+    };
     let id = format!("{}/dispatch-{prefix}{second}-{unique}", parent.id);
     let mut job = child(parent, id, now);
     job.dispatched = true;
-    job.dispatch_idempotency_token.clone_from(&with.idempotency_token);
-    job.meta.extend(with.meta.clone());
-    job.payload = (!with.payload.is_empty())
-        .then(|| base64::engine::general_purpose::STANDARD.encode(&with.payload));
-    if with.priority != 0 {
-        job.priority = with.priority;
+    job.dispatch_idempotency_token.clone_from(&request.idempotency_token);
+    job.meta.extend(request.meta.clone());
+    job.payload = (!request.payload.is_empty())
+        .then(|| base64::engine::general_purpose::STANDARD.encode(&request.payload));
+    if request.priority != 0 {
+        job.priority = request.priority;
     }
     Ok(job)
 }
 
 /// Validates a dispatch. The messages are Nomad's.
-fn check(parent: &Job, with: &Dispatch) -> Result<(), String> {
+fn check(parent: &Job, request: &Dispatch) -> Result<(), String> {
     let Some(form) = parent.parameterized_job.as_ref().filter(|_| parent.is_parameterized()) else {
         return Err(format!("Specified job \"{}\" is not a parameterized job", parent.id));
     };
     if parent.is_stopped() {
         return Err(format!("Specified job \"{}\" is stopped", parent.id));
     }
-    match (form.payload.as_str(), with.payload.len()) {
+    match (form.payload.as_str(), request.payload.len()) {
         ("required", 0) => {
             return Err("Payload is not provided but required by parameterized job".to_owned());
         }
@@ -89,15 +92,16 @@ fn check(parent: &Job, with: &Dispatch) -> Result<(), String> {
         }
         _ => {}
     }
-    if !matches!(with.priority, 0..=100) {
+    if !matches!(request.priority, 0..=100) {
         return Err("job priority must be between [1, 100]".to_owned());
     }
-    let given = |key: &&String| with.meta.contains_key(*key);
+    let given = |key: &&String| request.meta.contains_key(*key);
     let known =
         |key: &&String| form.meta_required.contains(key) || form.meta_optional.contains(key);
-    let odd: Vec<&str> = with.meta.keys().filter(|key| !known(key)).map(String::as_str).collect();
-    if !odd.is_empty() {
-        let keys = odd.join(" ");
+    let unpermitted: Vec<&str> =
+        request.meta.keys().filter(|key| !known(key)).map(String::as_str).collect();
+    if !unpermitted.is_empty() {
+        let keys = unpermitted.join(" ");
         return Err(format!("Dispatch request included unpermitted metadata keys: [{keys}]"));
     }
     let missing: Vec<&str> =
@@ -134,10 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn a_dispatch_gives_a_job_its_payload_and_metadata() {
+    fn child_gets_the_payload_and_metadata() {
         let now = Timestamp(1_795_377_008_000_000_000);
-        let with = Dispatch { id_prefix: "now".to_owned(), ..to("me") };
-        let job = dispatched(&form("optional"), &with, "d6606501", now).unwrap();
+        let request = Dispatch { id_prefix: "now".to_owned(), ..to("me") };
+        let job = dispatched(&form("optional"), &request, "d6606501", now).unwrap();
         assert_eq!(job.id, "mail/dispatch-now-1795377008-d6606501");
         assert_eq!((job.parent_id.as_str(), job.is_parent()), ("mail", false));
         assert_eq!(job.meta["who"], "me");
@@ -145,18 +149,18 @@ mod tests {
     }
 
     #[test]
-    fn a_dispatch_that_does_not_fit_the_form_is_refused_by_name() {
-        let refused = |form: &Job, with: &Dispatch| {
-            dispatched(form, with, "x", Timestamp::NEVER).unwrap_err()
+    fn invalid_dispatch_error_names_the_problem() {
+        let error_of = |form: &Job, request: &Dispatch| {
+            dispatched(form, request, "x", Timestamp::NEVER).unwrap_err()
         };
-        assert!(refused(&form("forbidden"), &to("me")).starts_with("Payload provided"));
+        assert!(error_of(&form("forbidden"), &to("me")).starts_with("Payload provided"));
         let none = Dispatch::default();
-        assert!(refused(&form("required"), &none).starts_with("Payload is not provided"));
-        assert!(refused(&form("optional"), &none).ends_with("meta keys: [who]"));
-        let mut odd = to("me");
-        odd.meta.insert("nope".to_owned(), String::new());
-        assert!(refused(&form("optional"), &odd).ends_with("metadata keys: [nope]"));
+        assert!(error_of(&form("required"), &none).starts_with("Payload is not provided"));
+        assert!(error_of(&form("optional"), &none).ends_with("meta keys: [who]"));
+        let mut unpermitted = to("me");
+        unpermitted.meta.insert("nope".to_owned(), String::new());
+        assert!(error_of(&form("optional"), &unpermitted).ends_with("metadata keys: [nope]"));
         let big = Dispatch { payload: vec![0; MAX_PAYLOAD + 1], ..to("me") };
-        assert!(refused(&form("optional"), &big).ends_with("16385 > 16384"));
+        assert!(error_of(&form("optional"), &big).ends_with("16385 > 16384"));
     }
 }

@@ -1,8 +1,8 @@
 //! The server's error type.
 
 use stead_raft::{MembershipError, ProposeError};
-use stead_state::Refusal;
-use stead_sys::error::Kind;
+use stead_state::ApplyError;
+use stead_sys::error::ErrorKind;
 
 use crate::secrets::KeyringError;
 
@@ -40,22 +40,22 @@ pub enum ServerError {
 
 impl ServerError {
     /// Returns the error class, which determines the HTTP status.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NotFound(_) => Kind::NotFound,
-            Self::Conflict(_) | Self::Locked(_) => Kind::Conflict,
-            Self::Invalid(_) => Kind::Invalid,
-            Self::Denied(_) => Kind::Denied,
+            Self::NotFound(_) => ErrorKind::NotFound,
+            Self::Conflict(_) | Self::Locked(_) => ErrorKind::Conflict,
+            Self::Invalid(_) => ErrorKind::Invalid,
+            Self::Denied(_) => ErrorKind::Denied,
             Self::Keyring(error) => error.kind(),
             Self::Propose(error) => error.kind(),
             Self::Members(error) => error.kind(),
-            Self::NoLeader => Kind::Unavailable,
+            Self::NoLeader => ErrorKind::Unavailable,
         }
     }
 
     /// Whether retrying the same proposal may succeed.
-    pub(crate) fn may_pass(&self) -> bool {
-        matches!(self, Self::Propose(error) if matches!(error.kind(), Kind::Unavailable | Kind::Busy))
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::Propose(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Busy))
     }
 
     pub(crate) fn job_not_found() -> Self {
@@ -67,13 +67,13 @@ impl ServerError {
     }
 }
 
-impl From<Refusal> for ServerError {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::NotFound(text) => Self::NotFound(text),
-            Refusal::Conflict(text) => Self::Conflict(text),
-            Refusal::Locked(text) => Self::Locked(text),
-            Refusal::Invalid(text) => Self::Invalid(text),
+impl From<ApplyError> for ServerError {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::NotFound(text) => Self::NotFound(text),
+            ApplyError::Conflict(text) => Self::Conflict(text),
+            ApplyError::Locked(text) => Self::Locked(text),
+            ApplyError::Invalid(text) => Self::Invalid(text),
         }
     }
 }

@@ -49,18 +49,20 @@ use std::time::Duration;
 
 pub use config::ServerConfig;
 pub use dispatch::Dispatch;
-pub use endpoint::allocs::{NodeAllocs, SeenAllocs};
-pub use endpoint::deployments::{DeploymentChanged, Health};
+pub use endpoint::allocs::{AllocCursor, NodeAllocs};
+pub use endpoint::deployments::{DeploymentChanged, SetAllocHealth};
 pub use endpoint::dispatch::Dispatched;
 pub use endpoint::identity::Workload;
-pub use endpoint::jobs::{DeregisterJob, DryRun, Failed, JobChanged, Kept, RegisterJob};
+pub use endpoint::jobs::{
+    DeregisterJob, DryRun, ForceReschedule, JobChanged, Preserve, RegisterJob,
+};
 pub use endpoint::nodes::{NodeChanged, NodeLease};
 pub use endpoint::operator::ServerHealth;
-pub use endpoint::variables::{Contested, PutVariable};
+pub use endpoint::variables::{PutVariable, VariableConflict};
 pub use error::ServerError;
+pub use leader::LeaderEpoch;
 use leader::Loops;
-pub use leader::Reign;
-pub use leader::evals::runner::Queues;
+pub use leader::evals::runner::BrokerStats;
 pub use propose::Proposed;
 use restore::Pause;
 pub use restore::Restorable;
@@ -71,7 +73,7 @@ use stead_raft::{Leadership, RaftHandle};
 pub use stead_scheduler::Config as SchedulerConfig;
 use stead_scheduler::Config;
 use stead_state::{RowTable, State, Watch};
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::secrets::Keyring;
@@ -86,7 +88,7 @@ pub struct Server {
 struct Inner {
     raft: RaftHandle,
     config: ServerConfig,
-    tasks: Tasks,
+    tasks: TaskSet,
     /// Whether ACLs are enforced.
     has_acl: AtomicBool,
     /// Mailboxes of the leader's loops. Set only on the leader.
@@ -99,20 +101,23 @@ struct Inner {
 impl Server {
     /// Starts a server on top of `raft`. It runs until `stop` is cancelled or [`Server::shutdown`]
     /// is called.
-    pub fn start(raft: RaftHandle, config: ServerConfig, stop: &Stop) -> Self {
-        let (pauses, to_pause) = mpsc::channel(1);
+    pub fn start(raft: RaftHandle, config: ServerConfig, stop: &CancellationToken) -> Self {
+        let (pauses, pause_requests) = mpsc::channel(1);
         let inner = Inner {
             raft,
             has_acl: AtomicBool::new(config.has_acl),
             config,
-            tasks: Tasks::new("server", stop),
+            tasks: TaskSet::new("server", stop),
             loops: Mutex::new(None),
             node_sets: NodeSets::default(),
             pauses,
         };
         let server = Self { inner: Arc::new(inner) };
         let tasks = &server.inner.tasks;
-        tasks.spawn("leader", leader::follow(server.clone(), to_pause, tasks.stop_token()));
+        tasks.spawn(
+            "leader",
+            leader::watch_leadership(server.clone(), pause_requests, tasks.stop_token()),
+        );
         server
     }
 
@@ -163,11 +168,11 @@ impl Server {
     }
 
     /// Returns the evaluation queue lengths, or `None` if this server is not the leader.
-    pub async fn queues(&self) -> Option<Queues> {
+    pub async fn queues(&self) -> Option<BrokerStats> {
         let loops = self.loops()?;
-        let (answer, counted) = oneshot::channel();
-        loops.evals.send(leader::evals::runner::Event::Count(answer)).await.ok()?;
-        counted.await.ok()
+        let (reply, stats) = oneshot::channel();
+        loops.evals.send(leader::evals::runner::Event::Count(reply)).await.ok()?;
+        stats.await.ok()
     }
 
     /// Whether ACLs are enforced.
@@ -175,11 +180,11 @@ impl Server {
     /// One server without ACLs would expose every node, so they are enforced everywhere once any
     /// server enables them. They stay enforced even if that server is removed.
     pub fn has_acl(&self) -> bool {
-        let known = &self.inner.has_acl;
-        if !known.load(Ordering::Relaxed) && self.raft().has_other(|member| member.has_acl) {
-            known.store(true, Ordering::Relaxed);
+        let enabled = &self.inner.has_acl;
+        if !enabled.load(Ordering::Relaxed) && self.raft().has_other(|member| member.has_acl) {
+            enabled.store(true, Ordering::Relaxed);
         }
-        known.load(Ordering::Relaxed)
+        enabled.load(Ordering::Relaxed)
     }
 
     /// Returns the keyring.

@@ -13,36 +13,36 @@ use stead_model::acl::Secret;
 use stead_state::{RowTable, Table, Topic};
 use stead_sys::fs::write_atomic;
 use stead_sys::ids;
-use stead_sys::tasks::{Stop, blocking};
+use stead_sys::tasks::{CancellationToken, blocking};
 
 use super::{Server, ServerError};
 
 /// Key of the salt row, which exists only after the first rotation.
-const ROW: &str = "management_token";
+const SALT_ROW: &str = "management_token";
 
 impl Server {
     /// Returns the management token, which is valid on every server of the cluster.
     pub fn management_token(&self) -> Secret {
         let state = self.state();
-        let salt = state.row(RowTable::Salts, ROW).and_then(|row| row.value["Salt"].as_str());
+        let salt = state.row(RowTable::Salts, SALT_ROW).and_then(|row| row.value["Salt"].as_str());
         self.keyring().management_token(salt.unwrap_or_default())
     }
 
     /// Replaces the management token on all servers and invalidates the previous one.
     pub async fn rotate_management_token(&self) -> Result<Index, ServerError> {
-        self.put_row(RowTable::Salts, ROW, json!({ "Salt": ids::uuid() }), None).await
+        self.put_row(RowTable::Salts, SALT_ROW, json!({ "Salt": ids::uuid() }), None).await
     }
 
     /// Writes the management token to `file` with mode 0600, now and whenever it changes.
     pub fn keep_management_token(&self, file: PathBuf) -> io::Result<()> {
         write(&file, &self.management_token())?;
         let tasks = &self.inner.tasks;
-        tasks.spawn("management token", follow(self.clone(), file, tasks.stop_token()));
+        tasks.spawn("management token", sync_token_file(self.clone(), file, tasks.stop_token()));
         Ok(())
     }
 }
 
-async fn follow(server: Server, file: PathBuf, stop: Stop) {
+async fn sync_token_file(server: Server, file: PathBuf, stop: CancellationToken) {
     let salts = server.watch().wait_for(&[Topic::Table(Table::Salts)]);
     let mut key = server.keyring().follow();
     loop {
@@ -62,7 +62,7 @@ async fn follow(server: Server, file: PathBuf, stop: Stop) {
 
 fn write(file: &Path, token: &Secret) -> io::Result<()> {
     let text = format!("{}\n", token.reveal());
-    if std::fs::read_to_string(file).is_ok_and(|known| known == text) {
+    if std::fs::read_to_string(file).is_ok_and(|existing| existing == text) {
         return Ok(());
     }
     write_atomic(file, text.as_bytes(), 0o600)

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use stead_model::{DeploymentId, EvalId, Index};
-use stead_state::{Intent, Reply, State};
+use stead_state::{Operation, Reply, State};
 
 use super::error::ServerError;
-use super::leader::triggers::{Touched, expect};
+use super::leader::triggers::{Triggers, pending_triggers};
 use super::leader::{Loops, deployment_watcher, evals, heartbeat};
 use super::{Server, scheduler_config};
 
@@ -34,18 +34,18 @@ impl Proposed {
 impl Server {
     /// Proposes an operation, waits until it is applied and notifies the affected loops. A
     /// rejection by the state machine is returned as an error.
-    pub async fn propose(&self, intent: Intent) -> Result<Proposed, ServerError> {
+    pub async fn propose(&self, intent: Operation) -> Result<Proposed, ServerError> {
         let server = self.clone();
         let proposal = async move {
-            let expected = expect(&intent);
+            let expected = pending_triggers(&intent);
             let proposed = server.inner.raft.submit(intent).await;
             let (index, reply) = proposed.map_err(ServerError::Propose)?;
-            if let Reply::Refused(refusal) = reply {
-                return Err(refusal.into());
+            if let Reply::Refused(error) = reply {
+                return Err(error.into());
             }
             if let Some(loops) = server.loops() {
                 let state = server.state();
-                server.tell(&loops, expected.settle(&reply, &state), &state).await;
+                server.notify_loops(&loops, expected.settle(&reply, &state), &state).await;
             }
             Ok(Proposed { index, reply })
         };
@@ -56,20 +56,20 @@ impl Server {
     }
 
     /// Notifies the loops. Waits on a full mailbox, so that no notification is lost.
-    async fn tell(&self, loops: &Loops, touched: Touched, state: &State) {
+    async fn notify_loops(&self, loops: &Loops, triggers: Triggers, state: &State) {
         let mut events: Vec<evals::runner::Event> = Vec::new();
-        if let Some(key) = touched.purged {
+        if let Some(key) = triggers.purged {
             events.push(evals::runner::Event::Purged(key));
         }
-        let known = touched.evals.iter().filter_map(|id| state.eval(id).cloned());
-        events.extend(known.map(evals::runner::Event::Eval));
-        for id in &touched.gained {
+        let current = triggers.evals.iter().filter_map(|id| state.eval(id).cloned());
+        events.extend(current.map(evals::runner::Event::Eval));
+        for id in &triggers.gained {
             if let Some(node) = state.node(id).filter(|node| node.is_ready()) {
                 let class = node.computed_class.clone();
-                events.push(evals::runner::Event::Gained(class, state.index()));
+                events.push(evals::runner::Event::CapacityGained(class, state.index()));
             }
         }
-        if touched.settings {
+        if triggers.settings {
             let paused = scheduler_config(state).pause_eval_broker;
             events.push(evals::runner::Event::Settings { paused });
         }
@@ -77,30 +77,30 @@ impl Server {
         for event in events {
             let _ended = loops.evals.send(event).await.is_err();
         }
-        for id in touched.nodes {
-            let known = state.node(&id).map(|node| node.status);
+        for id in triggers.nodes {
+            let current = state.node(&id).map(|node| node.status);
             let _ended =
-                loops.nodes.send(heartbeat::runner::Event::Changed(id, known)).await.is_err();
+                loops.nodes.send(heartbeat::runner::Event::Changed(id, current)).await.is_err();
         }
-        if let Some(key) = touched.periodic {
+        if let Some(key) = triggers.periodic {
             let _ended = loops.launches.send(key).await.is_err();
         }
-        for id in dedup(touched.deployments) {
+        for id in dedup(triggers.deployments) {
             let _ended =
-                loops.rollouts.send(deployment_watcher::runner::Event::Look(id)).await.is_err();
+                loops.rollouts.send(deployment_watcher::runner::Event::Changed(id)).await.is_err();
         }
         let flags = &loops.flags;
-        if touched.begins_drain {
+        if triggers.begins_drain {
             flags.draining.store(true, Ordering::Release);
         }
-        if touched.drains && flags.draining.load(Ordering::Acquire) {
+        if triggers.drains && flags.draining.load(Ordering::Acquire) {
             // A pending wake-up is sufficient.
             let _full = loops.drains.try_send(()).is_err();
         }
-        if touched.root_keys {
+        if triggers.root_keys {
             let _full = loops.root_keys.try_send(()).is_err();
         }
-        if touched.garbage && !flags.collecting.load(Ordering::Acquire) {
+        if triggers.garbage && !flags.collecting.load(Ordering::Acquire) {
             let _full = loops.garbage.try_send(()).is_err();
         }
     }

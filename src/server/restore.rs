@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 use stead_model::{Index, Manifest, StoredRow, Timestamp};
-use stead_state::restore::Part;
-use stead_state::{Intent, Restoration, State, Table};
+use stead_state::restore::RestoreChunk;
+use stead_state::{Operation, RestoreStep, State, Table};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Server, ServerError};
 use crate::secrets;
 
 /// Timeout for the loops to resume after a restore.
-const BEGIN_AGAIN: Duration = Duration::from_secs(10);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A snapshot that has been validated.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct Restorable {
     index: Index,
     /// The root keys, re-encrypted for this cluster, and the tokens and nodes with decrypted
     /// secrets. Sorted by [`row_key`].
-    opened: Vec<StoredRow>,
+    decrypted: Vec<StoredRow>,
 }
 
 /// A pause of the leader's loops. It starts when `begun` is signalled and lasts until the sender of
@@ -54,7 +54,7 @@ impl Server {
     pub fn look_through(
         &self,
         manifest: &Manifest,
-        told: Option<&str>,
+        secret: Option<&str>,
         rows: impl Iterator<Item = Result<StoredRow, ServerError>>,
     ) -> Result<Restorable, ServerError> {
         let mut state = State::new();
@@ -65,27 +65,27 @@ impl Server {
             read.map_err(|error| ServerError::Invalid(stead_sys::error::chain(&error)))?;
         }
         let keyring = self.keyring();
-        let mut opened = Vec::new();
+        let mut decrypted = Vec::new();
         let has_secrets = state.acl_tokens().next().is_some() || state.nodes().next().is_some();
         if has_secrets || state.root_keys().next().is_some() {
-            let with = keyring.unlock(&manifest.keyring, told).map_err(ServerError::Keyring)?;
+            let with = keyring.unlock(&manifest.keyring, secret).map_err(ServerError::Keyring)?;
             for root_key in state.root_keys() {
                 let own = keyring.take_over(root_key, &with).map_err(ServerError::Keyring)?;
-                opened.push(stored(Table::RootKeys, own.id.as_str(), &own)?);
+                decrypted.push(stored(Table::RootKeys, own.id.as_str(), &own)?);
             }
             for token in state.acl_tokens() {
                 let token = secrets::reveal(&**token, &with).map_err(ServerError::Keyring)?;
-                opened.push(stored(Table::AclTokens, &token.accessor_id, &token)?);
+                decrypted.push(stored(Table::AclTokens, &token.accessor_id, &token)?);
             }
             for node in state.nodes() {
                 let node = secrets::reveal(&**node, &with).map_err(ServerError::Keyring)?;
-                opened.push(stored(Table::Nodes, node.id.as_str(), &node)?);
+                decrypted.push(stored(Table::Nodes, node.id.as_str(), &node)?);
             }
         }
-        opened.sort_unstable_by(|a, b| place(a).cmp(&place(b)));
+        decrypted.sort_unstable_by(|a, b| row_key(a).cmp(&row_key(b)));
         let is_own = self.state().cluster_id() == Some(manifest.cluster_id.as_str());
         let unseen = if is_own { 0 } else { written_since(manifest.created, super::now()) };
-        Ok(Restorable { index: manifest.index + unseen, opened })
+        Ok(Restorable { index: manifest.index + unseen, decrypted })
     }
 
     /// Replaces the state with a snapshot, streaming its rows from `rows`.
@@ -96,19 +96,19 @@ impl Server {
     ) -> Result<Index, ServerError> {
         // Pause the loops, because their memory describes the old state.
         let (begun, has_begun) = oneshot::channel();
-        let (rest, over) = oneshot::channel::<()>();
-        let asked = self.inner.pauses.send(Pause { begun, over }).await;
-        asked.map_err(|_| ServerError::NoLeader)?;
+        let (pause_guard, over) = oneshot::channel::<()>();
+        let sent = self.inner.pauses.send(Pause { begun, over }).await;
+        sent.map_err(|_| ServerError::NoLeader)?;
         has_begun.await.map_err(|_| ServerError::NoLeader)?;
         let id = stead_sys::ids::uuid();
         let restored = self.replace(&id, &snapshot, &mut rows).await;
         if restored.is_err() {
             // If this fails, the next leader discards the partial restore.
-            let _left = self.propose(Intent::Restore(Restoration::Forget)).await.is_err();
+            let _left = self.propose(Operation::Restore(RestoreStep::Forget)).await.is_err();
         }
-        drop(rest);
+        drop(pause_guard);
         let index = restored?;
-        self.wait_until_leading(BEGIN_AGAIN).await;
+        self.wait_until_leading(RESUME_TIMEOUT).await;
         Ok(index)
     }
 
@@ -118,21 +118,21 @@ impl Server {
         snapshot: &Restorable,
         rows: &mut mpsc::Receiver<Result<Vec<StoredRow>, ServerError>>,
     ) -> Result<Index, ServerError> {
-        let begin = Restoration::Begin { id: id.to_owned(), index: snapshot.index };
-        self.propose(Intent::Restore(begin)).await?;
+        let begin = RestoreStep::Begin { id: id.to_owned(), index: snapshot.index };
+        self.propose(Operation::Restore(begin)).await?;
         let mut number = 0;
-        while let Some(some) = rows.recv().await {
+        while let Some(chunk) = rows.recv().await {
             number += 1;
             let own = |row: StoredRow| {
-                let found = snapshot.opened.binary_search_by_key(&place(&row), place);
-                found.map_or(row, |at| snapshot.opened[at].clone())
+                let found = snapshot.decrypted.binary_search_by_key(&row_key(&row), row_key);
+                found.map_or(row, |at| snapshot.decrypted[at].clone())
             };
-            let rows = some?.into_iter().map(own).collect();
-            let part = Part { id: id.to_owned(), number, rows };
-            self.propose(Intent::Restore(Restoration::Rows(part))).await?;
+            let rows = chunk?.into_iter().map(own).collect();
+            let part = RestoreChunk { id: id.to_owned(), number, rows };
+            self.propose(Operation::Restore(RestoreStep::Rows(part))).await?;
         }
-        let end = Restoration::End { id: id.to_owned(), parts: number as usize + 1 };
-        self.propose(Intent::Restore(end)).await.map(|proposed| proposed.index)
+        let end = RestoreStep::End { id: id.to_owned(), parts: number as usize + 1 };
+        self.propose(Operation::Restore(end)).await.map(|proposed| proposed.index)
     }
 }
 
@@ -141,13 +141,13 @@ impl Server {
 /// Servers that lost all data restore an old state, but their nodes remember later indexes. New
 /// indexes must exceed those.
 fn written_since(created: Timestamp, now: Timestamp) -> Index {
-    const A_SECOND: u64 = 1000;
+    const MAX_WRITES_PER_SECOND: u64 = 1000;
     let seconds = u64::try_from(now.since(created).0 / 1_000_000_000).unwrap_or_default();
-    (seconds + 1).saturating_mul(A_SECOND)
+    (seconds + 1).saturating_mul(MAX_WRITES_PER_SECOND)
 }
 
 /// Returns the table and key of a row.
-fn place(row: &StoredRow) -> (&str, &str) {
+fn row_key(row: &StoredRow) -> (&str, &str) {
     (&row.0, &row.1)
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use stead_model::usage::NodeUse;
+use stead_model::usage::NodeUsage;
 use stead_model::{
     AllocId, Allocation, EvalTrigger, Evaluation, Index, Job, JobKey, Node, NodeId, Timestamp,
 };
@@ -14,14 +14,14 @@ use stead_state::{State, Table};
 
 /// A state snapshot that implements the scheduler's lookups.
 #[derive(Debug, Clone)]
-pub(crate) struct Snapshot(pub(crate) Arc<State>);
+pub(crate) struct SchedulerView(pub(crate) Arc<State>);
 
-impl Lookup for Snapshot {
+impl Lookup for SchedulerView {
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
         self.0.node(id).cloned()
     }
 
-    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUsage> {
         self.0.node_use(id)
     }
 
@@ -47,9 +47,9 @@ impl Lookup for Snapshot {
     }
 }
 
-impl Snapshot {
+impl SchedulerView {
     /// Whether the job, or any evaluation or allocation of it, exists.
-    pub(crate) fn knows(&self, key: &JobKey) -> bool {
+    pub(crate) fn has_job(&self, key: &JobKey) -> bool {
         self.0.job(key).is_some()
             || self.0.evals_by_job(key).next().is_some()
             || self.0.allocs_by_job(key).next().is_some()
@@ -69,7 +69,7 @@ impl Snapshot {
             eval,
             allocs: state.allocs_by_job(&key).cloned().collect(),
             deployment: state.latest_deployment(&key).cloned(),
-            nodes: nodes.of(state, job.as_deref()),
+            nodes: nodes.for_job(state, job.as_deref()),
             job,
             config,
             snapshot_index: state.index(),
@@ -91,25 +91,25 @@ pub(crate) struct NodeSets {
 
 impl NodeSets {
     /// Returns the ready nodes in the job's pool and datacenters.
-    pub(crate) fn of(&self, state: &State, job: Option<&Job>) -> Arc<NodeSet> {
+    pub(crate) fn for_job(&self, state: &State, job: Option<&Job>) -> Arc<NodeSet> {
         let Some(job) = job else { return Arc::default() };
         let index = state.table_index(Table::Nodes);
         let key = (job.node_pool.clone(), job.datacenters.clone());
         {
-            let mut known = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
-            if known.0 < index {
-                *known = (index, HashMap::new());
+            let mut cache = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
+            if cache.0 < index {
+                *cache = (index, HashMap::new());
             }
-            if known.0 == index
-                && let Some(set) = known.1.get(&key)
+            if cache.0 == index
+                && let Some(set) = cache.1.get(&key)
             {
                 return Arc::clone(set);
             }
         }
         let set = Arc::new(NodeSet::new(state.nodes(), &key.0, &key.1));
-        let mut known = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.0 == index {
-            known.1.insert(key, Arc::clone(&set));
+        let mut cache = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.0 == index {
+            cache.1.insert(key, Arc::clone(&set));
         }
         set
     }

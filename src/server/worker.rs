@@ -10,14 +10,14 @@ use stead_model::{
     Timestamp,
 };
 use stead_scheduler::{Outcome, schedule};
-use stead_state::{FirstPlan, Intent, Reply};
-use stead_sys::tasks::Stop;
+use stead_state::{FirstPlan, Operation, Reply};
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::mpsc;
 
 use super::error::ServerError;
 use super::leader::evals;
 use super::leader::evals::eval_broker::{Delivery, WaiterId};
-use super::scheduler_view::Snapshot;
+use super::scheduler_view::SchedulerView;
 use super::{Server, now, scheduler_config};
 
 /// Processes evaluations until `stop` is cancelled.
@@ -26,7 +26,7 @@ pub(crate) async fn run(
     id: WaiterId,
     mut deliveries: mpsc::Receiver<Delivery>,
     broker: mpsc::Sender<evals::runner::Event>,
-    stop: Stop,
+    stop: CancellationToken,
 ) {
     loop {
         if broker.send(evals::runner::Event::Dequeue(id)).await.is_err() {
@@ -39,9 +39,9 @@ pub(crate) async fn run(
             delivery = deliveries.recv() => delivery,
         };
         let Some(Delivery { eval, token }) = delivery else { return };
-        let answer = match process(&server, &eval).await {
+        let event = match process(&server, &eval).await {
             Ok(()) => evals::runner::Event::Ack(eval.id.clone(), token),
-            Err(error) if error.may_pass() => {
+            Err(error) if error.is_transient() => {
                 tracing::debug!(eval = %eval.id, job = %eval.job_id, %error, "postponing evaluation");
                 evals::runner::Event::Postpone(eval.id.clone(), token)
             }
@@ -50,7 +50,7 @@ pub(crate) async fn run(
                 evals::runner::Event::Nack(eval.id.clone(), token)
             }
         };
-        if broker.send(answer).await.is_err() {
+        if broker.send(event).await.is_err() {
             return;
         }
     }
@@ -74,7 +74,7 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
             return Ok(());
         };
         let job = state.job(&eval.job_key()).cloned();
-        let outcome = decide(server, &Snapshot(state), &current, job);
+        let outcome = decide(server, &SchedulerView(state), &current, job);
         match submit(server, &current, outcome).await? {
             None => return Ok(()),
             Some(result) => {
@@ -84,12 +84,12 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
             }
         }
     }
-    give_up(server, eval).await
+    fail_after_conflicts(server, eval).await
 }
 
 fn decide(
     server: &Server,
-    snapshot: &Snapshot,
+    snapshot: &SchedulerView,
     eval: &Evaluation,
     job: Option<Arc<Job>>,
 ) -> Outcome {
@@ -97,12 +97,12 @@ fn decide(
     let input = snapshot.input(eval, job, &config, &server.inner.node_sets);
     let start = stead_sys::clock::monotonic();
     let mut outcome = schedule(&input, stead_sys::ids::random_u64(), now());
-    stamp(&mut outcome, start.elapsed());
+    record_allocation_time(&mut outcome, start.elapsed());
     outcome
 }
 
 /// Sets each placement's allocation time to the mean over the evaluation.
-fn stamp(outcome: &mut Outcome, elapsed: Duration) {
+fn record_allocation_time(outcome: &mut Outcome, elapsed: Duration) {
     let placed =
         outcome.plan.node_allocation.values_mut().flatten().map(|alloc| &mut alloc.metrics);
     let all: Vec<_> = placed.chain(outcome.failed.values_mut()).collect();
@@ -119,19 +119,19 @@ async fn submit(
     eval: &Evaluation,
     outcome: Outcome,
 ) -> Result<Option<Arc<PlanResult>>, ServerError> {
-    let mut on_full = answered(eval, &outcome);
+    let mut on_full = resulting_evals(eval, &outcome);
     let Outcome { plan, follow_ups, .. } = outcome;
     if plan.is_no_op() {
         on_full.extend(follow_ups);
-        server.propose(Intent::UpsertEvals(on_full)).await?;
+        server.propose(Operation::UpsertEvals(on_full)).await?;
         return Ok(None);
     }
     if !follow_ups.is_empty() {
         // Commit the follow-up evaluations first, because the plan refers to them.
-        server.propose(Intent::UpsertEvals(follow_ups)).await?;
+        server.propose(Operation::UpsertEvals(follow_ups)).await?;
     }
     let preemption_evals = preemption_evals(&plan, eval);
-    let intent = Intent::ApplyPlan { plan: Box::new(plan), preemption_evals, on_full };
+    let intent = Operation::ApplyPlan { plan: Box::new(plan), preemption_evals, on_full };
     match server.propose(intent).await?.reply {
         Reply::Plan(result) if !result.is_full() => {
             tracing::debug!(eval = %eval.id, rejected = ?result.rejected_nodes, "plan was partially rejected");
@@ -170,14 +170,14 @@ fn preemption_evals(plan: &Plan, eval: &Evaluation) -> Vec<Evaluation> {
 
 /// Returns the evaluations to write once the plan is applied: this one as complete, and the blocked
 /// one if any.
-fn answered(eval: &Evaluation, outcome: &Outcome) -> Vec<Evaluation> {
+fn resulting_evals(eval: &Evaluation, outcome: &Outcome) -> Vec<Evaluation> {
     // An evaluation that stays blocked is written only once, in its blocked state.
-    let waits_on = outcome.blocked.as_ref().is_some_and(|blocked| blocked.id == eval.id);
-    let done = (!waits_on).then(|| settled(eval, outcome, now()));
+    let stays_blocked = outcome.blocked.as_ref().is_some_and(|blocked| blocked.id == eval.id);
+    let done = (!stays_blocked).then(|| completed(eval, outcome, now()));
     outcome.blocked.iter().cloned().chain(done).collect()
 }
 
-fn settled(eval: &Evaluation, outcome: &Outcome, now: Timestamp) -> Evaluation {
+fn completed(eval: &Evaluation, outcome: &Outcome, now: Timestamp) -> Evaluation {
     let blocked = outcome.blocked.as_ref().map(|blocked| blocked.id.clone());
     Evaluation {
         status: EvalStatus::Complete,
@@ -199,7 +199,7 @@ fn settled(eval: &Evaluation, outcome: &Outcome, now: Timestamp) -> Evaluation {
 
 /// Fails the evaluation after too many conflicts, and creates a blocked one that retries after a
 /// minute.
-async fn give_up(server: &Server, eval: &Evaluation) -> Result<(), ServerError> {
+async fn fail_after_conflicts(server: &Server, eval: &Evaluation) -> Result<(), ServerError> {
     let now = now();
     let blocked = Evaluation {
         id: EvalId::from(stead_sys::ids::uuid()),
@@ -219,7 +219,7 @@ async fn give_up(server: &Server, eval: &Evaluation) -> Result<(), ServerError> 
         modify_time: now,
         ..eval.clone()
     };
-    server.propose(Intent::UpsertEvals(vec![blocked, failed])).await.map(drop)
+    server.propose(Operation::UpsertEvals(vec![blocked, failed])).await.map(drop)
 }
 
 impl Server {
@@ -228,16 +228,17 @@ impl Server {
     /// Returns `None` if the job already has state, or if the outcome needs follow-ups or
     /// preemption. A worker then processes the evaluation.
     pub(crate) fn plan_ahead(&self, job: &Arc<Job>, eval: &Evaluation) -> Option<FirstPlan> {
-        let snapshot = Snapshot(self.state());
+        let snapshot = SchedulerView(self.state());
         let is_paused = scheduler_config(&snapshot.0).pause_eval_broker;
-        if !self.is_leading() || is_paused || snapshot.knows(&job.key()) {
+        if !self.is_leading() || is_paused || snapshot.has_job(&job.key()) {
             return None;
         }
         let outcome = decide(self, &snapshot, eval, Some(Arc::clone(job)));
-        let is_all = outcome.follow_ups.is_empty() && outcome.plan.node_preemptions.is_empty();
-        let evals = answered(eval, &outcome);
+        let is_self_contained =
+            outcome.follow_ups.is_empty() && outcome.plan.node_preemptions.is_empty();
+        let evals = resulting_evals(eval, &outcome);
         let plan = Plan { all_at_once: true, job: None, annotations: None, ..outcome.plan };
-        is_all.then_some(FirstPlan { plan, evals })
+        is_self_contained.then_some(FirstPlan { plan, evals })
     }
 
     /// Waits for a state snapshot at or after `index`.

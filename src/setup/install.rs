@@ -12,13 +12,14 @@ use stead_sys::fs::write_atomic;
 use stead_sys::remove_tree;
 
 use super::plan::{
-    BINARY, CONFIG, CONFIG_DIR, DATA, DROP_INS, Found, Goal, PACKAGED, PACKAGED_UNIT, Step, UNIT,
+    BINARY, CONFIG, CONFIG_DIR, DATA, DROP_INS, Goal, InstalledState, PACKAGED, PACKAGED_UNIT,
+    Step, UNIT,
 };
 use crate::agent;
 
 /// Reads the current installation state. Fails if the host does not run systemd, or this binary
 /// belongs to the Debian package.
-pub fn look(goal: &Goal) -> anyhow::Result<Found> {
+pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {
     ensure!(
         // sd_booted(3)
         Path::new("/run/systemd/system").is_dir(),
@@ -33,12 +34,12 @@ pub fn look(goal: &Goal) -> anyhow::Result<Found> {
     let installed = fs::read(BINARY).ok();
     let text_of = |path: &'static str| Some((path, fs::read_to_string(path).ok()?));
     let config = fs::read_to_string(CONFIG).ok();
-    Ok(Found {
+    Ok(InstalledState {
         same_binary: installed.is_some() && installed == fs::read(&own).ok(),
         any_binary: installed.is_some(),
         unit: fs::read_to_string(UNIT).ok(),
         drop_ins: DROP_INS.iter().filter_map(|(path, _)| text_of(path)).collect(),
-        flaw: config.as_ref().and_then(|_| flaw()),
+        flaw: config.as_ref().and_then(|_| config_error()),
         config,
         is_packaged: Path::new(PACKAGED_UNIT).exists(),
         enabled: systemctl(&["is-enabled", "--quiet", "stead"]).is_ok(),
@@ -52,16 +53,16 @@ pub fn look(goal: &Goal) -> anyhow::Result<Found> {
     })
 }
 
-fn flaw() -> Option<String> {
+fn config_error() -> Option<String> {
     let options = agent::Options { config: vec![CONFIG_DIR.into()], ..agent::Options::default() };
     match agent::check(&options) {
-        Ok(checked) => checked.obstacles.into_iter().next(),
+        Ok(report) => report.obstacles.into_iter().next(),
         Err(error) => Some(format!("{error:#}")),
     }
 }
 
 /// Executes one step.
-pub fn carry_out(step: &Step) -> anyhow::Result<()> {
+pub fn execute(step: &Step) -> anyhow::Result<()> {
     match step {
         Step::Copy(to) => {
             let own = own_binary()?;
@@ -70,9 +71,8 @@ pub fn carry_out(step: &Step) -> anyhow::Result<()> {
         }
         Step::Write { path, text, mode } => write(path, text.as_bytes(), *mode),
         Step::Systemctl(arguments) => systemctl(arguments),
-        Step::EndTasks => {
-            run(BINARY, &["agent", "-config", CONFIG_DIR, "-end-tasks"]).context("failed to stop the tasks")
-        }
+        Step::EndTasks => run(BINARY, &["agent", "-config", CONFIG_DIR, "-end-tasks"])
+            .context("failed to stop the tasks"),
         Step::Delete(path) => {
             let path = Path::new(path);
             let is_tree = path.is_dir() && !path.is_symlink();
@@ -109,22 +109,22 @@ fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
-    let line = format!("{program} {}", arguments.join(" "));
-    let done = command(program).args(arguments).output().with_context(|| line.clone())?;
-    if done.status.success() {
+    let command_line = format!("{program} {}", arguments.join(" "));
+    let output = command(program).args(arguments).output().with_context(|| command_line.clone())?;
+    if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&done.stderr);
-    let more = if arguments.iter().any(|word| matches!(*word, "start" | "restart")) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let hint = if arguments.iter().any(|word| matches!(*word, "start" | "restart")) {
         "\nhint: see the agent's log with `journalctl -u stead -e`"
     } else {
         ""
     };
-    bail!("`{line}` failed: {} ({}){more}", said.trim(), done.status)
+    bail!("`{command_line}` failed: {} ({}){hint}", stderr.trim(), output.status)
 }
 
 /// Returns the local address that this host uses to reach `server`.
-pub fn address_towards(server: &str) -> anyhow::Result<IpAddr> {
+pub fn local_address_for(server: &str) -> anyhow::Result<IpAddr> {
     // Connecting a UDP socket only looks up the route. No packet is sent.
     let any = |server: SocketAddr| {
         let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
@@ -133,6 +133,7 @@ pub fn address_towards(server: &str) -> anyhow::Result<IpAddr> {
     };
     let found = server.to_socket_addrs().or_else(|_| (server, 4647).to_socket_addrs());
     let mut found = found.with_context(|| format!("failed to resolve {server}"))?;
-    let server = found.next().with_context(|| format!("{server} did not resolve to any address"))?;
+    let server =
+        found.next().with_context(|| format!("{server} did not resolve to any address"))?;
     Ok(any(server).with_context(|| format!("failed to find a route to {server}"))?.ip())
 }

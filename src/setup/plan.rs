@@ -59,21 +59,21 @@ pub struct Join {
 }
 
 /// Mode of the configuration file, which may contain tokens and registry credentials.
-const MODE: u32 = 0o640;
+const CONFIG_MODE: u32 = 0o640;
 
 impl Join {
     /// Returns the steps that write the configuration and the token file.
-    fn written(&self, config: Cow<'static, str>) -> [Step; 2] {
+    fn write_steps(&self, config: Cow<'static, str>) -> [Step; 2] {
         let text = Cow::Owned(self.token.clone());
         [
-            Step::Write { path: CONFIG, text: config, mode: MODE },
+            Step::Write { path: CONFIG, text: config, mode: CONFIG_MODE },
             Step::Write { path: TOKEN, text, mode: 0o600 },
         ]
     }
 
     /// Whether `config` is an unedited join configuration for a different server address, and so
     /// may be replaced. A server that has already joined never switches clusters.
-    fn is_moved(&self, config: &str, has_joined: bool) -> bool {
+    fn is_retargeted(&self, config: &str, has_joined: bool) -> bool {
         let named =
             config.split_once("retry_join = [\"").and_then(|(_, rest)| rest.split_once('"'));
         let before = named.map(|(server, _)| Self { server: server.to_owned(), ..self.clone() });
@@ -108,7 +108,7 @@ impl Join {
 /// Current state of the installation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the fields are independent facts")]
-pub struct Found {
+pub struct InstalledState {
     /// Whether the installed binary is identical to the running one.
     pub same_binary: bool,
     /// Whether a binary is installed.
@@ -173,12 +173,14 @@ impl fmt::Display for Step {
 
 /// Returns the steps that reach `goal`, which are empty if it is already met, or the reason why it
 /// cannot be reached.
-pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
+pub fn steps(found: &InstalledState, goal: &Goal) -> Result<Vec<Step>, String> {
     // If both are installed, the unit from `setup` shadows the package's unit, so removing it is
     // allowed.
     if found.is_packaged && (matches!(goal, Goal::Installed(_)) || found.unit.is_none()) {
-        return Err("stead is installed as a package\nhint: upgrade or remove it with `apt` or `dpkg`"
-            .to_owned());
+        return Err(
+            "stead is installed as a package\nhint: upgrade or remove it with `apt` or `dpkg`"
+                .to_owned(),
+        );
     }
     let mut steps = Vec::new();
     let join = match goal {
@@ -187,8 +189,8 @@ pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
     };
     let config = join.map_or(Cow::Borrowed(CONFIG_TEXT), |join| join.config().into());
     match (&found.config, join) {
-        (Some(other), Some(join)) if join.is_moved(other, found.has_joined) => {
-            steps.extend(join.written(config));
+        (Some(other), Some(join)) if join.is_retargeted(other, found.has_joined) => {
+            steps.extend(join.write_steps(config));
         }
         (Some(other), Some(join)) if *other != config => {
             return Err(format!(
@@ -197,10 +199,12 @@ pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
             ));
         }
         // The previous token may have expired, or the server may now belong to another cluster.
-        (Some(_), Some(join)) if !found.is_member => steps.push(join.written(config)[1].clone()),
+        (Some(_), Some(join)) if !found.is_member => {
+            steps.push(join.write_steps(config)[1].clone());
+        }
         (Some(_), _) => {}
-        (None, Some(join)) => steps.extend(join.written(config)),
-        (None, None) => steps.push(Step::Write { path: CONFIG, text: config, mode: MODE }),
+        (None, Some(join)) => steps.extend(join.write_steps(config)),
+        (None, None) => steps.push(Step::Write { path: CONFIG, text: config, mode: CONFIG_MODE }),
     }
     install(found, &mut steps);
     match &found.flaw {
@@ -213,12 +217,12 @@ pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
 
 /// Appends the missing installation steps. A running agent is restarted if anything changed; its
 /// tasks keep running.
-fn install(found: &Found, steps: &mut Vec<Step>) {
+fn install(found: &InstalledState, steps: &mut Vec<Step>) {
     if !found.same_binary {
         steps.push(Step::Copy(BINARY));
     }
     for (path, text) in DROP_INS {
-        if found.drop_ins.get(path).is_none_or(|there| there != text) {
+        if found.drop_ins.get(path).is_none_or(|installed| installed != text) {
             steps.push(Step::Write { path, text: text.into(), mode: 0o644 });
         }
     }
@@ -236,7 +240,7 @@ fn install(found: &Found, steps: &mut Vec<Step>) {
     }
 }
 
-fn remove(found: &Found, purge: bool) -> Vec<Step> {
+fn remove(found: &InstalledState, purge: bool) -> Vec<Step> {
     let mut steps = Vec::new();
     // A crash-looping service is not active, but systemd would still restart it.
     if found.active || found.unit.is_some() {
@@ -269,8 +273,8 @@ fn remove(found: &Found, purge: bool) -> Vec<Step> {
 mod tests {
     use super::*;
 
-    fn installed() -> Found {
-        Found {
+    fn installed() -> InstalledState {
+        InstalledState {
             same_binary: true,
             any_binary: true,
             drop_ins: DROP_INS.map(|(path, text)| (path, text.to_owned())).into(),
@@ -286,18 +290,18 @@ mod tests {
         }
     }
 
-    fn alone(found: &Found) -> Vec<Step> {
+    fn standalone_steps(found: &InstalledState) -> Vec<Step> {
         steps(found, &Goal::Installed(None)).unwrap()
     }
 
     #[test]
-    fn what_is_installed_needs_nothing() {
-        assert_eq!(alone(&installed()), []);
-        assert_eq!(remove(&Found::default(), true), []);
+    fn a_goal_that_is_met_needs_no_steps() {
+        assert_eq!(standalone_steps(&installed()), []);
+        assert_eq!(remove(&InstalledState::default(), true), []);
     }
 
     #[test]
-    fn a_box_that_joins_says_where_and_shows_its_token_to_nobody() {
+    fn joining_writes_the_server_address_and_a_private_token_file() {
         let join = Join {
             server: "10.0.0.1".to_owned(),
             token: "abc".to_owned(),
@@ -305,7 +309,7 @@ mod tests {
             is_client: true,
         };
         let goal = Goal::Installed(Some(join.clone()));
-        let first = steps(&Found::default(), &goal).unwrap();
+        let first = steps(&InstalledState::default(), &goal).unwrap();
         let shown: Vec<String> = first.iter().take(2).map(Step::to_string).collect();
         let writes = [
             "write /etc/stead/stead.hcl (mode 0640)",
@@ -317,9 +321,9 @@ mod tests {
         assert!(
             config.contains("enabled = true\n\n  server_join {\n    retry_join = [\"10.0.0.1\"]")
         );
-        let joined = Found { config: Some(config), ..installed() };
+        let joined = InstalledState { config: Some(config), ..installed() };
         assert_eq!(steps(&joined, &goal).unwrap(), [], "joining is idempotent");
-        let refused = Found { is_member: false, ..joined.clone() };
+        let refused = InstalledState { is_member: false, ..joined.clone() };
         let again: Vec<String> =
             steps(&refused, &goal).unwrap().iter().map(Step::to_string).collect();
         assert_eq!(again, [writes[1], "systemctl restart stead"]);
@@ -332,9 +336,9 @@ mod tests {
         let server = Join { own_address, ..join.clone() };
         let wrong = Join { server: "10.0.0.7".to_owned(), ..server.clone() }.config();
         let (config, server) = (Some(wrong), Goal::Installed(Some(server)));
-        let failed = Found { config, has_joined: false, is_member: false, ..installed() };
+        let failed = InstalledState { config, has_joined: false, is_member: false, ..installed() };
         assert_eq!(steps(&failed, &server).unwrap().len(), 3, "a wrong address can be corrected");
-        assert!(steps(&Found { has_joined: true, ..failed }, &server).is_err());
+        assert!(steps(&InstalledState { has_joined: true, ..failed }, &server).is_err());
         let config = Join { own_address, is_client: false, ..join }.config();
         assert!(
             config.contains("bind_addr = \"10.0.0.2\"\n")
@@ -344,8 +348,9 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_machine_gets_everything_in_an_order_that_works() {
-        let steps: Vec<String> = alone(&Found::default()).iter().map(Step::to_string).collect();
+    fn a_fresh_host_gets_all_steps_in_order() {
+        let steps: Vec<String> =
+            standalone_steps(&InstalledState::default()).iter().map(Step::to_string).collect();
         assert_eq!(
             steps,
             [
@@ -362,26 +367,29 @@ mod tests {
     }
 
     #[test]
-    fn a_new_binary_is_an_upgrade_and_the_owners_settings_stay() {
-        let found = Found { same_binary: false, ..installed() };
+    fn an_upgrade_keeps_the_configuration() {
+        let found = InstalledState { same_binary: false, ..installed() };
         let restart = Step::Systemctl(&["restart", "stead"]);
-        assert_eq!(alone(&found), [Step::Copy(BINARY), restart]);
+        assert_eq!(standalone_steps(&found), [Step::Copy(BINARY), restart]);
     }
 
     #[test]
-    fn an_agent_that_runs_is_not_given_up_for_one_that_would_not() {
-        let found = Found { flaw: Some("a.hcl:1:9".to_owned()), ..installed() };
-        assert_eq!(alone(&found), []);
-        let found = Found { same_binary: false, ..found };
+    fn an_upgrade_is_rejected_if_the_new_agent_would_not_start() {
+        let found = InstalledState { flaw: Some("a.hcl:1:9".to_owned()), ..installed() };
+        assert_eq!(standalone_steps(&found), []);
+        let found = InstalledState { same_binary: false, ..found };
         assert!(steps(&found, &Goal::Installed(None)).unwrap_err().contains("a.hcl:1:9"));
         let stop = Step::Systemctl(&["stop", "stead"]);
-        assert_eq!(steps(&Found { active: false, ..found }, &Goal::Removed).unwrap()[0], stop);
+        assert_eq!(
+            steps(&InstalledState { active: false, ..found }, &Goal::Removed).unwrap()[0],
+            stop
+        );
     }
 
     #[test]
-    fn what_a_package_installed_is_left_to_it() {
-        let both = Found { is_packaged: true, ..installed() };
-        let package = Found { unit: None, any_binary: false, ..both.clone() };
+    fn a_packaged_installation_is_left_alone() {
+        let both = InstalledState { is_packaged: true, ..installed() };
+        let package = InstalledState { unit: None, any_binary: false, ..both.clone() };
         for goal in [Goal::Installed(None), Goal::Removed, Goal::Purged] {
             assert!(steps(&package, &goal).unwrap_err().contains("as a package"));
         }
@@ -389,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_end_while_there_is_still_something_that_can_end_them() {
+    fn tasks_are_stopped_before_the_binary_is_deleted() {
         let steps = remove(&installed(), false);
         let at = |step: &Step| steps.iter().position(|s| s == step);
         let end = at(&Step::EndTasks).unwrap();

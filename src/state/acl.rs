@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use sha2::Digest as _;
 use stead_model::acl::{
-    ANONYMOUS, Access, AclPolicy, AclRole, AclToken, Denied, Own, RoleLink, TokenType,
+    ANONYMOUS, Acl, AclPolicy, AclRole, AclToken, Denied, RoleLink, TokenType, WorkloadScope,
 };
 use stead_model::{Index, Timestamp};
 
@@ -125,37 +125,37 @@ impl State {
     /// Returns the token's policies, including those of its roles.
     pub fn policies_of(&self, token: &AclToken) -> Vec<Arc<AclPolicy>> {
         let roles = self.roles_of(token);
-        let of_roles = roles.iter().flat_map(|role| &role.policies).map(|link| &link.name);
-        let mut names: Vec<&String> = token.policies.iter().chain(of_roles).collect();
+        let role_policies = roles.iter().flat_map(|role| &role.policies).map(|link| &link.name);
+        let mut names: Vec<&String> = token.policies.iter().chain(role_policies).collect();
         names.sort();
         names.dedup();
         names.into_iter().filter_map(|name| self.acl_policy(name).cloned()).collect()
     }
 
     /// Resolves a secret ID to its ACL. Without a secret, returns the anonymous policy's ACL.
-    pub fn access(&self, secret: Option<&str>, now: Timestamp) -> Result<Access, Denied> {
+    pub fn access(&self, secret: Option<&str>, now: Timestamp) -> Result<Acl, Denied> {
         let Some(secret) = secret else {
             let policies = self.acl_policy(ANONYMOUS).cloned().into_iter().collect();
-            return Ok(Access::Limited { policies, own: None });
+            return Ok(Acl::Limited { policies, own: None });
         };
         let token = self.acl_token_of(secret);
         let token = token.ok_or_else(|| Denied("no token has that secret ID".to_owned()))?;
         if token.is_over(now) {
-            let ended = token.expiration_time.rfc3339();
-            return Err(Denied(format!("token {} expired at {ended}", token.accessor_id)));
+            let expiry = token.expiration_time.rfc3339();
+            return Err(Denied(format!("token {} expired at {expiry}", token.accessor_id)));
         }
         Ok(match token.kind {
-            TokenType::Management => Access::Everything,
-            TokenType::Client => Access::Limited { policies: self.policies_of(token), own: None },
+            TokenType::Management => Acl::Everything,
+            TokenType::Client => Acl::Limited { policies: self.policies_of(token), own: None },
         })
     }
 
     /// Returns the ACL of a task's workload identity. `names` is the job, group and task name.
-    pub fn access_of_task(&self, own: Own, names: [&str; 3]) -> Access {
-        let is_meant = |policy: &&Arc<AclPolicy>| {
+    pub fn access_of_task(&self, own: WorkloadScope, names: [&str; 3]) -> Acl {
+        let applies_to_task = |policy: &&Arc<AclPolicy>| {
             policy.job_acl.as_ref().is_some_and(|tasks| tasks.has(&own.namespace, names))
         };
-        let policies = self.acl_policies().filter(is_meant).cloned().collect();
-        Access::Limited { policies, own: Some(Arc::new(own)) }
+        let policies = self.acl_policies().filter(applies_to_task).cloned().collect();
+        Acl::Limited { policies, own: Some(Arc::new(own)) }
     }
 }

@@ -23,7 +23,7 @@ use stead_model::{
     VariableLock, VariableMetadata,
 };
 
-use super::restore::Restoration;
+use super::restore::RestoreStep;
 
 /// A log entry: an operation and the time at which it was proposed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub struct Command {
     /// Time of the proposal, by the proposer's clock.
     pub time: Timestamp,
     /// The operation to apply.
-    pub intent: Intent,
+    pub intent: Operation,
 }
 
 impl Command {
@@ -40,41 +40,41 @@ impl Command {
     #[must_use]
     pub fn detached(mut self) -> Self {
         match &mut self.intent {
-            Intent::ApplyPlan { plan, .. } => detach_plan(plan),
-            Intent::UpdateAllocsFromClient { allocs, .. } => allocs.iter_mut().for_each(detach),
-            Intent::RegisterJob { first_plan: Some(first), .. } => detach_plan(&mut first.plan),
-            Intent::Noop
-            | Intent::RegisterJob { first_plan: None, .. }
-            | Intent::DeregisterJob { .. }
-            | Intent::SetJobStability { .. }
-            | Intent::TagJobVersion { .. }
-            | Intent::ScaleJob { .. }
-            | Intent::UpsertEvals(_)
-            | Intent::Collect { .. }
-            | Intent::UpdateDesiredTransitions { .. }
-            | Intent::DeleteService { .. }
-            | Intent::RegisterNode(_)
-            | Intent::DeregisterNodes(_)
-            | Intent::UpdateNodeStatus { .. }
-            | Intent::UpdateNodeDrain { .. }
-            | Intent::UpdateNodeEligibility { .. }
-            | Intent::UpdateDeployment { .. }
-            | Intent::PromoteDeployment { .. }
-            | Intent::UpdateDeploymentAllocHealth { .. }
-            | Intent::UpsertDeployment(_)
-            | Intent::ReconcileSummaries
-            | Intent::PutRow { .. }
-            | Intent::DeleteRow { .. }
-            | Intent::SetClusterId(_)
-            | Intent::RotateRootKey { .. }
-            | Intent::ActivateRootKey(_)
-            | Intent::RemoveRootKey(_)
-            | Intent::PutVariable { .. }
-            | Intent::DeleteVariable { .. }
-            | Intent::LockVariable { .. }
-            | Intent::SealAgain(_)
-            | Intent::Acl(_)
-            | Intent::Restore(_) => {}
+            Operation::ApplyPlan { plan, .. } => detach_plan(plan),
+            Operation::UpdateAllocsFromClient { allocs, .. } => allocs.iter_mut().for_each(detach),
+            Operation::RegisterJob { first_plan: Some(first), .. } => detach_plan(&mut first.plan),
+            Operation::Noop
+            | Operation::RegisterJob { first_plan: None, .. }
+            | Operation::DeregisterJob { .. }
+            | Operation::SetJobStability { .. }
+            | Operation::TagJobVersion { .. }
+            | Operation::ScaleJob { .. }
+            | Operation::UpsertEvals(_)
+            | Operation::Collect { .. }
+            | Operation::UpdateDesiredTransitions { .. }
+            | Operation::DeleteService { .. }
+            | Operation::RegisterNode(_)
+            | Operation::DeregisterNodes(_)
+            | Operation::UpdateNodeStatus { .. }
+            | Operation::UpdateNodeDrain { .. }
+            | Operation::UpdateNodeEligibility { .. }
+            | Operation::UpdateDeployment { .. }
+            | Operation::PromoteDeployment { .. }
+            | Operation::UpdateDeploymentAllocHealth { .. }
+            | Operation::UpsertDeployment(_)
+            | Operation::ReconcileSummaries
+            | Operation::PutRow { .. }
+            | Operation::DeleteRow { .. }
+            | Operation::SetClusterId(_)
+            | Operation::RotateRootKey { .. }
+            | Operation::ActivateRootKey(_)
+            | Operation::RemoveRootKey(_)
+            | Operation::PutVariable { .. }
+            | Operation::DeleteVariable { .. }
+            | Operation::LockVariable { .. }
+            | Operation::SealAgain(_)
+            | Operation::Acl(_)
+            | Operation::Restore(_) => {}
         }
         self
     }
@@ -101,7 +101,7 @@ fn detach_plan(plan: &mut Plan) {
 
 /// A change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Intent {
+pub enum Operation {
     /// Changes nothing. Used as a new leader's first entry and as a barrier.
     Noop,
     /// Registers a job. Creates a new version if its specification has changed.
@@ -343,14 +343,14 @@ pub enum Intent {
         operation: LockOperation,
     },
     /// Stores variables re-encrypted with the active root key. Readers see no change.
-    SealAgain(Vec<SealedAgain>),
+    SealAgain(Vec<RekeyedVariable>),
     /// Changes ACL policies, roles or tokens.
     Acl(AclChange),
     /// One step of a snapshot restore.
-    Restore(Restoration),
+    Restore(RestoreStep),
 }
 
-impl Intent {
+impl Operation {
     /// Whether the operation adds new data, and is therefore rejected when the disk is nearly full.
     /// Stops, deletions and status updates are always allowed.
     pub fn adds(&self) -> bool {
@@ -361,7 +361,7 @@ impl Intent {
         matches!(
             self,
             Self::RegisterJob { .. }
-                | Self::Restore(Restoration::Begin { .. })
+                | Self::Restore(RestoreStep::Begin { .. })
                 | Self::PutVariable { .. }
         )
     }
@@ -414,7 +414,7 @@ pub enum LockOperation {
 
 /// A variable re-encrypted with the active root key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct SealedAgain {
+pub struct RekeyedVariable {
     /// The variable.
     pub key: VariableKey,
     /// The variable's modify index when it was decrypted. The entry is skipped if it has changed
@@ -488,12 +488,12 @@ pub enum Reply {
     /// A variable or its lock was written. Contains the resulting metadata.
     Variable(Box<VariableMetadata>),
     /// The command was rejected and changed nothing. The error is the same on every replica.
-    Refused(Refusal),
+    Refused(ApplyError),
 }
 
 /// Reason a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum ApplyError {
     /// The object does not exist. The message is Nomad's where clients match on it.
     NotFound(String),
     /// The object is not in the expected state.

@@ -9,12 +9,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension as _, Transaction, params};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::key::{RowKey, Table};
 use super::row::RowError;
@@ -81,14 +80,14 @@ pub enum DiskError {
 
 impl DiskError {
     /// Classifies the error for the caller.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NewerFormat { .. } => Kind::Invalid,
+            Self::NewerFormat { .. } => ErrorKind::Invalid,
             Self::Create { .. }
             | Self::Sync { .. }
             | Self::Read { .. }
             | Self::Write { .. }
-            | Self::Row(_) => Kind::Internal,
+            | Self::Row(_) => ErrorKind::Internal,
         }
     }
 }
@@ -253,7 +252,7 @@ impl Disk {
         let mut log = self.path.clone().into_os_string();
         log.push("-wal");
         match File::open(&log).and_then(|log| log.sync_data()) {
-            Err(source) if source.kind() != ErrorKind::NotFound => {
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
                 Err(DiskError::Sync { path: log.into(), source })
             }
             Ok(()) | Err(_) => Ok(()),
@@ -333,7 +332,7 @@ mod tests {
     fn changed_rows_are_enough_to_read_the_state_back() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
-        let (mut state, mut most) = (State::new(), 0);
+        let (mut state, mut max_allocs) = (State::new(), 0);
         for chunk in random_log(900).chunks(60) {
             let (mut disk, loaded) = Disk::open(&path).unwrap();
             assert_eq!(texts(&loaded.state), texts(&state));
@@ -342,12 +341,12 @@ mod tests {
                 assert_eq!(loaded.state.table_index(table), state.table_index(table), "{table:?}");
             }
             let rows = apply_all(&mut state, chunk);
-            most = most.max(state.allocs().count());
+            max_allocs = max_allocs.max(state.allocs().count());
             disk.save(&state, &rows, &[("note", state.index().to_string())]).unwrap();
         }
         let (mut disk, loaded) = Disk::open(&path).unwrap();
         assert_eq!(loaded.meta["note"], "900");
-        assert!(most > 3, "{most}");
+        assert!(max_allocs > 3, "{max_allocs}");
         let mut other = State::new();
         apply_all(&mut other, &random_log(40));
         disk.replace(&other, &[]).unwrap();
@@ -368,11 +367,14 @@ mod tests {
         disk.connection.execute("UPDATE meta SET value = '2' WHERE key = 'format'", []).unwrap();
         drop(disk);
         let error = Disk::open(&path).unwrap_err();
-        assert!(error.to_string().contains("has format 2, but this binary supports up to 1"), "{error}");
+        assert!(
+            error.to_string().contains("has format 2, but this binary supports up to 1"),
+            "{error}"
+        );
     }
 
     #[test]
-    fn a_spoilt_row_is_named() {
+    fn error_names_the_corrupt_row() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         let (disk, _) = Disk::open(&path).unwrap();

@@ -103,8 +103,8 @@ pub struct StateEvent {
 
 impl StateEvent {
     /// Returns the event for a change, or `None` if such changes are not published.
-    pub(crate) fn of(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
-        let told = match (&change.object, &change.row) {
+    pub(crate) fn from_change(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
+        let is_published = match (&change.object, &change.row) {
             (Object::Row(_), RowKey::Row(super::command::RowTable::NodePools, _)) => true,
             (Object::Row(_) | Object::None, _) => false,
             // Nomad publishes no events for deleted evaluations, allocations and deployments.
@@ -128,7 +128,7 @@ impl StateEvent {
             (_, _) => kind,
         };
         let is_removed = change.is_removed;
-        told.then(|| Self { kind, index, object: change.object.clone(), is_removed })
+        is_published.then(|| Self { kind, index, object: change.object.clone(), is_removed })
     }
 
     /// Returns the event's topic.

@@ -9,15 +9,15 @@ use imbl::OrdSet;
 
 /// A persistent multimap. Clones share structure.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Grouped<K: Ord + Clone + Hash, V: Ord + Clone + Hash>(OrdSet<(K, V)>);
+pub(crate) struct MultiIndex<K: Ord + Clone + Hash, V: Ord + Clone + Hash>(OrdSet<(K, V)>);
 
-impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash> Default for Grouped<K, V> {
+impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash> Default for MultiIndex<K, V> {
     fn default() -> Self {
         Self(OrdSet::new())
     }
 }
 
-impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash + Default> Grouped<K, V> {
+impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash + Default> MultiIndex<K, V> {
     pub(crate) fn insert(&mut self, key: K, value: V) {
         self.0.insert((key, value));
     }
@@ -27,7 +27,7 @@ impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash + Default> Grouped<K, V> {
     }
 
     /// Returns the values of `key` in order. `V::default()` must be the smallest value.
-    pub(crate) fn of<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
+    pub(crate) fn get<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
         let key = key.clone();
         let from = (key.clone(), V::default());
         self.0.range(from..).take_while(move |(other, _)| *other == key).map(|(_, value)| value)

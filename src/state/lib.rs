@@ -43,10 +43,10 @@ mod variables;
 pub mod watch;
 
 pub use apply::{Applied, apply};
-pub use command::{AclChange, Command, FirstPlan, Intent, Refusal, Reply, RowTable};
+pub use command::{AclChange, ApplyError, Command, FirstPlan, Operation, Reply, RowTable};
 pub use event::{Change, Object, StateEvent};
 pub use key::{RowKey, Table, VersionKey};
-pub use restore::Restoration;
+pub use restore::RestoreStep;
 pub use row::{Row, RowError};
 pub use tables::State;
 pub use watch::{EventBatch, Topic, Watch};

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use stead_model::job::{JobSubmission, JobSummary};
-use stead_model::usage::NodeUse;
+use stead_model::usage::NodeUsage;
 use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, Node,
     NodeId, ServiceKey, Timestamp,
@@ -39,7 +39,7 @@ impl State {
 
     /// Whether a snapshot restore is in progress.
     pub fn is_restoring(&self) -> bool {
-        !self.restoration.is_empty()
+        !self.restore_chunks.is_empty()
     }
 
     /// Returns a job's current version.
@@ -55,7 +55,7 @@ impl State {
     /// Returns the jobs launched or dispatched from `parent`.
     pub fn children<'a>(&'a self, parent: &JobKey) -> impl Iterator<Item = &'a Arc<Job>> + use<'a> {
         let namespace = Arc::clone(&parent.namespace);
-        self.children.of(parent).filter_map(move |id| {
+        self.children.get(parent).filter_map(move |id| {
             self.jobs.get(&JobKey::new(Arc::clone(&namespace), Arc::clone(id)))
         })
     }
@@ -125,7 +125,7 @@ impl State {
         &'a self,
         key: &JobKey,
     ) -> impl Iterator<Item = &'a Arc<Evaluation>> + use<'a> {
-        self.evals_of_job.of(key).filter_map(|id| self.evals.get(id))
+        self.evals_of_job.get(key).filter_map(|id| self.evals.get(id))
     }
 
     /// Returns an allocation by ID.
@@ -154,7 +154,7 @@ impl State {
         &'a self,
         key: &JobKey,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_of_job.of(key).filter_map(|id| self.allocs.get(id))
+        self.allocs_of_job.get(key).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns the allocations that an evaluation placed.
@@ -162,7 +162,7 @@ impl State {
         &'a self,
         id: &EvalId,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_of_eval.of(id).filter_map(|id| self.allocs.get(id))
+        self.allocs_of_eval.get(id).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns the allocations of a deployment.
@@ -170,7 +170,7 @@ impl State {
         &'a self,
         id: &DeploymentId,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_of_deployment.of(id).filter_map(|id| self.allocs.get(id))
+        self.allocs_of_deployment.get(id).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns the allocations that register a service.
@@ -178,7 +178,7 @@ impl State {
         &'a self,
         key: &ServiceKey,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_of_service.of(key).filter_map(|id| self.allocs.get(id))
+        self.allocs_of_service.get(key).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns each service paired with each allocation that registers it, sorted by namespace and
@@ -192,7 +192,7 @@ impl State {
         &'a self,
         id: &NodeId,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_of_node.of(id).filter_map(|id| self.allocs.get(id))
+        self.allocs_of_node.get(id).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns the non-terminal allocations of a node, without scanning terminal ones.
@@ -200,12 +200,12 @@ impl State {
         &'a self,
         id: &NodeId,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.live_of_node.of(id).filter_map(|id| self.allocs.get(id))
+        self.live_of_node.get(id).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns the resources used on a node by allocations that are not client-terminal. The sum is
     /// maintained incrementally.
-    pub fn node_use(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+    pub fn node_use(&self, id: &NodeId) -> Cow<'_, NodeUsage> {
         self.node_use.get(id).map(|usage| Cow::Borrowed(&**usage)).unwrap_or_default()
     }
 
@@ -214,7 +214,7 @@ impl State {
         &'a self,
         key: &JobKey,
     ) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.live_of_job.of(key).filter_map(|id| self.allocs.get(id))
+        self.live_of_job.get(key).filter_map(|id| self.allocs.get(id))
     }
 
     /// Returns a deployment by ID.
@@ -243,7 +243,7 @@ impl State {
         &'a self,
         key: &JobKey,
     ) -> impl Iterator<Item = &'a Arc<Deployment>> + use<'a> {
-        self.deployments_of_job.of(key).filter_map(|id| self.deployments.get(id))
+        self.deployments_of_job.get(key).filter_map(|id| self.deployments.get(id))
     }
 
     /// Returns a job's most recent deployment.

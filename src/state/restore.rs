@@ -15,7 +15,7 @@ use stead_model::{Index, StoredRow};
 
 /// One step of a restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Restoration {
+pub enum RestoreStep {
     /// Starts a restore, discarding the chunks of any unfinished one.
     Begin {
         /// Unique ID of this restore.
@@ -25,7 +25,7 @@ pub enum Restoration {
         index: Index,
     },
     /// A chunk of the snapshot's rows.
-    Rows(Part),
+    Rows(RestoreChunk),
     /// Replaces the state with the received chunks.
     End {
         /// ID of the restore.
@@ -39,7 +39,7 @@ pub enum Restoration {
 
 /// A chunk of a snapshot's rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Part {
+pub struct RestoreChunk {
     /// ID of the restore.
     pub id: String,
     /// Sequence number, starting at 1. Chunk 0 is an empty marker written by `Begin`.

@@ -10,7 +10,7 @@ use stead_model::{Allocation, Index, Job, JobKey, StoredRow, sparse_json};
 
 use super::command::RowTable;
 use super::key::{ACL_BOOTSTRAP, RowKey, Table, VersionKey};
-use super::restore::Part;
+use super::restore::RestoreChunk;
 use super::tables::{State, version_key};
 
 /// A row of a plain JSON table. Its indexes are also stored inside the JSON.
@@ -54,7 +54,9 @@ impl Row {
 
 /// A stored row could not be decoded.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to decode row `{key}` of `{table}`: the file is corrupt or was modified externally")]
+#[error(
+    "failed to decode row `{key}` of `{table}`: the file is corrupt or was modified externally"
+)]
 pub struct RowError {
     /// The table name.
     pub table: &'static str,
@@ -104,7 +106,7 @@ impl State {
             RowKey::AclBootstrap => {
                 Some(self.acl.bootstrap).filter(|at| *at > 0).map(|at| (text(&at), at))
             }
-            RowKey::Part(number) => self.restoration.get(number).map(|part| (text(&**part), 0)),
+            RowKey::Part(number) => self.restore_chunks.get(number).map(|part| (text(&**part), 0)),
         }
     }
 
@@ -125,7 +127,7 @@ impl State {
         let plain = Table::ALL.into_iter().filter_map(Table::rows).flat_map(|table| {
             self.rows(table).map(move |(key, _)| RowKey::Row(table, Arc::clone(key)))
         });
-        let former = self.versions.keys().filter(|key| !self.is_current(key)).cloned();
+        let previous_versions = self.versions.keys().filter(|key| !self.is_current(key)).cloned();
         self.cluster_id
             .iter()
             .map(|_| RowKey::ClusterId)
@@ -135,13 +137,13 @@ impl State {
             .chain(self.variables.keys().cloned().map(RowKey::Variable))
             .chain(self.nodes.keys().cloned().map(RowKey::Node))
             .chain(self.jobs.keys().cloned().map(RowKey::Job))
-            .chain(former.map(RowKey::Version))
+            .chain(previous_versions.map(RowKey::Version))
             .chain(self.submissions.keys().cloned().map(|(job, v)| RowKey::Submission(job, v)))
             .chain(self.summaries.keys().cloned().map(RowKey::Summary))
             .chain(self.deployments.keys().cloned().map(RowKey::Deployment))
             .chain(self.evals.keys().cloned().map(RowKey::Eval))
             .chain(self.allocs.keys().cloned().map(RowKey::Alloc))
-            .chain(self.restoration.keys().copied().map(RowKey::Part))
+            .chain(self.restore_chunks.keys().copied().map(RowKey::Part))
     }
 
     /// Adds a stored row. Load the tables in the order of [`Table::ALL`], then call
@@ -182,8 +184,8 @@ impl State {
             }
             Table::Services => {}
             Table::Restoration => {
-                let part: Part = parse(table, key, value)?;
-                self.restoration.insert(part.number, Arc::new(part));
+                let part: RestoreChunk = parse(table, key, value)?;
+                self.restore_chunks.insert(part.number, Arc::new(part));
             }
             Table::Namespaces
             | Table::NodePools

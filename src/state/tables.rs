@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use stead_model::job::{JobSubmission, JobSummary};
-use stead_model::usage::NodeUse;
+use stead_model::usage::NodeUsage;
 use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, KeyId,
     Node, NodeId, RootKey, SealedVariable, ServiceKey, VariableKey,
@@ -13,9 +13,9 @@ use stead_model::{
 
 use super::acl::AclTables;
 use super::command::RowTable;
-use super::index::Grouped;
+use super::index::MultiIndex;
 use super::key::{Table, VersionKey};
-use super::restore::Part;
+use super::restore::RestoreChunk;
 use super::row::Row;
 
 /// The rows of a plain JSON table, by key.
@@ -43,21 +43,21 @@ pub struct State {
     pub(crate) variables: OrdMap<VariableKey, Arc<SealedVariable>>,
     pub(crate) acl: AclTables,
     /// Chunks of the restore in progress. Chunk 0 holds only the restore's ID.
-    pub(crate) restoration: OrdMap<u32, Arc<Part>>,
-    pub(crate) children: Grouped<JobKey, Arc<str>>,
-    pub(crate) evals_of_job: Grouped<JobKey, EvalId>,
-    pub(crate) deployments_of_job: Grouped<JobKey, DeploymentId>,
-    pub(crate) allocs_of_job: Grouped<JobKey, AllocId>,
-    pub(crate) allocs_of_eval: Grouped<EvalId, AllocId>,
-    pub(crate) allocs_of_deployment: Grouped<DeploymentId, AllocId>,
-    pub(crate) allocs_of_node: Grouped<NodeId, AllocId>,
+    pub(crate) restore_chunks: OrdMap<u32, Arc<RestoreChunk>>,
+    pub(crate) children: MultiIndex<JobKey, Arc<str>>,
+    pub(crate) evals_of_job: MultiIndex<JobKey, EvalId>,
+    pub(crate) deployments_of_job: MultiIndex<JobKey, DeploymentId>,
+    pub(crate) allocs_of_job: MultiIndex<JobKey, AllocId>,
+    pub(crate) allocs_of_eval: MultiIndex<EvalId, AllocId>,
+    pub(crate) allocs_of_deployment: MultiIndex<DeploymentId, AllocId>,
+    pub(crate) allocs_of_node: MultiIndex<NodeId, AllocId>,
     /// The service catalog: the allocations that register each service.
-    pub(crate) allocs_of_service: Grouped<ServiceKey, AllocId>,
+    pub(crate) allocs_of_service: MultiIndex<ServiceKey, AllocId>,
     /// Non-terminal allocations only.
-    pub(crate) live_of_node: Grouped<NodeId, AllocId>,
-    pub(crate) live_of_job: Grouped<JobKey, AllocId>,
+    pub(crate) live_of_node: MultiIndex<NodeId, AllocId>,
+    pub(crate) live_of_job: MultiIndex<JobKey, AllocId>,
     /// Resources used per node by allocations that are not client-terminal.
-    pub(crate) node_use: OrdMap<NodeId, Arc<NodeUse>>,
+    pub(crate) node_use: OrdMap<NodeId, Arc<NodeUsage>>,
 }
 
 impl Default for State {
@@ -86,17 +86,17 @@ impl State {
             root_keys: OrdMap::new(),
             variables: OrdMap::new(),
             acl: AclTables::default(),
-            restoration: OrdMap::new(),
-            children: Grouped::default(),
-            evals_of_job: Grouped::default(),
-            deployments_of_job: Grouped::default(),
-            allocs_of_job: Grouped::default(),
-            allocs_of_eval: Grouped::default(),
-            allocs_of_deployment: Grouped::default(),
-            allocs_of_node: Grouped::default(),
-            allocs_of_service: Grouped::default(),
-            live_of_node: Grouped::default(),
-            live_of_job: Grouped::default(),
+            restore_chunks: OrdMap::new(),
+            children: MultiIndex::default(),
+            evals_of_job: MultiIndex::default(),
+            deployments_of_job: MultiIndex::default(),
+            allocs_of_job: MultiIndex::default(),
+            allocs_of_eval: MultiIndex::default(),
+            allocs_of_deployment: MultiIndex::default(),
+            allocs_of_node: MultiIndex::default(),
+            allocs_of_service: MultiIndex::default(),
+            live_of_node: MultiIndex::default(),
+            live_of_job: MultiIndex::default(),
             node_use: OrdMap::new(),
         };
         for (table, key, row) in Row::built_in() {
@@ -189,7 +189,7 @@ impl State {
         for service in services_of(&alloc) {
             self.allocs_of_service.insert(service, id.clone());
         }
-        self.count_use(&alloc, NodeUse::add);
+        self.update_node_usage(&alloc, NodeUsage::add);
         self.allocs_of_eval.insert(alloc.eval_id.clone(), id.clone());
         self.allocs_of_node.insert(alloc.node_id.clone(), id.clone());
         self.allocs_of_job.insert(key, id.clone());
@@ -208,7 +208,7 @@ impl State {
         for service in services_of(alloc) {
             self.allocs_of_service.remove(service, id.clone());
         }
-        self.count_use(alloc, NodeUse::remove);
+        self.update_node_usage(alloc, NodeUsage::remove);
         self.live_of_node.remove(alloc.node_id.clone(), id.clone());
         self.live_of_job.remove(key.clone(), id.clone());
         self.allocs_of_deployment.remove(alloc.deployment_id.clone(), id.clone());
@@ -217,7 +217,7 @@ impl State {
         self.allocs_of_job.remove(key, id.clone());
     }
 
-    fn count_use(&mut self, alloc: &Allocation, count: fn(&mut NodeUse, &Allocation)) {
+    fn update_node_usage(&mut self, alloc: &Allocation, count: fn(&mut NodeUsage, &Allocation)) {
         if alloc.is_client_terminal() {
             return;
         }
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_plain_table_has_its_place() {
+    fn row_table_count_matches_the_plain_tables() {
         assert_eq!(Table::ALL.into_iter().filter_map(Table::rows).count(), RowTable::COUNT);
     }
 }

@@ -17,7 +17,7 @@ use super::key::{RowKey, Table};
 use super::tables::State;
 
 /// Number of event batches retained for late subscribers. Nomad's `event_buffer_size`.
-const KEPT_BATCHES: usize = 100;
+const EVENT_BUFFER_SIZE: usize = 100;
 
 /// A set of rows that a waiter can watch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -39,21 +39,21 @@ pub enum Topic {
 }
 
 impl Topic {
-    fn each_of(change: &Change, mut act: impl FnMut(Self)) {
-        act(Self::Table(change.row.table()));
-        act(Self::Row(change.row.clone()));
+    fn for_each_affected(change: &Change, mut visit: impl FnMut(Self)) {
+        visit(Self::Table(change.row.table()));
+        visit(Self::Row(change.row.clone()));
         if let Some(job) = change.job_key() {
-            act(Self::OfJob(change.row.table(), job));
+            visit(Self::OfJob(change.row.table(), job));
         }
         match &change.object {
             Object::Alloc(alloc) => {
-                act(Self::AllocsOfNode(alloc.node_id.clone()));
-                act(Self::AllocsOfEval(alloc.eval_id.clone()));
-                act(Self::AllocsOfDeployment(alloc.deployment_id.clone()));
+                visit(Self::AllocsOfNode(alloc.node_id.clone()));
+                visit(Self::AllocsOfEval(alloc.eval_id.clone()));
+                visit(Self::AllocsOfDeployment(alloc.deployment_id.clone()));
             }
             Object::Service(service) => {
                 let (namespace, name) = (&*service.namespace, &*service.service_name);
-                act(Self::Service(ServiceKey::new(namespace, name)));
+                visit(Self::Service(ServiceKey::new(namespace, name)));
             }
             Object::Node(_)
             | Object::Job(_)
@@ -115,7 +115,7 @@ impl Watch {
             current: watch::Sender::new(state),
             waiters: Mutex::default(),
             batches: Mutex::default(),
-            sender: broadcast::Sender::new(KEPT_BATCHES),
+            sender: broadcast::Sender::new(EVENT_BUFFER_SIZE),
             replaced: AtomicU64::new(0),
         };
         Self { inner: Arc::new(inner) }
@@ -143,10 +143,10 @@ impl Watch {
         self.inner.current.send_replace(state);
         for batch in batches.into_iter().filter(|batch| !batch.events.is_empty()) {
             let batch = Arc::new(batch);
-            let mut kept = lock(&self.inner.batches);
-            kept.push_back(Arc::clone(&batch));
-            if kept.len() > KEPT_BATCHES {
-                kept.pop_front();
+            let mut retained = lock(&self.inner.batches);
+            retained.push_back(Arc::clone(&batch));
+            if retained.len() > EVENT_BUFFER_SIZE {
+                retained.pop_front();
             }
             // Sending fails if there are no subscribers.
             let _listeners = self.inner.sender.send(batch).unwrap_or_default();
@@ -156,7 +156,7 @@ impl Watch {
             return;
         }
         for change in changes {
-            Topic::each_of(change, |topic| {
+            Topic::for_each_affected(change, |topic| {
                 for (_, waiter) in waiters.by_topic.get(&topic).into_iter().flatten() {
                     waiter.notify_one();
                 }
@@ -190,31 +190,31 @@ impl Watch {
     ) -> (Arc<State>, Index, T) {
         if min_index == 0 {
             let state = self.state();
-            let (index, answer) = query(&state);
-            return (state, index, answer);
+            let (index, result) = query(&state);
+            return (state, index, result);
         }
-        let waiting = self.wait_for(topics);
+        let guard = self.wait_for(topics);
         let replaced = self.inner.replaced.load(Ordering::Acquire);
         let deadline = tokio::time::sleep(timeout);
         tokio::pin!(deadline);
         loop {
             let state = self.state();
-            let (index, answer) = query(&state);
+            let (index, result) = query(&state);
             if index > min_index || self.inner.replaced.load(Ordering::Acquire) != replaced {
-                return (state, index, answer);
+                return (state, index, result);
             }
             tokio::select! {
                 biased;
-                () = &mut deadline => return (state, index, answer),
+                () = &mut deadline => return (state, index, result),
                 // Cancellation may drop a wake-up, which is harmless because the query then
                 // returns.
-                () = waiting.changed() => {}
+                () = guard.changed() => {}
             }
         }
     }
 
     /// Registers for `topics` until the guard is dropped.
-    pub fn wait_for(&self, topics: &[Topic]) -> Waiting {
+    pub fn wait_for(&self, topics: &[Topic]) -> WatchGuard {
         let notify = Arc::new(Notify::new());
         let mut waiters = lock(&self.inner.waiters);
         waiters.next += 1;
@@ -224,7 +224,7 @@ impl Watch {
             list.push((id, Arc::clone(&notify)));
         }
         drop(waiters);
-        Waiting { id, topics: topics.to_vec(), notify, inner: Arc::clone(&self.inner) }
+        WatchGuard { id, topics: topics.to_vec(), notify, inner: Arc::clone(&self.inner) }
     }
 
     /// Subscribes to events from `index` on, as far back as they are retained. 0 starts at the
@@ -243,21 +243,21 @@ impl Watch {
 
 /// A registration for topics, removed on drop.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct WatchGuard {
     id: u64,
     topics: Vec<Topic>,
     notify: Arc<Notify>,
     inner: Arc<Inner>,
 }
 
-impl Waiting {
+impl WatchGuard {
     /// Waits for a change since the registration or the previous call. Cancel-safe.
     pub async fn changed(&self) {
         self.notify.notified().await;
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         let mut waiters = lock(&self.inner.waiters);
         for topic in &self.topics {
@@ -307,13 +307,14 @@ mod tests {
     use stead_model::{Node, Timestamp};
 
     use super::*;
-    use crate::{Command, Intent, apply};
+    use crate::{Command, Operation, apply};
 
     /// Applies and publishes a node registration, as `raft` would.
     fn register(watch: &Watch, id: &str) {
         let mut state = State::clone(&watch.state());
         let node = Node { id: id.into(), ..Node::default() };
-        let command = Command { time: Timestamp(1), intent: Intent::RegisterNode(Box::new(node)) };
+        let command =
+            Command { time: Timestamp(1), intent: Operation::RegisterNode(Box::new(node)) };
         let index = state.index() + 1;
         let applied = apply(&mut state, &command, index);
         let batch = EventBatch { index, events: applied.events };
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_query_without_change_answers_at_its_deadline() {
+    async fn query_without_a_change_returns_at_its_deadline() {
         let watch = Watch::new(Arc::new(State::new()));
         register(&watch, "a");
         let topics = [Topic::Row(RowKey::Node("b".into()))];
@@ -350,18 +351,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_those_who_wait_for_a_row_are_woken() {
+    async fn only_waiters_of_the_changed_row_are_woken() {
         let watch = Watch::new(Arc::new(State::new()));
         let one = watch.wait_for(&[Topic::Row(RowKey::Node("one".into()))]);
         let two = watch.wait_for(&[Topic::Row(RowKey::Node("two".into()))]);
         register(&watch, "two");
         two.changed().await;
-        let soon = tokio::time::timeout(Duration::from_millis(1), one.changed()).await;
-        assert!(soon.is_err(), "woken by a change to another row");
+        let woken = tokio::time::timeout(Duration::from_millis(1), one.changed()).await;
+        assert!(woken.is_err(), "woken by a change to another row");
     }
 
     #[tokio::test]
-    async fn a_late_subscriber_gets_what_is_kept_and_a_slow_one_is_dropped() {
+    async fn late_subscriber_gets_the_backlog_and_slow_one_is_dropped() {
         let watch = Watch::new(Arc::new(State::new()));
         register(&watch, "0");
         let mut slow = watch.subscribe(None);

@@ -13,10 +13,7 @@ pub fn unix_nanos() -> i64 {
 }
 
 /// Returns the monotonic time, for deadlines and measurements within one process.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "only this function may read the monotonic clock"
-)]
+#[expect(clippy::disallowed_methods, reason = "only this function may read the monotonic clock")]
 pub fn monotonic() -> Instant {
     Instant::now()
 }
@@ -30,20 +27,20 @@ pub fn uptime() -> Duration {
 /// Returns Unix nanoseconds that advance with the monotonic clock from the first call, and so
 /// ignore later wall clock changes.
 pub fn steady_nanos() -> i64 {
-    static FIRST: LazyLock<Reading> = LazyLock::new(Reading::now);
-    let Reading { wall, steady } = *FIRST;
-    let passed = monotonic().saturating_duration_since(steady).as_nanos();
-    wall.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX))
+    static FIRST: LazyLock<ClockSample> = LazyLock::new(ClockSample::now);
+    let ClockSample { wall, steady } = *FIRST;
+    let elapsed = monotonic().saturating_duration_since(steady).as_nanos();
+    wall.saturating_add(i64::try_from(elapsed).unwrap_or(i64::MAX))
 }
 
 /// Simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Debug, Clone, Copy)]
-pub struct Reading {
+pub struct ClockSample {
     wall: i64,
     steady: Instant,
 }
 
-impl Reading {
+impl ClockSample {
     /// Reads both clocks.
     pub fn now() -> Self {
         Self { wall: unix_nanos(), steady: monotonic() }
@@ -52,9 +49,9 @@ impl Reading {
     /// Returns the wall clock jump since `earlier`, in seconds; negative if it was set back. A
     /// suspend looks like a forward jump.
     pub fn set_since(self, earlier: Self) -> i64 {
-        let passed = self.steady.saturating_duration_since(earlier.steady).as_nanos();
-        let passed = i64::try_from(passed).unwrap_or(i64::MAX);
-        (self.wall - earlier.wall).saturating_sub(passed) / 1_000_000_000
+        let elapsed = self.steady.saturating_duration_since(earlier.steady).as_nanos();
+        let elapsed = i64::try_from(elapsed).unwrap_or(i64::MAX);
+        (self.wall - earlier.wall).saturating_sub(elapsed) / 1_000_000_000
     }
 }
 
@@ -63,12 +60,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_set_is_told_from_time_that_passes() {
+    fn clock_jumps_are_distinguished_from_elapsed_time() {
         const SECOND: i64 = 1_000_000_000;
-        let first = Reading::now();
-        let later = |passed: u64, wall: i64| Reading {
+        let first = ClockSample::now();
+        let later = |elapsed: u64, wall: i64| ClockSample {
             wall: first.wall + wall * SECOND,
-            steady: first.steady + Duration::from_secs(passed),
+            steady: first.steady + Duration::from_secs(elapsed),
         };
         assert_eq!(later(60, 60).set_since(first), 0);
         assert_eq!(later(60, 3660).set_since(first), 3600);

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 /// Class of an error, from which the HTTP status and the exit code are derived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum ErrorKind {
     /// The input is invalid; a retry will not help.
     Invalid,
     /// The named object does not exist.
@@ -23,7 +23,7 @@ pub enum Kind {
 }
 
 /// Formats several errors in the layout of Go's `multierror`, as Nomad does.
-pub fn several(errors: &[String]) -> String {
+pub fn multierror(errors: &[String]) -> String {
     let noun = if errors.len() == 1 { "error" } else { "errors" };
     let lines: Vec<String> = errors.iter().map(|error| format!("\t* {error}\n")).collect();
     format!("{} {noun} occurred:\n{}\n", errors.len(), lines.concat())
@@ -56,7 +56,7 @@ mod tests {
     struct Outer(#[source] std::io::Error);
 
     #[test]
-    fn an_error_is_told_with_its_cause() {
+    fn chain_includes_the_cause() {
         let error = Outer(std::io::Error::other("no such image"));
         assert_eq!(chain(&error), "alloc 3f2a: start: no such image");
     }

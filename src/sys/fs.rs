@@ -15,13 +15,13 @@ pub type Owner = (u32, u32);
 
 /// Creates and locks the file at `path`, and writes this process's ID to it. The lock lasts until
 /// the file is dropped. Returns `None` if another process holds it.
-pub fn hold(path: &Path) -> io::Result<Option<File>> {
+pub fn try_lock_file(path: &Path) -> io::Result<Option<File>> {
     let mut file = File::options().create(true).truncate(false).write(true).open(path)?;
     match file.try_lock() {
         Ok(()) => {
             // The PID is only informational, so a full disk must not prevent startup.
-            let noted = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
-            noted.unwrap_or_default();
+            let pid_written = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
+            pid_written.unwrap_or_default();
             Ok(Some(file))
         }
         Err(std::fs::TryLockError::WouldBlock) => Ok(None),
@@ -51,7 +51,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 
 /// Removes the file at `path` and any temporary files left by an interrupted [`write_atomic`]. A
 /// missing file is not an error.
-pub fn remove_written(path: &Path) -> io::Result<()> {
+pub fn remove_with_temporaries(path: &Path) -> io::Result<()> {
     if let (Some(dir), Some(name)) = (path.parent(), path.file_name()) {
         let unfinished = [name.as_encoded_bytes(), b"."].concat();
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -80,7 +80,7 @@ fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 ///
 /// Growing a file needs a metadata commit, which doubles the sync time. The preallocated space also
 /// stays writable when the disk is full.
-pub fn stretch_wal(path: &Path, length: u64) -> io::Result<()> {
+pub fn preallocate_wal(path: &Path, length: u64) -> io::Result<()> {
     let mut wal = path.as_os_str().to_owned();
     wal.push("-wal");
     let mut wal = OpenOptions::new().append(true).open(wal)?;
@@ -94,7 +94,7 @@ pub fn stretch_wal(path: &Path, length: u64) -> io::Result<()> {
 
 /// Returns the bytes available on the file system of `path`: 0 if it is read-only, and `None` if
 /// unknown.
-pub fn room(path: &Path) -> Option<u64> {
+pub fn free_bytes(path: &Path) -> Option<u64> {
     // Some file systems report a size of zero.
     let stat = nix::sys::statvfs::statvfs(path).ok().filter(|stat| stat.blocks() > 0)?;
     if stat.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY) {
@@ -104,7 +104,7 @@ pub fn room(path: &Path) -> Option<u64> {
 }
 
 /// Creates an unlinked temporary file in `dir`, which is freed when closed.
-pub fn unnamed(dir: &Path) -> io::Result<File> {
+pub fn anonymous_file(dir: &Path) -> io::Result<File> {
     let path = dir.join(format!(".{:016x}.tmp", super::ids::random_u64()));
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create_new(true).mode(0o600).open(&path)?;
@@ -138,17 +138,17 @@ pub fn open_beneath(root: impl AsFd, path: &Path, flags: OFlag, mode: Mode) -> i
 
 /// Reopens an `O_PATH` descriptor if it refers to a regular file. Opening a device can have side
 /// effects: a watchdog would start and later reboot the host.
-pub fn open_found(found: impl AsFd, flags: OFlag) -> io::Result<OwnedFd> {
-    if SFlag::from_bits_truncate(fstat(&found)?.st_mode) & SFlag::S_IFMT != SFlag::S_IFREG {
+pub fn reopen_regular_file(path_fd: impl AsFd, flags: OFlag) -> io::Result<OwnedFd> {
+    if SFlag::from_bits_truncate(fstat(&path_fd)?.st_mode) & SFlag::S_IFMT != SFlag::S_IFREG {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
     }
-    let path = format!("/proc/self/fd/{}", found.as_fd().as_raw_fd());
+    let path = format!("/proc/self/fd/{}", path_fd.as_fd().as_raw_fd());
     Ok(nix::fcntl::open(path.as_str(), flags | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 
 /// Replaces the misleading `EXDEV` message from [`open_beneath`], which mentions devices, with a
 /// clear one.
-pub fn explained(error: io::Error) -> io::Error {
+pub fn explain_escape(error: io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(libc::EXDEV) => io::Error::other("path escapes the task's directory"),
         _ => error,
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_cannot_lead_out_of_the_root() {
+    fn symlink_cannot_escape_the_root() {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/etc/hostname", dir.path().join("link")).unwrap();
         std::fs::create_dir(dir.path().join("etc")).unwrap();
@@ -231,14 +231,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_file_is_opened_to_be_read() {
+    fn only_regular_files_are_reopened() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("file"), "text").unwrap();
         nix::unistd::mkfifo(&dir.path().join("pipe"), Mode::S_IRWXU).unwrap();
         let root = File::open(dir.path()).unwrap();
         let open = |name: &str| {
-            let found = open_beneath(&root, Path::new(name), OFlag::O_PATH, Mode::empty())?;
-            open_found(found, OFlag::O_RDONLY)
+            let path_fd = open_beneath(&root, Path::new(name), OFlag::O_PATH, Mode::empty())?;
+            reopen_regular_file(path_fd, OFlag::O_RDONLY)
         };
         assert_eq!(io::read_to_string(File::from(open("file").unwrap())).unwrap(), "text");
         assert_eq!(open("pipe").unwrap_err().to_string(), "not a regular file");
@@ -255,13 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_goes_with_what_killed_writers_left_of_it() {
+    fn removal_includes_leftover_temporaries() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["file", "file.17.tmp", "file.of.another", "files.17.tmp"] {
             std::fs::write(dir.path().join(name), name).unwrap();
         }
         for _ in 0..2 {
-            remove_written(&dir.path().join("file")).unwrap();
+            remove_with_temporaries(&dir.path().join("file")).unwrap();
             let left = std::fs::read_dir(dir.path()).unwrap();
             let mut left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
             left.sort();

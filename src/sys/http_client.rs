@@ -13,12 +13,12 @@ use super::error;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
-const REDIRECTS: u32 = 10;
+const MAX_REDIRECTS: u32 = 10;
 
 /// Proxy and TLS settings for outbound requests. The default is no proxy and the system's CA
 /// certificates. Proxy variables in the agent's environment are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Way {
+pub struct HttpClientConfig {
     /// PEM files with CA certificates to trust in addition to the system's.
     pub ca_certificates: Vec<PathBuf>,
     /// Proxy URL.
@@ -29,7 +29,7 @@ pub struct Way {
 
 /// Verification of server certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trusted {
+pub enum TlsVerify {
     /// Require a certificate from a trusted CA.
     Certified,
     /// Accept any certificate.
@@ -38,7 +38,7 @@ pub enum Trusted {
 
 /// Failure to build an HTTP client.
 #[derive(Debug, thiserror::Error)]
-pub enum WayError {
+pub enum ClientBuildError {
     /// A CA certificate file cannot be read.
     #[error("failed to read `{}`", path.display())]
     File {
@@ -61,7 +61,7 @@ pub enum WayError {
 pub enum FetchError {
     /// The client could not be built.
     #[error(transparent)]
-    Way(#[from] WayError),
+    Way(#[from] ClientBuildError),
     /// The request failed, or the response was cut off.
     #[error("{0}")]
     Unreachable(String),
@@ -75,103 +75,108 @@ pub enum FetchError {
 
 /// Streamed response body with a size limit.
 #[derive(Debug)]
-pub struct Fetched {
+pub struct Download {
     response: Response,
-    most: u64,
-    left: u64,
+    max_bytes: u64,
+    remaining: u64,
 }
 
-impl Fetched {
+impl Download {
     /// Sends a GET request and limits the body to `max_bytes`. Follows redirects itself, so
     /// `client` must have them disabled.
     pub async fn ask(
         client: &Client,
         url: Url,
         headers: HeaderMap,
-        most: u64,
+        max_bytes: u64,
     ) -> Result<Self, FetchError> {
         let (mut url, mut headers) = (url, headers);
-        for _ in 0..REDIRECTS {
+        for _ in 0..MAX_REDIRECTS {
             let request = client.get(url.clone()).headers(headers.clone());
-            let response = request.send().await.map_err(broken)?;
-            let elsewhere = response.headers().get(LOCATION).and_then(|to| to.to_str().ok());
-            let elsewhere = elsewhere.filter(|_| response.status().is_redirection());
-            if let Some(next) = elsewhere.and_then(|to| url.join(to).ok()) {
+            let response = request.send().await.map_err(transport_error)?;
+            let location = response.headers().get(LOCATION).and_then(|to| to.to_str().ok());
+            let location = location.filter(|_| response.status().is_redirection());
+            if let Some(next) = location.and_then(|to| url.join(to).ok()) {
                 if next.origin() != url.origin() {
                     // The headers may hold credentials for the original host.
                     headers.clear();
                 }
                 url = next;
             } else if response.status().is_success() {
-                return Ok(Self { response, most, left: most });
+                return Ok(Self { response, max_bytes, remaining: max_bytes });
             } else {
                 return Err(FetchError::Refused(response.status()));
             }
         }
-        Err(FetchError::Unreachable(format!("stopped after {REDIRECTS} redirects")))
+        Err(FetchError::Unreachable(format!("stopped after {MAX_REDIRECTS} redirects")))
     }
 
     /// Returns the next chunk, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, FetchError> {
-        let chunk = self.response.chunk().await.map_err(broken)?;
+        let chunk = self.response.chunk().await.map_err(transport_error)?;
         let length = chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
-        self.left = self.left.checked_sub(length).ok_or(FetchError::TooLong(self.most))?;
+        self.remaining =
+            self.remaining.checked_sub(length).ok_or(FetchError::TooLong(self.max_bytes))?;
         Ok(chunk)
     }
 }
 
-fn broken(error: reqwest::Error) -> FetchError {
+fn transport_error(error: reqwest::Error) -> FetchError {
     // The URL may contain a password.
     FetchError::Unreachable(error::chain(&error.without_url()))
 }
 
-impl Way {
+impl HttpClientConfig {
     /// Builds a client. Loading certificates takes about 100 ms, so it runs on the blocking pool.
-    pub async fn client(&self, trusted: Trusted, follows: Policy) -> Result<Client, WayError> {
-        let way = self.clone();
-        let made = tokio::task::spawn_blocking(move || way.build(trusted, follows)).await;
-        made.unwrap_or_else(|error| Err(WayError::Ended(error.to_string())))
+    pub async fn client(
+        &self,
+        verify: TlsVerify,
+        redirects: Policy,
+    ) -> Result<Client, ClientBuildError> {
+        let config = self.clone();
+        let built = tokio::task::spawn_blocking(move || config.build(verify, redirects)).await;
+        built.unwrap_or_else(|error| Err(ClientBuildError::Ended(error.to_string())))
     }
 
     /// Downloads `url` into memory, and fails if it exceeds `max_bytes`.
-    pub async fn small_file(&self, url: &str, most: usize) -> Result<Vec<u8>, FetchError> {
-        let client = self.client(Trusted::Certified, Policy::none()).await?;
+    pub async fn small_file(&self, url: &str, max_bytes: usize) -> Result<Vec<u8>, FetchError> {
+        let client = self.client(TlsVerify::Certified, Policy::none()).await?;
         let url = url.parse().map_err(|_| FetchError::Unreachable("invalid URL".to_owned()))?;
-        let most = u64::try_from(most).unwrap_or(u64::MAX);
-        let mut fetched = Fetched::ask(&client, url, HeaderMap::new(), most).await?;
+        let max_bytes = u64::try_from(max_bytes).unwrap_or(u64::MAX);
+        let mut download = Download::ask(&client, url, HeaderMap::new(), max_bytes).await?;
         let mut bytes = Vec::new();
-        while let Some(chunk) = fetched.next().await? {
+        while let Some(chunk) = download.next().await? {
             bytes.extend_from_slice(&chunk);
         }
         Ok(bytes)
     }
 
-    fn build(&self, trusted: Trusted, follows: Policy) -> Result<Client, WayError> {
+    fn build(&self, verify: TlsVerify, redirects: Policy) -> Result<Client, ClientBuildError> {
         // An error means that a provider is already installed, which is fine.
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
         let mut extra = Vec::new();
         for path in &self.ca_certificates {
             let pem = std::fs::read(path)
-                .map_err(|source| WayError::File { path: path.clone(), source })?;
-            extra.extend(Certificate::from_pem_bundle(&pem).map_err(WayError::Client)?);
+                .map_err(|source| ClientBuildError::File { path: path.clone(), source })?;
+            extra.extend(Certificate::from_pem_bundle(&pem).map_err(ClientBuildError::Client)?);
         }
         let builder = Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
-            .redirect(follows)
+            .redirect(redirects)
             .no_proxy();
-        let builder = match trusted {
-            Trusted::Certified => builder.tls_certs_merge(extra),
-            Trusted::Anybody => builder.tls_danger_accept_invalid_certs(true),
+        let builder = match verify {
+            TlsVerify::Certified => builder.tls_certs_merge(extra),
+            TlsVerify::Anybody => builder.tls_danger_accept_invalid_certs(true),
         };
         let builder = match &self.proxy {
             Some(proxy) => {
                 let none = self.no_proxy.as_deref().and_then(NoProxy::from_string);
-                builder.proxy(Proxy::all(proxy).map_err(WayError::Client)?.no_proxy(none))
+                builder.proxy(Proxy::all(proxy).map_err(ClientBuildError::Client)?.no_proxy(none))
             }
             None => builder,
         };
-        builder.build().map_err(WayError::Client)
+        builder.build().map_err(ClientBuildError::Client)
     }
 }

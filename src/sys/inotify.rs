@@ -35,14 +35,14 @@ impl Watch {
 
     /// Watches an open file, regardless of later renames. Adding the same file again returns the
     /// same watch.
-    pub fn add(&self, opened: impl AsFd, wanted: Wanted) -> io::Result<Watched> {
+    pub fn add(&self, opened: impl AsFd, mask: Wanted) -> io::Result<Watched> {
         let path = format!("/proc/self/fd/{}", opened.as_fd().as_raw_fd());
-        Ok(self.0.get_ref().0.add_watch(path.as_str(), wanted)?)
+        Ok(self.0.get_ref().0.add_watch(path.as_str(), mask)?)
     }
 
     /// Removes a watch. The kernel has already removed the watch of a deleted file.
-    pub fn remove(&self, watched: Watched) {
-        self.0.get_ref().0.rm_watch(watched).unwrap_or_default();
+    pub fn remove(&self, descriptor: Watched) {
+        self.0.get_ref().0.rm_watch(descriptor).unwrap_or_default();
     }
 
     /// Completes when an event has arrived since the last call. Cancellation-safe.

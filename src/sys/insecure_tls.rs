@@ -10,9 +10,9 @@ use rustls::{DigitallySignedStruct, SignatureScheme};
 /// Certificate verifier that accepts any server certificate. Only for explicit opt-outs, such as a
 /// health check that tests availability and not identity.
 #[derive(Debug)]
-pub struct Anybody(pub Arc<CryptoProvider>);
+pub struct NoCertVerifier(pub Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for NoCertVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -44,9 +44,9 @@ pub fn lacks_descriptors(error: &io::Error) -> bool {
 
 /// A descriptor held in reserve, to be released when the limit is reached.
 #[derive(Debug, Default)]
-pub struct Spare(Option<File>);
+pub struct ReserveFd(Option<File>);
 
-impl Spare {
+impl ReserveFd {
     /// Acquires the reserve descriptor if it is not held and one is available.
     pub fn renew(&mut self) {
         self.0 = self.0.take().or_else(|| File::open("/dev/null").ok());
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_process_has_open_is_counted() {
+    fn open_descriptors_are_counted() {
         let own = OpenFiles::own().unwrap();
         let pid = i32::try_from(std::process::id()).unwrap();
         assert_eq!(OpenFiles::of(pid).unwrap().most, own.most);

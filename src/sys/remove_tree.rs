@@ -23,7 +23,9 @@ pub fn remove(path: &Path) -> io::Result<()> {
         opened => opened?,
     };
     let mut moved = 0;
-    while sweep(top.as_fd(), |name| dissolve(top.as_fd(), name, &[top.as_fd()], &mut moved))? {}
+    while sweep(top.as_fd(), |name| {
+        remove_and_hoist(top.as_fd(), name, &[top.as_fd()], &mut moved)
+    })? {}
     match std::fs::remove_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
@@ -36,7 +38,7 @@ fn directory_flags() -> OFlag {
 
 /// Removes the directory `name` in `parent`. Its non-empty subdirectories move to the first of
 /// `tops` that accepts them.
-fn dissolve(
+fn remove_and_hoist(
     parent: BorrowedFd<'_>,
     name: &CStr,
     tops: &[BorrowedFd<'_>],
@@ -47,11 +49,11 @@ fn dissolve(
     while sweep(inside, |child| match (move_up(inside, child, tops, moved), tops) {
         // This is a btrfs subvolume, which tasks can create. Its directories can move only within
         // it, while nested subvolumes can move anywhere, so the recursion stops at this level.
-        (Err(Errno::EXDEV), [top]) => dissolve(inside, child, &[*top, inside], moved),
+        (Err(Errno::EXDEV), [top]) => remove_and_hoist(inside, child, &[*top, inside], moved),
         (done, _) => Ok(done?),
     })? {
         // One sweep usually suffices, and trying `rmdir` is cheaper than listing again.
-        if is_removed(parent, name)? {
+        if try_rmdir(parent, name)? {
             return Ok(());
         }
     }
@@ -85,7 +87,7 @@ fn move_up(
 /// Returns whether any entry was found, in which case more may remain.
 fn sweep(
     directory: BorrowedFd<'_>,
-    mut full: impl FnMut(&CStr) -> io::Result<()>,
+    mut on_non_empty: impl FnMut(&CStr) -> io::Result<()>,
 ) -> io::Result<bool> {
     let mut found = false;
     let listed: OwnedFd = openat(directory, ".", directory_flags(), Mode::empty())?;
@@ -97,15 +99,15 @@ fn sweep(
         }
         found = true;
         let is_directory = entry.file_type() == Some(Type::Directory);
-        if (is_directory || !is_unlinked(directory, name)?) && !is_removed(directory, name)? {
-            full(name)?;
+        if (is_directory || !try_unlink(directory, name)?) && !try_rmdir(directory, name)? {
+            on_non_empty(name)?;
         }
     }
     Ok(found)
 }
 
 /// Unlinks `name`. Returns false if it is a directory.
-fn is_unlinked(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
+fn try_unlink(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
     match unlinkat(parent, name, UnlinkatFlags::NoRemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => Ok(true),
         Err(Errno::EISDIR) => Ok(false),
@@ -114,7 +116,7 @@ fn is_unlinked(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
 }
 
 /// Removes the directory `name`. Returns false if it is not empty.
-fn is_removed(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
+fn try_rmdir(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
     match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => Ok(true),
         Err(Errno::ENOTEMPTY | Errno::EEXIST) => Ok(false),
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_place_of_the_directory_is_not_followed() {
+    fn a_symlink_at_the_root_is_not_followed() {
         let dir = tempfile::tempdir().unwrap();
         let (link, outside) = (dir.path().join("link"), dir.path().join("outside"));
         fs::create_dir_all(outside.join("kept")).unwrap();

@@ -2,7 +2,7 @@
 
 use tokio::net::UnixListener;
 
-use crate::tasks::Stop;
+use crate::tasks::CancellationToken;
 
 /// A listening socket in a task's secrets directory.
 #[derive(Debug)]
@@ -10,5 +10,5 @@ pub struct TaskSocket {
     /// Accepts the task's connections.
     pub listener: UnixListener,
     /// Cancelled when the task has stopped.
-    pub stop: Stop,
+    pub stop: CancellationToken,
 }

@@ -10,18 +10,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
-use tokio_util::sync::CancellationToken;
+pub use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
-
-/// Cancellation signal for tasks. Cheap to clone. Cancelling a parent cancels its children, but not
-/// the reverse.
-pub type Stop = CancellationToken;
 
 /// Future returned by `TaskSet::persist`.
 #[expect(missing_debug_implementations, reason = "futures do not implement Debug")]
 pub struct Persistent<'a, F: Future<Output: Send> + Send + 'static> {
-    tasks: &'a Tasks,
+    tasks: &'a TaskSet,
     name: &'static str,
     rest: Option<Pin<Box<F>>>,
 }
@@ -49,11 +45,11 @@ impl<F: Future<Output: Send> + Send + 'static> Drop for Persistent<'_, F> {
 }
 
 /// Maximum number of worker threads per runtime.
-const WORKERS: usize = 8;
+const MAX_WORKERS: usize = 8;
 /// Keep-alive of idle [`blocking`] threads: effectively forever. Tokio panics if it has no such
 /// thread and the host is out of PIDs. With one thread the work is queued instead, and tasks can
 /// still be stopped.
-const KEPT: Duration = Duration::from_hours(100 * 365 * 24);
+const BLOCKING_KEEP_ALIVE: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Builds the agent's runtime, with one worker for every two CPUs.
 ///
@@ -63,9 +59,13 @@ const KEPT: Duration = Duration::from_hours(100 * 365 * 24);
 /// and `TaskSet::spawn_beside`.
 pub fn runtime() -> io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let workers = (processors / 2).clamp(1, WORKERS);
+    let workers = (processors / 2).clamp(1, MAX_WORKERS);
     let mut builder = Builder::new_multi_thread();
-    let runtime = builder.worker_threads(workers).thread_keep_alive(KEPT).enable_all().build()?;
+    let runtime = builder
+        .worker_threads(workers)
+        .thread_keep_alive(BLOCKING_KEEP_ALIVE)
+        .enable_all()
+        .build()?;
     drop(runtime.spawn_blocking(|| ()));
     Ok(runtime)
 }
@@ -73,21 +73,21 @@ pub fn runtime() -> io::Result<Runtime> {
 /// Secondary runtime for the other half of the CPUs, created on first use and kept until
 /// [`shut_down`]. As a separate runtime, its workers never steal tasks from the main one. `None` on
 /// a single CPU or if it cannot be created.
-static SPARE: OnceLock<Mutex<Option<Runtime>>> = OnceLock::new();
+static SECONDARY_RUNTIME: OnceLock<Mutex<Option<Runtime>>> = OnceLock::new();
 
-fn spare() -> Option<Runtime> {
+fn secondary() -> Option<Runtime> {
     std::thread::available_parallelism().ok().filter(|processors| processors.get() > 1)?;
     // Tokio panics if it cannot spawn a thread, which would kill the calling task.
-    let made =
-        std::panic::catch_unwind(runtime).unwrap_or_else(|_| Err(io::Error::other("failed to spawn a worker thread")));
-    made.inspect_err(|error| tracing::warn!(%error, "failed to start the secondary runtime; continuing with the main runtime only")).ok()
+    let built = std::panic::catch_unwind(runtime)
+        .unwrap_or_else(|_| Err(io::Error::other("failed to spawn a worker thread")));
+    built.inspect_err(|error| tracing::warn!(%error, "failed to start the secondary runtime; continuing with the main runtime only")).ok()
 }
 
 /// Shuts down `runtime` and the secondary runtime. Each waits at most `grace` for [`blocking`]
 /// work.
 pub fn shut_down(runtime: Runtime, grace: Duration) {
-    let spare = SPARE.get().and_then(|spare| spare.lock().ok()?.take());
-    for one in spare.into_iter().chain([runtime]) {
+    let secondary = SECONDARY_RUNTIME.get().and_then(|secondary| secondary.lock().ok()?.take());
+    for one in secondary.into_iter().chain([runtime]) {
         one.shutdown_timeout(grace);
     }
 }
@@ -101,7 +101,7 @@ pub async fn blocking<T: Send + 'static>(
 }
 
 /// Runs CPU-intensive work in place, after handing this worker's other tasks to another thread.
-pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
+pub fn cpu_bound<T>(work: impl FnOnce() -> T) -> T {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match flavor {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -111,7 +111,7 @@ pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
 
 /// Yields to the tasks that are ready now. [`tokio::task::yield_now`] would also wait for the tasks
 /// that those wake. Tokio does not guarantee this order, so only performance may depend on it.
-pub async fn after_the_ready() {
+pub async fn yield_to_ready() {
     let mut has_waited = false;
     let turn = |cx: &mut Context<'_>| {
         if std::mem::replace(&mut has_waited, true) {
@@ -125,20 +125,20 @@ pub async fn after_the_ready() {
 
 /// A set of async tasks with one owner and one cancellation token.
 #[derive(Debug, Clone)]
-pub struct Tasks {
+pub struct TaskSet {
     owner: Arc<str>,
     tracker: TaskTracker,
-    stop: Stop,
+    stop: CancellationToken,
 }
 
-impl Tasks {
+impl TaskSet {
     /// Creates an empty set that is cancelled together with `parent`.
-    pub fn new(owner: &str, parent: &Stop) -> Self {
+    pub fn new(owner: &str, parent: &CancellationToken) -> Self {
         Self { owner: owner.into(), tracker: TaskTracker::new(), stop: parent.child_token() }
     }
 
     /// Returns the cancellation token of this set.
-    pub fn stop_token(&self) -> Stop {
+    pub fn stop_token(&self) -> CancellationToken {
         self.stop.clone()
     }
 
@@ -171,9 +171,10 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let spare = SPARE.get_or_init(|| Mutex::new(spare()));
-        let spare = spare.lock().ok().and_then(|spare| Some(spare.as_ref()?.handle().clone()));
-        let _there = spare.as_ref().map(Handle::enter);
+        let secondary = SECONDARY_RUNTIME.get_or_init(|| Mutex::new(secondary()));
+        let secondary =
+            secondary.lock().ok().and_then(|secondary| Some(secondary.as_ref()?.handle().clone()));
+        let _entered = secondary.as_ref().map(Handle::enter);
         self.spawn(name, future);
     }
 

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 
 use stead_model::{ServiceRegistration, Variable, VariableMetadata};
 
-use super::dependency::Place;
+use super::dependency::VariablePath;
 
 /// The current state of a piece of template data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer<T> {
+pub enum DataResult<T> {
     /// The value is available.
     Known(T),
     /// The first response has not arrived yet.
@@ -36,58 +36,58 @@ pub struct InterfaceAddress {
 }
 
 /// A data source that has no data.
-pub(crate) struct Nothing;
+pub(crate) struct EmptyDataSource;
 
-impl Known for Nothing {
+impl DataSource for EmptyDataSource {
     fn environment(&self, _name: &str) -> Option<String> {
         None
     }
 
-    fn addresses(&self) -> Answer<Vec<InterfaceAddress>> {
-        Answer::NotYet
+    fn addresses(&self) -> DataResult<Vec<InterfaceAddress>> {
+        DataResult::NotYet
     }
 
-    fn file(&self, _path: &str) -> Answer<Vec<u8>> {
-        Answer::NotYet
+    fn file(&self, _path: &str) -> DataResult<Vec<u8>> {
+        DataResult::NotYet
     }
 
-    fn service(&self, _name: &str, _region: Option<&str>) -> Answer<Vec<ServiceRegistration>> {
-        Answer::NotYet
+    fn service(&self, _name: &str, _region: Option<&str>) -> DataResult<Vec<ServiceRegistration>> {
+        DataResult::NotYet
     }
 
-    fn services(&self, _region: Option<&str>) -> Answer<BTreeMap<String, BTreeSet<String>>> {
-        Answer::NotYet
+    fn services(&self, _region: Option<&str>) -> DataResult<BTreeMap<String, BTreeSet<String>>> {
+        DataResult::NotYet
     }
 
-    fn variable(&self, _place: &Place) -> Answer<Option<Variable>> {
-        Answer::NotYet
+    fn variable(&self, _place: &VariablePath) -> DataResult<Option<Variable>> {
+        DataResult::NotYet
     }
 
-    fn variables(&self, _prefix: &Place) -> Answer<Vec<VariableMetadata>> {
-        Answer::NotYet
+    fn variables(&self, _prefix: &VariablePath) -> DataResult<Vec<VariableMetadata>> {
+        DataResult::NotYet
     }
 }
 
 /// Supplies the data that a template is rendered from.
-pub trait Known {
+pub trait DataSource {
     /// Returns a variable of the task's environment.
     fn environment(&self, name: &str) -> Option<String>;
 
     /// Returns the host's addresses.
-    fn addresses(&self) -> Answer<Vec<InterfaceAddress>>;
+    fn addresses(&self) -> DataResult<Vec<InterfaceAddress>>;
 
     /// Returns the content of a file that the task may read.
-    fn file(&self, path: &str) -> Answer<Vec<u8>>;
+    fn file(&self, path: &str) -> DataResult<Vec<u8>>;
 
     /// Returns the instances of a service. The default region is the task's.
-    fn service(&self, name: &str, region: Option<&str>) -> Answer<Vec<ServiceRegistration>>;
+    fn service(&self, name: &str, region: Option<&str>) -> DataResult<Vec<ServiceRegistration>>;
 
     /// Returns the names of all services, each with the tags of its instances.
-    fn services(&self, region: Option<&str>) -> Answer<BTreeMap<String, BTreeSet<String>>>;
+    fn services(&self, region: Option<&str>) -> DataResult<BTreeMap<String, BTreeSet<String>>>;
 
     /// Returns a variable, or `None` if it does not exist.
-    fn variable(&self, place: &Place) -> Answer<Option<Variable>>;
+    fn variable(&self, place: &VariablePath) -> DataResult<Option<Variable>>;
 
     /// Lists the variables under a path prefix. The namespace `*` matches all namespaces.
-    fn variables(&self, prefix: &Place) -> Answer<Vec<VariableMetadata>>;
+    fn variables(&self, prefix: &VariablePath) -> DataResult<Vec<VariableMetadata>>;
 }

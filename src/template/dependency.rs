@@ -6,7 +6,7 @@ use std::fmt;
 
 /// Location of a variable, or a prefix of variables.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct VariablePath {
     /// The path or path prefix.
     pub path: String,
     /// The namespace.
@@ -15,7 +15,7 @@ pub struct Place {
     pub region: String,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for VariablePath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}.{}", self.path, self.namespace, self.region)
     }
@@ -35,9 +35,9 @@ pub enum Dependency {
     /// The names of all services.
     Services(Option<String>),
     /// A variable.
-    Variable(Place),
+    Variable(VariablePath),
     /// The variables under a path prefix.
-    Variables(Place),
+    Variables(VariablePath),
 }
 
 impl fmt::Display for Dependency {
@@ -60,7 +60,7 @@ impl fmt::Display for Dependency {
 
 /// Outcome of reading a dependency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum DependencyStatus {
     /// The data was available.
     Known,
     /// The data has not arrived yet, or is required and does not exist.
@@ -71,22 +71,24 @@ pub enum Standing {
 
 /// All dependencies of one render.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reads(BTreeMap<Dependency, Standing>);
+pub struct Dependencies(BTreeMap<Dependency, DependencyStatus>);
 
-impl Reads {
+impl Dependencies {
     /// Records a dependency. If it is read several times, the worst status wins.
-    pub(crate) fn note(&mut self, dependency: Dependency, standing: Standing) {
-        let known = self.0.entry(dependency).or_insert(standing);
-        *known = standing.max(*known);
+    pub(crate) fn record(&mut self, dependency: Dependency, status: DependencyStatus) {
+        let worst = self.0.entry(dependency).or_insert(status);
+        *worst = status.max(*worst);
     }
 
     /// Returns every dependency with its status.
-    pub fn iter(&self) -> impl Iterator<Item = (&Dependency, Standing)> {
-        self.0.iter().map(|(dependency, standing)| (dependency, *standing))
+    pub fn iter(&self) -> impl Iterator<Item = (&Dependency, DependencyStatus)> {
+        self.0.iter().map(|(dependency, status)| (dependency, *status))
     }
 
     /// Returns the pending dependencies. The output is valid only if there are none.
     pub fn awaited(&self) -> impl Iterator<Item = &Dependency> {
-        self.iter().filter(|(_, standing)| *standing == Standing::Awaited).map(|(what, _)| what)
+        self.iter()
+            .filter(|(_, status)| *status == DependencyStatus::Awaited)
+            .map(|(dependency, _)| dependency)
     }
 }

@@ -5,7 +5,8 @@
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut variables = Vec::new();
     for (number, line) in text.lines().enumerate() {
-        let found = variable(line).map_err(|why| format!("error on line {}: {why}", number + 1))?;
+        let found =
+            variable(line).map_err(|cause| format!("error on line {}: {cause}", number + 1))?;
         variables.extend(found);
     }
     Ok(variables)
@@ -23,8 +24,8 @@ fn variable(line: &str) -> Result<Option<(String, String)>, String> {
         return Err(format!("key must start with [A-Za-z_] but found '{first}'"));
     }
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '.');
-    if let Some(wrong) = name.chars().find(|c| !is_allowed(*c)) {
-        return Err(format!("key characters must be [A-Za-z0-9/_.] but found '{wrong}'"));
+    if let Some(invalid) = name.chars().find(|c| !is_allowed(*c)) {
+        return Err(format!("key characters must be [A-Za-z0-9/_.] but found '{invalid}'"));
     }
     Ok(Some((name.to_owned(), unquote(value.trim())?)))
 }

@@ -22,8 +22,8 @@ pub mod environment;
 mod function;
 pub mod go;
 
-pub use data_source::{Answer, InterfaceAddress, Known};
-pub use dependency::{Dependency, Place, Reads, Standing};
+pub use data_source::{DataResult, DataSource, InterfaceAddress};
+pub use dependency::{Dependencies, Dependency, DependencyStatus, VariablePath};
 use function::Functions;
 use go::{Fuel, Library, Limits, MissingKey, Options, Signature, Template, TemplateError, Value};
 use stead_model::time::Timestamp;
@@ -90,7 +90,7 @@ pub struct Rendering {
     /// Additional files to write. Valid under the same condition as `output`.
     pub files: Vec<SideFile>,
     /// Every dependency that was read.
-    pub reads: Reads,
+    pub reads: Dependencies,
     /// Whether the output depends on the current time.
     pub is_dated: bool,
 }
@@ -98,16 +98,20 @@ pub struct Rendering {
 /// Checks a template's syntax without rendering it. Empty delimiters mean `{{` and `}}`.
 pub fn check(name: &str, text: &str, delimiters: (&str, &str)) -> Result<(), TemplateError> {
     let settings = Settings::new(Timestamp(0), [0; 32]);
-    let functions = Functions::new(&settings, &data_source::Nothing);
+    let functions = Functions::new(&settings, &data_source::EmptyDataSource);
     Template::parse(name, text, delimiters, &functions).map(drop)
 }
 
 /// Renders an API response with a plain Go template, such as `{{.ID}}`. Only the built-in functions
 /// are available.
-pub fn show(name: &str, text: &str, answer: &serde_json::Value) -> Result<Vec<u8>, TemplateError> {
+pub fn show(
+    name: &str,
+    text: &str,
+    response: &serde_json::Value,
+) -> Result<Vec<u8>, TemplateError> {
     let template = Template::parse(name, text, ("", ""), &NoFunctions)?;
     let options = Options { missing_key: MissingKey::Error, ..Options::default() };
-    let dot = function::json::typed(answer.clone()).unwrap_or(Value::Nil);
+    let dot = function::json::typed(response.clone()).unwrap_or(Value::Nil);
     template.execute(dot, &mut NoFunctions, options)
 }
 
@@ -135,8 +139,8 @@ pub fn find_addresses(
 }
 
 /// Renders a template with the data that is currently available.
-pub fn render(name: &str, text: &str, settings: &Settings, known: &dyn Known) -> Rendering {
-    let mut functions = Functions::new(settings, known);
+pub fn render(name: &str, text: &str, settings: &Settings, source: &dyn DataSource) -> Rendering {
+    let mut functions = Functions::new(settings, source);
     let options = Options {
         missing_key: if settings.error_on_missing_key {
             MissingKey::Error

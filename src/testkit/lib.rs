@@ -57,7 +57,8 @@ impl Report {
 
     pub fn finish(mut self) {
         for name in self.known.keys() {
-            self.problems.push(format!("{name}: is listed as a known difference but does not exist"));
+            self.problems
+                .push(format!("{name}: is listed as a known difference but does not exist"));
         }
         println!("{}: {} match, {} differ as listed", self.table, self.holds, self.differs);
         let shown: Vec<&str> = self.problems.iter().take(40).map(String::as_str).collect();

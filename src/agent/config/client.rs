@@ -16,7 +16,7 @@ use stead_model::Nanos;
 use stead_network::NetworkConfig;
 use stead_network::ipam::Subnet4;
 use stead_sys::address;
-use stead_sys::http_client::Way;
+use stead_sys::http_client::HttpClientConfig;
 
 use super::error::ConfigError;
 use super::options::Options;
@@ -38,7 +38,7 @@ pub struct ClientRole {
 
 impl ClientRole {
     /// Completes `node`, which already holds the agent-wide settings.
-    pub(super) fn settle(
+    pub(super) fn resolve(
         node: ClientConfig,
         s: &Settings,
         options: &Options,
@@ -46,8 +46,9 @@ impl ClientRole {
         let o = options;
         let node_pool = s.text_or(o.node_pool.as_ref(), "client.node_pool", &node.node_pool);
         if node_pool == "all" {
-            let text = "`all` is reserved for the union of all pools and cannot be assigned to a node";
-            return Err(s.refuse("client.node_pool", text));
+            let text =
+                "`all` is reserved for the union of all pools and cannot be assigned to a node";
+            return Err(s.invalid("client.node_pool", text));
         }
         let min_dynamic_port =
             s.number("client.min_dynamic_port")?.unwrap_or(node.min_dynamic_port);
@@ -55,12 +56,12 @@ impl ClientRole {
             s.number("client.max_dynamic_port")?.unwrap_or(node.max_dynamic_port);
         if min_dynamic_port == 0 || min_dynamic_port > max_dynamic_port {
             let text = "expected a port from 1 to max_dynamic_port";
-            return Err(s.refuse("client.min_dynamic_port", text));
+            return Err(s.invalid("client.min_dynamic_port", text));
         }
         let cgroup_parent = s.text("client.cgroup_parent").unwrap_or(node.cgroup_parent);
         let interface = o.network_interface.as_ref();
-        let plugins = Plugins::of(s, o.dev);
-        let way = Way {
+        let plugins = Plugins::new(s, o.dev);
+        let http_config = HttpClientConfig {
             ca_certificates: s
                 .list("client.registry_ca_files")
                 .into_iter()
@@ -100,14 +101,14 @@ impl ClientRole {
             host_volumes: host_volumes(s)?,
             host_env: host_env(s, node.host_env),
             artifacts: artifacts(s, node.artifacts)?,
-            web: way.clone(),
+            web: http_config.clone(),
             image_delay: plugins.image_delay(node.image_delay)?,
             ..node
         };
         let registry = RegistryConfig {
             insecure: s.list("client.insecure_registries"),
             docker_config: plugins.docker_config(),
-            way,
+            way: http_config,
         };
         Ok(Self { node, drivers: plugins.drivers(), registry, servers: servers(s, o)? })
     }
@@ -124,9 +125,13 @@ fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>, ConfigEr
             interface: text("interface"),
             reserved_ports: text("reserved_ports"),
         };
-        if let Some(odd) = network.cidr.split(',').map(str::trim).find(|range| !is_range(range)) {
-            let reason = format!("invalid range `{odd}`: expected CIDR notation such as 192.168.1.0/24");
-            return Err(s.refuse(&path("cidr"), &reason));
+        if let Some(unrecognized) =
+            network.cidr.split(',').map(str::trim).find(|range| !is_cidr(range))
+        {
+            let reason = format!(
+                "invalid range `{unrecognized}`: expected CIDR notation such as 192.168.1.0/24"
+            );
+            return Err(s.invalid(&path("cidr"), &reason));
         }
         networks.insert(name, network);
     }
@@ -139,7 +144,7 @@ fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>, ConfigErro
         let setting = |key: &str| format!("client.host_volume.{name}.{key}");
         let path = PathBuf::from(s.text(&setting("path")).unwrap_or_default());
         if !path.is_absolute() {
-            return Err(s.refuse(&setting("path"), "expected an absolute path"));
+            return Err(s.invalid(&setting("path"), "expected an absolute path"));
         }
         let read_only = s.flag(&setting("read_only")).unwrap_or_default();
         Ok((name, HostVolume { path, read_only }))
@@ -147,29 +152,29 @@ fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>, ConfigErro
     s.blocks("client.host_volume").into_iter().map(volume).collect()
 }
 
-fn artifacts(s: &Settings, usual: Limits) -> Result<Limits, ConfigError> {
+fn artifacts(s: &Settings, default: Limits) -> Result<Limits, ConfigError> {
     // As in Nomad, 0 means unlimited.
     let limit = |number: u64| if number == 0 { u64::MAX } else { number };
-    let size = |path: &str, usual: u64| {
-        let Some(text) = s.text(path) else { return Ok(usual) };
+    let size = |path: &str, default: u64| {
+        let Some(text) = s.text(path) else { return Ok(default) };
         let size = size::parse(&text).map(limit);
-        size.ok_or_else(|| s.refuse(path, "expected a size such as 100GB"))
+        size.ok_or_else(|| s.invalid(path, "expected a size such as 100GB"))
     };
-    let patience = s.duration("client.artifact.http_read_timeout")?;
+    let read_timeout = s.duration("client.artifact.http_read_timeout")?;
     let files = s.number("client.artifact.decompression_file_count_limit")?;
     Ok(Limits {
-        fetched: size("client.artifact.http_max_size", usual.fetched)?,
-        unpacked: size("client.artifact.decompression_size_limit", usual.unpacked)?,
-        files: files.map_or(usual.files, limit),
-        patience: match patience.map(Nanos::to_std) {
-            None => usual.patience,
+        fetched: size("client.artifact.http_max_size", default.fetched)?,
+        unpacked: size("client.artifact.decompression_size_limit", default.unpacked)?,
+        files: files.map_or(default.files, limit),
+        patience: match read_timeout.map(Nanos::to_std) {
+            None => default.patience,
             Some(Duration::ZERO) => Duration::MAX,
-            Some(patience) => patience,
+            Some(read_timeout) => read_timeout,
         },
     })
 }
 
-fn is_range(text: &str) -> bool {
+fn is_cidr(text: &str) -> bool {
     let parsed = text.split_once('/').and_then(|(address, bits)| {
         Some((address.parse::<std::net::IpAddr>().ok()?, bits.parse::<u8>().ok()?))
     });
@@ -195,16 +200,16 @@ pub(super) fn unknown_options(s: &Settings) -> Vec<String> {
         "user.checked_drivers",
         "user.denylist",
     ];
-    let all = s.texts_below("client.options");
-    let odd = all.into_keys().filter(|name| !KNOWN.contains(&name.as_str()));
-    let mut odd: Vec<String> =
-        odd.map(|name| format!("`client.options.\"{name}\"` has no effect")).collect();
-    odd.extend(Plugins::of(s, false).unknown());
-    odd
+    let all = s.strings_below("client.options");
+    let unrecognized = all.into_keys().filter(|name| !KNOWN.contains(&name.as_str()));
+    let mut unrecognized: Vec<String> =
+        unrecognized.map(|name| format!("`client.options.\"{name}\"` has no effect")).collect();
+    unrecognized.extend(Plugins::new(s, false).unknown());
+    unrecognized
 }
 
 fn meta(s: &Settings, options: &Options) -> Result<BTreeMap<String, String>, ConfigError> {
-    let mut meta = s.texts_below("client.meta");
+    let mut meta = s.strings_below("client.meta");
     for pair in &options.meta {
         let Some((key, value)) = pair.split_once('=') else {
             return Err(ConfigError::Settled(format!("invalid -meta {pair}: expected key=value")));
@@ -238,17 +243,19 @@ fn reserved(s: &Settings) -> Result<Reserved, ConfigError> {
 }
 
 /// Parses a list such as `22,8000-9000` into ranges of numbers up to `max`.
-fn ranges(s: &Settings, path: &str, most: u16) -> Result<Vec<RangeInclusive<u16>>, ConfigError> {
+fn ranges(s: &Settings, path: &str, max: u16) -> Result<Vec<RangeInclusive<u16>>, ConfigError> {
     let text = s.text(path).unwrap_or_default();
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let (first, last) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        (first <= last && last <= most).then_some(first..=last)
+        (first <= last && last <= max).then_some(first..=last)
     };
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let parts = parts.map(|part| {
-        let text = format!("invalid range `{part}`: expected a number or range up to {most}, such as 3 or 0-1");
-        range(part).ok_or_else(|| s.refuse(path, &text))
+        let text = format!(
+            "invalid range `{part}`: expected a number or range up to {max}, such as 3 or 0-1"
+        );
+        range(part).ok_or_else(|| s.invalid(path, &text))
     });
     parts.collect()
 }
@@ -256,9 +263,9 @@ fn ranges(s: &Settings, path: &str, most: u16) -> Result<Vec<RangeInclusive<u16>
 fn bridge(
     mut network: NetworkConfig,
     s: &Settings,
-    is_trial: bool,
+    is_dev: bool,
 ) -> Result<NetworkConfig, ConfigError> {
-    if is_trial {
+    if is_dev {
         // Use a separate bridge, because tasks of a stopped regular agent may still be on the
         // default one.
         (network.bridge, network.settings.subnet_v4) = ("stead-dev0".to_owned(), Subnet4::TRIAL);
@@ -280,14 +287,14 @@ fn dns(s: &Settings) -> Result<Option<DnsConfig>, ConfigError> {
     }
     let domain = s.text("client.dns.domain").unwrap_or_else(|| "stead".to_owned());
     let domain = Domain::parse(&domain).ok_or_else(|| {
-        s.refuse("client.dns.domain", "expected a domain such as `stead` or `home.arpa`")
+        s.invalid("client.dns.domain", "expected a domain such as `stead` or `home.arpa`")
     })?;
     Ok(Some(DnsConfig { domain, port: s.number("client.dns.port")?.unwrap_or(4653) }))
 }
 
 fn subnet<T: FromStr<Err: ToString>>(s: &Settings, path: &str) -> Result<Option<T>, ConfigError> {
     let parsed = s.text(path).map(|text| text.parse());
-    parsed.transpose().map_err(|error: T::Err| s.refuse(path, &error.to_string()))
+    parsed.transpose().map_err(|error: T::Err| s.invalid(path, &error.to_string()))
 }
 
 /// Returns the server addresses from files and flags.
@@ -298,7 +305,7 @@ fn servers(s: &Settings, options: &Options) -> Result<Vec<String>, ConfigError> 
         "client.server_join.start_join",
     ])?;
     servers.extend(
-        options.servers.iter().chain(&options.join).map(|server| address::of_server(server)),
+        options.servers.iter().chain(&options.join).map(|server| address::server_rpc_addr(server)),
     );
     Ok(servers)
 }

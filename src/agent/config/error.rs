@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::syntax::Place;
+use super::syntax::SourceLocation;
 
 /// Failure to load or validate the configuration.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum ConfigError {
     #[error("{place}: {reason}")]
     Syntax {
         /// Location of the error.
-        place: Place,
+        place: SourceLocation,
         /// Description of the error.
         reason: String,
     },
@@ -29,7 +29,7 @@ pub enum ConfigError {
     #[error("{place}: unknown setting `{path}`{}", suggestion.as_ref().map(|s| format!("; did you mean `{s}`?")).unwrap_or_default())]
     Unknown {
         /// Location of the setting.
-        place: Place,
+        place: SourceLocation,
         /// Dotted path of the setting.
         path: String,
         /// Known setting with a similar name.
@@ -39,7 +39,7 @@ pub enum ConfigError {
     #[error("{place}: `{path}` must be {wanted}")]
     Kind {
         /// Location of the setting.
-        place: Place,
+        place: SourceLocation,
         /// Dotted path of the setting.
         path: String,
         /// Description of the expected type.
@@ -49,7 +49,7 @@ pub enum ConfigError {
     #[error("{place}: `{path}`: {reason}")]
     Value {
         /// Location of the setting.
-        place: Place,
+        place: SourceLocation,
         /// Dotted path of the setting.
         path: String,
         /// Description of the error.

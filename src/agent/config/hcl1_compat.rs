@@ -9,59 +9,59 @@ use std::collections::BTreeMap;
 
 /// Rewritten text, with the original quoted names by byte offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Plain {
+pub(super) struct RewrittenSource {
     pub(super) text: String,
     pub(super) names: BTreeMap<usize, String>,
 }
 
 /// Content of the innermost bracket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Within {
+enum LexState {
     /// Settings and blocks, each at the start of a line.
     Body,
     Value,
 }
 
 /// Replaces quoted names with placeholder identifiers, and commas between settings with newlines.
-pub(super) fn plain(text: &str) -> Plain {
-    let (mut plain, mut names) = (text.to_owned(), BTreeMap::new());
-    let (mut within, mut begins, mut last) = (vec![Within::Body], true, ' ');
+pub(super) fn rewrite(text: &str) -> RewrittenSource {
+    let (mut rewrite, mut names) = (text.to_owned(), BTreeMap::new());
+    let (mut states, mut at_line_start, mut last) = (vec![LexState::Body], true, ' ');
     let mut at = 0;
     while let Some(next) = text[at..].chars().next() {
         let rest = &text[at..];
-        let place = within.last().copied().unwrap_or(Within::Body);
-        let length = token(rest);
+        let state = states.last().copied().unwrap_or(LexState::Body);
+        let length = token_length(rest);
         match next {
-            '\n' => begins = place == Within::Body,
+            '\n' => at_line_start = state == LexState::Body,
             _ if next.is_whitespace() || is_comment(rest) => {}
-            '"' if begins
-                && place == Within::Body
+            '"' if at_line_start
+                && state == LexState::Body
                 && length > 2
                 && rest[..length].ends_with('"') =>
             {
-                plain.replace_range(at..at + length, &stand_in(names.len(), length));
+                rewrite.replace_range(at..at + length, &placeholder(names.len(), length));
                 names.insert(at, rest[1..length - 1].to_owned());
-                begins = false;
+                at_line_start = false;
             }
             '{' => {
-                let is_value = place == Within::Value || last == '=';
-                within.push(if is_value { Within::Value } else { Within::Body });
-                begins = !is_value;
+                let is_value = state == LexState::Value || last == '=';
+                states.push(if is_value { LexState::Value } else { LexState::Body });
+                at_line_start = !is_value;
             }
-            ',' if place == Within::Body => {
-                plain.replace_range(at..=at, "\n");
-                begins = true;
+            ',' if state == LexState::Body => {
+                rewrite.replace_range(at..=at, "\n");
+                at_line_start = true;
             }
-            '[' | '(' => within.push(Within::Value),
-            '}' | ']' | ')' => drop(within.pop()),
-            _ => begins = false,
+            '[' | '(' => states.push(LexState::Value),
+            '}' | ']' | ')' => drop(states.pop()),
+            _ => at_line_start = false,
         }
         if !next.is_whitespace() && !is_comment(rest) {
             last = next;
         }
         at += length;
     }
-    Plain { text: plain, names }
+    RewrittenSource { text: rewrite, names }
 }
 
 fn is_comment(rest: &str) -> bool {
@@ -70,7 +70,7 @@ fn is_comment(rest: &str) -> bool {
 
 /// Returns the length of the string, comment or heredoc at the start of `rest`, or else of its
 /// first character.
-fn token(rest: &str) -> usize {
+fn token_length(rest: &str) -> usize {
     let first = rest.chars().next().map_or(0, char::len_utf8);
     let until = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
     if rest.starts_with('#') || rest.starts_with("//") {
@@ -107,7 +107,7 @@ fn token(rest: &str) -> usize {
 }
 
 /// Returns a unique identifier of exactly `length` bytes.
-fn stand_in(number: usize, length: usize) -> String {
+fn placeholder(number: usize, length: usize) -> String {
     let digits: String = format!("q{number:x}").chars().take(length).collect();
     format!("{digits:_<length$}")
 }
@@ -117,9 +117,9 @@ mod tests {
     use super::*;
 
     fn names(text: &str) -> Vec<String> {
-        let plain = plain(text);
-        assert_eq!(plain.text.len(), text.len());
-        plain.names.into_values().collect()
+        let rewrite = rewrite(text);
+        assert_eq!(rewrite.text.len(), text.len());
+        rewrite.names.into_values().collect()
     }
 
     #[test]
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_open_at_the_end_is_survived() {
+    fn unterminated_input_does_not_panic() {
         for text in [
             "\"",
             "\"a",

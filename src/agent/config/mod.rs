@@ -31,12 +31,12 @@ pub use error::ConfigError;
 pub use options::Options;
 pub use server::ServerRole;
 use settings::Settings;
-use stead_api::acl::Lifetime;
+use stead_api::acl::TokenTtlBounds;
 use stead_client::ClientConfig;
 use stead_http::{Acl, Telemetry};
 use stead_network::NetworkConfig;
 use stead_template::InterfaceAddress;
-pub use syntax::Place;
+pub use syntax::SourceLocation;
 
 use crate::agent::https::HttpsFiles;
 
@@ -123,7 +123,7 @@ impl TlsFiles {
 
 /// Host properties that defaults depend on.
 #[derive(Debug)]
-pub struct Machine {
+pub struct HostFacts {
     /// Hostname, which is the default node name.
     pub hostname: String,
     /// Temporary data directory for `-dev`.
@@ -141,32 +141,32 @@ pub struct Machine {
 
 /// Merges `files` (name and content, in order of precedence) and `options`, and validates the
 /// result.
-pub fn settle(
+pub fn resolve(
     files: &[(String, String)],
     options: &Options,
-    machine: &Machine,
+    host_facts: &HostFacts,
 ) -> Result<Config, ConfigError> {
     let mut settings = Settings::default();
     for (file, text) in files {
         settings.merge(syntax::parse(file, text)?)?;
     }
-    Settler { settings, options, machine }.config()
+    ConfigResolver { settings, options, host_facts }.config()
 }
 
-struct Settler<'a> {
+struct ConfigResolver<'a> {
     settings: Settings,
     options: &'a Options,
-    machine: &'a Machine,
+    host_facts: &'a HostFacts,
 }
 
-impl Settler<'_> {
+impl ConfigResolver<'_> {
     fn config(self) -> Result<Config, ConfigError> {
         let (s, o) = (&self.settings, self.options);
-        let kept = o.data_dir.clone().or_else(|| s.text("data_dir").map(PathBuf::from));
-        let ephemeral = o.dev && kept.is_none();
-        let data_dir = match kept {
+        let configured_dir = o.data_dir.clone().or_else(|| s.text("data_dir").map(PathBuf::from));
+        let ephemeral = o.dev && configured_dir.is_none();
+        let data_dir = match configured_dir {
             Some(dir) => dir,
-            None if o.dev => self.machine.temporary.clone(),
+            None if o.dev => self.host_facts.temporary.clone(),
             None => PathBuf::from(DATA_DIR),
         };
         if let Some(dir) = o.data_dir.as_ref().filter(|dir| !dir.is_absolute()) {
@@ -174,7 +174,7 @@ impl Settler<'_> {
             return Err(ConfigError::Settled(text));
         }
         if !data_dir.is_absolute() {
-            return Err(s.refuse("data_dir", "expected an absolute path"));
+            return Err(s.invalid("data_dir", "expected an absolute path"));
         }
         let bind = self.address("bind_addr", o.bind.as_ref())?;
         let bind = bind.unwrap_or_else(|| "127.0.0.1".to_owned());
@@ -184,7 +184,7 @@ impl Settler<'_> {
         let rpc_port = s.number("ports.rpc")?.unwrap_or(4647);
         let datacenter = s.text_or(o.datacenter.as_ref(), "datacenter", "dc1");
         if datacenter.is_empty() || datacenter.contains(['*', '\0']) {
-            return Err(s.refuse("datacenter", "expected a non-empty name without `*`"));
+            return Err(s.invalid("datacenter", "expected a non-empty name without `*`"));
         }
         let mut warnings = s.warnings.clone();
         let acl = self.acl()?;
@@ -194,12 +194,12 @@ impl Settler<'_> {
         let log_level = if o.dev { "debug" } else { "info" };
         let log_level = s.text_or(o.log_level.as_ref(), "log_level", log_level).to_lowercase();
         if !["trace", "debug", "info", "warn", "error", "off"].contains(&log_level.as_str()) {
-            return Err(s.refuse("log_level", "expected trace, debug, info, warn, error or off"));
+            return Err(s.invalid("log_level", "expected trace, debug, info, warn, error or off"));
         }
         let mut config = Config {
             region: s.text_or(o.region.as_ref(), "region", "global"),
             datacenter,
-            name: s.text_or(o.node.as_ref(), "name", &self.machine.hostname),
+            name: s.text_or(o.node.as_ref(), "name", &self.host_facts.hostname),
             ephemeral,
             http_advertise: self.advertise("advertise.http", http_bind[0], http_port)?,
             rpc_advertise: self.advertise("advertise.rpc", rpc_bind, rpc_port)?,
@@ -231,9 +231,9 @@ impl Settler<'_> {
             return Err(ConfigError::Settled(text.to_owned()));
         }
         if is_client {
-            let client = ClientRole::settle(self.node(config), s, o)?;
-            let knows = || (self.machine.knows_servers)(&config.data_dir);
-            if !is_server && client.servers.is_empty() && !knows() {
+            let client = ClientRole::resolve(self.node(config), s, o)?;
+            let has_known_servers = || (self.host_facts.knows_servers)(&config.data_dir);
+            if !is_server && client.servers.is_empty() && !has_known_servers() {
                 return Err(ConfigError::Settled(
                     "a client-only agent needs server addresses\nhint: add `client { servers = [\"host:4647\"] }`"
                         .to_owned(),
@@ -249,18 +249,19 @@ impl Settler<'_> {
             config.client = Some(client);
         }
         if is_server {
-            let server = ServerRole::settle(s, o)?;
+            let server = ServerRole::resolve(s, o)?;
             server.check(s, config)?;
-            let reached = config.rpc_advertise.parse::<std::net::SocketAddr>();
-            let is_alone = server.bootstrap_expect == 1 && server.join.is_empty();
-            if !is_alone
+            let routable_addr = config.rpc_advertise.parse::<std::net::SocketAddr>();
+            let is_standalone = server.bootstrap_expect == 1 && server.join.is_empty();
+            if !is_standalone
                 && config.rpc_bind.is_unspecified()
-                && reached.is_ok_and(|address| address.ip().is_loopback())
+                && routable_addr.is_ok_and(|address| address.ip().is_loopback())
             {
                 // Peers would persist the loopback address and dial themselves.
-                return Err(
-                    s.refuse("advertise.rpc", "this host has no routable address to advertise yet")
-                );
+                return Err(s.invalid(
+                    "advertise.rpc",
+                    "this host has no routable address to advertise yet",
+                ));
             }
             config.warnings.extend(server.warnings(is_client || config.tls.is_some()));
             config.server = Some(server);
@@ -272,8 +273,8 @@ impl Settler<'_> {
     fn node(&self, config: &Config) -> ClientConfig {
         let (s, o) = (&self.settings, self.options);
         let dir = |flag: &Option<PathBuf>, path: &str, name: &str| {
-            let said = flag.clone().or_else(|| s.text(path).map(PathBuf::from));
-            said.unwrap_or_else(|| config.data_dir.join(name))
+            let explicit = flag.clone().or_else(|| s.text(path).map(PathBuf::from));
+            explicit.unwrap_or_else(|| config.data_dir.join(name))
         };
         let network = || NetworkConfig::new(client::runtime_dir(&config.data_dir));
         ClientConfig {
@@ -281,8 +282,8 @@ impl Settler<'_> {
             region: config.region.clone(),
             datacenter: config.datacenter.clone(),
             http_addr: config.http_advertise.clone(),
-            host_env: self.machine.environment.clone(),
-            network: self.machine.is_root.then(network),
+            host_env: self.host_facts.environment.clone(),
+            network: self.host_facts.is_root.then(network),
             ..ClientConfig::new(
                 dir(&o.state_dir, "client.state_dir", "client"),
                 dir(&o.alloc_dir, "client.alloc_dir", "alloc"),
@@ -299,16 +300,16 @@ impl Settler<'_> {
         if !s.flag("tls.rpc").unwrap_or(!is_server || !self.options.join.is_empty()) {
             return Ok(None);
         }
-        let is_said = |file: &str| s.text(&format!("tls.{file}")).is_some();
+        let is_set = |file: &str| s.text(&format!("tls.{file}")).is_some();
         // A certificate without a CA is meant for the HTTPS API only.
-        let is_for_agents = is_said("cert_file") || is_said("key_file");
-        if !is_said("ca_file") && (s.flag("tls.http") == Some(true) || !is_for_agents) {
+        let is_for_agents = is_set("cert_file") || is_set("key_file");
+        if !is_set("ca_file") && (s.flag("tls.http") == Some(true) || !is_for_agents) {
             return Ok(Some(TlsFiles::own(&data_dir.join("tls"))));
         }
         let file = |path: &str| {
             s.text(path)
                 .map(PathBuf::from)
-                .ok_or_else(|| s.refuse("tls.rpc", &format!("`{path}` is required")))
+                .ok_or_else(|| s.invalid("tls.rpc", &format!("`{path}` is required")))
         };
         let (ca, cert) = (file("tls.ca_file")?, file("tls.cert_file")?);
         Ok(Some(TlsFiles { ca, cert, key: file("tls.key_file")?, is_own: false }))
@@ -322,10 +323,10 @@ impl Settler<'_> {
         }
         let file = |path: &str| {
             let found = s.text(path).map(PathBuf::from);
-            found.ok_or_else(|| s.refuse("tls.http", &format!("`{path}` is required")))
+            found.ok_or_else(|| s.invalid("tls.http", &format!("`{path}` is required")))
         };
-        let asks = s.flag("tls.verify_https_client") == Some(true);
-        let clients = asks.then(|| file("tls.ca_file")).transpose()?;
+        let verifies_clients = s.flag("tls.verify_https_client") == Some(true);
+        let clients = verifies_clients.then(|| file("tls.ca_file")).transpose()?;
         Ok(Some(HttpsFiles { cert: file("tls.cert_file")?, key: file("tls.key_file")?, clients }))
     }
 
@@ -346,28 +347,33 @@ impl Settler<'_> {
     /// because they are collected only when scraped.
     fn telemetry(&self) -> Result<Telemetry, ConfigError> {
         let (s, filter) = (&self.settings, "telemetry.prefix_filter");
-        let is_said = |path: &str, usual: bool| s.flag(path).unwrap_or(usual);
+        let is_set = |path: &str, default: bool| s.flag(path).unwrap_or(default);
         let mut filters = Vec::new();
         let publishes = [
             ("telemetry.publish_node_metrics", "nomad.client.host"),
             ("telemetry.publish_allocation_metrics", "nomad.client.allocs"),
         ];
-        let hidden = publishes.iter().filter(|(path, _)| !is_said(path, true));
+        let hidden = publishes.iter().filter(|(path, _)| !is_set(path, true));
         filters.extend(hidden.map(|(_, prefix)| ((*prefix).to_owned(), false)));
         for rule in s.list(filter) {
-            let told = rule.strip_prefix('+').map(|prefix| (prefix.to_owned(), true));
-            let named = told.or_else(|| Some((rule.strip_prefix('-')?.to_owned(), false)));
-            let wrong = || s.refuse(filter, &format!("invalid filter `{rule}`: starts with neither `+` nor `-`"));
-            filters.push(named.ok_or_else(wrong)?);
+            let allowed = rule.strip_prefix('+').map(|prefix| (prefix.to_owned(), true));
+            let named = allowed.or_else(|| Some((rule.strip_prefix('-')?.to_owned(), false)));
+            let invalid = || {
+                s.invalid(
+                    filter,
+                    &format!("invalid filter `{rule}`: starts with neither `+` nor `-`"),
+                )
+            };
+            filters.push(named.ok_or_else(invalid)?);
         }
-        let by_name = is_said("telemetry.use_node_name", false);
-        let name = s.text_or(self.options.node.as_ref(), "name", &self.machine.hostname);
-        let host = if by_name { name } else { self.machine.hostname.clone() };
+        let by_name = is_set("telemetry.use_node_name", false);
+        let name = s.text_or(self.options.node.as_ref(), "name", &self.host_facts.hostname);
+        let host = if by_name { name } else { self.host_facts.hostname.clone() };
         Ok(Telemetry {
-            host: (!is_said("telemetry.disable_hostname", false)).then_some(host),
-            has_prometheus: is_said("telemetry.prometheus_metrics", true),
+            host: (!is_set("telemetry.disable_hostname", false)).then_some(host),
+            has_prometheus: is_set("telemetry.prometheus_metrics", true),
             filters,
-            tells_others: is_said("telemetry.filter_default", true),
+            tells_others: is_set("telemetry.filter_default", true),
         })
     }
 
@@ -377,10 +383,10 @@ impl Settler<'_> {
         if !o.acl_enabled && !s.flag("acl.enabled").unwrap_or(!o.dev) {
             return Ok(None);
         }
-        let usual = Lifetime::default();
-        let lifetime = Lifetime {
-            min: s.duration("acl.token_min_expiration_ttl")?.unwrap_or(usual.min),
-            max: s.duration("acl.token_max_expiration_ttl")?.unwrap_or(usual.max),
+        let default = TokenTtlBounds::default();
+        let lifetime = TokenTtlBounds {
+            min: s.duration("acl.token_min_expiration_ttl")?.unwrap_or(default.min),
+            max: s.duration("acl.token_max_expiration_ttl")?.unwrap_or(default.max),
         };
         Ok(Some(Acl { lifetime }))
     }
@@ -388,18 +394,18 @@ impl Settler<'_> {
     /// Rejects a non-loopback bind without ACLs, because API access is equivalent to root on the
     /// host. With `-dev` or `allow_open_http` it is only a warning.
     fn check_binds(&self, binds: &[IpAddr], warnings: &mut Vec<String>) -> Result<(), ConfigError> {
-        let Some(wide) = binds.iter().find(|ip| !ip.is_loopback()) else { return Ok(()) };
+        let Some(exposed) = binds.iter().find(|ip| !ip.is_loopback()) else { return Ok(()) };
         let allowed =
             self.settings.text("client.options.allow_open_http").as_deref() == Some("true");
         if self.options.dev || allowed {
             warnings.push(format!(
-                "the HTTP API listens on {wide} without access control: any client that can \
+                "the HTTP API listens on {exposed} without access control: any client that can \
                  connect has root access to this host"
             ));
             return Ok(());
         }
         Err(ConfigError::Settled(format!(
-            "refusing to bind the HTTP API to {wide} without access control: any client that can connect would have root access to this host\nhint: require tokens with\n  acl {{ enabled = true }}\nor use `bind_addr` for RPC only by adding\n  addresses {{ http = \"127.0.0.1\" }}"
+            "refusing to bind the HTTP API to {exposed} without access control: any client that can connect would have root access to this host\nhint: require tokens with\n  acl {{ enabled = true }}\nor use `bind_addr` for RPC only by adding\n  addresses {{ http = \"127.0.0.1\" }}"
         )))
     }
 
@@ -410,24 +416,28 @@ impl Settler<'_> {
             Ok(list) if !list.is_empty() => Ok(list),
             Ok(_) | Err(_) => {
                 let path = if self.settings.text(path).is_some() { path } else { "bind_addr" };
-                Err(self.settings.refuse(path, &format!("`{text}` is not an IP address")))
+                Err(self.settings.invalid(path, &format!("`{text}` is not an IP address")))
             }
         }
     }
 
     /// Resolves an address setting. As in Nomad, it may be a template such as
     /// `{{ GetInterfaceIP "eth0" }}`.
-    fn address(&self, path: &str, said: Option<&String>) -> Result<Option<String>, ConfigError> {
-        let Some(text) = said.cloned().or_else(|| self.settings.text(path)) else {
+    fn address(
+        &self,
+        path: &str,
+        explicit: Option<&String>,
+    ) -> Result<Option<String>, ConfigError> {
+        let Some(text) = explicit.cloned().or_else(|| self.settings.text(path)) else {
             return Ok(None);
         };
         if !text.contains("{{") {
             return Ok(Some(text));
         }
-        let found = stead_template::find_addresses(path, &text, &self.machine.addresses);
-        match found.map_err(|error| self.settings.refuse(path, &error.to_string()))? {
+        let found = stead_template::find_addresses(path, &text, &self.host_facts.addresses);
+        match found.map_err(|error| self.settings.invalid(path, &error.to_string()))? {
             found if found.is_empty() => {
-                Err(self.settings.refuse(path, "this host currently has no such address"))
+                Err(self.settings.invalid(path, "this host currently has no such address"))
             }
             found => Ok(Some(found)),
         }
@@ -436,7 +446,7 @@ impl Settler<'_> {
     /// Returns the `host:port` to advertise for a listener on `bind`. As in Nomad, a wildcard bind
     /// advertises the first private address.
     fn advertise(&self, path: &str, bind: IpAddr, port: u16) -> Result<String, ConfigError> {
-        let bind = if bind.is_unspecified() { self.reached(bind) } else { bind };
+        let bind = if bind.is_unspecified() { self.routable_addr(bind) } else { bind };
         Ok(match self.address(path, None)? {
             Some(text) if text.parse::<std::net::SocketAddr>().is_ok() => text,
             Some(host) if host.contains(':') => {
@@ -449,13 +459,14 @@ impl Settler<'_> {
 
     /// Picks the address to advertise for the wildcard address `bind`: private, then public, then
     /// loopback.
-    fn reached(&self, bind: IpAddr) -> IpAddr {
+    fn routable_addr(&self, bind: IpAddr) -> IpAddr {
         // Skip bridges without the default route: they usually lead only to local containers.
-        let leads_out = |one: &&InterfaceAddress| one.is_default || !one.flags.contains(&"bridge");
-        let all = self.machine.addresses.iter().filter(leads_out);
-        let heard: Vec<_> =
+        let is_routable =
+            |one: &&InterfaceAddress| one.is_default || !one.flags.contains(&"bridge");
+        let all = self.host_facts.addresses.iter().filter(is_routable);
+        let candidates: Vec<_> =
             all.filter(|one| bind.is_ipv6() || one.address.is_ipv4()).cloned().collect();
-        let find = |text| stead_template::find_addresses("", text, &heard).ok();
+        let find = |text| stead_template::find_addresses("", text, &candidates).ok();
         let mut found = ["{{ GetPrivateIP }}", "{{ GetPublicIP }}"].into_iter().filter_map(find);
         let found = found.find_map(|address| address.parse().ok());
         found.unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))

@@ -25,7 +25,7 @@ pub(super) struct Plugins<'a> {
 }
 
 impl<'a> Plugins<'a> {
-    pub(super) fn of(settings: &'a Settings, dev: bool) -> Self {
+    pub(super) fn new(settings: &'a Settings, dev: bool) -> Self {
         Self { settings, by_name: settings.plugins(), dev }
     }
 
@@ -87,19 +87,19 @@ impl<'a> Plugins<'a> {
             "raw_exec" | "mock_driver" => &["enabled"],
             _ => &[],
         };
-        let odd = self.by_name.iter().flat_map(|(name, config)| {
-            let odd = config.keys().filter(|key| !known(name).contains(&key.as_str()));
-            odd.map(move |key| format!("`plugin \"{name}\"`: `{key}` has no effect"))
+        let unrecognized = self.by_name.iter().flat_map(|(name, config)| {
+            let unrecognized = config.keys().filter(|key| !known(name).contains(&key.as_str()));
+            unrecognized.map(move |key| format!("`plugin \"{name}\"`: `{key}` has no effect"))
         });
-        odd.collect()
+        unrecognized.collect()
     }
 
     /// Returns `user.denylist` if `user.checked_drivers` includes `exec`, the only checked driver
     /// that stead has.
     fn denied_users(&self) -> Vec<String> {
-        let list = |name: &str, usual: &str| -> Vec<String> {
+        let list = |name: &str, default: &str| -> Vec<String> {
             let text = self.settings.text(&format!("client.options.{name}"));
-            let text = text.unwrap_or_else(|| usual.to_owned());
+            let text = text.unwrap_or_else(|| default.to_owned());
             text.split(',').map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
         };
         let is_checked = list("user.checked_drivers", "exec").iter().any(|name| name == "exec");
@@ -110,18 +110,18 @@ impl<'a> Plugins<'a> {
     /// `None` if `gc { image = false }` disables collection.
     pub(super) fn image_delay(
         &self,
-        usual: Option<Duration>,
+        default: Option<Duration>,
     ) -> Result<Option<Duration>, ConfigError> {
-        let Some(gc) = self.container("gc") else { return Ok(usual) };
+        let Some(gc) = self.container("gc") else { return Ok(default) };
         if gc["image"] == false {
             return Ok(None);
         }
-        let Some(text) = gc["image_delay"].as_str() else { return Ok(usual) };
+        let Some(text) = gc["image_delay"].as_str() else { return Ok(default) };
         match duration::parse(text) {
             Ok(delay) if delay.0 >= 0 => Ok(Some(delay.to_std())),
             Ok(_) | Err(_) => {
                 let reason = format!("invalid duration `{text}`: expected a value such as 3m");
-                Err(self.settings.refuse("plugin.docker.config.gc.image_delay", &reason))
+                Err(self.settings.invalid("plugin.docker.config.gc.image_delay", &reason))
             }
         }
     }

@@ -5,7 +5,7 @@ use stead_model::Nanos;
 use stead_scheduler::{Algorithm, Preemption};
 use stead_server::SchedulerConfig;
 use stead_server::leader::gc::Thresholds;
-use stead_server::leader::heartbeat::Pace;
+use stead_server::leader::heartbeat::HeartbeatConfig;
 use stead_sys::address;
 
 use super::Config;
@@ -23,7 +23,7 @@ pub struct ServerRole {
     /// Number of concurrent schedulers; `None` selects the default.
     pub num_schedulers: Option<usize>,
     /// Heartbeat settings for nodes.
-    pub pace: Pace,
+    pub pace: HeartbeatConfig,
     /// Retention of terminal objects before garbage collection.
     pub keep: Thresholds,
     /// Garbage collection interval; `None` selects the default.
@@ -39,26 +39,27 @@ pub struct ServerRole {
 }
 
 impl ServerRole {
-    pub(super) fn settle(s: &Settings, options: &Options) -> Result<Self, ConfigError> {
+    pub(super) fn resolve(s: &Settings, options: &Options) -> Result<Self, ConfigError> {
         let mut join = s.servers(&[
             "server.server_join.retry_join",
             "server.server_join.start_join",
             "server.retry_join",
             "server.start_join",
         ])?;
-        join.extend(options.join.iter().map(|server| address::of_server(server)));
-        let said = options.bootstrap_expect.or(s.number("server.bootstrap_expect")?);
-        if said == Some(0) {
-            return Err(s.refuse("server.bootstrap_expect", "expected 1 (the default) or 3"));
+        join.extend(options.join.iter().map(|server| address::server_rpc_addr(server)));
+        let explicit = options.bootstrap_expect.or(s.number("server.bootstrap_expect")?);
+        if explicit == Some(0) {
+            return Err(s.invalid("server.bootstrap_expect", "expected 1 (the default) or 3"));
         }
-        let or = |path: &str, usual: Nanos| s.duration(path).map(|found| found.unwrap_or(usual));
-        let (pace, keep) = (Pace::default(), Thresholds::default());
+        let or =
+            |path: &str, default: Nanos| s.duration(path).map(|found| found.unwrap_or(default));
+        let (pace, keep) = (HeartbeatConfig::default(), Thresholds::default());
         Ok(Self {
             // With join addresses and no `bootstrap_expect`, the server joins an existing cluster.
-            bootstrap_expect: said.unwrap_or_else(|| u64::from(join.is_empty())),
+            bootstrap_expect: explicit.unwrap_or_else(|| u64::from(join.is_empty())),
             join,
             num_schedulers: s.number("server.num_schedulers")?,
-            pace: Pace {
+            pace: HeartbeatConfig {
                 min_ttl: or("server.min_heartbeat_ttl", pace.min_ttl)?,
                 grace: or("server.heartbeat_grace", pace.grace)?,
                 failover_ttl: or("server.failover_heartbeat_ttl", pace.failover_ttl)?,
@@ -97,9 +98,9 @@ impl ServerRole {
         } else {
             return Ok(());
         };
-        let is_told = self.join.is_empty();
-        let path = if is_told { "server.bootstrap_expect" } else { "server.server_join" };
-        Err(s.refuse(path, reason))
+        let has_no_join = self.join.is_empty();
+        let path = if has_no_join { "server.bootstrap_expect" } else { "server.server_join" };
+        Err(s.invalid(path, reason))
     }
 
     /// Returns warnings about a valid but probably unintended configuration.
@@ -126,18 +127,20 @@ impl ServerRole {
 /// unlimited for the count.
 fn job_limits(s: &Settings) -> Result<JobLimits, ConfigError> {
     let (priority, highest) = ("server.job_default_priority", "server.job_max_priority");
-    let usual = JobLimits::default();
+    let default = JobLimits::default();
     let number = |path| Ok(s.number(path)?.filter(|number| *number != 0));
     let limits = JobLimits {
-        default_priority: number(priority)?.unwrap_or(usual.default_priority),
-        max_priority: number(highest)?.unwrap_or(usual.max_priority),
-        max_count: s.number("server.job_max_count")?.unwrap_or(usual.max_count),
+        default_priority: number(priority)?.unwrap_or(default.default_priority),
+        max_priority: number(highest)?.unwrap_or(default.max_priority),
+        max_count: s.number("server.job_max_count")?.unwrap_or(default.max_count),
     };
     if !(100..=32_766).contains(&limits.max_priority) {
-        return Err(s.refuse(highest, "expected a value from 100 to 32766"));
+        return Err(s.invalid(highest, "expected a value from 100 to 32766"));
     }
     if !(50..limits.max_priority).contains(&limits.default_priority) {
-        return Err(s.refuse(priority, "expected a value of at least 50 and below job_max_priority"));
+        return Err(
+            s.invalid(priority, "expected a value of at least 50 and below job_max_priority")
+        );
     }
     Ok(limits)
 }
@@ -149,17 +152,17 @@ fn scheduler(s: &Settings) -> Result<Option<SchedulerConfig>, ConfigError> {
     if s.blocks(BLOCK).is_empty() {
         return Ok(None);
     }
-    let usual = SchedulerConfig::default();
-    let flag = |name: &str, usual| s.flag(&format!("{BLOCK}.{name}")).unwrap_or(usual);
+    let default = SchedulerConfig::default();
+    let flag = |name: &str, default| s.flag(&format!("{BLOCK}.{name}")).unwrap_or(default);
     let preempts =
-        |kind: &str, usual| flag(&format!("preemption_config.{kind}_scheduler_enabled"), usual);
+        |kind: &str, default| flag(&format!("preemption_config.{kind}_scheduler_enabled"), default);
     let algorithm = format!("{BLOCK}.scheduler_algorithm");
-    let preemption = &usual.preemption_config;
+    let preemption = &default.preemption_config;
     Ok(Some(SchedulerConfig {
         scheduler_algorithm: match s.text(&algorithm).as_deref() {
             None | Some("" | "binpack") => Algorithm::Binpack,
             Some("spread") => Algorithm::Spread,
-            Some(_) => return Err(s.refuse(&algorithm, "expected `binpack` or `spread`")),
+            Some(_) => return Err(s.invalid(&algorithm, "expected `binpack` or `spread`")),
         },
         preemption_config: Preemption {
             system_scheduler_enabled: preempts("system", preemption.system_scheduler_enabled),
@@ -173,6 +176,6 @@ fn scheduler(s: &Settings) -> Result<Option<SchedulerConfig>, ConfigError> {
         memory_oversubscription_enabled: flag("memory_oversubscription_enabled", false),
         reject_job_registration: flag("reject_job_registration", false),
         pause_eval_broker: flag("pause_eval_broker", false),
-        ..usual
+        ..default
     }))
 }

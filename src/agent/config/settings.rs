@@ -9,8 +9,8 @@ use stead_model::Nanos;
 use stead_sys::address;
 
 use super::error::ConfigError;
-use super::schema::{self, Effect, Kind};
-use super::syntax::{Place, Setting};
+use super::schema::{self, Kind, Support};
+use super::syntax::{Setting, SourceLocation};
 
 /// Default RPC port, shown in error messages.
 const RPC_PORT: u16 = 4647;
@@ -18,7 +18,7 @@ const RPC_PORT: u16 = 4647;
 /// Values and locations by dotted path.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Settings {
-    found: BTreeMap<String, (Value, Place)>,
+    entries: BTreeMap<String, (Value, SourceLocation)>,
     /// Warnings about unimplemented settings.
     pub(super) warnings: Vec<String>,
 }
@@ -29,23 +29,23 @@ const APPENDED: [&str; 2] = ["client.servers", "server.retry_join"];
 impl Settings {
     /// Merges the settings of one file. Fails on an unknown setting or a wrong type.
     pub(super) fn merge(&mut self, settings: Vec<Setting>) -> Result<(), ConfigError> {
-        for Setting { path, value, place } in settings {
+        for Setting { path, value, place: location } in settings {
             let name = path.join(".");
-            let Some((kind, effect)) = schema::find(&path) else {
+            let Some((kind, support)) = schema::find(&path) else {
                 return Err(ConfigError::Unknown {
-                    place,
+                    place: location,
                     suggestion: schema::suggest(&path),
                     path: name,
                 });
             };
-            check_kind(kind, &value, &name, &place)?;
-            match effect {
-                Effect::NotYet => {
-                    self.warnings.push(format!("{place}: `{name}` has no effect yet"));
+            check_kind(kind, &value, &name, &location)?;
+            match support {
+                Support::Unimplemented => {
+                    self.warnings.push(format!("{location}: `{name}` has no effect yet"));
                 }
-                Effect::Works | Effect::Needless => {}
+                Support::Supported | Support::Ignored => {}
             }
-            let earlier = self.found.get(&name).map(|(value, _)| value.clone());
+            let earlier = self.entries.get(&name).map(|(value, _)| value.clone());
             let value = match (earlier, value) {
                 (Some(Value::Array(mut list)), Value::Array(more))
                     if APPENDED.contains(&name.as_str()) =>
@@ -55,22 +55,22 @@ impl Settings {
                 }
                 (_, value) => value,
             };
-            self.found.insert(name, (value, place));
+            self.entries.insert(name, (value, location));
         }
         Ok(())
     }
 
     /// Returns a setting's value. Null counts as unset.
     fn get(&self, path: &str) -> Option<&Value> {
-        self.found.get(path).map(|(value, _)| value).filter(|value| !value.is_null())
+        self.entries.get(path).map(|(value, _)| value).filter(|value| !value.is_null())
     }
 
     /// Returns the location of a setting, or of its nearest ancestor that is set.
-    fn place(&self, path: &str) -> Place {
-        match (self.found.get(path), path.rsplit_once('.')) {
-            (Some((_, place)), _) => place.clone(),
-            (None, Some((above, _))) => self.place(above),
-            (None, None) => Place::default(),
+    fn location(&self, path: &str) -> SourceLocation {
+        match (self.entries.get(path), path.rsplit_once('.')) {
+            (Some((_, location)), _) => location.clone(),
+            (None, Some((above, _))) => self.location(above),
+            (None, None) => SourceLocation::default(),
         }
     }
 
@@ -84,8 +84,8 @@ impl Settings {
     }
 
     /// Returns the flag's value if given, else the setting, else the default.
-    pub(super) fn text_or(&self, said: Option<&String>, path: &str, usual: &str) -> String {
-        said.cloned().or_else(|| self.text(path)).unwrap_or_else(|| usual.to_owned())
+    pub(super) fn text_or(&self, explicit: Option<&String>, path: &str, default: &str) -> String {
+        explicit.cloned().or_else(|| self.text(path)).unwrap_or_else(|| default.to_owned())
     }
 
     /// Returns the RPC addresses from the server lists at `paths`.
@@ -98,16 +98,16 @@ impl Settings {
                         "invalid server `{server}`: cloud auto-join is not supported; use an \
                          address such as `10.0.0.1:{RPC_PORT}`"
                     );
-                    return Err(self.refuse(path, &text));
+                    return Err(self.invalid(path, &text));
                 }
                 if server.is_empty() || server.contains([' ', '=', '/']) {
                     let text = format!(
                         "invalid server `{server}`: expected an address or hostname with an \
                          optional port, such as `10.0.0.1:{RPC_PORT}`"
                     );
-                    return Err(self.refuse(path, &text));
+                    return Err(self.invalid(path, &text));
                 }
-                servers.push(address::of_server(&server));
+                servers.push(address::server_rpc_addr(&server));
             }
         }
         Ok(servers)
@@ -124,7 +124,7 @@ impl Settings {
         let Some(value) = self.get(path) else { return Ok(None) };
         let number = value.as_i64().or_else(|| value.as_str().and_then(|text| text.parse().ok()));
         let fits = number.and_then(|number| T::try_from(number).ok());
-        fits.map(Some).ok_or_else(|| self.refuse(path, "the number is out of range"))
+        fits.map(Some).ok_or_else(|| self.invalid(path, "the number is out of range"))
     }
 
     /// Returns a non-negative duration.
@@ -135,7 +135,7 @@ impl Settings {
             None => value.as_i64().map(Nanos::from_secs),
         };
         let read = read.filter(|duration| *duration >= Nanos::ZERO).map(Some);
-        read.ok_or_else(|| self.refuse(path, "expected a duration such as 30s, 5m or 1h30m"))
+        read.ok_or_else(|| self.invalid(path, "expected a duration such as 30s, 5m or 1h30m"))
     }
 
     /// Returns a list of strings, empty if unset.
@@ -145,21 +145,21 @@ impl Settings {
     }
 
     /// Returns a list of strings, or the default if unset.
-    pub(super) fn list_or(&self, path: &str, usual: Vec<String>) -> Vec<String> {
-        if self.get(path).is_some() { self.list(path) } else { usual }
+    pub(super) fn list_or(&self, path: &str, default: Vec<String>) -> Vec<String> {
+        if self.get(path).is_some() { self.list(path) } else { default }
     }
 
     /// Returns the labels of the blocks at `path`, such as `lan` for `client.host_network "lan"`.
     pub(super) fn blocks(&self, path: &str) -> BTreeSet<String> {
         let prefix = format!("{path}.");
-        let below = self.found.keys().filter_map(|name| name.strip_prefix(&prefix));
+        let below = self.entries.keys().filter_map(|name| name.strip_prefix(&prefix));
         below.filter_map(|rest| rest.split('.').next()).map(str::to_owned).collect()
     }
 
     /// Returns the values below `path` as strings, keyed by the rest of their path.
-    pub(super) fn texts_below(&self, path: &str) -> BTreeMap<String, String> {
+    pub(super) fn strings_below(&self, path: &str) -> BTreeMap<String, String> {
         let prefix = format!("{path}.");
-        let below = self.found.iter().filter_map(|(name, (value, _))| {
+        let below = self.entries.iter().filter_map(|(name, (value, _))| {
             let rest = name.strip_prefix(&prefix)?;
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             Some((rest.to_owned(), text))
@@ -170,7 +170,7 @@ impl Settings {
     /// Returns the `plugin.<name>.config` object of each plugin.
     pub(super) fn plugins(&self) -> BTreeMap<String, Map<String, Value>> {
         let mut plugins: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
-        for (name, (value, _)) in &self.found {
+        for (name, (value, _)) in &self.entries {
             let Some((plugin, rest)) =
                 name.strip_prefix("plugin.").and_then(|rest| rest.split_once('.'))
             else {
@@ -180,7 +180,7 @@ impl Settings {
             match (rest.strip_prefix("config."), value) {
                 (Some(path), value) => put(config, path, value.clone()),
                 (None, value) if rest == "config" => {
-                    if let Value::Object(map) = joined(value) {
+                    if let Value::Object(map) = merge_blocks(value) {
                         config.extend(map);
                     }
                 }
@@ -191,9 +191,9 @@ impl Settings {
     }
 
     /// Builds an invalid-value error at the location of the setting.
-    pub(super) fn refuse(&self, path: &str, reason: &str) -> ConfigError {
+    pub(super) fn invalid(&self, path: &str, reason: &str) -> ConfigError {
         ConfigError::Value {
-            place: self.place(path),
+            place: self.location(path),
             path: path.to_owned(),
             reason: reason.to_owned(),
         }
@@ -201,12 +201,14 @@ impl Settings {
 }
 
 /// Merges each list of objects, the JSON form of repeated blocks, into one object.
-fn joined(value: &Value) -> Value {
+fn merge_blocks(value: &Value) -> Value {
     match value {
-        Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), joined(value))).collect(),
+        Value::Object(map) => {
+            map.iter().map(|(key, value)| (key.clone(), merge_blocks(value))).collect()
+        }
         Value::Array(list) if !list.is_empty() && list.iter().all(Value::is_object) => {
             let parts = list.iter().filter_map(Value::as_object).flatten();
-            parts.map(|(key, value)| (key.clone(), joined(value))).collect()
+            parts.map(|(key, value)| (key.clone(), merge_blocks(value))).collect()
         }
         plain => plain.clone(),
     }
@@ -226,7 +228,12 @@ fn put(map: &mut Map<String, Value>, path: &str, value: Value) {
     }
 }
 
-fn check_kind(kind: Kind, value: &Value, path: &str, place: &Place) -> Result<(), ConfigError> {
+fn check_kind(
+    kind: Kind,
+    value: &Value,
+    path: &str,
+    location: &SourceLocation,
+) -> Result<(), ConfigError> {
     let is_bool_text = matches!(value.as_str(), Some("true" | "false" | "1" | "0"));
     let is_number_text = value.as_str().is_some_and(|text| text.parse::<i64>().is_ok());
     let (fits, wanted) = match kind {
@@ -243,5 +250,5 @@ fn check_kind(kind: Kind, value: &Value, path: &str, place: &Place) -> Result<()
     if fits || value.is_null() {
         return Ok(());
     }
-    Err(ConfigError::Kind { place: place.clone(), path: path.to_owned(), wanted })
+    Err(ConfigError::Kind { place: location.clone(), path: path.to_owned(), wanted })
 }

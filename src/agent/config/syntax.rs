@@ -18,12 +18,12 @@ pub(super) struct Setting {
     /// Enclosing block names and labels, then the setting's name.
     pub(super) path: Vec<String>,
     pub(super) value: Value,
-    pub(super) place: Place,
+    pub(super) place: SourceLocation,
 }
 
 /// Location in a configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     /// File name; empty for the command line.
     pub file: String,
     /// Line, starting at 1.
@@ -32,7 +32,7 @@ pub struct Place {
     pub column: usize,
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.file.is_empty() {
             return f.write_str("command line");
@@ -57,9 +57,10 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError>
     if text.trim_start().starts_with('{') {
         return parse_json(file, text);
     }
-    let plain = hcl1_compat::plain(text);
+    let plain = hcl1_compat::rewrite(text);
     let mut reader = Reader { file, text, prefix: 0, quoted: plain.names, found: Vec::new() };
-    let body = parser::parse_body(&spread(&plain.text)).map_err(|error| reader.wrong(&error))?;
+    let body =
+        parser::parse_body(&spread(&plain.text)).map_err(|error| reader.syntax_error(&error))?;
     reader.body(&body, &[])?;
     Ok(reader.found)
 }
@@ -71,25 +72,25 @@ fn parse_json(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let prefix = PREFIX.len().wrapping_sub(lead);
     let mut reader = Reader { file, text, prefix, quoted: BTreeMap::new(), found: Vec::new() };
     let wrapped = format!("{PREFIX}{}", text.trim());
-    let body = parser::parse_body(&wrapped).map_err(|error| reader.wrong(&error))?;
+    let body = parser::parse_body(&wrapped).map_err(|error| reader.syntax_error(&error))?;
     let Some(attribute) = body.attributes().next() else { return Ok(Vec::new()) };
     reader.expression(&attribute.value, Vec::new())?;
     Ok(reader.found)
 }
 
 impl Reader<'_> {
-    fn wrong(&self, error: &parser::Error) -> ConfigError {
+    fn syntax_error(&self, error: &parser::Error) -> ConfigError {
         let at = error.location().offset();
         let reason = error.message().to_owned();
         ConfigError::Syntax { place: self.place(Some(at..at)), reason }
     }
 
-    fn place(&self, span: Option<std::ops::Range<usize>>) -> Place {
+    fn place(&self, span: Option<std::ops::Range<usize>>) -> SourceLocation {
         let at = span.map_or(0, |span| span.start.wrapping_sub(self.prefix)).min(self.text.len());
         let before = self.text.get(..at).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
         let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-        Place { file: self.file.to_owned(), line, column }
+        SourceLocation { file: self.file.to_owned(), line, column }
     }
 
     /// Returns the original name, undoing the HCL 1 rewrite.
@@ -112,7 +113,7 @@ impl Reader<'_> {
                     path.extend(block.labels.iter().map(|label| label.as_str().to_owned()));
                     self.body(&block.body, &path)?;
                     if block.body.is_empty()
-                        && !schema::has_below(&path)
+                        && !schema::has_children(&path)
                         && schema::find(&path).is_none()
                     {
                         // An unknown empty block has no setting to reject, so record the block
@@ -132,7 +133,7 @@ impl Reader<'_> {
         value: &Expression,
         span: Option<std::ops::Range<usize>>,
     ) -> Result<(), ConfigError> {
-        if matches!(value, Expression::Object(_)) && schema::has_below(&path) {
+        if matches!(value, Expression::Object(_)) && schema::has_children(&path) {
             return self.expression(value, path);
         }
         let place = self.place(span);
@@ -153,7 +154,7 @@ impl Reader<'_> {
                     path.push(name);
                     let is_list_of_objects = matches!(entry.expr(), Expression::Array(list)
                         if !list.is_empty() && list.iter().all(|item| matches!(item, Expression::Object(_))));
-                    if is_list_of_objects && schema::has_below(&path) {
+                    if is_list_of_objects && schema::has_children(&path) {
                         self.expression(entry.expr(), path)?;
                     } else {
                         self.attribute(path, entry.expr(), span)?;
@@ -180,17 +181,18 @@ impl Reader<'_> {
                 let place = self.place(expression.span());
                 match self.value(expression, &place)? {
                     Value::String(name) => Ok(name),
-                    _ => {
-                        Err(ConfigError::Syntax { place, reason: "an object key must be a string".to_owned() })
-                    }
+                    _ => Err(ConfigError::Syntax {
+                        place,
+                        reason: "an object key must be a string".to_owned(),
+                    }),
                 }
             }
         }
     }
 
     /// Converts a literal. Expressions are not evaluated in a configuration.
-    fn value(&self, expression: &Expression, place: &Place) -> Result<Value, ConfigError> {
-        let refuse =
+    fn value(&self, expression: &Expression, place: &SourceLocation) -> Result<Value, ConfigError> {
+        let invalid =
             |reason: &str| ConfigError::Syntax { place: place.clone(), reason: reason.to_owned() };
         Ok(match expression {
             Expression::Null(_) => Value::Null,
@@ -198,7 +200,7 @@ impl Reader<'_> {
             Expression::Number(number) => match (number.as_i64(), number.as_f64()) {
                 (Some(whole), _) => Value::from(whole),
                 (None, Some(float)) => Value::from(float),
-                (None, None) => return Err(refuse("the number is too large")),
+                (None, None) => return Err(invalid("the number is too large")),
             },
             Expression::String(text) => Value::String(text.as_str().to_owned()),
             Expression::Array(list) => Value::Array(
@@ -215,11 +217,15 @@ impl Reader<'_> {
             Expression::UnaryOp(operation) => match self.value(&operation.expr, place)? {
                 Value::Number(number) => match number.as_i64().and_then(i64::checked_neg) {
                     Some(whole) => Value::from(whole),
-                    None => return Err(refuse("the number is too large")),
+                    None => return Err(invalid("the number is too large")),
                 },
-                _ => return Err(refuse("only a number can be negative")),
+                _ => return Err(invalid("only a number can be negative")),
             },
-            _ => return Err(refuse("expected a literal value: expressions are not supported in the agent configuration")),
+            _ => {
+                return Err(invalid(
+                    "expected a literal value: expressions are not supported in the agent configuration",
+                ));
+            }
         })
     }
 }

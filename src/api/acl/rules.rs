@@ -12,17 +12,17 @@ use stead_model::acl::{Level, Rules};
 type Body = Map<String, Value>;
 
 /// Returns the rules of a parsed policy, or the first error.
-pub fn rules(said: &Value) -> Result<Rules, String> {
+pub fn rules(parsed: &Value) -> Result<Rules, String> {
     const BLOCKS: [&str; 8] =
         ["namespace", "node_pool", "host_volume", "agent", "node", "operator", "quota", "plugin"];
     let mut rules = Rules::default();
-    for body in bodies(said) {
+    for body in bodies(parsed) {
         check_keys("policy", body, &BLOCKS)?;
         for (kind, value) in body {
             match kind.as_str() {
-                "namespace" => rules.namespaces = named(kind, value, namespace)?,
-                "node_pool" => rules.node_pools = named(kind, value, node_pool)?,
-                "host_volume" => rules.host_volumes = named(kind, value, host_volume)?,
+                "namespace" => rules.namespaces = labelled_blocks(kind, value, namespace)?,
+                "node_pool" => rules.node_pools = labelled_blocks(kind, value, node_pool)?,
+                "host_volume" => rules.host_volumes = labelled_blocks(kind, value, host_volume)?,
                 "operator" => rules.operator = Some(operator(value)?),
                 "agent" => rules.agent = Some(level(kind, value)?),
                 "node" => rules.node = Some(level(kind, value)?),
@@ -41,20 +41,22 @@ fn bodies(value: &Value) -> Vec<&Body> {
     }
 }
 
-fn check_keys(what: &str, body: &Body, known: &[&str]) -> Result<(), String> {
+fn check_keys(context: &str, body: &Body, known: &[&str]) -> Result<(), String> {
     match body.keys().find(|key| !known.contains(&key.as_str())) {
-        Some(key) => Err(format!("{what}: unknown key `{key}`: expected one of {}", listed(known))),
+        Some(key) => {
+            Err(format!("{context}: unknown key `{key}`: expected one of {}", quoted_list(known)))
+        }
         None => Ok(()),
     }
 }
 
-fn listed(words: &[&str]) -> String {
+fn quoted_list(words: &[&str]) -> String {
     words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
 }
 
 /// Decodes labelled blocks. Duplicate labels are rejected, because one of the blocks would be
 /// ignored.
-fn named<R>(
+fn labelled_blocks<R>(
     kind: &str,
     value: &Value,
     read: fn(&str, &str, &Body) -> Result<R, String>,
@@ -78,9 +80,9 @@ fn named<R>(
 }
 
 /// The policy shorthands and capabilities of one resource type.
-struct Language<C: 'static> {
+struct Vocabulary<C: 'static> {
     /// Valid values of `policy`.
-    short: &'static [&'static str],
+    shorthands: &'static [&'static str],
     /// Expands a `policy` value into capabilities.
     expand: fn(&str) -> Option<Vec<C>>,
     all: &'static [C],
@@ -89,65 +91,69 @@ struct Language<C: 'static> {
 
 const LEVELS: &[&str] = &["read", "write", "deny"];
 
-const NAMESPACES: Language<Capability> = Language {
-    short: &["read", "write", "scale", "deny"],
+const NAMESPACES: Vocabulary<Capability> = Vocabulary {
+    shorthands: &["read", "write", "scale", "deny"],
     expand: namespace_policy,
     all: Capability::ALL,
     word: Capability::word,
 };
-const VARIABLES: Language<VariableCapability> = Language {
-    short: &[],
+const VARIABLES: Vocabulary<VariableCapability> = Vocabulary {
+    shorthands: &[],
     expand: |_| None,
     all: VariableCapability::ALL,
     word: VariableCapability::word,
 };
-const NODE_POOLS: Language<NodePoolCapability> = Language {
-    short: LEVELS,
+const NODE_POOLS: Vocabulary<NodePoolCapability> = Vocabulary {
+    shorthands: LEVELS,
     expand: node_pool_policy,
     all: NodePoolCapability::ALL,
     word: NodePoolCapability::word,
 };
-const HOST_VOLUMES: Language<HostVolumeCapability> = Language {
-    short: LEVELS,
+const HOST_VOLUMES: Vocabulary<HostVolumeCapability> = Vocabulary {
+    shorthands: LEVELS,
     expand: host_volume_policy,
     all: HostVolumeCapability::ALL,
     word: HostVolumeCapability::word,
 };
-const SERVERS: Language<OperatorCapability> = Language {
-    short: LEVELS,
+const OPERATOR: Vocabulary<OperatorCapability> = Vocabulary {
+    shorthands: LEVELS,
     expand: operator_policy,
     all: OperatorCapability::ALL,
     word: OperatorCapability::word,
 };
 
-impl<C: PartialEq + Copy> Language<C> {
+impl<C: PartialEq + Copy> Vocabulary<C> {
     /// Returns the block's `policy` and its capabilities, those implied by `policy` first.
-    fn read(&self, what: &str, body: &Body) -> Result<(String, Vec<C>), String> {
+    fn read(&self, context: &str, body: &Body) -> Result<(String, Vec<C>), String> {
         let policy = match body.get("policy") {
             None | Some(Value::Null) => "",
             Some(policy) => {
-                policy.as_str().ok_or_else(|| format!("{what}: `policy` must be a string"))?
+                policy.as_str().ok_or_else(|| format!("{context}: `policy` must be a string"))?
             }
         };
         let mut capabilities = match (policy, (self.expand)(policy)) {
             ("", _) => Vec::new(),
             (_, Some(capabilities)) => capabilities,
             (_, None) => {
-                let short = listed(self.short);
-                return Err(format!("{what}: invalid policy `{policy}`: expected one of {short}"));
+                let shorthands = quoted_list(self.shorthands);
+                return Err(format!(
+                    "{context}: invalid policy `{policy}`: expected one of {shorthands}"
+                ));
             }
         };
         let written = match body.get("capabilities") {
             None | Some(Value::Null) => &[],
             Some(Value::Array(list)) => list.as_slice(),
-            Some(_) => return Err(format!("{what}: `capabilities` must be a list")),
+            Some(_) => return Err(format!("{context}: `capabilities` must be a list")),
         };
         for word in written {
             let word = word.as_str().unwrap_or_default();
             let Some(capability) = self.all.iter().find(|one| (self.word)(**one) == word) else {
                 let all: Vec<&str> = self.all.iter().map(|one| (self.word)(*one)).collect();
-                let all = listed(&all);
-                return Err(format!("{what}: invalid capability `{word}`: expected one of {all}"));
+                let all = quoted_list(&all);
+                return Err(format!(
+                    "{context}: invalid capability `{word}`: expected one of {all}"
+                ));
             };
             if !capabilities.contains(capability) {
                 capabilities.push(*capability);
@@ -159,20 +165,20 @@ impl<C: PartialEq + Copy> Language<C> {
 
 /// Rejects a pattern that no name can match. In a `deny` rule such a typo would silently grant
 /// access.
-fn check_pattern(what: &str, name: &str, extra: char) -> Result<(), String> {
-    let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '*') || c == extra;
-    if (1..=128).contains(&name.len()) && name.chars().all(is_good) {
+fn check_pattern(context: &str, name: &str, extra: char) -> Result<(), String> {
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '*') || c == extra;
+    if (1..=128).contains(&name.len()) && name.chars().all(is_valid) {
         return Ok(());
     }
     Err(format!(
-        "{what}: invalid name pattern: expected 1 to 128 letters, digits, `-` or the wildcard `*`"
+        "{context}: invalid name pattern: expected 1 to 128 letters, digits, `-` or the wildcard `*`"
     ))
 }
 
-fn namespace(what: &str, name: &str, body: &Body) -> Result<NamespaceRule, String> {
-    check_pattern(what, name, '-')?;
-    check_keys(what, body, &["policy", "capabilities", "variables"])?;
-    let (policy, mut capabilities) = NAMESPACES.read(what, body)?;
+fn namespace(context: &str, name: &str, body: &Body) -> Result<NamespaceRule, String> {
+    check_pattern(context, name, '-')?;
+    check_keys(context, body, &["policy", "capabilities", "variables"])?;
+    let (policy, mut capabilities) = NAMESPACES.read(context, body)?;
     for capability in capabilities.clone() {
         for implied in implied(capability) {
             if !capabilities.contains(implied) {
@@ -182,38 +188,42 @@ fn namespace(what: &str, name: &str, body: &Body) -> Result<NamespaceRule, Strin
     }
     let mut variables = None;
     for body in body.get("variables").map(bodies).into_iter().flatten() {
-        check_keys(&format!("{what}: variables"), body, &["path"])?;
+        check_keys(&format!("{context}: variables"), body, &["path"])?;
         let rule = variables.get_or_insert_with(VariablesRule::default);
         if let Some(paths) = body.get("path") {
-            rule.paths.extend(named("path", paths, path)?);
+            rule.paths.extend(labelled_blocks("path", paths, path)?);
         }
     }
     Ok(NamespaceRule { name: name.to_owned(), policy, capabilities, variables })
 }
 
-fn path(what: &str, name: &str, body: &Body) -> Result<PathRule, String> {
-    check_keys(what, body, &["capabilities"])?;
-    let (_, capabilities) = VARIABLES.read(what, body)?;
+fn path(context: &str, name: &str, body: &Body) -> Result<PathRule, String> {
+    check_keys(context, body, &["capabilities"])?;
+    let (_, capabilities) = VARIABLES.read(context, body)?;
     if capabilities.is_empty() {
-        return Err(format!("{what}: missing `capabilities`"));
+        return Err(format!("{context}: missing `capabilities`"));
     }
     Ok(PathRule { path_spec: name.trim_start_matches('/').to_owned(), capabilities })
 }
 
-fn node_pool(what: &str, name: &str, body: &Body) -> Result<Rule<NodePoolCapability>, String> {
-    check_pattern(what, name, '_')?;
-    check_keys(what, body, &["policy", "capabilities"])?;
-    let (policy, capabilities) = NODE_POOLS.read(what, body)?;
+fn node_pool(context: &str, name: &str, body: &Body) -> Result<Rule<NodePoolCapability>, String> {
+    check_pattern(context, name, '_')?;
+    check_keys(context, body, &["policy", "capabilities"])?;
+    let (policy, capabilities) = NODE_POOLS.read(context, body)?;
     Ok(Rule { name: name.to_owned(), policy, capabilities })
 }
 
-fn host_volume(what: &str, name: &str, body: &Body) -> Result<Rule<HostVolumeCapability>, String> {
-    check_keys(what, body, &["policy", "capabilities"])?;
-    let (policy, capabilities) = HOST_VOLUMES.read(what, body)?;
+fn host_volume(
+    context: &str,
+    name: &str,
+    body: &Body,
+) -> Result<Rule<HostVolumeCapability>, String> {
+    check_keys(context, body, &["policy", "capabilities"])?;
+    let (policy, capabilities) = HOST_VOLUMES.read(context, body)?;
     Ok(Rule { name: name.to_owned(), policy, capabilities })
 }
 
-fn only<'a>(kind: &str, value: &'a Value) -> Result<&'a Body, String> {
+fn single_block<'a>(kind: &str, value: &'a Value) -> Result<&'a Body, String> {
     match bodies(value).as_slice() {
         [body] => Ok(body),
         [] => Err(format!("{kind}: expected a block")),
@@ -222,20 +232,22 @@ fn only<'a>(kind: &str, value: &'a Value) -> Result<&'a Body, String> {
 }
 
 fn operator(value: &Value) -> Result<OperatorRule, String> {
-    let body = only("operator", value)?;
+    let body = single_block("operator", value)?;
     check_keys("operator", body, &["policy", "capabilities"])?;
-    let (policy, capabilities) = SERVERS.read("operator", body)?;
+    let (policy, capabilities) = OPERATOR.read("operator", body)?;
     Ok(OperatorRule { policy, capabilities })
 }
 
 fn level(kind: &str, value: &Value) -> Result<LevelRule, String> {
-    let body = only(kind, value)?;
+    let body = single_block(kind, value)?;
     check_keys(kind, body, &["policy"])?;
     let word = body.get("policy").and_then(Value::as_str).unwrap_or_default();
     let known: &[&str] = if kind == "plugin" { &["list", "read", "write", "deny"] } else { LEVELS };
     match Level::named(word).filter(|_| known.contains(&word)) {
         Some(policy) => Ok(LevelRule { policy }),
-        None => Err(format!("{kind}: invalid policy `{word}`: expected one of {}", listed(known))),
+        None => {
+            Err(format!("{kind}: invalid policy `{word}`: expected one of {}", quoted_list(known)))
+        }
     }
 }
 
@@ -246,12 +258,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_word_stands_for_capabilities_and_more_may_be_added() {
-        let said = json!({ "namespace": [
+    fn shorthand_expands_and_merges_with_capabilities() {
+        let parsed = json!({ "namespace": [
             { "default": [{ "policy": "scale", "capabilities": ["host-volume-write", "read-job"] }] },
             { "team-*": [{ "variables": [{ "path": [{ "/a/*": [{ "capabilities": ["read"] }] }] }] }] },
         ], "plugin": { "policy": "list" }, "operator": [{ "policy": "read" }] });
-        let rules = rules(&said).unwrap();
+        let rules = rules(&parsed).unwrap();
         let default = &rules.namespaces[0];
         assert!(default.capabilities.contains(&Capability::ScaleJob));
         assert!(default.capabilities.contains(&Capability::HostVolumeRegister));
@@ -264,21 +276,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_with_what_is() {
-        let refused = |said: Value| rules(&said).unwrap_err();
+    fn unknown_values_are_rejected_with_the_valid_ones() {
+        let error_of = |parsed: Value| rules(&parsed).unwrap_err();
         assert_eq!(
-            refused(json!({ "namespace": { "x": { "policy": "maybe" } } })),
+            error_of(json!({ "namespace": { "x": { "policy": "maybe" } } })),
             "namespace \"x\": invalid policy `maybe`: expected one of `read`, `write`, \
              `scale`, `deny`"
         );
         let fly = json!({ "namespace": { "x": { "capabilities": ["fly"] } } });
-        assert!(refused(fly).contains("invalid capability `fly`: expected one of `deny`, `list-jobs`"));
-        assert!(refused(json!({ "node": { "policy": "list" } })).contains("invalid policy `list`"));
-        assert!(refused(json!({ "nodes": {} })).contains("unknown key `nodes`"));
+        assert!(
+            error_of(fly).contains("invalid capability `fly`: expected one of `deny`, `list-jobs`")
+        );
+        assert!(
+            error_of(json!({ "node": { "policy": "list" } })).contains("invalid policy `list`")
+        );
+        assert!(error_of(json!({ "nodes": {} })).contains("unknown key `nodes`"));
         let spaced = json!({ "namespace": { "a b": { "policy": "deny" } } });
-        assert!(refused(spaced).contains("invalid name pattern"));
+        assert!(error_of(spaced).contains("invalid name pattern"));
         let twice = json!({ "namespace": [{ "x": [{ "policy": "read" }] }, { "x": [{}] }] });
-        assert_eq!(refused(twice), "duplicate namespace block \"x\"");
-        assert!(refused(json!({ "namespace": [{ "policy": "read" }] })).contains("needs a name"));
+        assert_eq!(error_of(twice), "duplicate namespace block \"x\"");
+        assert!(error_of(json!({ "namespace": [{ "policy": "read" }] })).contains("needs a name"));
     }
 }

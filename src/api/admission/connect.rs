@@ -15,10 +15,10 @@ use stead_model::{
     Constraint, Job, Nanos, NetworkResource, Port, Resources, Service, Task, TaskGroup,
 };
 
-use super::errors::Errors;
+use super::errors::MultiError;
 
 /// Adds sidecar tasks and ports, and records an error for each unsupported Connect configuration.
-pub(super) fn mutate(job: &mut Job, errors: &mut Errors) {
+pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
     for group in &mut job.task_groups {
         expose_checks(group);
         for at in 0..group.services.len() {
@@ -64,8 +64,8 @@ fn sidecar(group: &mut TaskGroup, service: &Service, connect: &Value) {
     let kind = format!("connect-proxy:{}", service.name);
     if !group.tasks.iter().any(|task| task.kind == kind) {
         let mut task = sidecar_task(&service.name, kind, &group.restart_policy);
-        if let Some(given) = connect["SidecarTask"].as_object() {
-            merge(&mut task, given);
+        if let Some(overrides) = connect["SidecarTask"].as_object() {
+            merge(&mut task, overrides);
         }
         group.tasks.push(task);
     }
@@ -126,8 +126,8 @@ fn sidecar_task(service: &str, kind: String, restart: &RestartPolicy) -> Task {
 }
 
 /// Applies the job's `sidecar_task` overrides to the default sidecar task.
-fn merge(task: &mut Task, given: &Map<String, Value>) {
-    let text = |key: &str| given.get(key).and_then(Value::as_str).filter(|t| !t.is_empty());
+fn merge(task: &mut Task, overrides: &Map<String, Value>) {
+    let text = |key: &str| overrides.get(key).and_then(Value::as_str).filter(|t| !t.is_empty());
     if let Some(name) = text("Name") {
         name.clone_into(&mut task.name);
     }
@@ -141,29 +141,32 @@ fn merge(task: &mut Task, given: &Map<String, Value>) {
         driver.clone_into(&mut task.driver);
         task.config = None;
     }
-    if let Some(config) = given.get("Config").and_then(Value::as_object) {
+    if let Some(config) = overrides.get("Config").and_then(Value::as_object) {
         task.config.get_or_insert_default().extend(config.clone());
     }
-    task.env.extend(read::<BTreeMap<String, String>>(given, "Env"));
-    task.meta.extend(read::<BTreeMap<String, String>>(given, "Meta"));
-    if let Some(resources) = given.get("Resources").filter(|value| !value.is_null()) {
+    task.env.extend(read::<BTreeMap<String, String>>(overrides, "Env"));
+    task.meta.extend(read::<BTreeMap<String, String>>(overrides, "Meta"));
+    if let Some(resources) = overrides.get("Resources").filter(|value| !value.is_null()) {
         let over: Resources = serde_json::from_value(resources.clone()).unwrap_or_default();
         merge_resources(&mut task.resources, over);
     }
-    if let Some(log) = given.get("LogConfig").filter(|value| !value.is_null()) {
+    if let Some(log) = overrides.get("LogConfig").filter(|value| !value.is_null()) {
         // Nomad applies the log sizes but ignores `disabled`.
         let over: LogConfig = serde_json::from_value(log.clone()).unwrap_or_default();
         task.log_config = LogConfig { disabled: task.log_config.disabled, ..over };
     }
-    let nanos = |key: &str| given.get(key).and_then(Value::as_i64).map(Nanos);
+    let nanos = |key: &str| overrides.get(key).and_then(Value::as_i64).map(Nanos);
     task.kill_timeout = nanos("KillTimeout").unwrap_or(task.kill_timeout);
     task.shutdown_delay = nanos("ShutdownDelay").unwrap_or(task.shutdown_delay);
-    task.volume_mounts.extend(read::<Vec<VolumeMount>>(given, "VolumeMounts"));
-    task.identities.extend(read::<Vec<WorkloadIdentity>>(given, "Identities"));
+    task.volume_mounts.extend(read::<Vec<VolumeMount>>(overrides, "VolumeMounts"));
+    task.identities.extend(read::<Vec<WorkloadIdentity>>(overrides, "Identities"));
 }
 
-fn read<T: serde::de::DeserializeOwned + Default>(given: &Map<String, Value>, key: &str) -> T {
-    given.get(key).and_then(|value| serde_json::from_value(value.clone()).ok()).unwrap_or_default()
+fn read<T: serde::de::DeserializeOwned + Default>(overrides: &Map<String, Value>, key: &str) -> T {
+    overrides
+        .get(key)
+        .and_then(|value| serde_json::from_value(value.clone()).ok())
+        .unwrap_or_default()
 }
 
 fn merge_resources(base: &mut Resources, over: Resources) {
@@ -224,7 +227,7 @@ fn expose(connect: &mut Value, path: Value) {
     }
 }
 
-fn transparent_proxy_ports(group: &TaskGroup, connect: &Value, errors: &mut Errors) {
+fn transparent_proxy_ports(group: &TaskGroup, connect: &Value, errors: &mut MultiError) {
     let ports = connect.pointer("/SidecarService/Proxy/TransparentProxy/ExcludeInboundPorts");
     for port in ports.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
         let mut reserved = group.networks.iter().flat_map(|network| &network.reserved_ports);

@@ -7,9 +7,9 @@ use stead_sys::error;
 
 /// Errors in the order in which they were found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Errors(Vec<String>);
+pub struct MultiError(Vec<String>);
 
-impl Errors {
+impl MultiError {
     /// Adds an error.
     pub fn push(&mut self, text: impl Into<String>) {
         self.0.push(text.into());
@@ -23,9 +23,9 @@ impl Errors {
     }
 
     /// Adds the errors of `part`, if any, as one nested error with the given prefix.
-    pub(super) fn nest(&mut self, about: &str, part: &Self) {
+    pub(super) fn nest(&mut self, prefix: &str, part: &Self) {
         if !part.0.is_empty() {
-            self.0.push(format!("{about}: {}", part.text()));
+            self.0.push(format!("{prefix}: {}", part.text()));
         }
     }
 
@@ -53,7 +53,7 @@ impl Errors {
 
     /// Formats the list as Nomad's multierror, including the trailing blank lines.
     pub fn text(&self) -> String {
-        error::several(&self.0)
+        error::multierror(&self.0)
     }
 
     /// Formats the list as Nomad's `Warnings` response field. Empty if there are none.
@@ -73,13 +73,13 @@ impl Errors {
 
 #[cfg(test)]
 mod tests {
-    use super::Errors;
+    use super::MultiError;
 
     #[test]
-    fn errors_nest_as_nomad_lays_them_out() {
-        let mut task = Errors::default();
+    fn nested_errors_use_nomads_layout() {
+        let mut task = MultiError::default();
         task.push("Missing task driver");
-        let mut job = Errors::default();
+        let mut job = MultiError::default();
         job.nest("Task t validation failed", &task);
         assert_eq!(
             job.text(),

@@ -83,13 +83,13 @@ fn vault_signal(task: &Task) -> Option<&str> {
 }
 
 fn discovery(group: &TaskGroup) -> Vec<Constraint> {
-    let ours: Vec<&Service> =
+    let native: Vec<&Service> =
         group.all_services().filter(|service| service.provider == "nomad").collect();
     let mut implied = Vec::new();
-    if !ours.is_empty() {
+    if !native.is_empty() {
         implied.push(constraint("${attr.nomad.service_discovery}", "=", "true"));
     }
-    if ours.iter().any(|service| !service.checks.is_empty()) {
+    if native.iter().any(|service| !service.checks.is_empty()) {
         implied.push(constraint("${attr.nomad.version}", "semver", ">= 1.4.0"));
     }
     implied

@@ -14,7 +14,7 @@
 
 use std::collections::BTreeSet;
 
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::job::{self, Job};
 
@@ -25,7 +25,7 @@ mod unsupported;
 mod validate;
 mod warnings;
 
-pub use errors::Errors;
+pub use errors::MultiError;
 
 /// Limits on jobs, from the server configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Default for JobLimits {
 
 /// Server configuration and cluster state that a job is validated against.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
+pub struct AdmissionContext {
     /// Configured job limits.
     pub limits: JobLimits,
     /// Region of the servers.
@@ -59,7 +59,7 @@ pub struct Surroundings {
     pub memory_oversubscription: bool,
 }
 
-impl Default for Surroundings {
+impl Default for AdmissionContext {
     fn default() -> Self {
         Self {
             limits: JobLimits::default(),
@@ -75,9 +75,9 @@ impl Default for Surroundings {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Warnings {
     /// Warnings that Nomad also returns, in Nomad's wording.
-    pub nomad: Errors,
+    pub nomad: MultiError,
     /// Warnings specific to stead: ignored fields and unsupported features.
-    pub ours: Errors,
+    pub ours: MultiError,
 }
 
 impl Warnings {
@@ -91,7 +91,7 @@ impl Warnings {
 
 /// Reason for rejecting a job.
 #[derive(Debug, thiserror::Error)]
-pub enum Invalid {
+pub enum AdmissionError {
     /// The job targets another region.
     #[error("No path to region")]
     Region,
@@ -100,13 +100,13 @@ pub enum Invalid {
     SystemScaling,
     /// Validation failed. Displays as Nomad's multierror text.
     #[error("{}", .0.text())]
-    Rules(Errors),
+    Rules(MultiError),
 }
 
-impl Invalid {
+impl AdmissionError {
     /// Returns the error class.
-    pub fn kind(&self) -> Kind {
-        Kind::Invalid
+    pub fn kind(&self) -> ErrorKind {
+        ErrorKind::Invalid
     }
 
     /// Returns the individual validation errors.
@@ -124,36 +124,36 @@ impl Invalid {
 pub fn admit(
     job: Job,
     dropped: &[String],
-    around: &Surroundings,
-) -> Result<(stead_model::Job, Warnings), Invalid> {
+    context: &AdmissionContext,
+) -> Result<(stead_model::Job, Warnings), AdmissionError> {
     let region = job.region.as_deref().unwrap_or_default();
-    if !region.is_empty() && region != "global" && region != around.region {
-        return Err(Invalid::Region);
+    if !region.is_empty() && region != "global" && region != context.region {
+        return Err(AdmissionError::Region);
     }
     let unknown_type =
         job.kind.clone().filter(|kind| !kind.is_empty() && job::job_type(kind).is_none());
-    let lost = unsupported::lost(&job);
-    let mut job = job.canonical(around.limits.default_priority);
-    around.region.clone_into(&mut job.region);
+    let ignored = unsupported::ignored_fields(&job);
+    let mut job = job.canonical(context.limits.default_priority);
+    context.region.clone_into(&mut job.region);
     if job.kind == stead_model::JobType::System
         && job.task_groups.iter().any(|g| g.scaling.is_some())
     {
-        return Err(Invalid::SystemScaling);
+        return Err(AdmissionError::SystemScaling);
     }
-    let mut errors = Errors::default();
+    let mut errors = MultiError::default();
     connect::mutate(&mut job, &mut errors);
     if !errors.is_empty() {
-        return Err(Invalid::Rules(errors));
+        return Err(AdmissionError::Rules(errors));
     }
     implied::constraints(&mut job);
     implied::identities(&mut job);
-    validate::job(&job, unknown_type.as_deref(), around, &mut errors);
+    validate::job(&job, unknown_type.as_deref(), context, &mut errors);
     if !errors.is_empty() {
-        return Err(Invalid::Rules(errors));
+        return Err(AdmissionError::Rules(errors));
     }
     let warnings = Warnings {
-        nomad: warnings::of(&job, around),
-        ours: unsupported::warnings(&job, dropped, lost),
+        nomad: warnings::collect(&job, context),
+        ours: unsupported::warnings(&job, dropped, ignored),
     };
     Ok((job, warnings))
 }

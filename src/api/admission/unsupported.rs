@@ -14,29 +14,29 @@ use stead_model::task::secret_references;
 use stead_model::volume::VolumeMount;
 use stead_model::{Job, Service, Task, TaskGroup, Timestamp};
 
-use super::errors::Errors;
+use super::errors::MultiError;
 use crate::job;
 
 /// Returns warnings for submitted fields that canonicalization discards.
-pub(super) fn lost(job: &job::Job) -> Vec<String> {
-    let mut lost = Vec::new();
+pub(super) fn ignored_fields(job: &job::Job) -> Vec<String> {
+    let mut ignored_fields = Vec::new();
     for group in job.task_groups.iter().flatten() {
         let name = group.name.as_deref().unwrap_or_default();
-        let mut of_group = |field: &str, instead: &str| {
-            lost.push(format!("group \"{name}\": {field} is ignored; use {instead}"));
+        let mut warn_ignored = |field: &str, replacement: &str| {
+            ignored_fields.push(format!("group \"{name}\": {field} is ignored; use {replacement}"));
         };
         if group.max_client_disconnect.is_some() {
-            of_group("max_client_disconnect", "disconnect.lost_after");
+            warn_ignored("max_client_disconnect", "disconnect.lost_after");
         }
         if group.stop_after_client_disconnect.is_some() {
-            of_group("stop_after_client_disconnect", "disconnect.stop_on_client_after");
+            warn_ignored("stop_after_client_disconnect", "disconnect.stop_on_client_after");
         }
         if group.prevent_reschedule_on_lost.is_some() {
-            of_group("prevent_reschedule_on_lost", "disconnect.replace");
+            warn_ignored("prevent_reschedule_on_lost", "disconnect.replace");
         }
         for (volume, request) in group.volumes.iter().flatten() {
             if request.kind != "host" && request.kind != "csi" {
-                lost.push(format!(
+                ignored_fields.push(format!(
                     "group \"{name}\": volume \"{volume}\" is ignored: its type \"{}\" is neither \
                      \"host\" nor \"csi\"",
                     request.kind
@@ -46,45 +46,47 @@ pub(super) fn lost(job: &job::Job) -> Vec<String> {
         for task in group.tasks.iter().flatten() {
             let disk = task.resources.as_ref().and_then(|resources| resources.disk_mb);
             if task.volume_mounts.iter().flatten().any(|mount| mount.volume.is_none()) {
-                lost.push(format!(
+                ignored_fields.push(format!(
                     "task \"{}\": a volume_mount without a volume is ignored",
                     task.name
                 ));
             }
             if disk.unwrap_or_default() > 0 {
-                lost.push(format!(
+                ignored_fields.push(format!(
                     "task \"{}\": resources.disk is ignored; use the group's ephemeral_disk",
                     task.name
                 ));
             }
         }
     }
-    lost
+    ignored_fields
 }
 
 /// Returns all warnings: unknown keys, discarded fields and unsupported features.
-pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Errors {
-    let mut warnings = Errors::default();
+pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String>) -> MultiError {
+    let mut warnings = MultiError::default();
     for key in dropped {
         warnings.push(format!("{key} is not a field of a job and was ignored"));
     }
-    for text in lost {
+    for text in ignored_fields {
         warnings.push(text);
     }
     for spec in job.periodic.iter().flat_map(PeriodicConfig::crons) {
         // Validation reports cron expressions that do not parse.
         if Cron::parse(spec).is_ok_and(|cron| cron.next(Timestamp(0), &TimeZone::UTC).is_none()) {
-            warnings.push(format!("cron expression \"{spec}\" matches no date, so it never launches the job"));
+            warnings.push(format!(
+                "cron expression \"{spec}\" matches no date, so it never launches the job"
+            ));
         }
     }
-    if job.task_groups.iter().flat_map(TaskGroup::all_services).any(is_of_consul) {
+    if job.task_groups.iter().flat_map(TaskGroup::all_services).any(uses_consul_provider) {
         warnings.push(
             "services without a provider default to Consul; stead registers them in its \
              built-in catalog, as with provider = \"nomad\"",
         );
     }
     for group in &job.task_groups {
-        let used = in_group(group);
+        let used = unsupported_in_group(group);
         if !used.is_empty() {
             warnings.push(format!(
                 "group \"{}\": no effect in this version: {}",
@@ -121,7 +123,7 @@ pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Erro
                     task.name
                 ));
             }
-            for (name, value) in unfilled(task) {
+            for (name, value) in uninterpolated_env(task) {
                 warnings.push(format!(
                     "task \"{}\": env \"{name}\" stays \"{value}\": it is not interpolated at \
                      run time; use ${{var.name}} for job inputs, or a `template` with `env = \
@@ -129,7 +131,7 @@ pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Erro
                     task.name
                 ));
             }
-            let used = in_task(task);
+            let used = unsupported_in_task(task);
             if !used.is_empty() {
                 warnings.push(format!(
                     "task \"{}\": no effect in this version: {}",
@@ -142,13 +144,13 @@ pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Erro
     warnings
 }
 
-fn is_of_consul(service: &Service) -> bool {
+fn uses_consul_provider(service: &Service) -> bool {
     service.provider == "consul" && service.connect.is_none()
 }
 
-fn in_group(group: &TaskGroup) -> Vec<&'static str> {
-    let mut used = of_services(&group.services);
-    let mut note = |is_used: bool, name| {
+fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
+    let mut used = unsupported_in_services(&group.services);
+    let mut flag_if = |is_used: bool, name| {
         if is_used {
             used.push(name);
         }
@@ -157,31 +159,31 @@ fn in_group(group: &TaskGroup) -> Vec<&'static str> {
     let is_bridged = |task: &Task| task.is_bridged(mode);
     // All tasks of an allocation share one network.
     let is_mixed = group.tasks.iter().any(is_bridged) && !group.tasks.iter().all(is_bridged);
-    note(
+    flag_if(
         is_mixed,
         "container bridge networking (other tasks of the group use the host network, so all \
          tasks do)",
     );
     let shares = group.tasks.len() > 1 && group.tasks.iter().all(is_bridged);
-    note(
-        shares && same_port(group),
+    flag_if(
+        shares && has_duplicate_target_port(group),
         "two ports with the same `to` (the containers of a group share one network namespace, \
          so only one can bind the port)",
     );
     let volumes = || group.volumes.values();
-    note(volumes().any(|volume| volume.kind == "csi"), "CSI volume (no node will fit)");
-    note(
+    flag_if(volumes().any(|volume| volume.kind == "csi"), "CSI volume (no node will fit)");
+    flag_if(
         volumes().any(|volume| volume.kind != "csi" && (volume.sticky || volume.per_alloc)),
         "sticky or per_alloc of a host volume (no node will fit)",
     );
     let has_policy =
         |scaling: &ScalingPolicy| scaling.policy.as_ref().is_some_and(|policy| !policy.is_empty());
-    note(
+    flag_if(
         group.scaling.as_ref().is_some_and(has_policy),
         "scaling policy (there is no autoscaler; `min` and `max` are enforced)",
     );
-    note(group.consul.is_some(), "consul");
-    note(
+    flag_if(group.consul.is_some(), "consul");
+    flag_if(
         group.ephemeral_disk.sticky || group.ephemeral_disk.migrate,
         "ephemeral_disk sticky and migrate",
     );
@@ -191,9 +193,12 @@ fn in_group(group: &TaskGroup) -> Vec<&'static str> {
 /// Returns the port labels that a container publishes but its group does not declare. Labels with
 /// interpolations are skipped.
 fn unknown_ports<'a>(group: &'a TaskGroup, task: &'a Task) -> impl Iterator<Item = &'a str> {
-    let asked = task.config.as_ref().and_then(|config| config.get("ports"));
-    let asked = asked.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-    asked.chain(task.port_map().map(|(label, _)| label)).filter(|label| lacks_port(group, label))
+    let published = task.config.as_ref().and_then(|config| config.get("ports"));
+    let published =
+        published.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    published
+        .chain(task.port_map().map(|(label, _)| label))
+        .filter(|label| lacks_port(group, label))
 }
 
 fn lacks_port(group: &TaskGroup, label: &str) -> bool {
@@ -238,7 +243,7 @@ fn is_container(task: &Task) -> bool {
 
 /// Returns container environment entries of the form `${NAME}`, which Compose would take from the
 /// submitter's environment. Other drivers interpolate them from the agent's environment.
-fn unfilled(task: &Task) -> impl Iterator<Item = (&String, &String)> {
+fn uninterpolated_env(task: &Task) -> impl Iterator<Item = (&String, &String)> {
     task.env.iter().filter(|_| is_container(task)).filter(|(_, value)| {
         let name = value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
         name.is_some_and(|name| {
@@ -249,7 +254,7 @@ fn unfilled(task: &Task) -> impl Iterator<Item = (&String, &String)> {
 }
 
 /// Returns whether two ports of the group map to the same container port.
-fn same_port(group: &TaskGroup) -> bool {
+fn has_duplicate_target_port(group: &TaskGroup) -> bool {
     let mut ports: Vec<i64> =
         group.networks.iter().flat_map(NetworkResource::ports).map(|port| port.to).collect();
     ports.retain(|to| *to > 0);
@@ -257,65 +262,68 @@ fn same_port(group: &TaskGroup) -> bool {
     ports.windows(2).any(|two| two[0] == two[1])
 }
 
-fn in_task(task: &Task) -> Vec<&'static str> {
-    let mut used = of_services(&task.services);
-    let mut note = |is_used: bool, name| {
+fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
+    let mut used = unsupported_in_services(&task.services);
+    let mut flag_if = |is_used: bool, name| {
         if is_used {
             used.push(name);
         }
     };
     let has = |key: &str| task.config.as_ref().is_some_and(|config| config.contains_key(key));
-    note(has("logging"), "logging (the agent collects the output; see the task's `logs` block)");
-    note(
+    flag_if(has("logging"), "logging (the agent collects the output; see the task's `logs` block)");
+    flag_if(
         task.driver == "raw_exec" && !task.volume_mounts.is_empty(),
         "volume_mount of a raw_exec task (it will not start: raw_exec has no mount namespace, \
          so use the volume's host path)",
     );
     let is_bidirectional = |mount: &VolumeMount| mount.propagation_mode == "bidirectional";
-    note(
+    flag_if(
         task.volume_mounts.iter().any(is_bidirectional),
         "propagation_mode \"bidirectional\" (mounts made by the task do not propagate to the \
          host)",
     );
-    note(!task.resources.devices.is_empty(), "device (no node will fit)");
-    note(!task.scaling_policies.is_empty(), "scaling");
-    let is_elsewhere = |secret: &Value| secret["Provider"] != "nomad";
-    note(task.secrets.iter().any(is_elsewhere), "secret with a provider other than \"nomad\"");
-    note(shows_secrets(task), "${secret.…} in config outside of auth; use it in env or auth");
+    flag_if(!task.resources.devices.is_empty(), "device (no node will fit)");
+    flag_if(!task.scaling_policies.is_empty(), "scaling");
+    let is_unsupported = |secret: &Value| secret["Provider"] != "nomad";
+    flag_if(task.secrets.iter().any(is_unsupported), "secret with a provider other than \"nomad\"");
+    flag_if(exposes_secrets(task), "${secret.…} in config outside of auth; use it in env or auth");
     let services = serde_json::to_string(&task.services).unwrap_or_default();
-    let is_shown = secret_references(&services).next().is_some();
-    note(is_shown, "${secret.…} in a service, where it is not interpolated; use it in env or auth");
+    let has_secret = secret_references(&services).next().is_some();
+    flag_if(
+        has_secret,
+        "${secret.…} in a service, where it is not interpolated; use it in env or auth",
+    );
     for artifact in &task.artifacts {
         let source = artifact.getter_source.as_str();
-        let is_elsewhere =
+        let is_unsupported =
             ["s3::", "gcs::", "hg::"].iter().any(|getter| source.starts_with(getter));
-        note(
-            is_elsewhere,
+        flag_if(
+            is_unsupported,
             "artifact from s3, gcs or hg (it will not start: only http, https and git are \
              supported)",
         );
-        let is_shown = secret_references(source).next().is_some();
-        note(
-            is_shown,
+        let has_secret = secret_references(source).next().is_some();
+        flag_if(
+            has_secret,
             "${secret.…} in the source of an artifact; use it in its headers or options",
         );
     }
-    note(!task.actions.is_empty(), "action");
-    note(task.csi_plugin_config.is_some(), "csi_plugin");
-    note(task.vault.is_some(), "vault");
-    note(task.consul.is_some(), "consul");
+    flag_if(!task.actions.is_empty(), "action");
+    flag_if(task.csi_plugin_config.is_some(), "csi_plugin");
+    flag_if(task.vault.is_some(), "vault");
+    flag_if(task.consul.is_some(), "consul");
     used.dedup();
     used
 }
 
 /// Returns whether `config` references a secret outside `auth`, where process listings could expose
 /// it.
-fn shows_secrets(task: &Task) -> bool {
+fn exposes_secrets(task: &Task) -> bool {
     let config = task.config.iter().flatten().filter(|(key, _)| *key != "auth");
     config.map(|(_, value)| value.to_string()).any(|text| secret_references(&text).next().is_some())
 }
 
-fn of_services(services: &[Service]) -> Vec<&'static str> {
+fn unsupported_in_services(services: &[Service]) -> Vec<&'static str> {
     let mut used = Vec::new();
     if services.iter().any(|service| service.connect.is_some()) {
         used.push("connect (no node will fit)");

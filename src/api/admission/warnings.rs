@@ -3,16 +3,16 @@
 use stead_model::task::WorkloadIdentity;
 use stead_model::{Job, Nanos, Service, Task, TaskGroup};
 
-use super::Surroundings;
-use super::errors::Errors;
+use super::AdmissionContext;
+use super::errors::MultiError;
 
 /// Returns the warnings that Nomad would return for `job`.
-pub(super) fn of(job: &Job, around: &Surroundings) -> Errors {
-    let mut warnings = Errors::default();
+pub(super) fn collect(job: &Job, context: &AdmissionContext) -> MultiError {
+    let mut warnings = MultiError::default();
     automatic_promotion(job, &mut warnings);
     for group in &job.task_groups {
-        let found = in_group(group);
-        trimmed(&mut warnings, &format!("Group \"{}\" has warnings", group.name), &found);
+        let found = group_warnings(group);
+        push_trimmed(&mut warnings, &format!("Group \"{}\" has warnings", group.name), &found);
     }
     if job.periodic.as_ref().is_some_and(|periodic| !periodic.spec.is_empty()) {
         warnings
@@ -30,7 +30,7 @@ pub(super) fn of(job: &Job, around: &Surroundings) -> Errors {
             ));
         }
     }
-    if !around.memory_oversubscription {
+    if !context.memory_oversubscription {
         oversubscription(job, &mut warnings);
     }
     warnings
@@ -38,15 +38,15 @@ pub(super) fn of(job: &Job, around: &Surroundings) -> Errors {
 
 /// Adds a nested list without its trailing blank lines. Nomad keeps them only between nested
 /// warnings.
-fn trimmed(warnings: &mut Errors, about: &str, part: &Errors) {
-    let mut one = Errors::default();
-    one.nest(about, part);
+fn push_trimmed(warnings: &mut MultiError, prefix: &str, part: &MultiError) {
+    let mut one = MultiError::default();
+    one.nest(prefix, part);
     for text in one.list() {
         warnings.push(text.trim_end());
     }
 }
 
-fn automatic_promotion(job: &Job, warnings: &mut Errors) {
+fn automatic_promotion(job: &Job, warnings: &mut MultiError) {
     let canaries =
         || job.task_groups.iter().filter_map(|g| g.update.as_ref()).filter(|u| u.canary > 0);
     if canaries().any(|u| u.auto_promote) && canaries().any(|u| !u.auto_promote) {
@@ -54,8 +54,8 @@ fn automatic_promotion(job: &Job, warnings: &mut Errors) {
     }
 }
 
-fn in_group(group: &TaskGroup) -> Errors {
-    let mut found = Errors::default();
+fn group_warnings(group: &TaskGroup) -> MultiError {
+    let mut found = MultiError::default();
     if let Some(update) = &group.update
         && group.count > 1
         && update.max_parallel > group.count
@@ -71,19 +71,19 @@ fn in_group(group: &TaskGroup) -> Errors {
     }
     for service in &group.services {
         if let Some(identity) = &service.identity {
-            for text in of_identity(identity) {
+            for text in identity_warnings(identity) {
                 found.push(format!("Service \"{}\": {text}", service.name));
             }
         }
     }
     for task in &group.tasks {
-        found.nest(&format!("Task \"{}\" has warnings", task.name), &in_task(task));
+        found.nest(&format!("Task \"{}\" has warnings", task.name), &task_warnings(task));
     }
     found
 }
 
-fn in_task(task: &Task) -> Errors {
-    let mut found = Errors::default();
+fn task_warnings(task: &Task) -> MultiError {
+    let mut found = MultiError::default();
     if task.resources.iops != 0 {
         found.push(
             "IOPS has been deprecated as of Nomad 0.9.0. Please remove IOPS from resource block.",
@@ -104,16 +104,16 @@ fn in_task(task: &Task) -> Errors {
         }
     }
     for identity in &task.identities {
-        let mut of_one = Errors::default();
-        for text in of_identity(identity) {
-            of_one.push(format!("Identity[{}] {text}", identity.name));
+        let mut nested = MultiError::default();
+        for text in identity_warnings(identity) {
+            nested.push(format!("Identity[{}] {text}", identity.name));
         }
-        found.nest_bare(&of_one);
+        found.nest_bare(&nested);
     }
     found
 }
 
-fn of_identity(identity: &WorkloadIdentity) -> Vec<&'static str> {
+fn identity_warnings(identity: &WorkloadIdentity) -> Vec<&'static str> {
     let mut found = Vec::new();
     match identity.audience.len() {
         0 => found.push("identities without an audience are insecure"),
@@ -135,7 +135,7 @@ fn of_identity(identity: &WorkloadIdentity) -> Vec<&'static str> {
 
 /// Warns about services without `shutdown_delay`: connections fail if a task stops before its
 /// deregistration has propagated.
-fn shutdown_delay(group: &TaskGroup, warnings: &mut Errors) {
+fn shutdown_delay(group: &TaskGroup, warnings: &mut MultiError) {
     if group.shutdown_delay.is_some_and(|delay| delay != Nanos::ZERO) {
         return;
     }
@@ -168,7 +168,7 @@ fn shutdown_delay(group: &TaskGroup, warnings: &mut Errors) {
     }
 }
 
-fn oversubscription(job: &Job, warnings: &mut Errors) {
+fn oversubscription(job: &Job, warnings: &mut MultiError) {
     for group in &job.task_groups {
         for task in group.tasks.iter().filter(|task| task.resources.memory_max_mb != 0) {
             warnings.push(format!(

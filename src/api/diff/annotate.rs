@@ -13,7 +13,7 @@ const DESTRUCTIVE: &str = "forces create/destroy update";
 pub fn annotate(diff: &mut JobDiff, plan: Option<&PlanAnnotations>) {
     for group in &mut diff.task_groups {
         let updates = plan.and_then(|plan| plan.desired_tg_updates.get(&group.name));
-        group.updates = updates.map(counted);
+        group.updates = updates.map(update_counts);
         for field in group.fields.iter_mut().filter(|field| field.name == "Count") {
             field.annotations = count(field).into_iter().map(ToOwned::to_owned).collect();
         }
@@ -24,7 +24,7 @@ pub fn annotate(diff: &mut JobDiff, plan: Option<&PlanAnnotations>) {
     }
 }
 
-fn counted(updates: &DesiredUpdates) -> std::collections::BTreeMap<String, u64> {
+fn update_counts(updates: &DesiredUpdates) -> std::collections::BTreeMap<String, u64> {
     [
         ("ignore", updates.ignore),
         ("create", updates.place),
@@ -72,14 +72,14 @@ fn is_destructive(block: &ObjectDiff) -> bool {
             block.fields.iter().any(|f| f.name == "Disabled" && f.kind != DiffType::None)
         }
         "Service" | "Constraint" | "Affinity" => false,
-        "Template" => !is_rendered_again(block),
+        "Template" => !is_rerendered_in_place(block),
         _ => true,
     }
 }
 
 /// Returns whether only the template's contents changed and its `change_mode` applies them without
 /// a restart.
-fn is_rendered_again(template: &ObjectDiff) -> bool {
+fn is_rerendered_in_place(template: &ObjectDiff) -> bool {
     let is = |name: &str, values: &[&str]| {
         let mut fields = template.fields.iter();
         fields.any(|field| field.name == name && values.contains(&field.new.as_str()))
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_text_alone_is_rendered_for_the_task_that_runs() {
+    fn changing_only_template_contents_is_in_place() {
         let field = |name: &str, old: &str, new: &str| FieldDiff {
             kind: if old == new { DiffType::None } else { DiffType::Edited },
             name: name.to_owned(),

@@ -8,11 +8,11 @@ use serde_json::Value;
 use super::{DiffType, FieldDiff, ObjectDiff};
 
 /// Field values as strings, by name.
-pub(super) type Flat = BTreeMap<String, String>;
+pub(super) type FlatFields = BTreeMap<String, String>;
 
 /// Whether a diff includes unchanged fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Same {
+pub(super) enum ShowUnchanged {
     Shown,
     Hidden,
 }
@@ -22,8 +22,8 @@ const MAPS: [&str; 7] =
     ["CanaryMeta", "Config", "Env", "GetterHeaders", "GetterOptions", "Meta", "TaggedAddresses"];
 
 /// Flattens the scalars and maps of an object, except those in `without`.
-pub(super) fn flat(value: &Value, without: &[&str]) -> Flat {
-    let mut flat = Flat::new();
+pub(super) fn flat(value: &Value, without: &[&str]) -> FlatFields {
+    let mut flat = FlatFields::new();
     for (name, value) in value.as_object().into_iter().flatten() {
         if without.contains(&name.as_str()) {
             continue;
@@ -31,7 +31,7 @@ pub(super) fn flat(value: &Value, without: &[&str]) -> Flat {
         match value {
             Value::Object(map) if MAPS.contains(&name.as_str()) => {
                 for (key, value) in map {
-                    deepen(&mut flat, format!("{name}[{key}]"), value);
+                    flatten_into(&mut flat, format!("{name}[{key}]"), value);
                 }
             }
             Value::Null | Value::Object(_) | Value::Array(_) => {}
@@ -45,9 +45,9 @@ pub(super) fn flat(value: &Value, without: &[&str]) -> Flat {
 
 /// Flattens the listed scalars of an object. Each comes with the zero value to use if the JSON
 /// omits it.
-pub(super) fn named(value: &Value, fields: &[(&str, &str)]) -> Flat {
+pub(super) fn named(value: &Value, fields: &[(&str, &str)]) -> FlatFields {
     if value.is_null() {
-        return Flat::new();
+        return FlatFields::new();
     }
     let field = |(name, zero): &(&str, &str)| {
         let text = value.get(*name).map_or_else(|| (*zero).to_owned(), text);
@@ -57,24 +57,24 @@ pub(super) fn named(value: &Value, fields: &[(&str, &str)]) -> Flat {
 }
 
 /// Flattens a free-form object recursively, into names such as `args[0]` and `labels[0][k]`.
-pub(super) fn deep(value: &Value) -> Flat {
-    let mut flat = Flat::new();
+pub(super) fn deep(value: &Value) -> FlatFields {
+    let mut flat = FlatFields::new();
     for (name, value) in value.as_object().into_iter().flatten() {
-        deepen(&mut flat, name.clone(), value);
+        flatten_into(&mut flat, name.clone(), value);
     }
     flat
 }
 
-fn deepen(flat: &mut Flat, path: String, value: &Value) {
+fn flatten_into(flat: &mut FlatFields, path: String, value: &Value) {
     match value {
         Value::Object(map) => {
             for (key, value) in map {
-                deepen(flat, format!("{path}[{key}]"), value);
+                flatten_into(flat, format!("{path}[{key}]"), value);
             }
         }
         Value::Array(items) => {
             for (at, value) in items.iter().enumerate() {
-                deepen(flat, format!("{path}[{at}]"), value);
+                flatten_into(flat, format!("{path}[{at}]"), value);
             }
         }
         scalar => {
@@ -92,9 +92,14 @@ fn text(value: &Value) -> String {
 }
 
 /// Compares one field. Returns `None` if it is unchanged and hidden.
-pub(super) fn field(name: &str, old: &str, new: &str, same: Same) -> Option<FieldDiff> {
+pub(super) fn field(
+    name: &str,
+    old: &str,
+    new: &str,
+    unchanged: ShowUnchanged,
+) -> Option<FieldDiff> {
     let kind = match (old, new) {
-        (old, new) if old == new && same == Same::Hidden => return None,
+        (old, new) if old == new && unchanged == ShowUnchanged::Hidden => return None,
         (old, new) if old == new => DiffType::None,
         ("", _) => DiffType::Added,
         (_, "") => DiffType::Deleted,
@@ -105,19 +110,23 @@ pub(super) fn field(name: &str, old: &str, new: &str, same: Same) -> Option<Fiel
 }
 
 /// Compares all fields, sorted by name.
-pub(super) fn fields(old: &Flat, new: &Flat, same: Same) -> Vec<FieldDiff> {
+pub(super) fn fields(
+    old: &FlatFields,
+    new: &FlatFields,
+    unchanged: ShowUnchanged,
+) -> Vec<FieldDiff> {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let value = |flat: &Flat, name: &String| flat.get(name).cloned().unwrap_or_default();
+    let value = |flat: &FlatFields, name: &String| flat.get(name).cloned().unwrap_or_default();
     names
         .into_iter()
-        .filter_map(|name| field(name, &value(old, name), &value(new, name), same))
+        .filter_map(|name| field(name, &value(old, name), &value(new, name), unchanged))
         .collect()
 }
 
 /// Compares a block without nested blocks. The diff type follows from its fields. Returns `None` if
 /// they are unchanged.
-pub(super) fn simple(name: &str, old: &Flat, new: &Flat) -> Option<ObjectDiff> {
-    let fields = fields(old, new, Same::Shown);
+pub(super) fn simple(name: &str, old: &FlatFields, new: &FlatFields) -> Option<ObjectDiff> {
+    let fields = fields(old, new, ShowUnchanged::Shown);
     let has = |kind: DiffType| fields.iter().any(|field| field.kind == kind);
     let (added, deleted) = (has(DiffType::Added), has(DiffType::Deleted));
     let kind = match (has(DiffType::Edited), added, deleted) {
@@ -139,14 +148,14 @@ pub(super) fn simple_of(name: &str, old: &Value, new: &Value) -> Option<ObjectDi
 pub(super) fn block(
     name: &str,
     (old, new): (&Value, &Value),
-    flat: impl Fn(&Value) -> Flat,
+    flat: impl Fn(&Value) -> FlatFields,
     objects: impl FnOnce() -> Vec<ObjectDiff>,
 ) -> Option<ObjectDiff> {
     if old == new {
         return None;
     }
     let kind = kind(old, new);
-    let fields = fields(&flat(old), &flat(new), Same::Shown);
+    let fields = fields(&flat(old), &flat(new), ShowUnchanged::Shown);
     Some(ObjectDiff { kind, name: name.to_owned(), fields, objects: objects() })
 }
 
@@ -169,7 +178,7 @@ pub(super) fn set(name: &str, old: &Value, new: &Value) -> Option<ObjectDiff> {
     let mut fields: Vec<FieldDiff> = Vec::new();
     for text in old.union(&new) {
         let is = |set: &BTreeSet<String>| if set.contains(text) { text.as_str() } else { "" };
-        fields.extend(field(name, is(&old), is(&new), Same::Shown));
+        fields.extend(field(name, is(&old), is(&new), ShowUnchanged::Shown));
     }
     fields.sort_by(|a, b| (a.kind, &a.old, &a.new).cmp(&(b.kind, &b.old, &b.new)));
     let has = |kind: DiffType| fields.iter().any(|field| field.kind == kind);
@@ -243,14 +252,14 @@ pub(super) fn keyed_by(
 }
 
 /// Compares lists whose elements are matched by position.
-pub(super) fn placed(
+pub(super) fn by_position(
     old: &Value,
     new: &Value,
     diff: impl Fn(&Value, &Value) -> Option<ObjectDiff>,
 ) -> Vec<ObjectDiff> {
     let (old, new) = (items(old), items(new));
-    let at = |list: &'_ [Value], place: usize| list.get(place).cloned().unwrap_or_default();
+    let at = |list: &'_ [Value], index: usize| list.get(index).cloned().unwrap_or_default();
     (0..old.len().max(new.len()))
-        .filter_map(|place| diff(&at(old, place), &at(new, place)))
+        .filter_map(|index| diff(&at(old, index), &at(new, index)))
         .collect()
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::field::{self, Same, block, deep, flat, simple};
+use super::field::{self, ShowUnchanged, block, deep, flat, simple};
 use super::{DiffType, ObjectDiff, TaskGroupDiff, job, name_of, network, service, task};
 
 /// Compares two groups. Null stands for a group that does not exist.
 pub(super) fn diff(name: &str, old: &Value, new: &Value) -> TaskGroupDiff {
     let hidden = ["Name", "MaxRunDuration"];
-    let fields = field::fields(&flat(old, &hidden), &flat(new, &hidden), Same::Hidden);
+    let fields = field::fields(&flat(old, &hidden), &flat(new, &hidden), ShowUnchanged::Hidden);
     let tasks = tasks(&old["Tasks"], &new["Tasks"]);
     let kind = if old == new { DiffType::None } else { field::kind(old, new) };
     let objects = objects(old, new);

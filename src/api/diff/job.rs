@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::field::{self, Same, block, flat, placed, set, set_of, simple_of};
+use super::field::{self, ShowUnchanged, block, by_position, flat, set, set_of, simple_of};
 use super::{DiffType, JobDiff, ObjectDiff, group, name_of};
 
 /// Fields that identify the job or are set by the servers.
@@ -31,7 +31,7 @@ pub(super) fn diff(id: String, old: &Value, new: &Value) -> JobDiff {
     objects.extend(periodic(&old["Periodic"], &new["Periodic"]));
     objects.extend(parameterized(&old["ParameterizedJob"], &new["ParameterizedJob"]));
     objects.extend(ui(&old["UI"], &new["UI"]));
-    let fields = field::fields(&flat(old, &HIDDEN), &flat(new, &HIDDEN), Same::Hidden);
+    let fields = field::fields(&flat(old, &HIDDEN), &flat(new, &HIDDEN), ShowUnchanged::Hidden);
     let task_groups = groups(&old["TaskGroups"], &new["TaskGroups"]);
     let edited = !fields.is_empty()
         || !objects.is_empty()
@@ -90,7 +90,7 @@ fn ui(old: &Value, new: &Value) -> Option<ObjectDiff> {
         "UI",
         (old, new),
         |value| flat(value, &[]),
-        || placed(&old["Links"], &new["Links"], |old, new| simple_of("Link", old, new)),
+        || by_position(&old["Links"], &new["Links"], |old, new| simple_of("Link", old, new)),
     )
 }
 

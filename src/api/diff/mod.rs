@@ -148,21 +148,21 @@ pub fn between(old: Option<&stead_model::Job>, new: Option<&stead_model::Job>) -
 /// Like [`between`], but omits unchanged fields and blocks. Used for the version history.
 pub fn between_versions(old: &stead_model::Job, new: &stead_model::Job) -> JobDiff {
     let mut diff = between(Some(old), Some(new));
-    shorten(&mut diff.fields, &mut diff.objects);
+    remove_unchanged(&mut diff.fields, &mut diff.objects);
     for group in &mut diff.task_groups {
-        shorten(&mut group.fields, &mut group.objects);
+        remove_unchanged(&mut group.fields, &mut group.objects);
         for task in &mut group.tasks {
-            shorten(&mut task.fields, &mut task.objects);
+            remove_unchanged(&mut task.fields, &mut task.objects);
         }
     }
     diff
 }
 
-fn shorten(fields: &mut Vec<FieldDiff>, objects: &mut Vec<ObjectDiff>) {
+fn remove_unchanged(fields: &mut Vec<FieldDiff>, objects: &mut Vec<ObjectDiff>) {
     fields.retain(|field| field.kind != DiffType::None);
     objects.retain(|object| object.kind != DiffType::None);
     for object in objects {
-        shorten(&mut object.fields, &mut object.objects);
+        remove_unchanged(&mut object.fields, &mut object.objects);
     }
 }
 

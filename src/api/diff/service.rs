@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::field::{
-    Same, block, deep, fields, flat, items, keyed_by, kind, set, set_of, simple, simple_of,
+    ShowUnchanged, block, deep, fields, flat, items, keyed_by, kind, set, set_of, simple, simple_of,
 };
 use super::job::changed;
 use super::{DiffType, ObjectDiff, task};
@@ -16,35 +16,35 @@ pub(super) fn services(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     }
     let mut taken = vec![false; new.len()];
     let mut found = Vec::new();
-    for (at, one) in old.iter().enumerate() {
-        let best = most_alike(at, one, new, &taken);
-        let other = best.and_then(|place| new.get(place)).unwrap_or(&Value::Null);
-        if let Some(taken) = best.and_then(|place| taken.get_mut(place)) {
+    for (at, candidate) in old.iter().enumerate() {
+        let best = best_match(at, candidate, new, &taken);
+        let other = best.and_then(|index| new.get(index)).unwrap_or(&Value::Null);
+        if let Some(taken) = best.and_then(|index| taken.get_mut(index)) {
             *taken = true;
         }
-        found.extend(service(one, other));
+        found.extend(service(candidate, other));
     }
-    for (one, _) in new.iter().zip(&taken).filter(|(_, taken)| !**taken) {
-        found.extend(service(&Value::Null, one));
+    for (candidate, _) in new.iter().zip(&taken).filter(|(_, taken)| !**taken) {
+        found.extend(service(&Value::Null, candidate));
     }
     found
 }
 
 /// Uses Nomad's scoring: 3 for the same name, 2 for the same port and 1 for the same position. A
 /// match needs 3.
-fn most_alike(at: usize, one: &Value, others: &[Value], taken: &[bool]) -> Option<usize> {
-    let score = |place: usize, other: &Value| {
-        let same = |field: &str| one[field] == other[field];
-        3 * i32::from(same("Name")) + 2 * i32::from(same("PortLabel")) + i32::from(place == at)
+fn best_match(at: usize, candidate: &Value, others: &[Value], taken: &[bool]) -> Option<usize> {
+    let score = |index: usize, other: &Value| {
+        let same = |field: &str| candidate[field] == other[field];
+        3 * i32::from(same("Name")) + 2 * i32::from(same("PortLabel")) + i32::from(index == at)
     };
     others
         .iter()
         .enumerate()
-        .filter(|(place, _)| !taken.get(*place).copied().unwrap_or_default())
-        .map(|(place, other)| (score(place, other), place))
+        .filter(|(index, _)| !taken.get(*index).copied().unwrap_or_default())
+        .map(|(index, other)| (score(index, other), index))
         .filter(|(score, _)| *score >= 3)
-        .max_by_key(|(score, place)| (*score, std::cmp::Reverse(*place)))
-        .map(|(_, place)| place)
+        .max_by_key(|(score, index)| (*score, std::cmp::Reverse(*index)))
+        .map(|(_, index)| index)
 }
 
 fn service(old: &Value, new: &Value) -> Option<ObjectDiff> {
@@ -118,7 +118,7 @@ fn proxy(old: &Value, new: &Value) -> Option<ObjectDiff> {
             let (before, after) = (&old["TransparentProxy"], &new["TransparentProxy"]);
             // Nomad includes this block even if it is unset.
             let kind = if before == after { DiffType::None } else { kind(before, after) };
-            let same = if before == after { Same::Hidden } else { Same::Shown };
+            let same = if before == after { ShowUnchanged::Hidden } else { ShowUnchanged::Shown };
             let fields = fields(&deep(before), &deep(after), same);
             let name = "TransparentProxy".to_owned();
             found.push(ObjectDiff { kind, name, fields, objects: Vec::new() });

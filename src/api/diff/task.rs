@@ -2,14 +2,17 @@
 
 use serde_json::Value;
 
-use super::field::{self, Flat, Same, block, deep, flat, keyed_by, placed, set, simple, simple_of};
+use super::field::{
+    self, FlatFields, ShowUnchanged, block, by_position, deep, flat, keyed_by, set, simple,
+    simple_of,
+};
 use super::job::changed;
 use super::{DiffType, ObjectDiff, TaskDiff, job, network, service};
 
 /// Compares two tasks. Null stands for a task that does not exist.
 pub(super) fn diff(name: &str, old: &Value, new: &Value) -> TaskDiff {
     let hidden = ["Name", "Config"];
-    let fields = field::fields(&flat(old, &hidden), &flat(new, &hidden), Same::Hidden);
+    let fields = field::fields(&flat(old, &hidden), &flat(new, &hidden), ShowUnchanged::Hidden);
     let kind = if old == new { DiffType::None } else { field::kind(old, new) };
     let objects = objects(old, new);
     TaskDiff { kind, name: name.to_owned(), fields, objects, annotations: Vec::new() }
@@ -29,7 +32,7 @@ fn objects(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     found.extend(keyed_by("DestPath", &old["Templates"], &new["Templates"], template));
     found.extend(identity(&old["Identity"], &new["Identity"]));
     found.extend(keyed_by("Name", &old["Identities"], &new["Identities"], identity));
-    found.extend(placed(&old["Actions"], &new["Actions"], action));
+    found.extend(by_position(&old["Actions"], &new["Actions"], action));
     found.extend(plain("DispatchPayload", "DispatchPayload"));
     found.extend(keyed_by("Volume", &old["VolumeMounts"], &new["VolumeMounts"], |old, new| {
         block("VolumeMount", (old, new), |value| flat(value, &[]), Vec::new)
@@ -84,7 +87,7 @@ fn template(old: &Value, new: &Value) -> Option<ObjectDiff> {
         |value| flat(value, &[]),
         || {
             // Nomad names the nested `wait` block "Template" too.
-            let wait = |value: &Value| -> Flat { flat(&value["Wait"], &[]) };
+            let wait = |value: &Value| -> FlatFields { flat(&value["Wait"], &[]) };
             let mut found: Vec<ObjectDiff> =
                 simple("Template", &wait(old), &wait(new)).into_iter().collect();
             let (old, new) = (&old["ChangeScript"], &new["ChangeScript"]);

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::schema::{Member, Shape};
+use super::schema::{FieldType, Member};
 use super::{Collection, Expression, Match, Operator, Selector};
 use crate::{number, regexp};
 
@@ -29,20 +29,20 @@ pub enum EvalError {
 }
 
 /// Cost of compiling a regular expression, in steps.
-const PATTERN: u64 = 100;
+const REGEX_COST: u64 = 100;
 
 pub(super) fn matches(
     expression: &Expression,
     object: &Value,
-    shape: &Shape,
+    shape: &FieldType,
     steps: &Cell<u64>,
 ) -> Result<bool, EvalError> {
-    Scope { object, shape, names: HashMap::new(), steps }.ask(expression)
+    Scope { object, shape, names: HashMap::new(), steps }.evaluate(expression)
 }
 
 /// The value bound to a name inside `any … { }` or `all … { }`.
 #[derive(Clone)]
-enum Bound {
+enum Binding {
     /// A path in the object.
     Path(Vec<String>),
     /// A map key.
@@ -53,44 +53,44 @@ enum Bound {
 
 struct Scope<'v> {
     object: &'v Value,
-    shape: &'v Shape,
-    names: HashMap<String, Bound>,
+    shape: &'v FieldType,
+    names: HashMap<String, Binding>,
     steps: &'v Cell<u64>,
 }
 
 /// The result of resolving a selector.
-enum Found<'v> {
-    Value(&'v Value, &'v Shape),
+enum Resolved<'v> {
+    Value(&'v Value, &'v FieldType),
     Key(String),
     Index(usize),
     /// A key that the map does not have.
     Missing,
     /// A struct field that the JSON omits because it is zero.
-    LeftOut,
+    Omitted,
 }
 
 impl<'v> Scope<'v> {
-    fn ask(&self, expression: &Expression) -> Result<bool, EvalError> {
+    fn evaluate(&self, expression: &Expression) -> Result<bool, EvalError> {
         let is_pattern = matches!(
             expression,
             Expression::Match(Match { operator: Operator::Matches | Operator::NotMatches, .. })
         );
-        let cost = if is_pattern { PATTERN } else { 1 };
+        let cost = if is_pattern { REGEX_COST } else { 1 };
         let left = self.steps.get().checked_sub(cost);
         self.steps.set(left.ok_or(EvalError::TooLong)?);
         match expression {
             Expression::Or(terms) => self.any_is(terms, true),
             Expression::And(terms) => self.any_is(terms, false).map(|found| !found),
-            Expression::Not(inner) => Ok(!self.ask(inner)?),
-            Expression::Match(one) => self.compare(one),
+            Expression::Not(inner) => Ok(!self.evaluate(inner)?),
+            Expression::Match(condition) => self.compare(condition),
             Expression::Collection(collection) => self.collection(collection),
         }
     }
 
     /// Returns whether any term evaluates to `expected`. Short-circuits.
-    fn any_is(&self, terms: &[Expression], wanted: bool) -> Result<bool, EvalError> {
+    fn any_is(&self, terms: &[Expression], expected: bool) -> Result<bool, EvalError> {
         for term in terms {
-            if self.ask(term)? == wanted {
+            if self.evaluate(term)? == expected {
                 return Ok(true);
             }
         }
@@ -99,66 +99,70 @@ impl<'v> Scope<'v> {
 
     /// Returns the selector's path with bound names substituted, or as `Err` the key or index that
     /// it names.
-    fn resolve(&self, selector: &Selector) -> Result<Vec<String>, Found<'v>> {
+    fn resolve(&self, selector: &Selector) -> Result<Vec<String>, Resolved<'v>> {
         let (Some(first), false) = (selector.parts.first(), selector.pointer) else {
             return Ok(selector.parts.clone());
         };
         match self.names.get(first) {
             None => Ok(selector.parts.clone()),
-            Some(Bound::Path(path)) => Ok([path, &selector.parts[1..]].concat()),
-            Some(Bound::Key(key)) => Err(Found::Key(key.clone())),
-            Some(Bound::Index(index)) => Err(Found::Index(*index)),
+            Some(Binding::Path(path)) => Ok([path, &selector.parts[1..]].concat()),
+            Some(Binding::Key(key)) => Err(Resolved::Key(key.clone())),
+            Some(Binding::Index(index)) => Err(Resolved::Index(*index)),
         }
     }
 
-    fn find(&self, path: &[String]) -> Result<Found<'v>, EvalError> {
+    fn find(&self, path: &[String]) -> Result<Resolved<'v>, EvalError> {
         let (mut value, mut shape) = (self.object, self.shape);
-        let place = || format!("/{}", path.join("/"));
+        let pointer = || format!("/{}", path.join("/"));
         for (at, part) in path.iter().enumerate() {
-            let wrong = |why: &str| EvalError::Path(format!("{} at part {at}: {why}", place()));
+            let to_error =
+                |reason: &str| EvalError::Path(format!("{} at part {at}: {reason}", pointer()));
             let kind = shape.kind(value);
             match kind {
                 "slice" => {
                     let items = value.as_array().map_or(&[][..], Vec::as_slice);
                     let index: usize = part.parse().map_err(|_| {
-                        wrong(&format!("couldn't convert value \"{part}\" to type int"))
+                        to_error(&format!("couldn't convert value \"{part}\" to type int"))
                     })?;
                     value = items.get(index).ok_or_else(|| {
                         let length = items.len();
-                        wrong(&format!("index {index} is out of range (length = {length})"))
+                        to_error(&format!("index {index} is out of range (length = {length})"))
                     })?;
                     shape = shape.element();
                 }
                 "map" | "struct" => match shape.member(value, part) {
                     Member::Found(inner, of) => (value, shape) = (inner, of),
-                    Member::NoKey if at + 1 == path.len() => return Ok(Found::Missing),
-                    Member::NoKey => return Err(wrong(&format!("couldn't find key \"{part}\""))),
-                    Member::LeftOut => return Ok(Found::LeftOut),
+                    Member::NoKey if at + 1 == path.len() => return Ok(Resolved::Missing),
+                    Member::NoKey => {
+                        return Err(to_error(&format!("couldn't find key \"{part}\"")));
+                    }
+                    Member::Omitted => return Ok(Resolved::Omitted),
                     Member::NoField => {
-                        let why = format!("couldn't find key: struct field with name \"{part}\"");
-                        return Err(wrong(&why));
+                        let reason =
+                            format!("couldn't find key: struct field with name \"{part}\"");
+                        return Err(to_error(&reason));
                     }
                 },
                 _ => {
-                    let why = format!("{}: at part {at}, invalid value kind: {kind}", place());
-                    return Err(EvalError::Path(why));
+                    let reason = format!("{}: at part {at}, invalid value kind: {kind}", pointer());
+                    return Err(EvalError::Path(reason));
                 }
             }
         }
-        Ok(Found::Value(value, shape))
+        Ok(Resolved::Value(value, shape))
     }
 
-    fn compare(&self, one: &Match) -> Result<bool, EvalError> {
-        let found = match self.resolve(&one.selector) {
+    fn compare(&self, condition: &Match) -> Result<bool, EvalError> {
+        let found = match self.resolve(&condition.selector) {
             Ok(path) => self.find(&path)?,
             Err(found) => found,
         };
         match found {
-            Found::Missing => Ok(one.operator.of_nothing()),
-            Found::LeftOut => left_out(one),
-            Found::Value(value, shape) => apply(one, value, shape),
-            Found::Key(key) => apply(one, &Value::String(key), &Shape::Text),
-            Found::Index(index) => apply(one, &Value::from(index), &Shape::Int),
+            Resolved::Missing => Ok(condition.operator.result_for_missing()),
+            Resolved::Omitted => match_omitted(condition),
+            Resolved::Value(value, shape) => apply(condition, value, shape),
+            Resolved::Key(key) => apply(condition, &Value::String(key), &FieldType::Text),
+            Resolved::Index(index) => apply(condition, &Value::from(index), &FieldType::Int),
         }
     }
 
@@ -167,18 +171,18 @@ impl<'v> Scope<'v> {
             return Err(not_a_collection(collection));
         };
         let (value, shape) = match self.find(&path)? {
-            Found::Value(value, shape) => (value, shape),
-            Found::Missing | Found::LeftOut => return Ok(collection.all),
-            Found::Key(_) | Found::Index(_) => return Err(not_a_collection(collection)),
+            Resolved::Value(value, shape) => (value, shape),
+            Resolved::Missing | Resolved::Omitted => return Ok(collection.all),
+            Resolved::Key(_) | Resolved::Index(_) => return Err(not_a_collection(collection)),
         };
-        let below = |part: String| Bound::Path([path.clone(), vec![part]].concat());
-        let elements: Vec<(Bound, Bound)> = match value {
+        let child = |part: String| Binding::Path([path.clone(), vec![part]].concat());
+        let elements: Vec<(Binding, Binding)> = match value {
             Value::Array(items) => {
-                let pair = |at: usize| (Bound::Index(at), below(at.to_string()));
+                let pair = |at: usize| (Binding::Index(at), child(at.to_string()));
                 (0..items.len()).map(pair).collect()
             }
             Value::Object(map) if shape.is_map() => {
-                map.keys().map(|key| (Bound::Key(key.clone()), below(key.clone()))).collect()
+                map.keys().map(|key| (Binding::Key(key.clone()), child(key.clone()))).collect()
             }
             Value::Null => Vec::new(),
             _ => return Err(not_a_collection(collection)),
@@ -194,7 +198,7 @@ impl<'v> Scope<'v> {
                 names.insert(collection.first.clone(), bound);
             }
             let inner = Scope { names, ..*self };
-            if inner.ask(&collection.inner)? != collection.all {
+            if inner.evaluate(&collection.inner)? != collection.all {
                 return Ok(!collection.all);
             }
         }
@@ -207,58 +211,58 @@ fn not_a_collection(collection: &Collection) -> EvalError {
 }
 
 /// Evaluates a match against a field that the JSON omits because it is zero.
-fn left_out(one: &Match) -> Result<bool, EvalError> {
-    let zero = ["", "0", "false"].contains(&one.value.as_str());
-    Ok(match one.operator {
+fn match_omitted(condition: &Match) -> Result<bool, EvalError> {
+    let zero = ["", "0", "false"].contains(&condition.value.as_str());
+    Ok(match condition.operator {
         Operator::Equal => zero,
         Operator::NotEqual => !zero,
-        Operator::Matches => compile(&one.value)?.is_match(""),
-        Operator::NotMatches => !compile(&one.value)?.is_match(""),
+        Operator::Matches => compile(&condition.value)?.is_match(""),
+        Operator::NotMatches => !compile(&condition.value)?.is_match(""),
         Operator::In
         | Operator::NotIn
         | Operator::IsEmpty
         | Operator::IsNotEmpty
         | Operator::IsNil
-        | Operator::IsNotNil => one.operator.of_nothing(),
+        | Operator::IsNotNil => condition.operator.result_for_missing(),
     })
 }
 
-fn apply(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
-    match one.operator {
-        Operator::Equal => equal(one, value, shape),
-        Operator::NotEqual => equal(one, value, shape).map(|is| !is),
-        Operator::In => contains(one, value, shape),
-        Operator::NotIn => contains(one, value, shape).map(|is| !is),
-        Operator::Matches => matches_pattern(one, value, shape),
-        Operator::NotMatches => matches_pattern(one, value, shape).map(|is| !is),
-        Operator::IsEmpty => is_empty(one, value, shape),
-        Operator::IsNotEmpty => is_empty(one, value, shape).map(|is| !is),
-        Operator::IsNil => is_nil(one, value, shape),
-        Operator::IsNotNil => is_nil(one, value, shape).map(|is| !is),
+fn apply(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
+    match condition.operator {
+        Operator::Equal => equal(condition, value, shape),
+        Operator::NotEqual => equal(condition, value, shape).map(|is| !is),
+        Operator::In => contains(condition, value, shape),
+        Operator::NotIn => contains(condition, value, shape).map(|is| !is),
+        Operator::Matches => matches_pattern(condition, value, shape),
+        Operator::NotMatches => matches_pattern(condition, value, shape).map(|is| !is),
+        Operator::IsEmpty => is_empty(condition, value, shape),
+        Operator::IsNotEmpty => is_empty(condition, value, shape).map(|is| !is),
+        Operator::IsNil => is_nil(condition, value, shape),
+        Operator::IsNotNil => is_nil(condition, value, shape).map(|is| !is),
     }
 }
 
 /// Compares a primitive with a literal. Returns `None` if `value` is not a primitive.
 #[expect(clippy::float_cmp, reason = "go-bexpr compares floats exactly")]
-fn primitive(literal: &str, value: &Value, shape: &Shape) -> Option<Result<bool, EvalError>> {
-    let wrong = |error: number::ParseError| EvalError::Literal(error.to_string());
+fn primitive(literal: &str, value: &Value, shape: &FieldType) -> Option<Result<bool, EvalError>> {
+    let to_error = |error: number::ParseError| EvalError::Literal(error.to_string());
     Some(match shape.kind(value) {
         "bool" => number::parse_bool(literal)
             .map(|literal| value.as_bool().unwrap_or_default() == literal)
-            .map_err(wrong),
+            .map_err(to_error),
         "int" => number::parse_int(literal)
             .map(|literal| value.as_i64().unwrap_or_default() == literal)
-            .map_err(wrong),
+            .map_err(to_error),
         "uint64" => number::parse_uint(literal)
             .map(|literal| value.as_u64().unwrap_or_default() == literal)
-            .map_err(wrong),
+            .map_err(to_error),
         "float64" => {
             if let Ok(literal) = literal.parse::<f64>() {
                 Ok(value.as_f64().unwrap_or_default() == literal)
             } else {
                 let literal = number::quote(literal);
-                let why = format!("strconv.ParseFloat: parsing {literal}: invalid syntax");
-                Err(EvalError::Literal(why))
+                let reason = format!("strconv.ParseFloat: parsing {literal}: invalid syntax");
+                Err(EvalError::Literal(reason))
             }
         }
         "string" => Ok(value.as_str().unwrap_or_default() == literal),
@@ -266,22 +270,22 @@ fn primitive(literal: &str, value: &Value, shape: &Shape) -> Option<Result<bool,
     })
 }
 
-fn equal(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
-    primitive(&one.value, value, shape).unwrap_or_else(|| {
-        let why = "unable to find suitable primitive comparison function for matching";
-        Err(EvalError::Operator(why.to_owned()))
+fn equal(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
+    primitive(&condition.value, value, shape).unwrap_or_else(|| {
+        let reason = "unable to find suitable primitive comparison function for matching";
+        Err(EvalError::Operator(reason.to_owned()))
     })
 }
 
-fn contains(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
+fn contains(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
     let kind = shape.kind(value);
     match (kind, value) {
-        ("string", _) => Ok(value.as_str().unwrap_or_default().contains(&one.value)),
+        ("string", _) => Ok(value.as_str().unwrap_or_default().contains(&condition.value)),
         ("slice", Value::Array(items)) => {
             for item in items {
-                let found = primitive(&one.value, item, shape.element()).unwrap_or_else(|| {
-                    let why = "unable to find suitable primitive comparison function for \"in\" comparison";
-                    Err(EvalError::Operator(why.to_owned()))
+                let found = primitive(&condition.value, item, shape.element()).unwrap_or_else(|| {
+                    let reason = "unable to find suitable primitive comparison function for \"in\" comparison";
+                    Err(EvalError::Operator(reason.to_owned()))
                 });
                 if found? {
                     return Ok(true);
@@ -290,13 +294,13 @@ fn contains(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError
             Ok(false)
         }
         ("map" | "struct", Value::Object(map)) if shape.is_map() => {
-            Ok(map.contains_key(&one.value))
+            Ok(map.contains_key(&condition.value))
         }
         ("slice" | "map", _) => Ok(false),
-        ("invalid", _) if *shape == Shape::Noun || *shape == Shape::Free => Ok(false),
+        ("invalid", _) if *shape == FieldType::Noun || *shape == FieldType::Free => Ok(false),
         _ => {
-            primitive(&one.value, value, shape).transpose()?;
-            let selector = one.selector.text();
+            primitive(&condition.value, value, shape).transpose()?;
+            let selector = condition.selector.text();
             Err(EvalError::Operator(format!(
                 "cannot perform in/contains operations on type {kind} for selector: \"{selector}\""
             )))
@@ -305,31 +309,31 @@ fn contains(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError
 }
 
 fn compile(pattern: &str) -> Result<regex::Regex, EvalError> {
-    regexp::compile(pattern).map_err(|why| {
+    regexp::compile(pattern).map_err(|reason| {
         let pattern = number::quote(pattern);
-        EvalError::Operator(format!("failed to compile regular expression {pattern}: {why}"))
+        EvalError::Operator(format!("failed to compile regular expression {pattern}: {reason}"))
     })
 }
 
-fn matches_pattern(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
-    let pattern = compile(&one.value)?;
+fn matches_pattern(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
+    let pattern = compile(&condition.value)?;
     if shape.kind(value) != "string" {
         let name = shape.type_name(value);
-        let why = format!("value of type {name} is not convertible to []byte");
-        return Err(EvalError::Operator(why));
+        let reason = format!("value of type {name} is not convertible to []byte");
+        return Err(EvalError::Operator(reason));
     }
     Ok(pattern.is_match(value.as_str().unwrap_or_default()))
 }
 
-fn is_empty(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
+fn is_empty(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
     let kind = shape.kind(value);
     match kind {
         "string" => Ok(value.as_str().unwrap_or_default().is_empty()),
         "slice" => Ok(value.as_array().is_none_or(Vec::is_empty)),
         "map" => Ok(value.as_object().is_none_or(serde_json::Map::is_empty)),
-        "invalid" if *shape == Shape::Noun || *shape == Shape::Free => Ok(true),
+        "invalid" if *shape == FieldType::Noun || *shape == FieldType::Free => Ok(true),
         _ => {
-            let selector = one.selector.text();
+            let selector = condition.selector.text();
             Err(EvalError::Operator(format!(
                 "cannot perform is-empty operations on type {kind} for selector: \"{selector}\""
             )))
@@ -337,12 +341,12 @@ fn is_empty(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError
     }
 }
 
-fn is_nil(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
+fn is_nil(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
     let kind = shape.kind(value);
     match kind {
         "slice" | "map" | "struct" | "invalid" => Ok(value.is_null()),
         _ => {
-            let selector = one.selector.text();
+            let selector = condition.selector.text();
             Err(EvalError::Operator(format!(
                 "cannot perform is-nil operations on type {kind} for selector: \"{selector}\""
             )))

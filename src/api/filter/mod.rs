@@ -15,11 +15,11 @@ use std::cell::Cell;
 
 pub use eval::EvalError;
 pub use parse::ParseError;
-pub use schema::Shape;
+pub use schema::FieldType;
 use serde_json::Value;
 
 /// Evaluation budget of one filter across all objects. About one second of CPU time.
-const STEPS: u64 = 10_000_000;
+const MAX_STEPS: u64 = 10_000_000;
 
 /// A parsed filter expression.
 #[derive(Debug)]
@@ -32,11 +32,11 @@ pub struct Filter {
 impl Filter {
     /// Parses an expression.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        Ok(Self { expression: parse::parse(text)?, steps: Cell::new(STEPS) })
+        Ok(Self { expression: parse::parse(text)?, steps: Cell::new(MAX_STEPS) })
     }
 
     /// Returns whether `object` matches. Each call uses up part of the filter's evaluation budget.
-    pub fn matches(&self, object: &Value, shape: &Shape) -> Result<bool, EvalError> {
+    pub fn matches(&self, object: &Value, shape: &FieldType) -> Result<bool, EvalError> {
         eval::matches(&self.expression, object, shape, &self.steps)
     }
 }
@@ -99,7 +99,7 @@ enum Operator {
 
 impl Operator {
     /// Returns the result of the operator for a missing value.
-    fn of_nothing(self) -> bool {
+    fn result_for_missing(self) -> bool {
         match self {
             Self::NotEqual | Self::NotIn | Self::NotMatches | Self::IsEmpty | Self::IsNil => true,
             Self::Equal | Self::In | Self::Matches | Self::IsNotEmpty | Self::IsNotNil => false,

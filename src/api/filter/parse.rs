@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::{Collection, Expression, Match, Operator, Selector};
 
-const DEEPEST: usize = 100;
+const MAX_DEPTH: usize = 100;
 
 /// A syntax error in a filter expression, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,9 +32,9 @@ pub(super) fn parse(text: &str) -> Result<Expression, ParseError> {
 }
 
 /// A byte offset in the source, displayed with its line and column.
-struct Place<'a>(&'a str, usize);
+struct Position<'a>(&'a str, usize);
 
-impl fmt::Display for Place<'_> {
+impl fmt::Display for Position<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let before = self.0.get(..self.1).unwrap_or(self.0);
         let line = before.matches('\n').count() + 1;
@@ -61,19 +61,19 @@ impl<'a> Parser<'a> {
     }
 
     /// Records that `token` was expected at the current position.
-    fn expected(&mut self, what: &'static str) {
+    fn expected(&mut self, token: &'static str) {
         if self.at > self.farthest {
             self.farthest = self.at;
             self.wanted.clear();
         }
         if self.at == self.farthest {
-            self.wanted.insert(what);
+            self.wanted.insert(token);
         }
     }
 
     /// Records an error that backtracking does not discard.
-    fn fail(&mut self, at: usize, rule: &str, why: &str) {
-        let text = format!("{}: rule \"{rule}\": {why}", Place(self.text, at));
+    fn fail(&mut self, at: usize, rule: &str, reason: &str) {
+        let text = format!("{}: rule \"{rule}\": {reason}", Position(self.text, at));
         if !self.errors.contains(&text) {
             self.errors.push(text);
         }
@@ -81,41 +81,42 @@ impl<'a> Parser<'a> {
 
     fn error(&self) -> ParseError {
         if self.deep {
-            return ParseError(format!("expression is nested more than {DEEPEST} levels deep"));
+            return ParseError(format!("expression is nested more than {MAX_DEPTH} levels deep"));
         }
         if !self.errors.is_empty() {
             return ParseError(self.errors.join("\n"));
         }
-        let mut wanted: Vec<&str> = self.wanted.iter().copied().filter(|w| *w != "EOF").collect();
-        wanted.extend(self.wanted.get("EOF"));
-        let list = match wanted.split_last() {
+        let mut expected_tokens: Vec<&str> =
+            self.wanted.iter().copied().filter(|w| *w != "EOF").collect();
+        expected_tokens.extend(self.wanted.get("EOF"));
+        let list = match expected_tokens.split_last() {
             Some((last, [])) => (*last).to_owned(),
             Some((last, others)) => format!("{} or {last}", others.join(", ")),
             None => String::new(),
         };
-        let place = Place(self.text, self.farthest);
-        ParseError(format!("{place}: no match found, expected: {list}"))
+        let position = Position(self.text, self.farthest);
+        ParseError(format!("{position}: no match found, expected: {list}"))
     }
 
     /// Consumes a literal. `label` describes it in errors.
-    fn literal(&mut self, text: &str, shown: &'static str) -> bool {
+    fn literal(&mut self, text: &str, label: &'static str) -> bool {
         if self.rest().starts_with(text) {
             self.at += text.len();
             return true;
         }
-        self.expected(shown);
+        self.expected(label);
         false
     }
 
     /// Consumes one character of a class.
-    fn class(&mut self, is_in: impl Fn(char) -> bool, shown: &'static str) -> bool {
+    fn class(&mut self, is_in: impl Fn(char) -> bool, label: &'static str) -> bool {
         match self.rest().chars().next() {
             Some(c) if is_in(c) => {
                 self.at += c.len_utf8();
                 true
             }
             Some(_) | None => {
-                self.expected(shown);
+                self.expected(label);
                 false
             }
         }
@@ -139,12 +140,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a keyword with whitespace on both sides.
-    fn word(&mut self, word: &'static str, shown: &'static str) -> Option<()> {
-        (self.space() && self.literal(word, shown) && self.space()).then_some(())
+    fn word(&mut self, word: &'static str, label: &'static str) -> Option<()> {
+        (self.space() && self.literal(word, label) && self.space()).then_some(())
     }
 
     fn or(&mut self, depth: usize) -> Option<Expression> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             self.deep = true;
             return None;
         }
@@ -170,7 +171,7 @@ impl<'a> Parser<'a> {
     }
 
     fn not(&mut self, depth: usize) -> Option<Expression> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             self.deep = true;
             return None;
         }
@@ -255,9 +256,9 @@ impl<'a> Parser<'a> {
         Some(Expression::Match(Match { selector, operator, value: String::new() }))
     }
 
-    fn symbol(&mut self, text: &str, shown: &'static str) -> bool {
+    fn symbol(&mut self, text: &str, label: &'static str) -> bool {
         self.space();
-        let found = self.literal(text, shown);
+        let found = self.literal(text, label);
         if found {
             self.space();
         }

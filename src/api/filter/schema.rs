@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The Go type of a value.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Shape {
+pub enum FieldType {
     /// A boolean.
     Bool,
     /// A signed integer.
@@ -19,13 +19,13 @@ pub enum Shape {
     /// A string.
     Text,
     /// A slice.
-    List(Box<Shape>),
+    List(Box<FieldType>),
     /// A map with string keys.
-    Map(Box<Shape>),
+    Map(Box<FieldType>),
     /// A struct. Selecting any other field is an error.
-    Struct(BTreeMap<String, Shape>),
+    Struct(BTreeMap<String, FieldType>),
     /// A value that may be `null`.
-    Optional(Box<Shape>),
+    Optional(Box<FieldType>),
     /// Inferred from the value. Objects are maps.
     Free,
     /// Inferred from the value. Objects are structs, except in fields known to hold a map.
@@ -113,23 +113,23 @@ const OMITTED: &[&str] = &[
 
 /// The result of looking up a struct field or map key.
 pub(super) enum Member<'v, 's> {
-    Found(&'v Value, &'s Shape),
+    Found(&'v Value, &'s FieldType),
     /// The map has no such key.
     NoKey,
     /// The struct has the field, but the JSON omits it.
-    LeftOut,
+    Omitted,
     /// The struct has no such field.
     NoField,
 }
 
-static FREE: Shape = Shape::Free;
-static NOUN: Shape = Shape::Noun;
+static FREE: FieldType = FieldType::Free;
+static NOUN: FieldType = FieldType::Noun;
 
-impl Shape {
+impl FieldType {
     /// Strips `Optional` wrappers.
-    pub(super) fn settled(&self) -> &Self {
+    pub(super) fn non_optional(&self) -> &Self {
         match self {
-            Self::Optional(inner) => inner.settled(),
+            Self::Optional(inner) => inner.non_optional(),
             other => other,
         }
     }
@@ -163,12 +163,12 @@ impl Shape {
 
     /// Returns the Go type name, as used in error messages.
     pub(super) fn type_name(&self, value: &Value) -> String {
-        match self.settled() {
+        match self.non_optional() {
             Self::List(inner) => format!("[]{}", inner.type_name(&Value::Null)),
             Self::Map(inner) => format!("map[string]{}", inner.type_name(&Value::Null)),
-            settled => match (settled.kind(value), value) {
+            non_optional => match (non_optional.kind(value), value) {
                 ("slice", Value::Array(items)) => {
-                    let inner = items.first().map_or("interface {}", |i| settled.kind(i));
+                    let inner = items.first().map_or("interface {}", |i| non_optional.kind(i));
                     format!("[]{inner}")
                 }
                 (kind, _) => kind.to_owned(),
@@ -178,7 +178,7 @@ impl Shape {
 
     /// Returns the element type of a list.
     pub(super) fn element(&self) -> &Self {
-        match self.settled() {
+        match self.non_optional() {
             Self::List(inner) => inner,
             Self::Free => &FREE,
             _ => &NOUN,
@@ -188,19 +188,19 @@ impl Shape {
     /// Looks up a field or key.
     pub(super) fn member<'v, 's>(&'s self, value: &'v Value, name: &str) -> Member<'v, 's> {
         let found = value.get(name);
-        match (self.settled(), found) {
+        match (self.non_optional(), found) {
             (Self::Struct(fields), _) => match (fields.get(name), found) {
                 (Some(shape), Some(value)) => Member::Found(value, shape),
-                (Some(_), None) => Member::LeftOut,
+                (Some(_), None) => Member::Omitted,
                 (None, _) => Member::NoField,
             },
             (Self::Map(inner), Some(value)) => Member::Found(value, inner),
             (Self::Free, Some(value)) => Member::Found(value, &FREE),
             (Self::Noun, Some(value)) if MAPS.contains(&name) && !value.is_array() => {
-                Member::Found(value, map_of_nouns(value))
+                Member::Found(value, map_of_objects(value))
             }
             (Self::Noun, Some(value)) => Member::Found(value, &NOUN),
-            (Self::Noun, None) if OMITTED.contains(&name) => Member::LeftOut,
+            (Self::Noun, None) if OMITTED.contains(&name) => Member::Omitted,
             (Self::Noun, None) => Member::NoField,
             (_, _) => Member::NoKey,
         }
@@ -208,13 +208,13 @@ impl Shape {
 
     /// Returns whether members are keys, which may be missing.
     pub(super) fn is_map(&self) -> bool {
-        matches!(self.settled(), Self::Map(_) | Self::Free)
+        matches!(self.non_optional(), Self::Map(_) | Self::Free)
     }
 }
 
 /// Returns the type of a map whose values are API objects.
-fn map_of_nouns(value: &Value) -> &'static Shape {
-    static MAP: std::sync::LazyLock<Shape> =
-        std::sync::LazyLock::new(|| Shape::Map(Box::new(Shape::Noun)));
+fn map_of_objects(value: &Value) -> &'static FieldType {
+    static MAP: std::sync::LazyLock<FieldType> =
+        std::sync::LazyLock::new(|| FieldType::Map(Box::new(FieldType::Noun)));
     if value.is_null() { &FREE } else { &MAP }
 }

@@ -87,7 +87,7 @@ pub(super) struct JobDefaults<'a> {
 impl JobDefaults<'_> {
     fn update(&self, own: Option<UpdateStrategy>) -> Option<policy::UpdateStrategy> {
         let update = match (own, self.update) {
-            (Some(own), Some(job)) => own.over(job.clone()),
+            (Some(own), Some(job)) => own.with_fallback(job.clone()),
             (Some(own), None) => own,
             (None, Some(job)) if !job.is_empty() => job.clone(),
             (None, _) => return None,
@@ -97,7 +97,7 @@ impl JobDefaults<'_> {
 
     fn reschedule(&self, own: Option<ReschedulePolicy>) -> Option<policy::ReschedulePolicy> {
         let given = match (own, self.reschedule) {
-            (Some(own), Some(job)) => Some(own.over(job.clone())),
+            (Some(own), Some(job)) => Some(own.with_fallback(job.clone())),
             (own, job) => own.or_else(|| job.cloned()),
         };
         match self.kind {
@@ -110,7 +110,7 @@ impl JobDefaults<'_> {
 
     fn migrate(&self, own: Option<MigrateStrategy>) -> Option<policy::MigrateStrategy> {
         let given = match (own, self.migrate) {
-            (Some(own), Some(job)) => Some(own.over(job.clone())),
+            (Some(own), Some(job)) => Some(own.with_fallback(job.clone())),
             (own, job) => own.or_else(|| job.cloned()),
         };
         match self.kind {
@@ -126,10 +126,12 @@ impl TaskGroup {
     pub(super) fn canonical(self, job: &JobDefaults<'_>) -> group::TaskGroup {
         let name = self.name.unwrap_or_default();
         let owner = Owner { namespace: job.namespace, job: job.job, group: &name, task: None };
-        let least = self.scaling.as_ref().and_then(|scaling| scaling.min);
-        let count = self.count.or(least).unwrap_or(1);
-        let restart =
-            self.restart_policy.unwrap_or_default().over(RestartPolicy::standard(job.kind));
+        let min = self.scaling.as_ref().and_then(|scaling| scaling.min);
+        let count = self.count.or(min).unwrap_or(1);
+        let restart = self
+            .restart_policy
+            .unwrap_or_default()
+            .with_fallback(RestartPolicy::defaults(job.kind));
         let services = list(self.services, |service| service.canonical(owner));
         let tasks = list(self.tasks, |task| task.canonical(&restart, owner));
         let scaling = self.scaling.map(|scaling| scaling.canonical(owner, count));

@@ -127,7 +127,7 @@ impl Job {
             let key = object.keys().find(|key| key.eq_ignore_ascii_case("job"))?.clone();
             object.remove(&key)
         });
-        decode::from_value_noting(wrapped.unwrap_or(value))
+        decode::from_value_with_unknown_keys(wrapped.unwrap_or(value))
     }
 }
 
@@ -156,7 +156,7 @@ impl Job {
         let name = self.name.unwrap_or_else(|| id.clone());
         let update = match kind {
             JobType::Service | JobType::System => {
-                Some(self.update.unwrap_or_default().over(UpdateStrategy::standard()))
+                Some(self.update.unwrap_or_default().with_fallback(UpdateStrategy::defaults()))
             }
             JobType::Batch | JobType::Sysbatch => self.update,
         };

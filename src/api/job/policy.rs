@@ -122,7 +122,7 @@ fn nanos(given: Option<i64>, default: i64) -> Nanos {
 
 impl UpdateStrategy {
     /// Returns the defaults for service and system jobs.
-    pub(super) fn standard() -> Self {
+    pub(super) fn defaults() -> Self {
         Self {
             stagger: Some(30 * SECOND),
             max_parallel: Some(1),
@@ -137,7 +137,7 @@ impl UpdateStrategy {
     }
 
     /// Fills unset fields from `base`.
-    pub(super) fn over(self, base: Self) -> Self {
+    pub(super) fn with_fallback(self, base: Self) -> Self {
         Self {
             stagger: self.stagger.or(base.stagger),
             max_parallel: self.max_parallel.or(base.max_parallel),
@@ -167,7 +167,7 @@ impl UpdateStrategy {
     }
 
     pub(super) fn canonical(self) -> policy::UpdateStrategy {
-        let full = self.over(Self::standard());
+        let full = self.with_fallback(Self::defaults());
         policy::UpdateStrategy {
             stagger: nanos(full.stagger, 0),
             max_parallel: full.max_parallel.unwrap_or_default(),
@@ -184,7 +184,7 @@ impl UpdateStrategy {
 
 impl RestartPolicy {
     /// Returns the defaults for a job type.
-    pub(super) fn standard(kind: JobType) -> Self {
+    pub(super) fn defaults(kind: JobType) -> Self {
         let (attempts, interval) = match kind {
             JobType::Service | JobType::System => (2, 30 * MINUTE),
             JobType::Batch | JobType::Sysbatch => (3, 24 * HOUR),
@@ -199,7 +199,7 @@ impl RestartPolicy {
     }
 
     /// Fills unset fields from `base`.
-    pub(super) fn over(self, base: Self) -> Self {
+    pub(super) fn with_fallback(self, base: Self) -> Self {
         Self {
             attempts: self.attempts.or(base.attempts),
             interval: self.interval.or(base.interval),
@@ -221,7 +221,7 @@ impl RestartPolicy {
 }
 
 impl ReschedulePolicy {
-    fn standard(kind: JobType) -> Self {
+    fn defaults(kind: JobType) -> Self {
         let of = |attempts, interval, delay, function: &str, max_delay, unlimited| Self {
             attempts: Some(attempts),
             interval: Some(interval),
@@ -238,7 +238,7 @@ impl ReschedulePolicy {
     }
 
     /// Fills unset fields from `base`.
-    pub(super) fn over(self, base: Self) -> Self {
+    pub(super) fn with_fallback(self, base: Self) -> Self {
         Self {
             attempts: self.attempts.or(base.attempts),
             interval: self.interval.or(base.interval),
@@ -250,7 +250,7 @@ impl ReschedulePolicy {
     }
 
     pub(super) fn canonical(self, kind: JobType) -> policy::ReschedulePolicy {
-        let full = self.over(Self::standard(kind));
+        let full = self.with_fallback(Self::defaults(kind));
         policy::ReschedulePolicy {
             attempts: full.attempts.unwrap_or_default(),
             interval: nanos(full.interval, 0),
@@ -264,7 +264,7 @@ impl ReschedulePolicy {
 
 impl MigrateStrategy {
     /// Fills unset fields from `base`.
-    pub(super) fn over(self, base: Self) -> Self {
+    pub(super) fn with_fallback(self, base: Self) -> Self {
         Self {
             max_parallel: self.max_parallel.or(base.max_parallel),
             health_check: self.health_check.or(base.health_check),

@@ -122,7 +122,7 @@ impl Task {
         let owner = Owner { task: Some(&self.name), ..owner };
         let services = list(self.services, |service| service.canonical(owner));
         let scaling = list(self.scaling_policies, |policy| policy.canonical(owner, 0));
-        let restart = self.restart_policy.unwrap_or_default().over(group.clone());
+        let restart = self.restart_policy.unwrap_or_default().with_fallback(group.clone());
         task::Task {
             services,
             scaling_policies: scaling,

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::token;
 use crate::cli::connection::{Connection, put};
 use crate::cli::exit::Outcome;
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{output, spec};
 
 /// Create the initial management token
@@ -19,16 +19,16 @@ pub(in crate::cli) struct Args {
     #[arg(value_name = "path")]
     file: Option<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let what = "Error bootstrapping";
+    let context = "Error bootstrapping";
     let request = match &args.file {
         Some(file) => json!({ "BootstrapSecret": spec::text(file)?.trim() }),
         None => json!({}),
     };
-    let made = put(&connection.client(), "/v1/acl/bootstrap", &[], &request, what).await?;
-    output::line(token::shown(&made, &args.form)?);
+    let created = put(&connection.client(), "/v1/acl/bootstrap", &[], &request, context).await?;
+    output::line(token::shown(&created, &args.form)?);
     Ok(0)
 }

@@ -8,7 +8,7 @@ use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{number, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::spec;
 
 #[derive(Debug, clap::Subcommand)]
@@ -61,7 +61,7 @@ pub(in crate::cli) struct NameArgs {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 fn path(name: &str) -> String {
@@ -87,14 +87,16 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let found = client.get_json("/v1/acl/policies", &[]).await;
             let found: Value = found.map_err(failed("Error listing ACL policies"))?;
             let rows = || listed(&found).unwrap_or_else(|| "No policies found".to_owned());
-            output::line(args.form.of(&found)?.unwrap_or_else(rows));
+            output::line(args.form.render(&found)?.unwrap_or_else(rows));
             Ok(0)
         }
         Command::Own(args) => {
             let found = client.get_json("/v1/acl/policy/self", &[]).await;
             let found: Value = found.map_err(failed("Error fetching WI policies"))?;
             let none = || "No policies found for this identity.".to_owned();
-            output::line(args.form.of(&found)?.unwrap_or_else(|| own(&found).unwrap_or_else(none)));
+            output::line(
+                args.form.render(&found)?.unwrap_or_else(|| own(&found).unwrap_or_else(none)),
+            );
             Ok(0)
         }
     }
@@ -112,8 +114,8 @@ async fn apply(args: ApplyArgs, connection: &Connection) -> Outcome {
         "Rules": rules,
         "JobACL": tasks,
     });
-    let what = "Error writing ACL policy";
-    put(&connection.client(), &path(&args.name), &[], &policy, what).await?;
+    let context = "Error writing ACL policy";
+    put(&connection.client(), &path(&args.name), &[], &policy, context).await?;
     output::line(format!("Successfully wrote \"{}\" ACL policy!", args.name));
     Ok(0)
 }

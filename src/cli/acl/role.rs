@@ -9,7 +9,7 @@ use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -38,7 +38,7 @@ pub(in crate::cli) struct CreateArgs {
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Update an ACL role
@@ -72,14 +72,14 @@ pub(in crate::cli) struct InfoArgs {
     #[arg(long)]
     by_name: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// List ACL roles
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 fn path(id: &str) -> String {
@@ -99,8 +99,9 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
                 "Description": args.description.unwrap_or_default(),
                 "Policies": policies,
             });
-            let made = put(&client, "/v1/acl/role", &[], &role, "Error creating ACL role").await?;
-            output::line(shown(&made, &args.form)?);
+            let created =
+                put(&client, "/v1/acl/role", &[], &role, "Error creating ACL role").await?;
+            output::line(shown(&created, &args.form)?);
         }
         Command::Update(args) => return update(args, connection).await,
         Command::Delete(IdArgs { id }) => {
@@ -117,7 +118,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::List(args) => {
             let found = client.get_json("/v1/acl/roles", &[]).await;
             let found: Value = found.map_err(failed("Error listing ACL roles"))?;
-            output::line(args.form.of(&found)?.unwrap_or_else(|| listed(&found)));
+            output::line(args.form.render(&found)?.unwrap_or_else(|| listed(&found)));
         }
     }
     Ok(0)
@@ -125,8 +126,8 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
 
 async fn update(args: UpdateArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let what = "Error updating ACL role";
-    let mut role: Value = client.newest_json(&path(&args.id)).await.map_err(failed(what))?;
+    let context = "Error updating ACL role";
+    let mut role: Value = client.newest_json(&path(&args.id)).await.map_err(failed(context))?;
     let CreateArgs { name, description, policy, form } = args.to;
     if args.no_merge {
         role = json!({ "ID": args.id });
@@ -140,7 +141,7 @@ async fn update(args: UpdateArgs, connection: &Connection) -> Outcome {
     if !policy.is_empty() {
         role["Policies"] = links(&policy)?.into();
     }
-    let updated = put(&client, &path(&args.id), &[], &role, what).await?;
+    let updated = put(&client, &path(&args.id), &[], &role, context).await?;
     output::line(shown(&updated, &form)?);
     Ok(0)
 }
@@ -150,8 +151,8 @@ fn policies(role: &Value) -> String {
     names.collect::<Vec<_>>().join(",")
 }
 
-fn shown(role: &Value, form: &Form) -> Result<String, Failure> {
-    Ok(form.of(role)?.unwrap_or_else(|| detail(role)))
+fn shown(role: &Value, form: &OutputFormat) -> Result<String, Failure> {
+    Ok(form.render(role)?.unwrap_or_else(|| detail(role)))
 }
 
 fn detail(role: &Value) -> String {

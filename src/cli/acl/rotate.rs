@@ -7,8 +7,8 @@ use crate::cli::exit::Outcome;
 use crate::cli::output;
 
 pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {
-    let what = "Error rotating the management token";
-    put(&connection.client(), "/v1/acl/rotate", &[], &json!({}), what).await?;
+    let context = "Error rotating the management token";
+    put(&connection.client(), "/v1/acl/rotate", &[], &json!({}), context).await?;
     output::line(
         "Management token rotated. Each server has the new token in `server/management.token` in its data directory.\nTokens created with the old one remain valid; review them with `stead acl token list`.",
     );

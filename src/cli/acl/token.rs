@@ -10,7 +10,7 @@ use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{is_true, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -31,7 +31,7 @@ pub(in crate::cli) enum Command {
 
 /// Token fields shared by `create` and `update`
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Rights {
+pub(in crate::cli) struct TokenArgs {
     /// Human-readable token name
     #[arg(long)]
     name: Option<String>,
@@ -52,14 +52,14 @@ pub(in crate::cli) struct Rights {
     #[arg(long)]
     global: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Create an ACL token
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct CreateArgs {
     #[command(flatten)]
-    rights: Rights,
+    rights: TokenArgs,
     /// Time until the token expires, such as 8h [default: never]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
@@ -74,7 +74,7 @@ pub(in crate::cli) struct CreateArgs {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct UpdateArgs {
     #[command(flatten)]
-    rights: Rights,
+    rights: TokenArgs,
     /// Accessor ID of the token
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
@@ -87,14 +87,14 @@ pub(in crate::cli) struct AccessorArgs {
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Output flags of `list` and `self`
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 fn path(accessor: &str) -> String {
@@ -103,7 +103,7 @@ fn path(accessor: &str) -> String {
 
 /// Warns about each policy of the token that does not exist. As in Nomad, this is not an error,
 /// because the policy may be created later.
-async fn tell_of_missing(client: &Client, token: &Value) {
+async fn warn_about_missing_policies(client: &Client, token: &Value) {
     let known: Value = client.get_json("/v1/acl/policies", &[]).await.unwrap_or_default();
     let Some(known) = known.as_array() else { return };
     let wanted = token["Policies"].as_array().into_iter().flatten();
@@ -122,10 +122,10 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let form = apply(args.rights, &mut token);
             token["ExpirationTTL"] = args.ttl.unwrap_or_default().into();
             token["AccessorID"] = args.accessor.unwrap_or_default().into();
-            let what = "Error creating token";
-            let made = put(&client, "/v1/acl/token", &[], &token, what).await?;
-            tell_of_missing(&client, &made).await;
-            output::line(shown(&made, &form)?);
+            let context = "Error creating token";
+            let created = put(&client, "/v1/acl/token", &[], &token, context).await?;
+            warn_about_missing_policies(&client, &created).await;
+            output::line(shown(&created, &form)?);
         }
         Command::Update(args) => {
             let path = path(&args.accessor);
@@ -133,7 +133,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let mut token: Value = found.map_err(failed("Error fetching token"))?;
             let form = apply(args.rights, &mut token);
             let updated = put(&client, &path, &[], &token, "Error updating token").await?;
-            tell_of_missing(&client, &updated).await;
+            warn_about_missing_policies(&client, &updated).await;
             output::line(shown(&updated, &form)?);
         }
         Command::Delete(args) => {
@@ -152,14 +152,14 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::List(args) => {
             let found = client.get_json("/v1/acl/tokens", &[]).await;
             let found: Value = found.map_err(failed("Error listing ACL tokens"))?;
-            output::line(args.form.of(&found)?.unwrap_or_else(|| listed(&found)));
+            output::line(args.form.render(&found)?.unwrap_or_else(|| listed(&found)));
         }
     }
     Ok(0)
 }
 
 /// Sets the fields of `token` for which a flag was given, and returns the output format.
-fn apply(rights: Rights, token: &mut Value) -> Form {
+fn apply(rights: TokenArgs, token: &mut Value) -> OutputFormat {
     if let Some(name) = rights.name {
         token["Name"] = name.into();
     }
@@ -190,8 +190,8 @@ fn time(token: &Value, field: &str) -> String {
 }
 
 /// Formats a token, including its secret.
-pub(in crate::cli) fn shown(token: &Value, form: &Form) -> Result<String, Failure> {
-    Ok(form.of(token)?.unwrap_or_else(|| detail(token)))
+pub(in crate::cli) fn shown(token: &Value, form: &OutputFormat) -> Result<String, Failure> {
+    Ok(form.render(token)?.unwrap_or_else(|| detail(token)))
 }
 
 fn detail(token: &Value) -> String {
@@ -231,13 +231,13 @@ fn listed(found: &Value) -> String {
     let mut rows = vec![row(["Name", "Type", "Global", "Accessor ID", "Expired"])];
     rows.extend(found.iter().map(|token| {
         let end = Timestamp::parse_rfc3339(text(token, "ExpirationTime"));
-        let is_over = end.is_some_and(|end| end <= now);
+        let is_expired = end.is_some_and(|end| end <= now);
         row([
             text(token, "Name"),
             text(token, "Type"),
             &is_true(token, "Global").to_string(),
             text(token, "AccessorID"),
-            &is_over.to_string(),
+            &is_expired.to_string(),
         ])
     }));
     table(&rows)

@@ -7,7 +7,7 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::resolve;
 
 /// Show the health check results of an allocation
@@ -16,7 +16,7 @@ pub(in crate::cli) struct Args {
     /// Allocation ID or ID prefix
     alloc: String,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Accepted for Nomad compatibility; all details are always shown
     #[arg(long)]
     verbose: bool,
@@ -28,14 +28,14 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let path = path(&alloc);
     let found: Value =
         client.get_json(&path, &[]).await.map_err(failed("Error querying allocation checks"))?;
-    if let Some(text) = args.form.of(&found)? {
+    if let Some(text) = args.form.render(&found)? {
         output::line(text);
         return Ok(0);
     }
     let checks: Vec<&Value> = found.as_object().into_iter().flat_map(|map| map.values()).collect();
     output::line(format!("Status of {} Nomad Service Checks\n", checks.len()));
     for check in checks {
-        output::line(format!("{}\n", whole(check)));
+        output::line(format!("{}\n", detail(check)));
     }
     Ok(0)
 }
@@ -44,7 +44,7 @@ fn path(alloc: &Value) -> String {
     format!("/v1/client/allocation/{}/checks", escape(text(alloc, "ID")))
 }
 
-fn whole(check: &Value) -> String {
+fn detail(check: &Value) -> String {
     let mut rows = vec![
         ("ID", text(check, "ID").to_owned()),
         ("Name", text(check, "Check").to_owned()),

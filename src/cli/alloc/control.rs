@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::task_of;
+use super::select_task;
 use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
@@ -30,13 +30,13 @@ pub(in crate::cli) async fn signal(args: SignalArgs, connection: &Connection) ->
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
     let task = match args.task_flag.as_deref().or(args.task.as_deref()) {
-        Some(name) => task_of(&alloc, Some(name))?,
+        Some(name) => select_task(&alloc, Some(name))?,
         None => String::new(),
     };
     let path = format!("/v1/client/allocation/{}/signal", escape(text(&alloc, "ID")));
     let body = json!({ "Task": task, "Signal": args.signal });
-    let answer = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
-    answer.map_err(failed("Error signalling allocation"))?;
+    let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
+    response.map_err(failed("Error signalling allocation"))?;
     Ok(0)
 }
 
@@ -59,13 +59,13 @@ pub(in crate::cli) async fn restart(args: RestartArgs, connection: &Connection) 
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
     let task = match args.task_flag.as_deref().or(args.task.as_deref()) {
-        Some(name) => task_of(&alloc, Some(name))?,
+        Some(name) => select_task(&alloc, Some(name))?,
         None => String::new(),
     };
     let path = format!("/v1/client/allocation/{}/restart", escape(text(&alloc, "ID")));
     let body = json!({ "TaskName": task, "AllTasks": args.all_tasks });
-    let answer = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
-    answer.map_err(failed("Failed to restart allocation"))?;
+    let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
+    response.map_err(failed("Failed to restart allocation"))?;
     Ok(0)
 }
 
@@ -94,10 +94,10 @@ pub(in crate::cli) async fn stop(args: StopArgs, connection: &Connection) -> Out
     let path = format!("/v1/allocation/{}/stop", escape(text(&alloc, "ID")));
     let query: &[(&str, &str)] =
         if args.no_shutdown_delay { &[("no_shutdown_delay", "true")] } else { &[] };
-    let what = "Error stopping allocation";
-    let answer = client.send(Method::PUT, &path, query, None).await.map_err(failed(what))?;
-    let answer: Value = answer.json().map_err(failed(what))?;
-    let eval = text(&answer, "EvalID");
+    let context = "Error stopping allocation";
+    let response = client.send(Method::PUT, &path, query, None).await.map_err(failed(context))?;
+    let response: Value = response.json().map_err(failed(context))?;
+    let eval = text(&response, "EvalID");
     if args.detach {
         output::line(eval);
         return Ok(0);

@@ -1,6 +1,6 @@
 //! The `alloc exec` command.
 
-use super::{named, session, task_of};
+use super::{select_alloc, select_task, session};
 use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
@@ -40,8 +40,8 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     use std::io::IsTerminal as _;
     let client = connection.client();
-    let alloc = named(&client, &args.alloc, args.job, args.group.as_deref()).await?;
-    let task = task_of(&alloc, args.task.as_deref())?;
+    let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
+    let task = select_task(&alloc, args.task.as_deref())?;
     let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     let interactive = args.interactive.unwrap_or(true);
     let tty = args.tty.unwrap_or(terminal && interactive);
@@ -49,7 +49,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Err(Failure::new("-i must be enabled if running with tty"));
     }
     let command = serde_json::to_string(&args.command)
-        .map_err(|error| Failure::of("failed to exec into task", &error))?;
+        .map_err(|error| Failure::with_context("failed to exec into task", &error))?;
     let path = format!("/v1/client/allocation/{}/exec", escape(text(&alloc, "ID")));
     let query = [
         ("task", task.as_str()),

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::named;
-use super::tail::{Begin, Tail};
+use super::select_alloc;
+use super::tail::{Tail, TailOffset};
 use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
@@ -47,12 +47,14 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let alloc = named(&client, &args.alloc, args.job, args.group.as_deref()).await?;
+    let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
     let id = escape(text(&alloc, "ID"));
     let query = [("path", args.path.as_str())];
-    let what = "Error reading file";
-    let info: Value =
-        client.get_json(&format!("/v1/client/fs/stat/{id}"), &query).await.map_err(failed(what))?;
+    let context = "Error reading file";
+    let info: Value = client
+        .get_json(&format!("/v1/client/fs/stat/{id}"), &query)
+        .await
+        .map_err(failed(context))?;
     if args.stat {
         let mut rows = vec![row(["Mode", "Size", "Modified Time", "Content Type", "Name"])];
         let mut cells = cells(&info, args.machine);
@@ -65,22 +67,23 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         let found: Vec<Value> = client
             .get_json(&format!("/v1/client/fs/ls/{id}"), &query)
             .await
-            .map_err(failed(what))?;
+            .map_err(failed(context))?;
         let mut rows = vec![row(["Mode", "Size", "Modified Time", "Name"])];
         rows.extend(found.iter().map(|info| cells(info, args.machine)));
         output::line(table(&rows));
         return Ok(0);
     }
     if args.follow || args.tail {
-        let tail = Tail { begin: Begin::of(args.lines, args.bytes), follow: args.follow };
+        let tail =
+            Tail { begin: TailOffset::from_flags(args.lines, args.bytes), follow: args.follow };
         let path = format!("/v1/client/fs/stream/{id}");
-        tail.show(&client, &path, &query, output::raw).await.map_err(failed(what))?;
+        tail.show(&client, &path, &query, output::raw).await.map_err(failed(context))?;
         return Ok(0);
     }
-    let mut pieces =
-        client.stream(&format!("/v1/client/fs/cat/{id}"), &query).await.map_err(failed(what))?;
-    while let Some(piece) = pieces.next().await.map_err(failed(what))? {
-        output::raw(&piece);
+    let mut chunks =
+        client.stream(&format!("/v1/client/fs/cat/{id}"), &query).await.map_err(failed(context))?;
+    while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
+        output::raw(&chunk);
     }
     Ok(0)
 }

@@ -1,7 +1,7 @@
 //! The `alloc logs` command.
 
-use super::tail::{Begin, Tail};
-use super::{named, task_of};
+use super::tail::{Tail, TailOffset};
+use super::{select_alloc, select_task};
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
@@ -54,8 +54,8 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let alloc = named(&client, &args.alloc, args.job, args.group.as_deref()).await?;
-    let task = task_of(&alloc, args.task_flag.as_deref().or(args.task.as_deref()))?;
+    let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
+    let task = select_task(&alloc, args.task_flag.as_deref().or(args.task.as_deref()))?;
     let id = text(&alloc, "ID");
     let both = args.stdout == args.stderr;
     if both && args.follow {
@@ -83,20 +83,21 @@ async fn show(
     kind: &str,
 ) -> Result<(), Failure> {
     let path = format!("/v1/client/fs/logs/{}", escape(id));
-    let what = "Error reading logs";
+    let context = "Error reading logs";
     // A log that is requested alone goes to stdout, even if it is the task's stderr.
-    let is_aside = kind == "stderr" && args.stdout == args.stderr;
-    let print = if is_aside { output::raw_error } else { output::raw };
+    let to_stderr = kind == "stderr" && args.stdout == args.stderr;
+    let print = if to_stderr { output::raw_error } else { output::raw };
     let query = [("task", task), ("type", kind)];
     if args.tail || args.lines.is_some() || args.bytes.is_some() {
-        let tail = Tail { begin: Begin::of(args.lines, args.bytes), follow: args.follow };
-        return tail.show(client, &path, &query, print).await.map_err(failed(what));
+        let tail =
+            Tail { begin: TailOffset::from_flags(args.lines, args.bytes), follow: args.follow };
+        return tail.show(client, &path, &query, print).await.map_err(failed(context));
     }
     let follow = if args.follow { "true" } else { "false" };
     let query = [query.as_slice(), &[("plain", "true"), ("follow", follow)]].concat();
-    let mut pieces = client.stream(&path, &query).await.map_err(failed(what))?;
-    while let Some(piece) = pieces.next().await.map_err(failed(what))? {
-        print(&piece);
+    let mut chunks = client.stream(&path, &query).await.map_err(failed(context))?;
+    while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
+        print(&chunk);
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 ///
 /// For a job, returns the newest running allocation (of `group`, if given). If none is running,
 /// returns the newest one, so that a finished batch job can be inspected.
-async fn named(
+async fn select_alloc(
     client: &Client,
     name: &str,
     is_job: bool,
@@ -65,11 +65,11 @@ async fn named(
     }
     let (namespace, id) = resolve::job(client, name).await?;
     let path = format!("/v1/job/{}/allocations", escape(&id));
-    let what = "Error fetching allocations";
+    let context = "Error fetching allocations";
     let allocs: Vec<Value> = client
         .get_json(&path, &[("namespace", &namespace)])
         .await
-        .map_err(connection::failed(what))?;
+        .map_err(connection::failed(context))?;
     let of_group = |alloc: &&Value| group.is_none_or(|group| text(alloc, "TaskGroup") == group);
     let newest = allocs
         .iter()
@@ -83,7 +83,7 @@ async fn named(
 }
 
 /// Returns the task called `name`, or the allocation's only task if `name` is `None`.
-fn task_of(alloc: &Value, name: Option<&str>) -> Result<String, Failure> {
+fn select_task(alloc: &Value, name: Option<&str>) -> Result<String, Failure> {
     let group = list(&alloc["Job"], "TaskGroups")
         .iter()
         .find(|g| text(g, "Name") == text(alloc, "TaskGroup"));

@@ -29,9 +29,9 @@ pub(super) struct Options {
 }
 
 /// Puts the terminal in raw mode, and restores the saved settings on drop.
-struct Raw(Termios);
+struct RawModeGuard(Termios);
 
-impl Raw {
+impl RawModeGuard {
     fn enter() -> Option<Self> {
         let before = termios::tcgetattr(std::io::stdin()).ok()?;
         let mut raw = before.clone();
@@ -41,7 +41,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         // This only fails if the terminal is gone.
         termios::tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.0).unwrap_or_default();
@@ -50,33 +50,33 @@ impl Drop for Raw {
 
 /// Runs the session until the command exits, and returns its exit code.
 pub(super) async fn run(socket: Socket, options: Options) -> Outcome {
-    let raw = options.tty.then(Raw::enter).flatten();
-    let outcome = pass(socket, options).await;
+    let raw = options.tty.then(RawModeGuard::enter).flatten();
+    let outcome = relay(socket, options).await;
     drop(raw);
     outcome
 }
 
-async fn pass(socket: Socket, options: Options) -> Outcome {
+async fn relay(socket: Socket, options: Options) -> Outcome {
     let (mut to_task, mut from_task) = socket.split();
-    let typed =
+    let input =
         if options.stdin { read_stdin(options.escape.filter(|_| options.tty)) } else { closed() };
     if options.tty
         && let Some(size) = terminal_size()
     {
         let frame = json!({ "tty_size": size }).to_string();
-        to_task.send(Message::text(frame)).await.map_err(|error| lost(&error))?;
+        to_task.send(Message::text(frame)).await.map_err(|error| connection_lost(&error))?;
     }
     let print = async {
         loop {
             match from_task.next().await {
                 Some(Ok(Message::Text(text))) => {
-                    if let Some(code) = received(&text)? {
+                    if let Some(code) = handle_frame(&text)? {
                         return Ok(code);
                     }
                 }
                 Some(Ok(Message::Close(close))) => return Err(closed_by_agent(close)),
                 Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(lost(&error)),
+                Some(Err(error)) => return Err(connection_lost(&error)),
                 None => {
                     let text = "failed to exec into task: the agent closed the connection";
                     return Err(Failure::new(text));
@@ -88,23 +88,23 @@ async fn pass(socket: Socket, options: Options) -> Outcome {
     // output is drained.
     tokio::select! {
         biased;
-        ended = print => ended,
-        () = escaped(typed, to_task, options.tty) => Ok(1),
+        outcome = print => outcome,
+        () = forward_input(input, to_task, options.tty) => Ok(1),
     }
 }
 
 /// Forwards input and window size changes. Completes only when the user types the disconnect
 /// escape.
-async fn escaped(
-    mut typed: mpsc::Receiver<Typed>,
+async fn forward_input(
+    mut input: mpsc::Receiver<Input>,
     mut to_task: SplitSink<Socket, Message>,
     has_window: bool,
 ) {
     let resized = has_window.then(|| signal(SignalKind::window_change()).ok());
     let mut resized = resized.flatten();
     loop {
-        let piece = tokio::select! {
-            piece = typed.recv() => piece,
+        let event = tokio::select! {
+            event = input.recv() => event,
             Some(Some(())) = OptionFuture::from(resized.as_mut().map(Signal::recv)) => {
                 if let Some(size) = terminal_size() {
                     let frame = json!({ "tty_size": size }).to_string();
@@ -114,40 +114,40 @@ async fn escaped(
                 continue;
             }
         };
-        let frame = match &piece {
-            Some(Typed::Bytes(bytes)) => json!({ "stdin": { "data": STANDARD.encode(bytes) } }),
-            Some(Typed::Escape) => return,
+        let frame = match &event {
+            Some(Input::Bytes(bytes)) => json!({ "stdin": { "data": STANDARD.encode(bytes) } }),
+            Some(Input::Escape) => return,
             None => json!({ "stdin": { "close": true } }),
         };
         let sent = to_task.send(Message::text(frame.to_string())).await;
-        if sent.is_err() || piece.is_none() {
+        if sent.is_err() || event.is_none() {
             // The receiving half reports the connection error or the exit code.
             return std::future::pending().await;
         }
     }
 }
 
-enum Typed {
+enum Input {
     Bytes(Vec<u8>),
     Escape,
 }
 
-fn closed() -> mpsc::Receiver<Typed> {
+fn closed() -> mpsc::Receiver<Input> {
     mpsc::channel(1).1
 }
 
 /// Reads stdin on a detached thread, because a blocking terminal read cannot be cancelled.
-fn read_stdin(escape: Option<u8>) -> mpsc::Receiver<Typed> {
+fn read_stdin(escape: Option<u8>) -> mpsc::Receiver<Input> {
     let (sender, receiver) = mpsc::channel(8);
     drop(std::thread::spawn(move || {
         let mut buffer = [0; 4096];
-        let mut keys = Keys { escape, line_start: true, pending: false };
+        let mut keys = EscapeFilter { escape, line_start: true, pending: false };
         while let Ok(count @ 1..) = std::io::stdin().read(&mut buffer) {
             let Some(bytes) = keys.filter(&buffer[..count]) else {
-                sender.blocking_send(Typed::Escape).unwrap_or_default();
+                sender.blocking_send(Input::Escape).unwrap_or_default();
                 return;
             };
-            if !bytes.is_empty() && sender.blocking_send(Typed::Bytes(bytes)).is_err() {
+            if !bytes.is_empty() && sender.blocking_send(Input::Bytes(bytes)).is_err() {
                 return;
             }
         }
@@ -156,18 +156,18 @@ fn read_stdin(escape: Option<u8>) -> mpsc::Receiver<Typed> {
 }
 
 /// Removes escape sequences from terminal input.
-struct Keys {
+struct EscapeFilter {
     escape: Option<u8>,
     line_start: bool,
     pending: bool,
 }
 
-impl Keys {
+impl EscapeFilter {
     /// Returns the bytes to forward, or `None` on the disconnect escape.
-    fn filter(&mut self, typed: &[u8]) -> Option<Vec<u8>> {
-        let Some(escape) = self.escape else { return Some(typed.to_vec()) };
-        let mut out = Vec::with_capacity(typed.len());
-        for &byte in typed {
+    fn filter(&mut self, input: &[u8]) -> Option<Vec<u8>> {
+        let Some(escape) = self.escape else { return Some(input.to_vec()) };
+        let mut out = Vec::with_capacity(input.len());
+        for &byte in input {
             if std::mem::take(&mut self.pending) {
                 match byte {
                     b'.' => return None,
@@ -187,9 +187,9 @@ impl Keys {
 }
 
 /// Prints a frame's output. Returns the exit code if the command has exited.
-fn received(text: &str) -> Result<Option<u8>, Failure> {
+fn handle_frame(text: &str) -> Result<Option<u8>, Failure> {
     let frame: Value = serde_json::from_str(text)
-        .map_err(|error| Failure::of("failed to exec into task", &error))?;
+        .map_err(|error| Failure::with_context("failed to exec into task", &error))?;
     for (stream, print) in
         [("stdout", output::raw as fn(&[u8])), ("stderr", output::raw_error as fn(&[u8]))]
     {
@@ -204,8 +204,8 @@ fn received(text: &str) -> Result<Option<u8>, Failure> {
     Ok(Some(u8::try_from(code).unwrap_or(1)))
 }
 
-fn lost(error: &tokio_tungstenite::tungstenite::Error) -> Failure {
-    Failure::of("failed to exec into task", error)
+fn connection_lost(error: &tokio_tungstenite::tungstenite::Error) -> Failure {
+    Failure::with_context("failed to exec into task", error)
 }
 
 fn closed_by_agent(close: Option<tokio_tungstenite::tungstenite::protocol::CloseFrame>) -> Failure {
@@ -229,11 +229,11 @@ fn stty_size() -> Option<(u16, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use super::Keys;
+    use super::EscapeFilter;
 
     #[test]
-    fn an_escape_ends_the_session_only_at_the_beginning_of_a_line() {
-        let mut keys = Keys { escape: Some(b'~'), line_start: true, pending: false };
+    fn escape_disconnects_only_at_the_start_of_a_line() {
+        let mut keys = EscapeFilter { escape: Some(b'~'), line_start: true, pending: false };
         assert_eq!(keys.filter(b"ls ~.\r"), Some(b"ls ~.\r".to_vec()));
         assert_eq!(keys.filter(b"~~x\r"), Some(b"~x\r".to_vec()));
         assert_eq!(keys.filter(b"~"), Some(Vec::new()));

@@ -11,7 +11,7 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, ago, is_true, list, number, or_none, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{monitor, resolve};
 
 /// Show the status of an allocation
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     pub(in crate::cli) stats: bool,
     #[command(flatten)]
-    pub(in crate::cli) form: Form,
+    pub(in crate::cli) form: OutputFormat,
     /// Show full IDs and placement metrics
     #[arg(long)]
     pub(in crate::cli) verbose: bool,
@@ -40,7 +40,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return resolve::all(&client, "/v1/allocations", &args.form).await;
     };
     let alloc = resolve::alloc(&client, alloc).await?;
-    if let Some(text) = args.form.of(&alloc)? {
+    if let Some(text) = args.form.render(&alloc)? {
         output::line(text);
         return Ok(0);
     }

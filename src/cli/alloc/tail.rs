@@ -5,14 +5,14 @@ use crate::cli::frames::Frames;
 
 /// Start position, counted back from the end.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Begin {
+pub(super) enum TailOffset {
     Lines(usize),
     Bytes(u64),
 }
 
-impl Begin {
+impl TailOffset {
     /// Converts the `-n` and `-c` flags. `-c` takes precedence, and the default is 10 lines.
-    pub(super) fn of(lines: Option<usize>, bytes: Option<u64>) -> Self {
+    pub(super) fn from_flags(lines: Option<usize>, bytes: Option<u64>) -> Self {
         bytes.map_or_else(|| Self::Lines(lines.unwrap_or(10)), Self::Bytes)
     }
 }
@@ -20,7 +20,7 @@ impl Begin {
 /// A request for the end of a log or file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tail {
-    pub(super) begin: Begin,
+    pub(super) begin: TailOffset,
     /// Whether to keep streaming as the file grows.
     pub(super) follow: bool,
 }
@@ -36,38 +36,38 @@ impl Tail {
     ) -> Result<(), ClientError> {
         // Like Nomad, assume at most 120 bytes per line when seeking back.
         let (lines, offset) = match self.begin {
-            Begin::Lines(lines) => (Some(lines), lines as u64 * 120),
-            Begin::Bytes(bytes) => (None, bytes),
+            TailOffset::Lines(lines) => (Some(lines), lines as u64 * 120),
+            TailOffset::Bytes(bytes) => (None, bytes),
         };
         let offset = offset.to_string();
         let near_end = [query, &[("origin", "end"), ("offset", &offset)]].concat();
         let Some(lines) = lines else {
             return self.stream(client, path, &near_end, print).await;
         };
-        let mut there = Vec::new();
+        let mut existing = Vec::new();
         let once = Self { follow: false, ..self };
         let read =
-            once.stream(client, path, &near_end, |piece| there.extend_from_slice(piece)).await;
+            once.stream(client, path, &near_end, |chunk| existing.extend_from_slice(chunk)).await;
         if !self.follow {
             read?;
-            print(last_lines(&there, lines));
+            print(last_lines(&existing, lines));
             return Ok(());
         }
-        if there.is_empty() {
+        if existing.is_empty() {
             // The file was empty, so follow from the start to include anything written since.
             let start = [query, &[("origin", "start"), ("offset", "0")]].concat();
             return self.stream(client, path, &start, print).await;
         }
         // Stream the same range again and follow it. Buffer until it has arrived, to drop a partial
         // first line.
-        let mut begun = Some(Vec::new());
-        let print = |piece: &[u8]| match &mut begun {
-            None => print(piece),
+        let mut pending = Some(Vec::new());
+        let print = |chunk: &[u8]| match &mut pending {
+            None => print(chunk),
             Some(text) => {
-                text.extend_from_slice(piece);
-                if text.len() >= there.len() {
+                text.extend_from_slice(chunk);
+                if text.len() >= existing.len() {
                     print(last_lines(text, lines));
-                    begun = None;
+                    pending = None;
                 }
             }
         };
@@ -83,10 +83,10 @@ impl Tail {
     ) -> Result<(), ClientError> {
         let follow = if self.follow { "true" } else { "false" };
         let query = [query, &[("follow", follow)]].concat();
-        let mut pieces = client.stream(path, &query).await?;
+        let mut chunks = client.stream(path, &query).await?;
         let mut frames = Frames::default();
-        while let Some(piece) = pieces.next().await? {
-            frames.push(&piece).iter().for_each(|data| print(data));
+        while let Some(chunk) = chunks.next().await? {
+            frames.push(&chunk).iter().for_each(|data| print(data));
         }
         Ok(())
     }

@@ -15,8 +15,8 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
-use stead_sys::error::Kind;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_tungstenite::WebSocketStream;
@@ -102,21 +102,21 @@ pub enum ClientError {
 
 impl ClientError {
     /// Classifies the error.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Address { .. } => Kind::Invalid,
-            Self::Connect { .. } | Self::Read { .. } => Kind::Unavailable,
-            Self::Status { status: 404, .. } => Kind::NotFound,
-            Self::Status { status: 403, .. } => Kind::Denied,
-            Self::Status { status: 400, .. } => Kind::Invalid,
-            Self::Status { .. } => Kind::Internal,
+            Self::Address { .. } => ErrorKind::Invalid,
+            Self::Connect { .. } | Self::Read { .. } => ErrorKind::Unavailable,
+            Self::Status { status: 404, .. } => ErrorKind::NotFound,
+            Self::Status { status: 403, .. } => ErrorKind::Denied,
+            Self::Status { status: 400, .. } => ErrorKind::Invalid,
+            Self::Status { .. } => ErrorKind::Internal,
         }
     }
 }
 
 /// A successful response with its body buffered.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     /// `X-Nomad-Index`, or 0 if absent.
     pub index: u64,
     /// `X-Nomad-NextToken`, the pagination token. Empty on the last page.
@@ -126,7 +126,7 @@ pub struct Answer {
     url: String,
 }
 
-impl Answer {
+impl Response {
     /// Decodes the body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
         serde_json::from_slice(&self.body)
@@ -141,15 +141,15 @@ pub type Query<'a> = [(&'a str, &'a str)];
 pub type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// Returns a request body that sends `body` from memory.
-pub fn whole(body: Bytes) -> RequestBody {
+pub fn buffered(body: Bytes) -> RequestBody {
     Full::new(body).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Returns a request body that sends each chunk as it becomes available.
 pub fn streamed(
-    pieces: impl futures::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
+    chunks: impl futures::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
 ) -> RequestBody {
-    StreamBody::new(pieces.map_ok(hyper::body::Frame::data)).boxed_unsync()
+    StreamBody::new(chunks.map_ok(hyper::body::Frame::data)).boxed_unsync()
 }
 
 /// A header value that is redacted from `Debug` output.
@@ -168,7 +168,7 @@ pub struct Client {
     config: ClientConfig,
     /// Extra headers sent with every request.
     headers: Vec<(String, Secret)>,
-    tasks: Tasks,
+    tasks: TaskSet,
 }
 
 /// A WebSocket connection to the agent.
@@ -181,7 +181,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 impl Client {
     /// Creates a client. No connection is opened until the first request.
     pub fn new(config: ClientConfig) -> Self {
-        let tasks = Tasks::new("api client", &Stop::new());
+        let tasks = TaskSet::new("api client", &CancellationToken::new());
         Self { config, headers: Vec::new(), tasks }
     }
 
@@ -200,20 +200,22 @@ impl Client {
 
     /// Sends a GET request. If the cluster has no leader and `when_stale` is set, retries it as a
     /// stale read.
-    pub async fn get(&self, path: &str, query: &Query<'_>) -> Result<Answer, ClientError> {
-        let answer = self.send(Method::GET, path, query, None).await;
-        let Err(ClientError::Status { body: why, .. }) = &answer else { return answer };
-        let own = path.split_once('?').map_or("", |(_, own)| own);
-        let is_stale = own.contains("stale") || query.iter().any(|(key, _)| *key == "stale");
-        let is_leaderless = why.contains(NO_LEADER) && !is_stale;
-        let Some(told) = self.config.when_stale.filter(|_| is_leaderless) else { return answer };
+    pub async fn get(&self, path: &str, query: &Query<'_>) -> Result<Response, ClientError> {
+        let result = self.send(Method::GET, path, query, None).await;
+        let Err(ClientError::Status { body: message, .. }) = &result else { return result };
+        let path_query = path.split_once('?').map_or("", |(_, path_query)| path_query);
+        let is_stale = path_query.contains("stale") || query.iter().any(|(key, _)| *key == "stale");
+        let is_leaderless = message.contains(NO_LEADER) && !is_stale;
+        let Some(callback) = self.config.when_stale.filter(|_| is_leaderless) else {
+            return result;
+        };
         let query = [query, &[("stale", "true")]].concat();
-        let older = self.send(Method::GET, path, &query, None).await;
-        if older.is_err() {
-            return answer;
+        let stale_response = self.send(Method::GET, path, &query, None).await;
+        if stale_response.is_err() {
+            return result;
         }
-        told(why);
-        older
+        callback(message);
+        stale_response
     }
 
     /// Reads `path` as JSON without the stale-read fallback. Use this for read-modify-write.
@@ -237,17 +239,18 @@ impl Client {
         path: &str,
         query: &Query<'_>,
         body: Option<Bytes>,
-    ) -> Result<Answer, ClientError> {
-        let body = whole(body.unwrap_or_default());
+    ) -> Result<Response, ClientError> {
+        let body = buffered(body.unwrap_or_default());
         let (response, url) = self.request(method, path, query, body).await?;
         let header = |name| response.headers().get(name).and_then(|v| v.to_str().ok());
         let index = header("x-nomad-index").and_then(|v| v.parse().ok()).unwrap_or(0);
         let next_token = header("x-nomad-nexttoken").unwrap_or_default().to_owned();
         let (status, reason) = (response.status(), reason(response.headers()));
-        if let (Some(trouble), Some(told)) = (header("x-stead-trouble"), self.config.when_troubled)
+        if let (Some(problem), Some(callback)) =
+            (header("x-stead-trouble"), self.config.when_troubled)
             && status.is_success()
         {
-            told(trouble);
+            callback(problem);
         }
         let body = response
             .into_body()
@@ -258,12 +261,12 @@ impl Client {
         if !status.is_success() {
             return Err(status_error(status, reason, &body));
         }
-        Ok(Answer { index, next_token, body, url })
+        Ok(Response { index, next_token, body, url })
     }
 
     /// Sends a GET request and streams the response, which may be unbounded.
-    pub async fn stream(&self, path: &str, query: &Query<'_>) -> Result<Pieces, ClientError> {
-        self.exchange(Method::GET, path, query, whole(Bytes::new())).await
+    pub async fn stream(&self, path: &str, query: &Query<'_>) -> Result<BodyStream, ClientError> {
+        self.exchange(Method::GET, path, query, buffered(Bytes::new())).await
     }
 
     /// Sends a request, streaming both the request body and the response.
@@ -273,7 +276,7 @@ impl Client {
         path: &str,
         query: &Query<'_>,
         body: RequestBody,
-    ) -> Result<Pieces, ClientError> {
+    ) -> Result<BodyStream, ClientError> {
         let (response, url) = self.request(method, path, query, body).await?;
         let has_failed = response.headers().contains_key(stead_api::FAILED);
         let status = if has_failed { StatusCode::BAD_REQUEST } else { response.status() };
@@ -283,7 +286,7 @@ impl Client {
                 response.into_body().collect().await.map(http_body_util::Collected::to_bytes);
             return Err(status_error(status, reason, &body.unwrap_or_default()));
         }
-        Ok(Pieces { body: response.into_body(), url })
+        Ok(BodyStream { body: response.into_body(), url })
     }
 
     /// Opens a WebSocket at `path`.
@@ -301,14 +304,14 @@ impl Client {
             request.headers_mut().insert("X-Nomad-Token", token);
         }
         for (name, value) in &self.headers {
-            let wrong = || failed(format!("invalid header {name}").into());
-            let value = value.0.parse().map_err(|_| wrong())?;
-            request.headers_mut().insert(HeaderName::try_from(name).map_err(|_| wrong())?, value);
+            let invalid = || failed(format!("invalid header {name}").into());
+            let value = value.0.parse().map_err(|_| invalid())?;
+            request.headers_mut().insert(HeaderName::try_from(name).map_err(|_| invalid())?, value);
         }
         match tokio_tungstenite::client_async(request, stream).await {
             Ok((socket, _)) => Ok(socket),
-            Err(tungstenite::Error::Http(answer)) => {
-                let (head, body) = answer.into_parts();
+            Err(tungstenite::Error::Http(result)) => {
+                let (head, body) = result.into_parts();
                 let body = Bytes::from(body.unwrap_or_default());
                 Err(status_error(head.status, reason(&head.headers), &body))
             }
@@ -360,7 +363,7 @@ impl Client {
                 UnixStream::connect(path).await.map_err(|source| ClientError::Connect {
                     method,
                     url: url.to_owned(),
-                    source: format!("dial unix {path}: connect: {}", plain(&source)).into(),
+                    source: format!("dial unix {path}: connect: {}", go_error_text(&source)).into(),
                 })?;
             return Ok(Box::new(stream));
         }
@@ -375,7 +378,8 @@ impl Client {
         let stream = match tokio::time::timeout(Duration::from_secs(10), dial).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(source)) => {
-                let source = format!("dial tcp {host}:{port}: connect: {}", plain(&source)).into();
+                let source =
+                    format!("dial tcp {host}:{port}: connect: {}", go_error_text(&source)).into();
                 return Err(ClientError::Connect { method, url: url.to_owned(), source });
             }
             Err(_) => {
@@ -388,12 +392,12 @@ impl Client {
         if scheme == "http" {
             return Ok(Box::new(stream));
         }
-        let secured = tls::secure(stream, host, &self.config.tls).await;
-        let secured = secured.map_err(|error| {
+        let tls_stream = tls::connect(stream, host, &self.config.tls).await;
+        let tls_stream = tls_stream.map_err(|error| {
             let source = format!("{host}:{port}: TLS: {error}").into();
             ClientError::Connect { method, url: url.to_owned(), source }
         })?;
-        Ok(Box::new(secured))
+        Ok(Box::new(tls_stream))
     }
 
     fn bad_address(&self) -> ClientError {
@@ -416,31 +420,37 @@ impl Client {
     /// unless already present.
     fn target(&self, path: &str, query: &Query<'_>) -> String {
         let mut pairs: Vec<(&str, &str)> = query.to_vec();
-        let (_, own) = path.split_once('?').unwrap_or((path, ""));
-        let is_own = |key: &str| own.split('&').any(|pair| pair.split('=').next() == Some(key));
-        let named =
-            |pairs: &[(&str, &str)], key: &str| is_own(key) || pairs.iter().any(|(k, _)| *k == key);
+        let (_, path_query) = path.split_once('?').unwrap_or((path, ""));
+        let is_in_path =
+            |key: &str| path_query.split('&').any(|pair| pair.split('=').next() == Some(key));
+        let has_param = |pairs: &[(&str, &str)], key: &str| {
+            is_in_path(key) || pairs.iter().any(|(k, _)| *k == key)
+        };
         for (key, value) in [("namespace", &self.config.namespace), ("region", &self.config.region)]
         {
-            if !value.is_empty() && !named(&pairs, key) {
+            if !value.is_empty() && !has_param(&pairs, key) {
                 pairs.push((key, value));
             }
         }
         let query: Vec<String> =
             pairs.iter().map(|(key, value)| format!("{}={}", escape(key), escape(value))).collect();
-        let joint = if path.contains('?') { '&' } else { '?' };
-        if query.is_empty() { path.to_owned() } else { format!("{path}{joint}{}", query.join("&")) }
+        let separator = if path.contains('?') { '&' } else { '?' };
+        if query.is_empty() {
+            path.to_owned()
+        } else {
+            format!("{path}{separator}{}", query.join("&"))
+        }
     }
 }
 
 /// A streamed response body.
 #[derive(Debug)]
-pub struct Pieces {
+pub struct BodyStream {
     body: Incoming,
     url: String,
 }
 
-impl Pieces {
+impl BodyStream {
     /// Returns the next chunk, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         while let Some(frame) = self.body.frame().await {
@@ -480,7 +490,7 @@ fn verb(method: &Method) -> &'static str {
 }
 
 /// Formats common OS errors as Go does, without the error number.
-fn plain(error: &std::io::Error) -> String {
+fn go_error_text(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
@@ -510,12 +520,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_path_says_itself_is_not_said_again() {
+    fn namespace_in_the_path_is_not_duplicated() {
         let config = ClientConfig { namespace: "prod".to_owned(), ..ClientConfig::default() };
         let client = Client::new(config);
-        let asked = |path: &str| client.target(path, &[("filter", "a b")]);
-        assert_eq!(asked("/v1/jobs"), "/v1/jobs?filter=a%20b&namespace=prod");
-        assert_eq!(asked("/v1/jobs?prefix=a"), "/v1/jobs?prefix=a&filter=a%20b&namespace=prod");
-        assert_eq!(asked("/v1/jobs?namespace=x"), "/v1/jobs?namespace=x&filter=a%20b");
+        let target = |path: &str| client.target(path, &[("filter", "a b")]);
+        assert_eq!(target("/v1/jobs"), "/v1/jobs?filter=a%20b&namespace=prod");
+        assert_eq!(target("/v1/jobs?prefix=a"), "/v1/jobs?prefix=a&filter=a%20b&namespace=prod");
+        assert_eq!(target("/v1/jobs?namespace=x"), "/v1/jobs?namespace=x&filter=a%20b");
     }
 }

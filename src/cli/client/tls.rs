@@ -9,12 +9,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_platform_verifier::Verifier;
-use stead_sys::insecure_tls::Anybody;
+use stead_sys::insecure_tls::NoCertVerifier;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Server verification and client certificate settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,42 +30,46 @@ pub struct TlsConfig {
 }
 
 /// Performs the TLS handshake with `host` over `stream`.
-pub(super) async fn secure(
+pub(super) async fn connect(
     stream: TcpStream,
     host: &str,
     config: &TlsConfig,
-) -> Result<TlsStream<TcpStream>, Failure> {
+) -> Result<TlsStream<TcpStream>, BoxError> {
     let name = if config.server_name.is_empty() { host } else { &config.server_name };
     let name = ServerName::try_from(name.to_owned())?;
-    let settled = settle(config)?;
-    Ok(TlsConnector::from(Arc::new(settled)).connect(name, stream).await?)
+    let rustls_config = rustls_config(config)?;
+    Ok(TlsConnector::from(Arc::new(rustls_config)).connect(name, stream).await?)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, BoxError> {
     let failed = |error| format!("failed to read certificates from {}: {error}", path.display());
     let found = CertificateDer::pem_file_iter(path).map_err(failed)?;
     Ok(found.collect::<Result<Vec<_>, _>>().map_err(failed)?)
 }
 
-fn settle(config: &TlsConfig) -> Result<ClientConfig, Failure> {
-    let verified = verified(config)?;
-    let Some((cert, key)) = &config.client else { return Ok(verified.with_no_client_auth()) };
+fn rustls_config(config: &TlsConfig) -> Result<ClientConfig, BoxError> {
+    let builder_with_verifier = builder_with_verifier(config)?;
+    let Some((cert, key)) = &config.client else {
+        return Ok(builder_with_verifier.with_no_client_auth());
+    };
     let secret = PrivateKeyDer::from_pem_file(key)
         .map_err(|error| format!("failed to read private key {}: {error}", key.display()))?;
-    Ok(verified.with_client_auth_cert(certificates(cert)?, secret)?)
+    Ok(builder_with_verifier.with_client_auth_cert(certificates(cert)?, secret)?)
 }
 
-fn verified(config: &TlsConfig) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Failure> {
+fn builder_with_verifier(
+    config: &TlsConfig,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, BoxError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
     let verifier: Arc<dyn ServerCertVerifier> = match &config.ca_cert {
-        _ if config.skip_verify => Arc::new(Anybody(provider)),
+        _ if config.skip_verify => Arc::new(NoCertVerifier(provider)),
         None => Arc::new(Verifier::new(provider)?),
         Some(path) => {
             let mut roots = RootCertStore::empty();
-            for authority in certificates(path)? {
-                roots.add(authority)?;
+            for ca in certificates(path)? {
+                roots.add(ca)?;
             }
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?
         }

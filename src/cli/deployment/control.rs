@@ -7,7 +7,7 @@ use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
-use crate::cli::monitor::Follow;
+use crate::cli::monitor::MonitorArgs;
 use crate::cli::{output, resolve};
 
 /// Selects one deployment
@@ -16,7 +16,7 @@ pub(in crate::cli) struct Args {
     /// Deployment ID or ID prefix
     deployment: String,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 /// Promote a deployment's canaries
@@ -40,7 +40,7 @@ pub(in crate::cli) async fn promote_one(
     client: &Client,
     deployment: &Value,
     groups: &[String],
-    follow: Follow,
+    follow: MonitorArgs,
 ) -> Outcome {
     if status::canaries(deployment) == 0 {
         return Err(Failure::new("Error promoting deployment: no canaries to promote"));
@@ -52,32 +52,36 @@ pub(in crate::cli) async fn promote_one(
         json!({ "DeploymentID": id, "Groups": groups })
     };
     let path = format!("/v1/deployment/promote/{}", escape(id));
-    let answer = put(client, &path, &[], &body, "Error promoting deployment").await?;
-    follow.changed(client, &answer).await
+    let response = put(client, &path, &[], &body, "Error promoting deployment").await?;
+    follow.monitor_response(client, &response).await
 }
 
 /// A change of a deployment's status.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) enum Act {
+pub(in crate::cli) enum DeploymentAction {
     Fail,
     Pause,
     Resume,
     Unblock,
 }
 
-pub(in crate::cli) async fn act(act: Act, args: Args, connection: &Connection) -> Outcome {
+pub(in crate::cli) async fn action(
+    action: DeploymentAction,
+    args: Args,
+    connection: &Connection,
+) -> Outcome {
     let client = connection.client();
     let found = resolve::deployment(&client, &args.deployment).await?;
     let id = text(&found, "ID");
-    let (verb, done, what) = match act {
-        Act::Fail => ("fail", "failed", "Error failing deployment"),
-        Act::Pause => ("pause", "paused", "Error pausing deployment"),
-        Act::Resume => ("pause", "resumed", "Error resuming deployment"),
-        Act::Unblock => ("unblock", "unblocked", "Error unblocking deployment"),
+    let (verb, done, context) = match action {
+        DeploymentAction::Fail => ("fail", "failed", "Error failing deployment"),
+        DeploymentAction::Pause => ("pause", "paused", "Error pausing deployment"),
+        DeploymentAction::Resume => ("pause", "resumed", "Error resuming deployment"),
+        DeploymentAction::Unblock => ("unblock", "unblocked", "Error unblocking deployment"),
     };
     let path = format!("/v1/deployment/{verb}/{}", escape(id));
-    let body = json!({ "DeploymentID": id, "Pause": matches!(act, Act::Pause) });
-    let answer = put(&client, &path, &[], &body, what).await?;
+    let body = json!({ "DeploymentID": id, "Pause": matches!(action, DeploymentAction::Pause) });
+    let response = put(&client, &path, &[], &body, context).await?;
     output::line(format!("Deployment \"{id}\" {done}"));
-    args.follow.changed(&client, &answer).await
+    args.follow.monitor_response(&client, &response).await
 }

@@ -6,7 +6,7 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 /// List deployments
 #[derive(Debug, clap::Args)]
@@ -15,7 +15,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     filter: Option<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -29,7 +29,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         .get_json("/v1/deployments", &query)
         .await
         .map_err(failed("Error retrieving deployments"))?;
-    if let Some(text) = args.form.of(&json!(found))? {
+    if let Some(text) = args.form.render(&json!(found))? {
         output::line(text);
         return Ok(0);
     }

@@ -4,7 +4,7 @@ pub(super) mod control;
 pub(super) mod list;
 pub(super) mod status;
 
-use control::Act;
+use control::DeploymentAction;
 
 use super::connection::Connection;
 use super::exit::Outcome;
@@ -32,9 +32,11 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::List(args) => list::run(args, connection).await,
         Command::Status(args) => status::run(args, connection).await,
         Command::Promote(args) => control::promote(args, connection).await,
-        Command::Fail(args) => control::act(Act::Fail, args, connection).await,
-        Command::Pause(args) => control::act(Act::Pause, args, connection).await,
-        Command::Resume(args) => control::act(Act::Resume, args, connection).await,
-        Command::Unblock(args) => control::act(Act::Unblock, args, connection).await,
+        Command::Fail(args) => control::action(DeploymentAction::Fail, args, connection).await,
+        Command::Pause(args) => control::action(DeploymentAction::Pause, args, connection).await,
+        Command::Resume(args) => control::action(DeploymentAction::Resume, args, connection).await,
+        Command::Unblock(args) => {
+            control::action(DeploymentAction::Unblock, args, connection).await
+        }
     }
 }

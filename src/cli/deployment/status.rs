@@ -6,7 +6,7 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, is_true, list, number, text};
 use crate::cli::output::{self, pairs, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{monitor, resolve};
 
 /// Show the status of a deployment
@@ -19,7 +19,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     monitor: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -31,7 +31,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return resolve::all(&client, "/v1/deployments", &args.form).await;
     };
     let found = resolve::deployment(&client, deployment).await?;
-    if let Some(text) = args.form.of(&found)? {
+    if let Some(text) = args.form.render(&found)? {
         output::line(text);
         return Ok(0);
     }

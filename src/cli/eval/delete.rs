@@ -28,11 +28,11 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let answer: Value = client
+    let response: Value = client
         .get_json("/v1/operator/scheduler/configuration", &[])
         .await
         .map_err(failed("Error querying scheduler configuration"))?;
-    if !is_true(&answer["SchedulerConfig"], "PauseEvalBroker") {
+    if !is_true(&response["SchedulerConfig"], "PauseEvalBroker") {
         for (when, value) in [
             ("To delete evaluations you must first pause", true),
             ("After the deletion is complete, unpause", false),
@@ -49,7 +49,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     let body = Bytes::from(json!({ "EvalIDs": ids, "Filter": args.filter }).to_string());
     let deleted = client.send(Method::DELETE, "/v1/evaluations", &[], Some(body)).await;
-    let deleted = deleted.and_then(|answer| answer.json::<Value>());
+    let deleted = deleted.and_then(|response| response.json::<Value>());
     let deleted = deleted.map_err(failed("Error deleting evaluations"))?;
     output::line(format!("Successfully deleted {} evaluations", number(&deleted, "Count")));
     Ok(0)

@@ -6,7 +6,7 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, number, or_none, text};
 use crate::cli::output::{self, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 /// List evaluations, newest first
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     page_token: Option<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -44,10 +44,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     ] {
         query.extend(value.iter().map(|value| (key, value.as_str())));
     }
-    let what = "Error querying evaluations";
-    let answer = connection.client().get("/v1/evaluations", &query).await.map_err(failed(what))?;
-    let found: Vec<Value> = answer.json().map_err(failed(what))?;
-    if let Some(text) = args.form.of(&json!(found))? {
+    let context = "Error querying evaluations";
+    let response =
+        connection.client().get("/v1/evaluations", &query).await.map_err(failed(context))?;
+    let found: Vec<Value> = response.json().map_err(failed(context))?;
+    if let Some(text) = args.form.render(&json!(found))? {
         output::line(text);
         return Ok(0);
     }
@@ -56,16 +57,16 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(0);
     }
     output::line(eval_table(&found, args.verbose));
-    if !answer.next_token.is_empty() {
+    if !response.next_token.is_empty() {
         let quoted = |word: String| {
             let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_=./:".contains(c));
             if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) }
         };
-        let called: Vec<String> = std::env::args().map(quoted).collect();
+        let command_line: Vec<String> = std::env::args().map(quoted).collect();
         output::line(format!(
             "\nResults have been paginated. To get the next page run:\n\n{} -page-token {}",
-            called.join(" "),
-            answer.next_token
+            command_line.join(" "),
+            response.next_token
         ));
     }
     Ok(0)

@@ -9,7 +9,7 @@ use crate::cli::exit::Outcome;
 use crate::cli::format::{self, ago, number, or_none, text};
 use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{monitor, resolve};
 
 /// Show the status of an evaluation
@@ -21,7 +21,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     pub(in crate::cli) monitor: bool,
     #[command(flatten)]
-    pub(in crate::cli) form: Form,
+    pub(in crate::cli) form: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     pub(in crate::cli) verbose: bool,
@@ -33,7 +33,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if args.monitor {
         return monitor::evaluation(&client, text(&eval, "ID"), args.verbose).await;
     }
-    if let Some(text) = args.form.of(&eval)? {
+    if let Some(text) = args.form.render(&eval)? {
         output::line(text);
         return Ok(0);
     }

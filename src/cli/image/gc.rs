@@ -10,16 +10,17 @@ use crate::cli::format::{bytes, list, number};
 use crate::cli::output;
 
 pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {
-    let answer = connection.client().send(Method::PUT, "/v1/client/images/gc", &[], None).await;
-    let answer: Value =
-        answer.and_then(|answer| answer.json()).map_err(failed("Error removing unused images"))?;
-    let images = list(&answer, "Images").len();
-    let size = bytes(answer["Bytes"].as_u64().unwrap_or(0));
+    let response = connection.client().send(Method::PUT, "/v1/client/images/gc", &[], None).await;
+    let response: Value = response
+        .and_then(|response| response.json())
+        .map_err(failed("Error removing unused images"))?;
+    let images = list(&response, "Images").len();
+    let size = bytes(response["Bytes"].as_u64().unwrap_or(0));
     output::line(format!(
         "Removed {images} image{} and {} layer{}: {size} freed",
         plural(images as u64),
-        number(&answer, "Layers"),
-        plural(answer["Layers"].as_u64().unwrap_or(0)),
+        number(&response, "Layers"),
+        plural(response["Layers"].as_u64().unwrap_or(0)),
     ));
     Ok(0)
 }

@@ -29,16 +29,16 @@ pub(in crate::cli) struct Args {
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let answer: Value = connection
+    let response: Value = connection
         .client()
         .get_json("/v1/client/images", &[])
         .await
         .map_err(failed("Error listing images"))?;
     if args.json {
-        output::line(format::json(&answer));
+        output::line(format::json(&response));
         return Ok(0);
     }
-    let images = answer.as_array().map(Vec::as_slice).unwrap_or_default();
+    let images = response.as_array().map(Vec::as_slice).unwrap_or_default();
     if images.is_empty() {
         output::line("No images");
         return Ok(0);

@@ -10,13 +10,13 @@ use http::Method;
 use tokio_util::io::ReaderStream;
 
 use super::progress::Display;
-use super::{failed, follow, tell};
-use crate::cli::client::{RequestBody, streamed, whole};
+use super::{failed, follow, print_images};
+use crate::cli::client::{RequestBody, buffered, streamed};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 
 /// Read buffer size for uploading an archive.
-const PIECE: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Import images from an archive or OCI layout directory
 ///
@@ -42,23 +42,24 @@ pub(in crate::cli) struct Args {
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let what = format!("Error loading {}", args.file.display());
+    let context = format!("Error loading {}", args.file.display());
     let mut display = Display::new(args.quiet);
     let mut query: Vec<(&str, &str)> = Vec::new();
     if let Some(name) = &args.name {
         query.push(("name", name));
     }
-    let unreadable = |error: std::io::Error| Failure::of(&what, &error);
+    let unreadable = |error: std::io::Error| Failure::with_context(&context, &error);
     let path;
     let body = if args.file == Path::new("-") {
         let stdin = std::io::stdin().as_fd().try_clone_to_owned().map_err(unreadable)?;
         archive(tokio::fs::File::from_std(File::from(stdin)), None, &mut display)
     } else if args.file.is_dir() {
         path = std::fs::canonicalize(&args.file).map_err(unreadable)?;
-        let text =
-            path.to_str().ok_or_else(|| Failure::new(format!("{what}: the path is not valid UTF-8")))?;
+        let text = path
+            .to_str()
+            .ok_or_else(|| Failure::new(format!("{context}: the path is not valid UTF-8")))?;
         query.push(("path", text));
-        whole(Bytes::new())
+        buffered(Bytes::new())
     } else {
         let file = tokio::fs::File::open(&args.file).await.map_err(unreadable)?;
         let length = file.metadata().await.map_err(unreadable)?.len();
@@ -67,11 +68,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let client = connection.client();
     let sent = client.exchange(Method::PUT, "/v1/client/images/load", &query, body).await;
     let sent = sent.map_err(|error| {
-        display.end();
-        failed(&what)(error)
+        display.clear();
+        failed(&context)(error)
     });
-    let images = follow(sent?, &what, &mut display).await?;
-    tell(&images, args.quiet);
+    let images = follow(sent?, &context, &mut display).await?;
+    print_images(&images, args.quiet);
     Ok(0)
 }
 
@@ -81,7 +82,7 @@ fn archive(
     length: Option<u64>,
     display: &mut Display,
 ) -> RequestBody {
-    let bar = display.sending(length);
-    let pieces = ReaderStream::with_capacity(reader, PIECE);
-    streamed(pieces.inspect_ok(move |piece| bar.inc(piece.len() as u64)))
+    let bar = display.upload_bar(length);
+    let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES);
+    streamed(chunks.inspect_ok(move |chunk| bar.inc(chunk.len() as u64)))
 }

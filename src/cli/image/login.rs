@@ -11,11 +11,11 @@ use crate::cli::connection::env;
 use crate::cli::exit::Failure;
 
 /// Maximum number of bytes read from stdin as a password.
-const MAX_PASSWORD: u64 = 64 * 1024;
+const MAX_PASSWORD_BYTES: u64 = 64 * 1024;
 
 /// Registry authentication flags.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Login {
+pub(in crate::cli) struct LoginArgs {
     /// Registry user name [env: `STEAD_REGISTRY_USERNAME`]
     #[arg(long, value_name = "NAME")]
     username: Option<String>,
@@ -27,14 +27,15 @@ pub(in crate::cli) struct Login {
     auth: Option<PathBuf>,
 }
 
-impl Login {
+impl LoginArgs {
     /// Returns the request's `Auth` field, or `None` to use the agent's configured credentials.
     pub(super) fn auth(&self, image: &str) -> Result<Option<Value>, Failure> {
         if let Some(path) = &self.auth {
-            let doing = format!("failed to read {}", path.display());
-            let config = std::fs::read(path).map_err(|error| Failure::of(&doing, &error))?;
+            let context = format!("failed to read {}", path.display());
+            let config =
+                std::fs::read(path).map_err(|error| Failure::with_context(&context, &error))?;
             let found = registry_auth::from_docker_config(&config, image)
-                .map_err(|error| Failure::new(format!("{doing}: {error:#}")))?;
+                .map_err(|error| Failure::new(format!("{context}: {error:#}")))?;
             let missing = || {
                 Failure::new(format!(
                     "{} has no credentials for the registry of {image}",
@@ -66,9 +67,9 @@ impl Login {
 fn from_stdin() -> Result<String, Failure> {
     let mut text = String::new();
     std::io::stdin()
-        .take(MAX_PASSWORD)
+        .take(MAX_PASSWORD_BYTES)
         .read_to_string(&mut text)
-        .map_err(|error| Failure::of("failed to read the password from stdin", &error))?;
+        .map_err(|error| Failure::with_context("failed to read the password from stdin", &error))?;
     let password = text.strip_suffix('\n').unwrap_or(&text);
     let password = password.strip_suffix('\r').unwrap_or(password);
     if password.is_empty() {
@@ -78,10 +79,13 @@ fn from_stdin() -> Result<String, Failure> {
 }
 
 /// Converts the error, adding a login hint if the registry denied access.
-pub(super) fn hinted(failed: impl Fn(ClientError) -> Failure, error: ClientError) -> Failure {
-    let refused = matches!(error, ClientError::Status { status: 403, .. });
+pub(super) fn with_login_hint(
+    failed: impl Fn(ClientError) -> Failure,
+    error: ClientError,
+) -> Failure {
+    let is_denied = matches!(error, ClientError::Status { status: 403, .. });
     let failure = failed(error);
-    if refused {
+    if is_denied {
         return failure.hint(
             "log in with -username and -password-stdin, or with -auth ~/.docker/config.json",
         );

@@ -17,7 +17,7 @@ use super::connection::{self, Connection};
 use super::exit::{Failure, Outcome};
 use super::format::{self, text};
 use super::output;
-use crate::cli::client::{ClientError, Pieces};
+use crate::cli::client::{BodyStream, ClientError};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -44,12 +44,12 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 }
 
 /// Like `connection::failed`, but prints the node's error message without the status code.
-fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
+fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| match error {
         ClientError::Status { body, .. } if !body.is_empty() => {
-            Failure::new(format!("{what}: {body}"))
+            Failure::new(format!("{context}: {body}"))
         }
-        error => connection::failed(what)(error),
+        error => connection::failed(context)(error),
     }
 }
 
@@ -61,35 +61,37 @@ fn short(id: &str) -> &str {
 
 /// Displays the progress events of a pull or load, and returns the stored images.
 async fn follow(
-    mut pieces: Pieces,
-    what: &str,
+    mut chunks: BodyStream,
+    context: &str,
     display: &mut Display,
 ) -> Result<Vec<Value>, Failure> {
     let mut rest = Vec::new();
-    while let Some(piece) = pieces.next().await.map_err(failed(what))? {
-        rest.extend_from_slice(&piece);
+    while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
+        rest.extend_from_slice(&chunk);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             let Ok(event) = serde_json::from_slice::<Value>(&line) else {
-                return Err(Failure::new(format!("{what}: the agent sent an invalid progress event")));
+                return Err(Failure::new(format!(
+                    "{context}: the agent sent an invalid progress event"
+                )));
             };
             if let Some(error) = event["Error"].as_str() {
-                display.end();
-                return Err(Failure::new(format!("{what}: {error}")));
+                display.clear();
+                return Err(Failure::new(format!("{context}: {error}")));
             }
             if let Some(images) = event["Images"].as_array() {
-                display.end();
+                display.clear();
                 return Ok(images.clone());
             }
             display.show(&event);
         }
     }
-    display.end();
-    Err(Failure::new(format!("{what}: the agent closed the connection before finishing")))
+    display.clear();
+    Err(Failure::new(format!("{context}: the agent closed the connection before finishing")))
 }
 
 /// Prints one line per image, or only the IDs if `quiet`.
-fn tell(images: &[Value], quiet: bool) {
+fn print_images(images: &[Value], quiet: bool) {
     for image in images {
         let id = text(image, "ID");
         if quiet {

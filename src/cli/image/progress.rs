@@ -9,18 +9,18 @@ use super::short;
 use crate::cli::format::{self, text};
 use crate::cli::output;
 
-const BYTES: &str =
+const BYTES_TEMPLATE: &str =
     "{prefix}  [{bar:30}]  {binary_bytes}/{binary_total_bytes}  {binary_bytes_per_sec}";
 /// Bar template for a transfer of unknown length.
-const UNKNOWN: &str = "{prefix}  {binary_bytes}  {binary_bytes_per_sec}";
-const LAYERS: &str = "{prefix}  [{bar:30}]  {pos}/{len} layers";
+const UNKNOWN_LENGTH_TEMPLATE: &str = "{prefix}  {binary_bytes}  {binary_bytes_per_sec}";
+const LAYERS_TEMPLATE: &str = "{prefix}  [{bar:30}]  {pos}/{len} layers";
 
 /// Progress output mode.
 #[derive(Debug)]
 pub(super) enum Display {
     Bars(Bars),
     Lines,
-    Nowhere,
+    Quiet,
 }
 
 /// An overall bar, and one bar per layer in progress.
@@ -40,7 +40,7 @@ fn style(template: &str) -> ProgressStyle {
 impl Display {
     pub(super) fn new(quiet: bool) -> Self {
         if quiet {
-            Self::Nowhere
+            Self::Quiet
         } else if output::is_error_terminal() {
             let screen = MultiProgress::with_draw_target(ProgressDrawTarget::stderr());
             Self::Bars(Bars { screen, all: None, layers: BTreeMap::new() })
@@ -51,7 +51,7 @@ impl Display {
 
     /// Returns a bar for uploading an archive of `length` bytes. It is hidden unless stderr is a
     /// terminal.
-    pub(super) fn sending(&mut self, length: Option<u64>) -> ProgressBar {
+    pub(super) fn upload_bar(&mut self, length: Option<u64>) -> ProgressBar {
         let Self::Bars(bars) = self else { return ProgressBar::hidden() };
         let bar = bars.bar(length).with_prefix("archive     ");
         bars.layers.insert(String::new(), bar.clone());
@@ -63,12 +63,12 @@ impl Display {
         match self {
             Self::Bars(bars) => bars.show(event),
             Self::Lines => line(&event["Layer"]),
-            Self::Nowhere => {}
+            Self::Quiet => {}
         }
     }
 
     /// Clears the bars from the terminal.
-    pub(super) fn end(&mut self) {
+    pub(super) fn clear(&mut self) {
         if let Self::Bars(bars) = self {
             // This only fails if the terminal is gone.
             bars.screen.clear().unwrap_or_default();
@@ -80,7 +80,11 @@ impl Display {
 impl Bars {
     fn bar(&self, length: Option<u64>) -> ProgressBar {
         let bar = self.screen.add(ProgressBar::new(length.unwrap_or(0)));
-        bar.set_style(style(if length.is_some() { BYTES } else { UNKNOWN }));
+        bar.set_style(style(if length.is_some() {
+            BYTES_TEMPLATE
+        } else {
+            UNKNOWN_LENGTH_TEMPLATE
+        }));
         bar
     }
 
@@ -89,7 +93,7 @@ impl Bars {
             // The upload, if any, has finished.
             self.layers.clear();
             let all = self.screen.insert(0, ProgressBar::new(count)).with_prefix("image       ");
-            all.set_style(style(LAYERS));
+            all.set_style(style(LAYERS_TEMPLATE));
             all.tick();
             if let Some(before) = self.all.replace(all) {
                 before.finish_and_clear();

@@ -5,8 +5,8 @@ use http::Method;
 use serde_json::json;
 
 use super::progress::Display;
-use super::{failed, follow, login, tell};
-use crate::cli::client::whole;
+use super::{failed, follow, login, print_images};
+use crate::cli::client::buffered;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 
@@ -30,27 +30,27 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     platform: Option<String>,
     #[command(flatten)]
-    login: login::Login,
+    login: login::LoginArgs,
     /// Print only the image ID
     #[arg(long)]
     quiet: bool,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let what = "Error pulling image";
+    let context = "Error pulling image";
     let mut request = json!({ "Reference": args.image });
     if let Some(platform) = &args.platform {
         request["Platform"] = platform.as_str().into();
     }
     if let Some(auth) = args.login.auth(&args.image)? {
-        connection.warn_of_open_way("the registry password");
+        connection.warn_if_unencrypted("the registry password");
         request["Auth"] = auth;
     }
-    let body = whole(Bytes::from(request.to_string()));
+    let body = buffered(Bytes::from(request.to_string()));
     let client = connection.client();
     let pulled = client.exchange(Method::PUT, "/v1/client/images/pull", &[], body).await;
-    let pieces = pulled.map_err(|error| login::hinted(failed(what), error))?;
-    let images = follow(pieces, what, &mut Display::new(args.quiet)).await?;
-    tell(&images, args.quiet);
+    let chunks = pulled.map_err(|error| login::with_login_hint(failed(context), error))?;
+    let images = follow(chunks, context, &mut Display::new(args.quiet)).await?;
+    print_images(&images, args.quiet);
     Ok(0)
 }

@@ -53,19 +53,15 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 async fn remove(client: &Client, image: &str, platform: Option<&str>) -> Result<(), Failure> {
     let mut query = vec![("image", image)];
     query.extend(platform.map(|platform| ("platform", platform)));
-    let answer = client.send(Method::DELETE, "/v1/client/images", &query, None).await;
-    let answer: Value = answer.and_then(|answer| answer.json()).map_err(|error| {
+    let response = client.send(Method::DELETE, "/v1/client/images", &query, None).await;
+    let response: Value = response.and_then(|response| response.json()).map_err(|error| {
         let in_use = matches!(error, ClientError::Status { status: 409, .. });
         let failure = failed("Error removing image")(error);
-        if in_use {
-            failure.hint("stop the jobs that use the image first")
-        } else {
-            failure
-        }
+        if in_use { failure.hint("stop the jobs that use the image first") } else { failure }
     })?;
-    match list(&answer, "Images").first().and_then(Value::as_str) {
+    match list(&response, "Images").first().and_then(Value::as_str) {
         Some(id) => {
-            let size = format::bytes(answer["Bytes"].as_u64().unwrap_or(0));
+            let size = format::bytes(response["Bytes"].as_u64().unwrap_or(0));
             output::line(format!("Removed {image} ({}): {size} freed", short(id)));
         }
         None => output::line(format!("Removed the name {image}; the image still has other names")),

@@ -7,17 +7,17 @@ use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, list, text};
 use crate::cli::job::status::allocs_table;
-use crate::cli::monitor::{self, Follow};
-use crate::cli::output_format::Form;
+use crate::cli::monitor::{self, MonitorArgs};
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{deployment, output, resolve};
 
 pub(super) async fn of_job<T: serde::de::DeserializeOwned>(
     client: &Client,
     (namespace, id): &(String, String),
-    what: &str,
+    context: &str,
 ) -> Result<T, Failure> {
-    let path = format!("/v1/job/{}/{what}", escape(id));
-    let error = format!("Error retrieving {what}");
+    let path = format!("/v1/job/{}/{context}", escape(id));
+    let error = format!("Error retrieving {context}");
     let query = [("namespace", namespace.as_str())];
     client.get_json(&path, &query).await.map_err(failed(&error))
 }
@@ -31,7 +31,7 @@ pub(in crate::cli) struct AllocsArgs {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs and additional columns
     #[arg(long)]
     verbose: bool,
@@ -48,7 +48,7 @@ pub(in crate::cli) async fn allocs(args: AllocsArgs, connection: &Connection) ->
         )
         .await
         .map_err(failed("Error retrieving allocations"))?;
-    let form = args.form.of(&json!(allocs))?;
+    let form = args.form.render(&json!(allocs))?;
     output::line(form.unwrap_or_else(|| allocs_table(&allocs, args.verbose)));
     Ok(0)
 }
@@ -67,7 +67,7 @@ pub(in crate::cli) struct DeploymentsArgs {
     #[arg(long, conflicts_with = "latest")]
     all: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -76,10 +76,10 @@ pub(in crate::cli) struct DeploymentsArgs {
 pub(in crate::cli) async fn deployments(args: DeploymentsArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
-    let what = if args.latest { "deployment" } else { "deployments" };
-    let found: Value = of_job(&client, &job, what).await?;
+    let context = if args.latest { "deployment" } else { "deployments" };
+    let found: Value = of_job(&client, &job, context).await?;
     let is_none = found.is_null() || found.as_array().is_some_and(Vec::is_empty);
-    if let Some(text) = args.form.of(&found)? {
+    if let Some(text) = args.form.render(&found)? {
         output::line(text);
         return Ok(0);
     }
@@ -100,7 +100,7 @@ pub(in crate::cli) struct EvalArgs {
     #[arg(long)]
     force_reschedule: bool,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn eval(args: EvalArgs, connection: &Connection) -> Outcome {
@@ -109,8 +109,8 @@ pub(in crate::cli) async fn eval(args: EvalArgs, connection: &Connection) -> Out
     let path = format!("/v1/job/{}/evaluate", escape(&id));
     let body = json!({ "JobID": id, "EvalOptions": { "ForceReschedule": args.force_reschedule } });
     let query = [("namespace", namespace.as_str())];
-    let answer = put(&client, &path, &query, &body, "Error evaluating job").await?;
-    let eval = text(&answer, "EvalID");
+    let response = put(&client, &path, &query, &body, "Error evaluating job").await?;
+    let eval = text(&response, "EvalID");
     if args.follow.detach {
         output::line(format!("Created eval ID: \"{}\"", format::id(eval, args.follow.verbose)));
         return Ok(0);
@@ -127,7 +127,7 @@ pub(in crate::cli) struct PromoteArgs {
     #[arg(long)]
     group: Vec<String>,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn promote(args: PromoteArgs, connection: &Connection) -> Outcome {

@@ -10,7 +10,7 @@ use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, text};
-use crate::cli::monitor::{self, Follow};
+use crate::cli::monitor::{self, MonitorArgs};
 use crate::cli::output::{self, pairs};
 use crate::cli::resolve;
 
@@ -39,7 +39,7 @@ pub(in crate::cli) struct DispatchArgs {
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn dispatch(args: DispatchArgs, connection: &Connection) -> Outcome {
@@ -55,8 +55,9 @@ pub(in crate::cli) async fn dispatch(args: DispatchArgs, connection: &Connection
     }
     let payload = match &args.payload {
         None => Vec::new(),
-        Some(path) => read(path)
-            .map_err(|error| Failure::of(&format!("Error reading input data: {path}"), &error))?,
+        Some(path) => read(path).map_err(|error| {
+            Failure::with_context(&format!("Error reading input data: {path}"), &error)
+        })?,
     };
     let (namespace, id) = resolve::job_of(&client, &args.job, "parameterized").await?;
     let mut query = vec![("namespace", namespace.as_str())];
@@ -69,9 +70,9 @@ pub(in crate::cli) async fn dispatch(args: DispatchArgs, connection: &Connection
         "Priority": args.priority.unwrap_or_default(),
     });
     let path = format!("/v1/job/{}/dispatch", escape(&id));
-    let answer = put(&client, &path, &query, &body, "Failed to dispatch job").await?;
-    let mut rows = vec![("Dispatched Job ID", text(&answer, "DispatchedJobID").to_owned())];
-    let eval = text(&answer, "EvalID");
+    let response = put(&client, &path, &query, &body, "Failed to dispatch job").await?;
+    let mut rows = vec![("Dispatched Job ID", text(&response, "DispatchedJobID").to_owned())];
+    let eval = text(&response, "EvalID");
     if !eval.is_empty() {
         rows.push(("Evaluation ID", format::id(eval, args.follow.verbose)));
     }
@@ -85,18 +86,18 @@ pub(in crate::cli) async fn dispatch(args: DispatchArgs, connection: &Connection
         return Ok(code);
     }
     // Wait even if the placement failed: the job runs once there is capacity.
-    end(&client, &namespace, text(&answer, "DispatchedJobID")).await
+    wait_until_dead(&client, &namespace, text(&response, "DispatchedJobID")).await
 }
 
 /// Waits until the job is dead. Returns 2 if any allocation failed or was lost.
-async fn end(client: &Client, namespace: &str, id: &str) -> Outcome {
+async fn wait_until_dead(client: &Client, namespace: &str, id: &str) -> Outcome {
     let (path, mut index) = (format!("/v1/job/{}", escape(id)), 0);
     loop {
         let seen = index.to_string();
         let query = [("namespace", namespace), ("index", seen.as_str())];
-        let answer = client.get(&path, &query).await.map_err(failed("Error reading job"))?;
-        index = answer.index;
-        let job: Value = answer.json().map_err(failed("Error reading job"))?;
+        let response = client.get(&path, &query).await.map_err(failed("Error reading job"))?;
+        index = response.index;
+        let job: Value = response.json().map_err(failed("Error reading job"))?;
         if text(&job, "Status") == "dead" {
             break;
         }
@@ -136,7 +137,7 @@ pub(in crate::cli) struct ForceArgs {
     #[arg(value_name = "job id")]
     job: String,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn force(args: ForceArgs, connection: &Connection) -> Outcome {
@@ -144,10 +145,10 @@ pub(in crate::cli) async fn force(args: ForceArgs, connection: &Connection) -> O
     let (namespace, id) = resolve::job_of(&client, &args.job, "periodic").await?;
     let path = format!("/v1/job/{}/periodic/force", escape(&id));
     let query = [("namespace", namespace.as_str())];
-    let what = format!("Error forcing periodic job \"{id}\"");
-    let answer = put(&client, &path, &query, &Value::Null, &what).await?;
+    let context = format!("Error forcing periodic job \"{id}\"");
+    let response = put(&client, &path, &query, &Value::Null, &context).await?;
     if args.follow.detach {
         output::line("Force periodic successful");
     }
-    args.follow.changed(&client, &answer).await
+    args.follow.monitor_response(&client, &response).await
 }

@@ -29,28 +29,33 @@ pub(in crate::cli) struct Args {
 }
 
 /// Path prefix of the variables that hold job templates.
-const TEMPLATES: &str = "nomad/job-templates/";
+const TEMPLATE_PREFIX: &str = "nomad/job-templates/";
 
 pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if args.list_templates {
-        let found: Vec<Value> = client
-            .get_json("/v1/vars", &[("prefix", TEMPLATES)])
-            .await
-            .map_err(failed("Error retrieving job templates from the server"))?;
-        let names = found.iter().map(|one| text(one, "Path").trim_start_matches(TEMPLATES));
+        let found: Vec<Value> =
+            client
+                .get_json("/v1/vars", &[("prefix", TEMPLATE_PREFIX)])
+                .await
+                .map_err(failed("Error retrieving job templates from the server"))?;
+        let names = found.iter().map(|one| text(one, "Path").trim_start_matches(TEMPLATE_PREFIX));
         output::line(names.collect::<Vec<_>>().join("\n"));
         return Ok(0);
     }
     let name = args.file.display();
     let text = match &args.template {
         Some(template) => {
-            let path = format!("/v1/var/{TEMPLATES}{}", escape(template));
-            let what = format!("Error retrieving job template `{template}`");
-            let found: Value = client.get_json(&path, &[]).await.map_err(failed(&what))?;
+            let path = format!("/v1/var/{TEMPLATE_PREFIX}{}", escape(template));
+            let context = format!("Error retrieving job template `{template}`");
+            let found: Value = client.get_json(&path, &[]).await.map_err(failed(&context))?;
             match found["Items"]["template"].as_str() {
                 Some(text) => text.to_owned(),
-                None => return Err(Failure::new(format!("{what}: the variable has no `template` item"))),
+                None => {
+                    return Err(Failure::new(format!(
+                        "{context}: the variable has no `template` item"
+                    )));
+                }
             }
         }
         None if args.short => stead_jobspec::SHORT_EXAMPLE.to_owned(),
@@ -62,11 +67,11 @@ pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome
                 std::io::ErrorKind::AlreadyExists => {
                     Failure::new(format!("Job '{name}' already exists"))
                 }
-                _ => Failure::of(&format!("failed to create {name}"), &error),
+                _ => Failure::with_context(&format!("failed to create {name}"), &error),
             },
         )?;
     file.write_all(text.as_bytes())
-        .map_err(|error| Failure::of(&format!("failed to write {name}"), &error))?;
+        .map_err(|error| Failure::with_context(&format!("failed to write {name}"), &error))?;
     output::line(format!("Example job file written to {name}"));
     Ok(0)
 }

@@ -35,19 +35,19 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let client = connection.client();
     let (namespace, id) = resolve::job(&client, &args.job).await?;
     let query = [("namespace", namespace.as_str())];
-    let what = "Error inspecting job";
+    let context = "Error inspecting job";
     let mut job: Value = match args.version {
         None => client
             .get_json(&format!("/v1/job/{}", escape(&id)), &query)
             .await
-            .map_err(failed(what))?,
+            .map_err(failed(context))?,
         Some(version) => {
             let path = format!("/v1/job/{}/versions", escape(&id));
-            let versions: Value = client.get_json(&path, &query).await.map_err(failed(what))?;
+            let versions: Value = client.get_json(&path, &query).await.map_err(failed(context))?;
             let found =
                 list(&versions, "Versions").iter().find(|job| number(job, "Version") == version);
             found.cloned().ok_or_else(|| {
-                Failure::new(format!("{what}: job {id} with version {version} not found"))
+                Failure::new(format!("{context}: job {id} with version {version} not found"))
             })?
         }
     };
@@ -55,7 +55,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         let path = format!("/v1/job/{}/submission", escape(&id));
         let version = number(&job, "Version").to_string();
         let query = [("namespace", namespace.as_str()), ("version", version.as_str())];
-        let submission: Value = client.get_json(&path, &query).await.map_err(failed(what))?;
+        let submission: Value = client.get_json(&path, &query).await.map_err(failed(context))?;
         output::line(text(&submission, "Source").trim_end());
         if args.with_vars {
             output::line(format!("\n# Variables\n{}", variables(&submission)));
@@ -63,7 +63,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(0);
     }
     output::line(match &args.t {
-        Some(template) => output_format::templated(Some(template), &job)?,
+        Some(template) => output_format::render_template(Some(template), &job)?,
         None => format::json(&json!({ "Job": job.take() })),
     });
     Ok(0)

@@ -46,29 +46,29 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
     let wants_diff = args.diff.unwrap_or(true);
     let request = json!({ "Job": parsed.job, "Diff": wants_diff });
     let path = format!("/v1/job/{}/plan", escape(id));
-    let answer = client
-        .send(Method::PUT, &path, &parsed.place(), Some(Bytes::from(request.to_string())))
+    let response = client
+        .send(Method::PUT, &path, &parsed.namespace_query(), Some(Bytes::from(request.to_string())))
         .await
         .map_err(failed("Error during plan"))?;
-    let answer: Value = answer.json().map_err(failed("Error during plan"))?;
+    let response: Value = response.json().map_err(failed("Error during plan"))?;
     if args.json_output {
-        output::line(format::json(&answer));
-        return Ok(exit_code(&answer));
+        output::line(format::json(&response));
+        return Ok(exit_code(&response));
     }
     if wants_diff {
         // A diff that cannot be decoded is omitted, because the agent may run a different version.
-        let diff: JobDiff = serde_json::from_value(answer["Diff"].clone()).unwrap_or_default();
+        let diff: JobDiff = serde_json::from_value(response["Diff"].clone()).unwrap_or_default();
         let color = if connection.colors() { Color::On } else { Color::Off };
         output::line(format!("{}\n", diff::text::job(&diff, color, args.verbose)));
     }
     output::line("Scheduler dry-run:");
-    output::line(dry_run(&answer));
-    let failed = answer["FailedTGAllocs"].as_object().into_iter().flatten();
-    let cures = alloc_failures::cures(failed.map(|(_, metric)| metric));
-    for cure in cures {
-        output::note(format!("hint: {cure}"));
+    output::line(dry_run(&response));
+    let failed = response["FailedTGAllocs"].as_object().into_iter().flatten();
+    let hints = alloc_failures::placement_hints(failed.map(|(_, metric)| metric));
+    for hint in hints {
+        output::note(format!("hint: {hint}"));
     }
-    let preempted = list(&answer["Annotations"], "PreemptedAllocs");
+    let preempted = list(&response["Annotations"], "PreemptedAllocs");
     if !preempted.is_empty() {
         let mut rows = vec![row(["Alloc ID", "Job ID", "Task Group"])];
         rows.extend(
@@ -78,11 +78,11 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         );
         output::line(format!("Preemptions:\n\n{}\n", table(&rows)));
     }
-    let warnings = text(&answer, "Warnings");
+    let warnings = text(&response, "Warnings");
     if !warnings.is_empty() {
         output::line(format!("Job Warnings:\n{warnings}\n"));
     }
-    let index = number(&answer, "JobModifyIndex");
+    let index = number(&response, "JobModifyIndex");
     output::line(format!(
         "Job Modify Index: {index}\nTo submit the job with version verification run:\n\n\
          stead job run -check-index {index} {}{}\n\n\
@@ -93,18 +93,18 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         args.source.flags(),
         args.source.path
     ));
-    Ok(exit_code(&answer))
+    Ok(exit_code(&response))
 }
 
-fn dry_run(answer: &Value) -> String {
+fn dry_run(response: &Value) -> String {
     let failures =
-        monitor::placement_failures(&answer["FailedTGAllocs"], "  ", &answer["CreatedEvals"]);
+        monitor::placement_failures(&response["FailedTGAllocs"], "  ", &response["CreatedEvals"]);
     let placed = if failures.is_empty() {
         "- All tasks successfully allocated.\n".to_owned()
     } else {
         format!("- WARNING: Failed to place all allocations.\n{failures}\n")
     };
-    let Some(next) = Timestamp::parse_rfc3339(text(answer, "NextPeriodicLaunch")) else {
+    let Some(next) = Timestamp::parse_rfc3339(text(response, "NextPeriodicLaunch")) else {
         return placed;
     };
     let next = format::launch(next, clock::unix_nanos());
@@ -113,11 +113,11 @@ fn dry_run(answer: &Value) -> String {
 
 /// Returns 1 if the job changed and any allocation would be placed, stopped, migrated or replaced,
 /// as Nomad does.
-fn exit_code(answer: &Value) -> u8 {
-    if text(&answer["Diff"], "Type") == "None" {
+fn exit_code(response: &Value) -> u8 {
+    if text(&response["Diff"], "Type") == "None" {
         return 0;
     }
-    let Some(groups) = answer["Annotations"]["DesiredTGUpdates"].as_object() else { return 0 };
+    let Some(groups) = response["Annotations"]["DesiredTGUpdates"].as_object() else { return 0 };
     let moves = ["Place", "Stop", "Migrate", "DestructiveUpdate", "Canary"];
     u8::from(groups.values().any(|group| moves.iter().any(|field| number(group, field) > 0)))
 }

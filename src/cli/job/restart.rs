@@ -16,9 +16,9 @@ use crate::cli::format::{self, number, text};
 use crate::cli::{output, resolve};
 
 /// Maximum time for one allocation to become healthy again.
-const PATIENCE: Duration = Duration::from_mins(10);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(10);
 /// Interval between polls of an allocation's health checks.
-const AGAIN: Duration = Duration::from_millis(200);
+const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Restart or reschedule a job's allocations in batches
 ///
@@ -60,15 +60,15 @@ pub(in crate::cli) struct Args {
 
 impl Args {
     /// Returns the batch size for `total` allocations.
-    fn at_once(&self, all: usize) -> Result<usize, Failure> {
-        let share = self.batch_size.strip_suffix('%');
-        let given: Option<usize> = share.unwrap_or(&self.batch_size).parse().ok();
-        let count = given.filter(|given| *given > 0 && (share.is_none() || *given <= 100));
+    fn batch_len(&self, total: usize) -> Result<usize, Failure> {
+        let percentage = self.batch_size.strip_suffix('%');
+        let given: Option<usize> = percentage.unwrap_or(&self.batch_size).parse().ok();
+        let count = given.filter(|given| *given > 0 && (percentage.is_none() || *given <= 100));
         let count = count.ok_or_else(|| {
             let text = format!("Invalid -batch-size \"{}\"", self.batch_size);
             Failure::new(text).hint("use a positive number, or a percentage such as 25%")
         })?;
-        Ok(if share.is_some() { (all * count).div_ceil(100) } else { count })
+        Ok(if percentage.is_some() { (total * count).div_ceil(100) } else { count })
     }
 
     /// Restarts the allocation's tasks, or stops the allocation if `-reschedule` is set.
@@ -91,7 +91,7 @@ impl Args {
         if self.reschedule {
             alloc["ID"] = successor(client, text(&alloc, "ID")).await?.into();
         }
-        is_back(client, &alloc, self.task.as_deref().unwrap_or_default()).await
+        wait_until_healthy(client, &alloc, self.task.as_deref().unwrap_or_default()).await
     }
 
     fn pause(&self) -> Result<Duration, Failure> {
@@ -120,16 +120,16 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         let failure = Failure::new("Allocations of a sysbatch job cannot be rescheduled");
         return Err(failure.hint("restart them without -reschedule"));
     }
-    let (at_once, pause) = (args.at_once(allocs.len())?, args.pause()?);
+    let (batch_len, pause) = (args.batch_len(allocs.len())?, args.pause()?);
     let now = || format::time(clock::unix_nanos());
     let noun = if allocs.len() == 1 { "allocation" } else { "allocations" };
-    let what = match (args.reschedule, args.all_tasks) {
+    let context = match (args.reschedule, args.all_tasks) {
         (true, _) => "Rescheduling",
         (false, true) => "Restarting all tasks in",
         (false, false) => "Restarting running tasks in",
     };
     output::line(format!("==> {}: Restarting {} {noun}", now(), allocs.len()));
-    for (turn, batch) in allocs.chunks(at_once).enumerate() {
+    for (turn, batch) in allocs.chunks(batch_len).enumerate() {
         if turn > 0 && !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
@@ -137,41 +137,45 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
             let id = text(alloc, "ID");
             let (shown, group) = (format::id(id, args.verbose), text(alloc, "TaskGroup"));
             output::line(format!(
-                "    {}: {what} allocation \"{shown}\" for group \"{group}\"",
+                "    {}: {context} allocation \"{shown}\" for group \"{group}\"",
                 now()
             ));
             args.restart(&client, id).await?;
         }
         for alloc in batch {
             let recovered = args.recovered(&client, alloc.clone());
-            let back = tokio::time::timeout(PATIENCE, recovered).await;
-            back.unwrap_or_else(|_| Err(away(alloc, "did not become healthy within 10 minutes")))?;
+            let back = tokio::time::timeout(RECOVERY_TIMEOUT, recovered).await;
+            back.unwrap_or_else(|_| {
+                Err(aborted(alloc, "did not become healthy within 10 minutes"))
+            })?;
         }
     }
     output::line(format!("==> {}: Job restart finished\n\nJob restarted successfully!", now()));
     Ok(0)
 }
 
-fn away(alloc: &Value, what: &str) -> Failure {
+fn aborted(alloc: &Value, context: &str) -> Failure {
     let id = format::id(text(alloc, "ID"), false);
-    Failure::new(format!("Allocation \"{id}\" {what}; the remaining allocations were not restarted"))
-        .hint(format!("run `stead alloc status {id}`"))
+    Failure::new(format!(
+        "Allocation \"{id}\" {context}; the remaining allocations were not restarted"
+    ))
+    .hint(format!("run `stead alloc status {id}`"))
 }
 
 /// Blocks until the allocation changes after `index`, and updates `index`.
-async fn newer(client: &Client, id: &str, index: &mut u64) -> Result<Value, Failure> {
+async fn watch_alloc(client: &Client, id: &str, index: &mut u64) -> Result<Value, Failure> {
     let (path, wait) = (format!("/v1/allocation/{}", escape(id)), index.to_string());
     let query = [("index", wait.as_str()), ("namespace", "*")];
-    let answer = client.get(&path, &query).await.map_err(failed("Error reading allocation"))?;
-    *index = answer.index;
-    answer.json().map_err(failed("Error reading allocation"))
+    let response = client.get(&path, &query).await.map_err(failed("Error reading allocation"))?;
+    *index = response.index;
+    response.json().map_err(failed("Error reading allocation"))
 }
 
 /// Waits for the allocation's replacement, and returns its ID.
 async fn successor(client: &Client, id: &str) -> Result<String, Failure> {
     let mut index = 0;
     loop {
-        let alloc = newer(client, id, &mut index).await?;
+        let alloc = watch_alloc(client, id, &mut index).await?;
         let next = text(&alloc, "NextAllocation");
         if !next.is_empty() {
             return Ok(next.to_owned());
@@ -180,7 +184,7 @@ async fn successor(client: &Client, id: &str) -> Result<String, Failure> {
 }
 
 /// Waits until the previously running tasks have restarted, and all checks have passed since then.
-async fn is_back(client: &Client, before: &Value, task: &str) -> Result<(), Failure> {
+async fn wait_until_healthy(client: &Client, before: &Value, task: &str) -> Result<(), Failure> {
     let id = text(before, "ID");
     let mut index = 0;
     let ran = before["TaskStates"].as_object().into_iter().flatten();
@@ -188,9 +192,9 @@ async fn is_back(client: &Client, before: &Value, task: &str) -> Result<(), Fail
         .filter(|(name, was)| text(was, "State") == "running" && (task.is_empty() || *name == task))
         .collect();
     let since = loop {
-        let alloc = newer(client, id, &mut index).await?;
+        let alloc = watch_alloc(client, id, &mut index).await?;
         if !["running", "pending"].contains(&text(&alloc, "ClientStatus")) {
-            return Err(away(before, &format!("is {}", text(&alloc, "ClientStatus"))));
+            return Err(aborted(before, &format!("is {}", text(&alloc, "ClientStatus"))));
         }
         let begun = |(name, was): &(&String, &Value)| {
             let now = &alloc["TaskStates"][name.as_str()];
@@ -212,6 +216,6 @@ async fn is_back(client: &Client, before: &Value, task: &str) -> Result<(), Fail
         if checks.as_object().into_iter().flatten().all(|(_, check)| passes(check)) {
             return Ok(());
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(CHECK_POLL_INTERVAL).await;
     }
 }

@@ -64,14 +64,16 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     request["PreserveCounts"] = args.preserve_counts.into();
     request["PreserveResources"] = args.preserve_resources.into();
     let body = Bytes::from(request.to_string());
-    let answer =
-        client.send(Method::PUT, "/v1/jobs", &parsed.place(), Some(body)).await.map_err(refused)?;
-    let answer: Value = answer.json().map_err(failed("Error submitting job"))?;
-    let warnings = text(&answer, "Warnings");
+    let response = client
+        .send(Method::PUT, "/v1/jobs", &parsed.namespace_query(), Some(body))
+        .await
+        .map_err(submit_failure)?;
+    let response: Value = response.json().map_err(failed("Error submitting job"))?;
+    let warnings = text(&response, "Warnings");
     if !warnings.is_empty() {
         output::note(format!("Job Warnings:\n{warnings}\n"));
     }
-    let eval = text(&answer, "EvalID");
+    let eval = text(&response, "EvalID");
     if args.detach || eval.is_empty() {
         output::line("Job registration successful");
         if !eval.is_empty() {
@@ -79,7 +81,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         } else if parsed.job["Periodic"].is_object() {
             // Read the job back to get the defaults that the server filled in.
             let path = format!("/v1/job/{}", escape(text(&parsed.job, "ID")));
-            let job: Value = client.get_json(&path, &parsed.place()).await.unwrap_or_default();
+            let job: Value =
+                client.get_json(&path, &parsed.namespace_query()).await.unwrap_or_default();
             if let Some(next) = format::next_launch(&job["Periodic"], clock::unix_nanos()) {
                 output::line(format!("Approximate next launch time: {next}"));
             }
@@ -90,11 +93,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 /// Converts a submission error, using Nomad's wording for a `-check-index` mismatch.
-fn refused(error: ClientError) -> Failure {
+fn submit_failure(error: ClientError) -> Failure {
     let chain = stead_sys::error::chain(&error);
     if let Some(at) = chain.find("Enforcing job modify index") {
-        let why = chain[at..].trim_end_matches(')');
-        return Failure::new(format!("{why}\nJob not updated"));
+        let message = chain[at..].trim_end_matches(')');
+        return Failure::new(format!("{message}\nJob not updated"));
     }
     failed("Error submitting job")(error)
 }

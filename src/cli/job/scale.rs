@@ -6,7 +6,7 @@ use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, is_true, list, number, text};
-use crate::cli::monitor::Follow;
+use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, row, table};
 use crate::cli::resolve;
 
@@ -31,7 +31,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -60,11 +60,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     });
     let path = format!("/v1/job/{}/scale", escape(&id));
     let query = [("namespace", namespace.as_str())];
-    let answer = put(&client, &path, &query, &body, "Error scaling job").await?;
+    let response = put(&client, &path, &query, &body, "Error scaling job").await?;
     if args.follow.detach {
         output::line("Job scale successful");
     }
-    args.follow.changed(&client, &answer).await
+    args.follow.monitor_response(&client, &response).await
 }
 
 /// Returns the job's only task group, or fails if it has several.

@@ -1,7 +1,7 @@
 //! Reads and parses the job file and its variables for `job run`, `job plan` and `job validate`.
 
 use serde_json::{Value, json};
-use stead_sys::http_client::Way;
+use stead_sys::http_client::HttpClientConfig;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
@@ -64,7 +64,7 @@ pub(in crate::cli) struct Parsed {
 impl Parsed {
     /// Returns the `namespace` query parameter. The job file's namespace takes precedence over
     /// `-namespace`.
-    pub(in crate::cli) fn place(&self) -> [(&str, &str); 1] {
+    pub(in crate::cli) fn namespace_query(&self) -> [(&str, &str); 1] {
         [("namespace", self.job["Namespace"].as_str().unwrap_or("default"))]
     }
 }
@@ -74,7 +74,7 @@ pub(in crate::cli) async fn read(
     args: &SourceArgs,
     connection: &Connection,
 ) -> Result<Parsed, Failure> {
-    let refused = |error: stead_jobspec::ParseError| {
+    let parse_failure = |error: stead_jobspec::ParseError| {
         let failure = Failure::new(format!(
             "Error getting job struct: Error parsing job file from {}:\n{}",
             args.path,
@@ -86,17 +86,18 @@ pub(in crate::cli) async fn read(
         failure
     };
     let source = if ["http://", "https://"].iter().any(|scheme| args.path.starts_with(scheme)) {
-        let fetched = Way::default().small_file(&args.path, stead_jobspec::MAX_SOURCE).await;
-        let what = format!("Error getting jobfile from {:?}", args.path);
-        let bytes = fetched.map_err(|error| Failure::of(&what, &error))?;
+        let fetched =
+            HttpClientConfig::default().small_file(&args.path, stead_jobspec::MAX_SOURCE).await;
+        let context = format!("Error getting jobfile from {:?}", args.path);
+        let bytes = fetched.map_err(|error| Failure::with_context(&context, &error))?;
         stead_jobspec::Source { name: args.path.clone(), bytes }
     } else {
-        stead_jobspec::read_source(&args.path).map_err(refused)?
+        stead_jobspec::read_source(&args.path).map_err(parse_failure)?
     };
     let var_files: Result<Vec<_>, _> =
         args.var_file.iter().map(|path| stead_jobspec::read_source(path)).collect();
     let inputs = stead_jobspec::Inputs {
-        var_files: var_files.map_err(refused)?,
+        var_files: var_files.map_err(parse_failure)?,
         vars: args.var.clone(),
         environment: std::env::vars_os()
             .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
@@ -104,9 +105,9 @@ pub(in crate::cli) async fn read(
         strict: args.hcl2_strict.unwrap_or(true),
     };
     let mut job = if args.json {
-        stead_jobspec::parse_api_json(&source, &inputs).map_err(refused)?
+        stead_jobspec::parse_api_json(&source, &inputs).map_err(parse_failure)?
     } else {
-        stead_jobspec::parse(&source, &inputs, &stead_jobspec::LocalHost).map_err(refused)?
+        stead_jobspec::parse(&source, &inputs, &stead_jobspec::LocalHost).map_err(parse_failure)?
     };
     for (field, value) in [
         ("Namespace", connection.namespace().filter(|n| n != "*")),
@@ -148,14 +149,14 @@ fn submission(
 }
 
 /// Validates a job without an agent. Returns the number of errors, their text and the warnings.
-pub(in crate::cli) fn validate_here(job: Value) -> Result<(usize, String, String), Failure> {
+pub(in crate::cli) fn validate_locally(job: Value) -> Result<(usize, String, String), Failure> {
     let (job, dropped) = stead_api::job::Job::decode(job)
-        .map_err(|error| Failure::of("Error validating job", &error))?;
+        .map_err(|error| Failure::with_context("Error validating job", &error))?;
     Ok(
         match stead_api::admission::admit(
             job,
             &dropped,
-            &stead_api::admission::Surroundings::default(),
+            &stead_api::admission::AdmissionContext::default(),
         ) {
             Ok((_, warnings)) => (0, String::new(), warnings.text()),
             Err(invalid) => (invalid.list().len(), invalid.to_string(), String::new()),

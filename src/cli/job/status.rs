@@ -7,14 +7,14 @@ use stead_model::Timestamp;
 use stead_sys::clock;
 
 use super::act::{actions_table, names};
-use crate::cli::alloc_failures::Troubles;
+use crate::cli::alloc_failures::FailureReporter;
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::deployment::status as deployment;
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, ago, is_true, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{monitor, resolve};
 
 /// List jobs, or show the status of one job
@@ -33,7 +33,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     all_allocs: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs and additional columns
     #[arg(long)]
     verbose: bool,
@@ -41,7 +41,7 @@ pub(in crate::cli) struct Args {
 
 impl Args {
     /// Returns the arguments to show `job`, or to list all jobs if it is `None`.
-    pub(in crate::cli) fn of(job: Option<String>, verbose: bool) -> Self {
+    pub(in crate::cli) fn new(job: Option<String>, verbose: bool) -> Self {
         Self { job, verbose, ..Self::default() }
     }
 }
@@ -52,19 +52,19 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let (namespace, id) = resolve::job(&client, prefix).await?;
     let base = format!("/v1/job/{}", escape(&id));
     let query = [("namespace", namespace.as_str())];
-    let what = "Error querying job";
+    let context = "Error querying job";
     if args.form.is_given() {
         let whole = json!([whole(&client, &id, &query).await?]);
-        output::line(args.form.of(&whole)?.unwrap_or_default());
+        output::line(args.form.render(&whole)?.unwrap_or_default());
         return Ok(0);
     }
-    let job: Value = client.get_json(&base, &query).await.map_err(failed(what))?;
+    let job: Value = client.get_json(&base, &query).await.map_err(failed(context))?;
     output::line(header(&job));
     if args.short {
         return Ok(0);
     }
     let summary: Value =
-        client.get_json(&format!("{base}/summary"), &query).await.map_err(failed(what))?;
+        client.get_json(&format!("{base}/summary"), &query).await.map_err(failed(context))?;
     if is_parent(&job) {
         children(&client, &job, &summary["Children"], &query).await?;
         return Ok(0);
@@ -73,11 +73,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let allocs: Vec<Value> = client
         .get_json(&format!("{base}/allocations"), &[query[0], ("all", all)])
         .await
-        .map_err(failed(what))?;
+        .map_err(failed(context))?;
     let evals: Vec<Value> =
-        client.get_json(&format!("{base}/evaluations"), &query).await.map_err(failed(what))?;
+        client.get_json(&format!("{base}/evaluations"), &query).await.map_err(failed(context))?;
     let latest: Value =
-        client.get_json(&format!("{base}/deployment"), &query).await.map_err(failed(what))?;
+        client.get_json(&format!("{base}/deployment"), &query).await.map_err(failed(context))?;
     output::line(format!("\nSummary\n{}", summary_table(&summary)));
     if args.evals || args.verbose {
         output::line(format!("\nEvaluations\n{}", evals_table(&evals, args.verbose)));
@@ -99,13 +99,13 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(format!("\nActions\n{actions}"));
     }
     output::line(format!("\nAllocations\n{}", allocs_table(&allocs, args.verbose)));
-    tell_troubles(&job, &allocs, args.verbose);
+    report_failures(&job, &allocs, args.verbose);
     Ok(0)
 }
 
 /// Prints why the newest failed or pending allocations of the current job version are not running.
-fn tell_troubles(job: &Value, allocs: &[Value], verbose: bool) {
-    const MOST: usize = 3;
+fn report_failures(job: &Value, allocs: &[Value], verbose: bool) {
+    const MAX_REPORTED: usize = 3;
     let is_stuck = |alloc: &&Value| {
         ["failed", "pending"].contains(&text(alloc, "ClientStatus"))
             && version(alloc) == number(job, "Version")
@@ -113,11 +113,11 @@ fn tell_troubles(job: &Value, allocs: &[Value], verbose: bool) {
     };
     let mut stuck: Vec<&Value> = allocs.iter().filter(is_stuck).collect();
     stuck.sort_by_key(|alloc| std::cmp::Reverse(number(alloc, "CreateIndex")));
-    let mut troubles = Troubles::default();
-    for alloc in stuck.into_iter().take(MOST).filter(|_| !is_true(job, "Stop")) {
-        troubles.latest(alloc, verbose).into_iter().for_each(output::note);
+    let mut reporter = FailureReporter::default();
+    for alloc in stuck.into_iter().take(MAX_REPORTED).filter(|_| !is_true(job, "Stop")) {
+        reporter.latest(alloc, verbose).into_iter().for_each(output::note);
     }
-    troubles.hint().into_iter().for_each(output::note);
+    reporter.hint().into_iter().for_each(output::note);
 }
 
 /// Formats the next reschedule attempt of each task group.
@@ -146,13 +146,13 @@ async fn whole(
     query: &[(&str, &str)],
 ) -> Result<Value, crate::cli::exit::Failure> {
     let mut whole = json!({});
-    for (field, what) in [
+    for (field, context) in [
         ("Summary", "summary"),
         ("Allocations", "allocations"),
         ("LatestDeployment", "deployment"),
         ("Evaluations", "evaluations"),
     ] {
-        let path = format!("/v1/job/{}/{what}", escape(id));
+        let path = format!("/v1/job/{}/{context}", escape(id));
         whole[field] = client.get_json(&path, query).await.map_err(failed("Error querying job"))?;
     }
     Ok(whole)
@@ -167,7 +167,7 @@ async fn list_jobs(client: &Client, args: &Args, connection: &Connection) -> Out
             let query = [("namespace", text(&job["JobSummary"], "Namespace"))];
             all.push(whole(client, text(job, "ID"), &query).await?);
         }
-        output::line(args.form.of(&all.into())?.unwrap_or_default());
+        output::line(args.form.render(&all.into())?.unwrap_or_default());
         return Ok(0);
     }
     jobs.sort_by(|a, b| text(a, "ID").cmp(text(b, "ID")));
@@ -326,9 +326,9 @@ async fn children(
 /// Returns an allocation's job version. List stubs have `JobVersion`, and full allocations embed
 /// the job.
 fn version(alloc: &Value) -> i64 {
-    let of =
+    let new =
         if alloc["JobVersion"].is_null() { &alloc["Job"]["Version"] } else { &alloc["JobVersion"] };
-    of.as_i64().unwrap_or_default()
+    new.as_i64().unwrap_or_default()
 }
 
 fn evals_table(evals: &[Value], verbose: bool) -> String {

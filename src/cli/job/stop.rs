@@ -46,7 +46,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let (mut code, mut failure) = (0, None);
     for prefix in &args.jobs {
         match stop(&client, &args, prefix).await {
-            Ok(ended) => code = code.max(ended),
+            Ok(exit_code) => code = code.max(exit_code),
             // Continue with the remaining jobs.
             Err(other) => {
                 if let Some(Failure { text, .. }) = failure.replace(other) {
@@ -61,8 +61,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
     let (namespace, id) = resolve::job(client, prefix).await?;
     if args.jobs.len() == 1 && id != prefix && !args.yes {
-        let question = format!("Are you sure you want to stop job \"{id}\"? [y/N]");
-        if !output::agreed(&question)? {
+        let prompt = format!("Are you sure you want to stop job \"{id}\"? [y/N]");
+        if !output::confirm(&prompt)? {
             output::line("Cancelling job stop");
             return Ok(0);
         }
@@ -81,11 +81,12 @@ async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
     if !priority.is_empty() {
         query.push(("eval_priority", &priority));
     }
-    let what = "Error deregistering job";
+    let context = "Error deregistering job";
     let path = format!("/v1/job/{}", escape(&id));
-    let answer = client.send(Method::DELETE, &path, &query, None).await.map_err(failed(what))?;
-    let answer: Value = answer.json().map_err(failed(what))?;
-    let eval = text(&answer, "EvalID");
+    let response =
+        client.send(Method::DELETE, &path, &query, None).await.map_err(failed(context))?;
+    let response: Value = response.json().map_err(failed(context))?;
+    let eval = text(&response, "EvalID");
     if eval.is_empty() {
         return Ok(0);
     }

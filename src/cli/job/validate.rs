@@ -24,15 +24,15 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     let body = Bytes::from(json!({ "Job": parsed.job }).to_string());
-    let (client, place) = (connection.client(), parsed.place());
-    let answer = client.send(Method::PUT, "/v1/validate/job", &place, Some(body)).await;
-    let (errors, text_of_errors, warnings) = match answer {
-        Ok(answer) => {
-            let answer: Value = answer.json().map_err(failed("Error validating job"))?;
-            let errors = list(&answer, "ValidationErrors").len();
-            (errors, text(&answer, "Error").to_owned(), text(&answer, "Warnings").to_owned())
+    let (client, place) = (connection.client(), parsed.namespace_query());
+    let response = client.send(Method::PUT, "/v1/validate/job", &place, Some(body)).await;
+    let (errors, text_of_errors, warnings) = match response {
+        Ok(response) => {
+            let response: Value = response.json().map_err(failed("Error validating job"))?;
+            let errors = list(&response, "ValidationErrors").len();
+            (errors, text(&response, "Error").to_owned(), text(&response, "Warnings").to_owned())
         }
-        Err(ClientError::Connect { .. }) => source::validate_here(parsed.job)?,
+        Err(ClientError::Connect { .. }) => source::validate_locally(parsed.job)?,
         Err(error) => return Err(failed("Error validating job")(error)),
     };
     if !warnings.is_empty() {

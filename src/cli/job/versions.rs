@@ -9,9 +9,9 @@ use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, is_true, list, number, text};
-use crate::cli::monitor::Follow;
+use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, pairs};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::resolve;
 
 /// The base that each job version is diffed against.
@@ -19,7 +19,7 @@ use crate::cli::resolve;
 enum Diffs<'a> {
     None,
     /// The preceding version.
-    ToEarlier,
+    ToPrevious,
     /// One fixed version, selected by a query parameter and its value.
     To(&'static str, &'a str),
 }
@@ -33,7 +33,7 @@ async fn versions(
     let path = format!("/v1/job/{}/versions", escape(id));
     let (diffs, base) = match diffs {
         Diffs::None => ("false", ("diff_tag", "")),
-        Diffs::ToEarlier => ("true", ("diff_tag", "")),
+        Diffs::ToPrevious => ("true", ("diff_tag", "")),
         Diffs::To(parameter, wanted) => ("true", (parameter, wanted)),
     };
     let query = [("namespace", namespace), ("diffs", diffs), base];
@@ -61,7 +61,7 @@ pub(in crate::cli) struct HistoryArgs {
     #[arg(long, value_name = "VERSION")]
     version: Option<i64>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) -> Outcome {
@@ -70,7 +70,7 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
     let diffs = match (&args.diff_version, &args.diff_tag) {
         (Some(version), _) => Diffs::To("diff_version", version),
         (None, Some(tag)) => Diffs::To("diff_tag", tag),
-        (None, None) if args.diffs => Diffs::ToEarlier,
+        (None, None) if args.diffs => Diffs::ToPrevious,
         (None, None) => Diffs::None,
     };
     let found = versions(&client, (&namespace, &id), diffs).await?;
@@ -81,12 +81,12 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
         return Err(Failure::new(text));
     }
     let jobs: Vec<&Value> = list(&found, "Versions").iter().filter(wanted).collect();
-    if let Some(text) = args.form.of(&json!(jobs))? {
+    if let Some(text) = args.form.render(&json!(jobs))? {
         output::line(text);
         return Ok(0);
     }
     let color = if connection.colors() { Color::On } else { Color::Off };
-    let mut told = Vec::new();
+    let mut sections = Vec::new();
     for (at, job) in list(&found, "Versions").iter().enumerate().filter(|(_, job)| wanted(job)) {
         let mut rows = vec![
             ("Version", number(job, "Version").to_string()),
@@ -109,9 +109,9 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
             rows.push(("Job", String::new()));
             blocks.push(format::json(job));
         }
-        told.push(with_blocks(&pairs(&rows), &blocks));
+        sections.push(with_blocks(&pairs(&rows), &blocks));
     }
-    output::line(told.join("\n\n"));
+    output::line(sections.join("\n\n"));
     Ok(0)
 }
 
@@ -132,7 +132,7 @@ pub(in crate::cli) struct RevertArgs {
     #[arg(value_name = "version|tag")]
     version: String,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn revert(args: RevertArgs, connection: &Connection) -> Outcome {
@@ -148,20 +148,20 @@ pub(in crate::cli) async fn revert(args: RevertArgs, connection: &Connection) ->
             Failure::new(format!("No version of job \"{id}\" has the tag \"{}\"", args.version))
         })?
     };
-    go_back(&client, (&namespace, &id), version, args.follow).await
+    revert_to(&client, (&namespace, &id), version, args.follow).await
 }
 
-async fn go_back(
+async fn revert_to(
     client: &Client,
     (namespace, id): (&str, &str),
     version: i64,
-    follow: Follow,
+    follow: MonitorArgs,
 ) -> Outcome {
     let path = format!("/v1/job/{}/revert", escape(id));
     let body = json!({ "JobID": id, "JobVersion": version });
     let query = [("namespace", namespace)];
-    let answer = put(client, &path, &query, &body, "Error reverting job").await?;
-    follow.changed(client, &answer).await
+    let response = put(client, &path, &query, &body, "Error reverting job").await?;
+    follow.monitor_response(client, &response).await
 }
 
 /// Start stopped jobs
@@ -173,7 +173,7 @@ pub(in crate::cli) struct StartArgs {
     #[arg(required = true)]
     jobs: Vec<String>,
     #[command(flatten)]
-    follow: Follow,
+    follow: MonitorArgs,
 }
 
 pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> Outcome {
@@ -193,7 +193,7 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
             output::line("Job start successful");
         }
         let version = number(last, "Version");
-        code = code.max(go_back(&client, (&namespace, &id), version, args.follow).await?);
+        code = code.max(revert_to(&client, (&namespace, &id), version, args.follow).await?);
     }
     Ok(code)
 }
@@ -234,7 +234,7 @@ pub(in crate::cli) struct UntagArgs {
     name: String,
 }
 
-const TAGGING: &str = "Error tagging job version";
+const TAG_ERROR: &str = "Error tagging job version";
 
 pub(in crate::cli) async fn tag(command: Tag, connection: &Connection) -> Outcome {
     let client = connection.client();
@@ -248,18 +248,18 @@ pub(in crate::cli) async fn tag(command: Tag, connection: &Connection) -> Outcom
                 version
             } else {
                 let job = format!("/v1/job/{}", escape(&id));
-                let job: Value = client.get_json(&job, &query).await.map_err(failed(TAGGING))?;
+                let job: Value = client.get_json(&job, &query).await.map_err(failed(TAG_ERROR))?;
                 number(&job, "Version")
             };
             let body = json!({ "Version": version, "Description": args.description });
-            put(&client, &path(&id, &args.name), &query, &body, TAGGING).await?;
+            put(&client, &path(&id, &args.name), &query, &body, TAG_ERROR).await?;
             output::line(format!("Job version {version} tagged with name \"{}\"", args.name));
         }
         Tag::Unset(args) => {
             let (namespace, id) = resolve::job(&client, &args.job).await?;
             let query = [("namespace", namespace.as_str())];
             let sent = client.send(Method::DELETE, &path(&id, &args.name), &query, None).await;
-            sent.map_err(failed(TAGGING))?;
+            sent.map_err(failed(TAG_ERROR))?;
             output::line(format!("Tag \"{}\" removed from job \"{id}\"", args.name));
         }
     }

@@ -58,10 +58,10 @@ pub(in crate::cli) async fn eligibility(args: EligibilityArgs, connection: &Conn
     let eligibility = if args.enable { "eligible" } else { "ineligible" };
     let path = format!("/v1/node/{}/eligibility", escape(id));
     let body = json!({ "NodeID": id, "Eligibility": eligibility }).to_string();
-    let answer = client.send(Method::PUT, &path, &[], Some(Bytes::from(body))).await;
-    answer.map_err(failed("Error updating scheduling eligibility"))?;
-    let what = if args.enable { "eligible" } else { "ineligible" };
-    output::line(format!("Node \"{id}\" scheduling eligibility set: {what} for scheduling"));
+    let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body))).await;
+    response.map_err(failed("Error updating scheduling eligibility"))?;
+    let context = if args.enable { "eligible" } else { "ineligible" };
+    output::line(format!("Node \"{id}\" scheduling eligibility set: {context} for scheduling"));
     Ok(0)
 }
 
@@ -127,7 +127,7 @@ pub(in crate::cli) async fn drain(args: DrainArgs, connection: &Connection) -> O
     let node = args.target.find(&client).await?;
     let id = text(&node, "ID");
     let spec = if args.disable { Value::Null } else { spec(&args)? };
-    let meta = facts(&args)?;
+    let meta = drain_meta(&args)?;
     let body = json!({
         "NodeID": id,
         "DrainSpec": spec,
@@ -135,20 +135,20 @@ pub(in crate::cli) async fn drain(args: DrainArgs, connection: &Connection) -> O
         "Meta": meta,
     });
     let path = format!("/v1/node/{}/drain", escape(id));
-    let answer = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
-    answer.map_err(failed("Error updating drain specification"))?;
+    let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
+    response.map_err(failed("Error updating drain specification"))?;
     if args.disable || args.detach {
-        let what = if args.enable { "drain strategy set" } else { "drain strategy unset" };
-        output::line(format!("Node \"{id}\" {what}"));
+        let context = if args.enable { "drain strategy set" } else { "drain strategy unset" };
+        output::line(format!("Node \"{id}\" {context}"));
         return Ok(0);
     }
-    tell("Ctrl-C to stop monitoring: will not cancel the node drain");
-    tell(&format!("Node \"{id}\" drain strategy set"));
+    print_event("Ctrl-C to stop monitoring: will not cancel the node drain");
+    print_event(&format!("Node \"{id}\" drain strategy set"));
     follow(&client, id).await
 }
 
 /// Collects the drain's metadata from `-m` and `-meta`.
-fn facts(args: &DrainArgs) -> Result<BTreeMap<&str, &str>, Failure> {
+fn drain_meta(args: &DrainArgs) -> Result<BTreeMap<&str, &str>, Failure> {
     let message = args.message.as_deref().map(|message| Ok(("message", message)));
     let pairs = args.meta.iter().map(|pair| {
         let text = || format!("Error parsing meta value: \"{pair}\" is not of the form key=value");
@@ -157,13 +157,13 @@ fn facts(args: &DrainArgs) -> Result<BTreeMap<&str, &str>, Failure> {
     message.into_iter().chain(pairs).collect()
 }
 
-fn tell(what: &str) {
-    output::line(format!("{}: {what}", format::time(clock::unix_nanos())));
+fn print_event(context: &str) {
+    output::line(format!("{}: {context}", format::time(clock::unix_nanos())));
 }
 
 /// Prints allocation status changes until the node's drain completes.
 async fn follow(client: &Client, id: &str) -> Outcome {
-    let what = "Error monitoring node drain";
+    let context = "Error monitoring node drain";
     let (node, allocs) =
         (format!("/v1/node/{}", escape(id)), format!("/v1/node/{}/allocations", escape(id)));
     let mut seen: BTreeMap<String, String> = BTreeMap::new();
@@ -173,23 +173,23 @@ async fn follow(client: &Client, id: &str) -> Outcome {
         // system jobs remain.
         let after = index.to_string();
         let query = [("index", after.as_str()), ("wait", "1s")];
-        let answer = client.get(&allocs, &query).await.map_err(failed(what))?;
-        index = answer.index;
-        let current: Vec<Value> = answer.json().map_err(failed(what))?;
+        let response = client.get(&allocs, &query).await.map_err(failed(context))?;
+        index = response.index;
+        let current: Vec<Value> = response.json().map_err(failed(context))?;
         for alloc in &current {
             let (id, status) = (text(alloc, "ID"), text(alloc, "ClientStatus"));
             let before = seen.insert(id.to_owned(), status.to_owned());
             if let Some(before) = before.filter(|before| before != status) {
-                tell(&format!("Alloc \"{id}\" status {before} -> {status}"));
+                print_event(&format!("Alloc \"{id}\" status {before} -> {status}"));
             }
         }
-        let node: Value = client.get_json(&node, &[]).await.map_err(failed(what))?;
+        let node: Value = client.get_json(&node, &[]).await.map_err(failed(context))?;
         if node["DrainStrategy"].is_null() {
             let runs = |status: &String| matches!(status.as_str(), "running" | "pending");
             if !seen.values().any(runs) {
-                tell(&format!("All allocations on node \"{id}\" have stopped"));
+                print_event(&format!("All allocations on node \"{id}\" have stopped"));
             }
-            tell(&format!("Drain complete for node {id}"));
+            print_event(&format!("Drain complete for node {id}"));
             return Ok(0);
         }
     }
@@ -202,7 +202,9 @@ fn spec(args: &DrainArgs) -> Result<Value, Failure> {
         (false, false, None) => 3_600_000_000_000,
         (false, false, Some(text)) => {
             stead_api::duration::parse(text)
-                .map_err(|error| Failure::of(&format!("Failed to parse deadline {text}"), &error))?
+                .map_err(|error| {
+                    Failure::with_context(&format!("Failed to parse deadline {text}"), &error)
+                })?
                 .0
         }
     };

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::namespace::metadata;
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{format, output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
@@ -42,10 +42,10 @@ pub(in crate::cli) struct ReadArgs {
     #[arg(long, value_name = "NODE")]
     node_id: Option<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
-async fn whole(
+async fn full_node_id(
     client: &crate::cli::client::Client,
     prefix: Option<&str>,
 ) -> Result<String, Failure> {
@@ -77,25 +77,25 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             if meta.is_empty() {
                 return Err(Failure::new("Must specify -unset or at least 1 key=value pair"));
             }
-            let node = whole(&client, args.node_id.as_deref()).await?;
+            let node = full_node_id(&client, args.node_id.as_deref()).await?;
             let body = json!({ "NodeID": node, "Meta": meta });
-            let what = "Error applying dynamic node metadata";
-            put(&client, "/v1/client/metadata", &[], &body, what).await?;
+            let context = "Error applying dynamic node metadata";
+            put(&client, "/v1/client/metadata", &[], &body, context).await?;
         }
         Command::Read(args) => {
-            let node = whole(&client, args.node_id.as_deref()).await?;
+            let node = full_node_id(&client, args.node_id.as_deref()).await?;
             let query: &[(&str, &str)] = if node.is_empty() { &[] } else { &[("node_id", &node)] };
             let found: Value = client
                 .get_json("/v1/client/metadata", query)
                 .await
                 .map_err(failed("Error reading dynamic node metadata"))?;
-            if let Some(text) = args.form.of(&found)? {
+            if let Some(text) = args.form.render(&found)? {
                 output::line(text);
                 return Ok(0);
             }
             let part = |title: &str, field: &str| {
-                let told = metadata(&found[field]).unwrap_or_else(|| "No metadata".to_owned());
-                format!("{title}\n{told}")
+                let rendered = metadata(&found[field]).unwrap_or_else(|| "No metadata".to_owned());
+                format!("{title}\n{rendered}")
             };
             let parts = [
                 part("All Meta", "Meta"),
@@ -124,14 +124,14 @@ pub(in crate::cli) async fn config(args: ConfigArgs, connection: &Connection) ->
         let query: Vec<(&str, &str)> =
             args.update_servers.iter().map(|address| ("address", address.as_str())).collect();
         let client = connection.client();
-        let told = client.send(Method::PUT, "/v1/agent/servers", &query, None).await;
-        told.map_err(failed("Error updating server list"))?;
+        let rendered = client.send(Method::PUT, "/v1/agent/servers", &query, None).await;
+        rendered.map_err(failed("Error updating server list"))?;
         output::line("Updated server list");
         return Ok(0);
     }
-    let what = "Error querying server list";
+    let context = "Error querying server list";
     let servers: Vec<String> =
-        connection.client().get_json("/v1/agent/servers", &[]).await.map_err(failed(what))?;
+        connection.client().get_json("/v1/agent/servers", &[]).await.map_err(failed(context))?;
     for server in servers {
         output::line(server);
     }

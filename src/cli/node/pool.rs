@@ -10,7 +10,7 @@ use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, is_true, number, or_none, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
@@ -52,13 +52,13 @@ pub(in crate::cli) struct NameArgs {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     let path = |name: &str| format!("/v1/node/pool/{}", escape(name));
-    let told = match command {
+    let rendered = match command {
         Command::Apply(args) => {
             let pool = spec::read(&args.file, args.json, spec::node_pool)?;
             put(&client, "/v1/node/pools", &[], &pool, "Error applying node pool").await?;
@@ -72,7 +72,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::Info(args) => {
             let found = client.get_json(&path(&args.name), &[]).await;
             detail(&found.map_err(|error| match error.kind() {
-                stead_sys::error::Kind::NotFound => Failure::new(format!(
+                stead_sys::error::ErrorKind::NotFound => Failure::new(format!(
                     "Error retrieving node pool: No node pool with prefix \"{}\" found",
                     args.name
                 )),
@@ -90,7 +90,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
                 .get_json("/v1/node/pools", &[])
                 .await
                 .map_err(failed("Error querying node pools"))?;
-            args.form.of(&found)?.unwrap_or_else(|| namespace::described(&found))
+            args.form.render(&found)?.unwrap_or_else(|| namespace::described(&found))
         }
         Command::Nodes(args) => {
             let path = format!("{}/nodes", path(&args.name));
@@ -99,7 +99,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             if found.is_empty() { "No nodes".to_owned() } else { nodes_table(&found) }
         }
     };
-    output::line(told);
+    output::line(rendered);
     Ok(0)
 }
 
@@ -120,12 +120,12 @@ fn nodes_table(nodes: &[Value]) -> String {
 }
 
 fn detail(pool: &Value) -> String {
-    let told = pairs(&[
+    let rendered = pairs(&[
         ("Name", text(pool, "Name").to_owned()),
         ("Description", text(pool, "Description").to_owned()),
         ("Node Identity TTL", duration::format(Nanos(number(pool, "NodeIdentityTTL")))),
     ]);
     let meta = namespace::metadata(&pool["Meta"]).unwrap_or_else(|| "No metadata".to_owned());
     let scheduler = "Scheduler Configuration\nNo scheduler configuration";
-    format!("{told}\n\nMetadata\n{meta}\n\n{scheduler}")
+    format!("{rendered}\n\nMetadata\n{meta}\n\n{scheduler}")
 }

@@ -10,7 +10,7 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, is_true, list, number, or_none, text};
 use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 use crate::cli::resolve;
 
 /// List nodes, or show the status of one node
@@ -44,7 +44,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "TOKEN")]
     page_token: Option<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
     /// Show full IDs, driver details, attributes and metadata
     #[arg(long)]
     verbose: bool,
@@ -55,7 +55,7 @@ pub(in crate::cli) struct Args {
 
 impl Args {
     /// Returns the arguments to show `node`.
-    pub(in crate::cli) fn of(node: String, verbose: bool) -> Self {
+    pub(in crate::cli) fn new(node: String, verbose: bool) -> Self {
         Self { node: Some(node), verbose, ..Self::default() }
     }
 }
@@ -67,7 +67,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         (None, true) => own_node(&client).await?,
         (None, false) => return list_nodes(&client, &args).await,
     };
-    if let Some(text) = args.form.of(&node)? {
+    if let Some(text) = args.form.render(&node)? {
         output::line(text);
         return Ok(0);
     }
@@ -103,7 +103,9 @@ pub(in crate::cli) async fn own_node(client: &Client) -> Result<Value, Failure> 
         .await
         .map_err(failed("Error querying agent info"))?;
     match text(&agent["stats"]["client"], "node_id") {
-        "" => Err(Failure::new("The agent is not running as a client, so -self does not select a node")),
+        "" => Err(Failure::new(
+            "The agent is not running as a client, so -self does not select a node",
+        )),
         id => resolve::node(client, id).await,
     }
 }
@@ -117,13 +119,13 @@ async fn list_nodes(client: &Client, args: &Args) -> Outcome {
     let given =
         [("filter", &args.filter), ("per_page", &per_page), ("next_token", &args.page_token)];
     query.extend(given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
-    let what = "Error querying node status";
-    let answer = client.get("/v1/nodes", &query).await.map_err(failed(what))?;
-    if !answer.next_token.is_empty() {
-        output::note(format!("Next page token: {}", answer.next_token));
+    let context = "Error querying node status";
+    let response = client.get("/v1/nodes", &query).await.map_err(failed(context))?;
+    if !response.next_token.is_empty() {
+        output::note(format!("Next page token: {}", response.next_token));
     }
-    let nodes: Vec<Value> = answer.json().map_err(failed(what))?;
-    if let Some(text) = args.form.of(&json!(nodes))? {
+    let nodes: Vec<Value> = response.json().map_err(failed(context))?;
+    if let Some(text) = args.form.render(&json!(nodes))? {
         output::line(text);
         return Ok(0);
     }
@@ -267,19 +269,22 @@ async fn used_by_allocs(client: &Client, node: &Value, allocs: &[Value]) -> Stri
         let usage = &used["MemoryStats"]["Usage"];
         memory += usage.as_u64().or_else(|| used["MemoryStats"]["RSS"].as_u64()).unwrap_or(0);
     }
-    let [mhz, room, _] = room(node);
+    let [mhz, capacity, _] = capacity(node);
     let rows = [
         row(["CPU", "Memory"]),
-        vec![format!("{ticks:.0}/{mhz} MHz"), format!("{}/{}", format::bytes(memory), size(room))],
+        vec![
+            format!("{ticks:.0}/{mhz} MHz"),
+            format!("{}/{}", format::bytes(memory), size(capacity)),
+        ],
     ];
     table(&rows)
 }
 
 /// Returns the node's allocatable CPU (MHz), memory (MiB) and disk (MiB).
-fn room(node: &Value) -> [i64; 3] {
-    let (total, kept) = (&node["NodeResources"], &node["ReservedResources"]);
+fn capacity(node: &Value) -> [i64; 3] {
+    let (total, reserved) = (&node["NodeResources"], &node["ReservedResources"]);
     [("Cpu", "CpuShares"), ("Memory", "MemoryMB"), ("Disk", "DiskMB")]
-        .map(|(noun, field)| number(&total[noun], field) - number(&kept[noun], field))
+        .map(|(noun, field)| number(&total[noun], field) - number(&reserved[noun], field))
 }
 
 fn size(mib: i64) -> String {
@@ -300,13 +305,13 @@ fn allocated(node: &Value, allocs: &[Value]) -> String {
             memory += number(&task["Memory"], "MemoryMB");
         }
     }
-    let [mhz, memory_room, disk_room] = room(node);
+    let [mhz, memory_capacity, disk_capacity] = capacity(node);
     let rows = [
         row(["CPU", "Memory", "Disk", "Alloc Count"]),
         vec![
             format!("{cpu}/{mhz} MHz"),
-            format!("{}/{}", size(memory), size(memory_room)),
-            format!("{}/{}", size(disk), size(disk_room)),
+            format!("{}/{}", size(memory), size(memory_capacity)),
+            format!("{}/{}", size(disk), size(disk_capacity)),
             count.to_string(),
         ],
     ];

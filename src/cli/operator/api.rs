@@ -40,25 +40,29 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let body = match args.body.as_deref() {
         // As in Nomad, piped input becomes the request body.
-        None => if is_piped() { Some(piped()?) } else { None }.filter(|bytes| !bytes.is_empty()),
-        Some("-") => Some(piped()?),
+        None => {
+            if is_piped() { Some(read_stdin()?) } else { None }.filter(|bytes| !bytes.is_empty())
+        }
+        Some("-") => Some(read_stdin()?),
         Some(text) => match text.strip_prefix('@') {
-            Some(file) => Some(
-                std::fs::read(file)
-                    .map_err(|error| Failure::of(&format!("failed to read {file}"), &error))?,
-            ),
+            Some(file) => Some(std::fs::read(file).map_err(|error| {
+                Failure::with_context(&format!("failed to read {file}"), &error)
+            })?),
             None => Some(text.as_bytes().to_vec()),
         },
     };
     let method = match (&args.method, &body) {
-        (Some(method), _) => Method::from_bytes(method.to_uppercase().as_bytes())
-            .map_err(|error| Failure::of(&format!("invalid HTTP method `{method}`"), &error))?,
+        (Some(method), _) => {
+            Method::from_bytes(method.to_uppercase().as_bytes()).map_err(|error| {
+                Failure::with_context(&format!("invalid HTTP method `{method}`"), &error)
+            })?
+        }
         (None, Some(_)) => Method::PUT,
         (None, None) => Method::GET,
     };
     let query: Vec<(&str, &str)> =
         args.filter.iter().map(|filter| ("filter", filter.as_str())).collect();
-    let path = written(&args.path);
+    let path = escape_uri(&args.path);
     let path = if path.starts_with('/') { path } else { format!("/v1/{path}") };
     let mut client = connection.client();
     if args.dryrun {
@@ -71,9 +75,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         })?;
         client = client.with_header(name.trim(), value.trim().to_owned());
     }
-    let answer = client.send(method, &path, &query, body.map(Bytes::from)).await;
-    let answer = answer.map_err(failed("Error performing request"))?;
-    output::raw(&answer.body);
+    let response = client.send(method, &path, &query, body.map(Bytes::from)).await;
+    let response = response.map_err(failed("Error performing request"))?;
+    output::raw(&response.body);
     Ok(0)
 }
 
@@ -101,10 +105,10 @@ fn curl(client: &Client, method: &Method, path: &str, args: &Args) -> String {
     words.join(" ")
 }
 
-fn piped() -> Result<Vec<u8>, Failure> {
+fn read_stdin() -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let read = std::io::stdin().read_to_end(&mut bytes);
-    read.map_err(|error| Failure::of("failed to read stdin", &error))?;
+    read.map_err(|error| Failure::with_context("failed to read stdin", &error))?;
     Ok(bytes)
 }
 
@@ -116,27 +120,27 @@ fn is_piped() -> bool {
 
 /// Percent-encodes the characters that a URI cannot contain (RFC 3986, section 2), so that filters
 /// can be typed unescaped.
-fn written(path: &str) -> String {
-    let mut written = String::new();
+fn escape_uri(path: &str) -> String {
+    let mut escape_uri = String::new();
     for byte in path.bytes() {
         match byte {
             b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | ..=b' ' | 0x7f.. => {
                 // Writing to a String cannot fail.
-                write!(written, "%{byte:02X}").unwrap_or_default();
+                write!(escape_uri, "%{byte:02X}").unwrap_or_default();
             }
-            _ => written.push(char::from(byte)),
+            _ => escape_uri.push(char::from(byte)),
         }
     }
-    written
+    escape_uri
 }
 
 #[cfg(test)]
 mod tests {
-    use super::written;
+    use super::escape_uri;
 
     #[test]
-    fn a_filter_may_be_typed_as_it_is() {
+    fn unescaped_filters_are_percent_encoded() {
         let typed = r#"/v1/jobs?filter=Name == "büro"&x=%20"#;
-        assert_eq!(written(typed), "/v1/jobs?filter=Name%20==%20%22b%C3%BCro%22&x=%20");
+        assert_eq!(escape_uri(typed), "/v1/jobs?filter=Name%20==%20%22b%C3%BCro%22&x=%20");
     }
 }

@@ -4,24 +4,24 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::cli::client::{ClientError, Pieces, whole};
+use crate::cli::client::{BodyStream, ClientError, buffered};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, is_true, list, text};
 use crate::cli::output::{self, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
     /// Show the autopilot configuration
     GetConfig {
         #[command(flatten)]
-        form: Form,
+        form: OutputFormat,
     },
     /// Show the health of each server
     Health {
         #[command(flatten)]
-        form: Form,
+        form: OutputFormat,
     },
     /// Change the autopilot configuration
     SetConfig(SetConfig),
@@ -66,13 +66,13 @@ const SETTINGS: [&str; 8] = [
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
     let config = async || {
-        let what = "Error querying Autopilot configuration";
-        client.get_json::<Value>(CONFIG, &[]).await.map_err(failed(what))
+        let context = "Error querying Autopilot configuration";
+        client.get_json::<Value>(CONFIG, &[]).await.map_err(failed(context))
     };
     match command {
         Command::GetConfig { form } => {
             let config = config().await?;
-            if let Some(text) = form.of(&config)? {
+            if let Some(text) = form.render(&config)? {
                 output::line(text);
                 return Ok(0);
             }
@@ -82,14 +82,14 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         }
         Command::SetConfig(args) => {
             let mut wanted = config().await?;
-            let said = [
+            let changes = [
                 ("CleanupDeadServers", args.cleanup_dead_servers.map(Value::from)),
                 ("LastContactThreshold", args.last_contact_threshold.map(Value::from)),
                 ("MaxTrailingLogs", args.max_trailing_logs.map(Value::from)),
                 ("MinQuorum", args.min_quorum.map(Value::from)),
                 ("ServerStabilizationTime", args.server_stabilization_time.map(Value::from)),
             ];
-            for (name, value) in said {
+            for (name, value) in changes {
                 if let Some(value) = value {
                     wanted[name] = value;
                 }
@@ -97,8 +97,8 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let index = wanted["ModifyIndex"].as_u64().filter(|index| *index > 1).unwrap_or(0);
             let query = [("cas", index.to_string())];
             let query: Vec<(&str, &str)> = query.iter().map(|(k, v)| (*k, v.as_str())).collect();
-            let what = "Error setting Autopilot configuration";
-            if put(&client, CONFIG, &query, &wanted, what).await? != json!(true) {
+            let context = "Error setting Autopilot configuration";
+            if put(&client, CONFIG, &query, &wanted, context).await? != json!(true) {
                 return Err(Failure::new(
                     "Configuration could not be atomically updated, please try again",
                 ));
@@ -107,7 +107,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         }
         Command::Health { form } => {
             let health = health(connection).await?;
-            match form.of(&health)? {
+            match form.render(&health)? {
                 Some(text) => output::line(text),
                 None => show(&health),
             }
@@ -122,23 +122,23 @@ fn bare(value: &Value) -> String {
 
 /// Fetches the health report. As in Nomad, an unhealthy cluster returns it with status 429.
 async fn health(connection: &Connection) -> Result<Value, Failure> {
-    let what = "Error querying Autopilot health";
+    let context = "Error querying Autopilot health";
     let client = connection.client();
     let path = "/v1/operator/autopilot/health";
-    let answer = match client.exchange(Method::GET, path, &[], whole(Bytes::new())).await {
+    let response = match client.exchange(Method::GET, path, &[], buffered(Bytes::new())).await {
         Err(ClientError::Status { status: 429, body, .. }) => body.into_bytes(),
-        Err(error) => return Err(failed(what)(error)),
-        Ok(pieces) => all(pieces).await.map_err(failed(what))?,
+        Err(error) => return Err(failed(context)(error)),
+        Ok(chunks) => all(chunks).await.map_err(failed(context))?,
     };
-    serde_json::from_slice(&answer).map_err(|error| Failure::of(what, &error))
+    serde_json::from_slice(&response).map_err(|error| Failure::with_context(context, &error))
 }
 
-async fn all(mut pieces: Pieces) -> Result<Vec<u8>, ClientError> {
-    let mut answer = Vec::new();
-    while let Some(piece) = pieces.next().await? {
-        answer.extend_from_slice(&piece);
+async fn all(mut chunks: BodyStream) -> Result<Vec<u8>, ClientError> {
+    let mut response = Vec::new();
+    while let Some(chunk) = chunks.next().await? {
+        response.extend_from_slice(&chunk);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Columns of the server table.

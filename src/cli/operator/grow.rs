@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::Value;
 use stead_sys::error::chain;
 
-use crate::cli::client::whole;
+use crate::cli::client::buffered;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
@@ -45,50 +45,58 @@ pub(in crate::cli) async fn grow(args: Grow, connection: &Connection) -> Outcome
 }
 
 pub(in crate::cli) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
-    let what = "Error shrinking the cluster";
+    let context = "Error shrinking the cluster";
     let found = connection.client().get_json("/v1/operator/raft/configuration", &[]).await;
-    let found: Value = found.map_err(failed(what))?;
+    let found: Value = found.map_err(failed(context))?;
     let servers = found["Servers"].as_array().into_iter().flatten();
     let voters = servers.filter(|server| server["Voter"] == true).count();
     if u64::try_from(voters).is_ok_and(|voters| args.to > voters) {
-        let text =
-            format!("{what}: -to exceeds the current number of voters ({voters})\nhint: add voters with `stead operator grow`");
+        let text = format!(
+            "{context}: -to exceeds the current number of voters ({voters})\nhint: add voters with `stead operator grow`"
+        );
         return Err(Failure::new(text));
     }
-    run(args.to, what, connection).await
+    run(args.to, context, connection).await
 }
 
-const AGAIN: &str = "the connection to the leader was lost; run the command again to resume";
+const RESUME_HINT: &str = "the connection to the leader was lost; run the command again to resume";
 
-async fn run(to: u64, what: &str, connection: &Connection) -> Outcome {
+async fn run(to: u64, context: &str, connection: &Connection) -> Outcome {
     let (client, count) = (connection.client(), to.to_string());
     // Verify the address and TLS settings first, so that a later connection error means that the
     // leader was lost.
-    let _leader: Value = client.get_json("/v1/status/leader", &[]).await.map_err(failed(what))?;
+    let _leader: Value =
+        client.get_json("/v1/status/leader", &[]).await.map_err(failed(context))?;
     let query = [("count", count.as_str())];
     let path = "/v1/operator/raft/voters";
-    let asked = client.exchange(Method::PUT, path, &query, whole(Bytes::new())).await;
-    let mut pieces = asked.map_err(|error| {
-        let (said, failure) = (chain(&error), failed(what)(error));
+    let result = client.exchange(Method::PUT, path, &query, buffered(Bytes::new())).await;
+    let mut chunks = result.map_err(|error| {
+        let (message, failure) = (chain(&error), failed(context)(error));
         let is_lost = ["answer did not come", "closed before", "reset by peer"];
-        if is_lost.iter().any(|words| said.contains(words)) { failure.hint(AGAIN) } else { failure }
+        if is_lost.iter().any(|words| message.contains(words)) {
+            failure.hint(RESUME_HINT)
+        } else {
+            failure
+        }
     })?;
     let mut rest = Vec::new();
-    let lost = |error| failed(what)(error).hint(AGAIN);
-    while let Some(piece) = pieces.next().await.map_err(lost)? {
-        rest.extend_from_slice(&piece);
+    let lost = |error| failed(context)(error).hint(RESUME_HINT);
+    while let Some(chunk) = chunks.next().await.map_err(lost)? {
+        rest.extend_from_slice(&chunk);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
-            let told: Value = serde_json::from_slice(&line).unwrap_or_default();
-            if let Some(error) = told["Error"].as_str() {
-                return Err(Failure::new(format!("{what}: {error}")));
+            let event: Value = serde_json::from_slice(&line).unwrap_or_default();
+            if let Some(error) = event["Error"].as_str() {
+                return Err(Failure::new(format!("{context}: {error}")));
             }
-            if let Some(done) = told["Done"].as_str() {
+            if let Some(done) = event["Done"].as_str() {
                 output::line(done);
                 return Ok(0);
             }
-            output::note(format!("waiting: {}", text(&told, "Waiting")));
+            output::note(format!("waiting: {}", text(&event, "Waiting")));
         }
     }
-    Err(Failure::new(format!("{what}: the server closed the connection\nhint: run the command again to resume")))
+    Err(Failure::new(format!(
+        "{context}: the server closed the connection\nhint: run the command again to resume"
+    )))
 }

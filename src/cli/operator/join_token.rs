@@ -26,11 +26,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let role = if args.client { "client" } else { "server" };
     let query = [("role", role), ("ttl", args.ttl.as_str())];
     let client = connection.client();
-    let answer = client.send(Method::PUT, "/v1/operator/join-token", &query, None).await;
-    let answer = answer.and_then(|answer| answer.json());
-    let made: Value = answer.map_err(failed("Error creating join token"))?;
-    output::line(text(&made, "Token"));
-    let (expires, address) = (text(&made, "Expires"), text(&made, "Address"));
+    let response = client.send(Method::PUT, "/v1/operator/join-token", &query, None).await;
+    let response = response.and_then(|response| response.json());
+    let created: Value = response.map_err(failed("Error creating join token"))?;
+    output::line(text(&created, "Token"));
+    let (expires, address) = (text(&created, "Expires"), text(&created, "Address"));
     output::note(format!(
         "The token expires at {expires}. On the new host, run: stead setup -{role} -join \
          {address} -token <token>"

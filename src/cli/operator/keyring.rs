@@ -88,8 +88,7 @@ fn resolve(keys: &[Value], prefix: String) -> Result<String, Failure> {
         [] => Ok(prefix),
         [one] => Ok((*one).to_owned()),
         several => {
-            let text =
-                format!("Prefix `{prefix}` matched multiple keys: {}", several.join(", "));
+            let text = format!("Prefix `{prefix}` matched multiple keys: {}", several.join(", "));
             Err(Failure::new(text))
         }
     }
@@ -99,7 +98,7 @@ async fn rotate(client: &Client, args: &RotateArgs) -> Result<Value, Failure> {
     let publish_time = match &args.prepublish {
         Some(text) => {
             let wait = duration::parse(text)
-                .map_err(|error| Failure::of("Invalid value for -prepublish", &error))?;
+                .map_err(|error| Failure::with_context("Invalid value for -prepublish", &error))?;
             Some(clock::unix_nanos().saturating_add(wait.0).to_string())
         }
         None if args.now || args.full => None,
@@ -118,9 +117,9 @@ async fn rotate(client: &Client, args: &RotateArgs) -> Result<Value, Failure> {
         query.push(("full", "true"));
     }
     let path = format!("{PATH}/rotate");
-    let answer = client.send(Method::PUT, &path, &query, None).await;
-    let made: Value = answer.and_then(|answer| answer.json()).map_err(failed("error"))?;
-    Ok(made["Key"].clone())
+    let response = client.send(Method::PUT, &path, &query, None).await;
+    let created: Value = response.and_then(|response| response.json()).map_err(failed("error"))?;
+    Ok(created["Key"].clone())
 }
 
 fn keys_table(keys: &[Value], verbose: bool) -> String {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 /// Print an agent's metrics
 #[derive(Debug, clap::Args)]
@@ -18,7 +18,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, default_value = "json")]
     format: String,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -34,12 +34,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if args.pretty {
         query.push(("pretty", ""));
     }
-    let answer = connection.client().send(Method::GET, "/v1/metrics", &query, None).await;
-    let answer = answer.map_err(failed("Error getting metrics"))?;
-    let told = serde_json::from_slice::<Value>(&answer.body).ok();
-    match told.and_then(|told| args.form.of(&told).transpose()).transpose()? {
+    let response = connection.client().send(Method::GET, "/v1/metrics", &query, None).await;
+    let response = response.map_err(failed("Error getting metrics"))?;
+    let metrics = serde_json::from_slice::<Value>(&response.body).ok();
+    match metrics.and_then(|metrics| args.form.render(&metrics).transpose()).transpose()? {
         Some(text) => output::line(text),
-        None => output::raw(&answer.body),
+        None => output::raw(&response.body),
     }
     Ok(0)
 }

@@ -88,14 +88,14 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             Ok(0)
         }
         Command::TransferLeadership { peer_id, peer_address } => {
-            let what = "Error transferring leadership to peer";
+            let context = "Error transferring leadership to peer";
             let missing = "an address or id is required for the destination peer";
             let by_id = peer_id.as_ref().map(|id| ("id", id.as_str()));
             let by_address = peer_address.as_ref().map(|address| ("address", address.as_str()));
             let to = by_id.or(by_address);
-            let to = to.ok_or_else(|| Failure::new(format!("{what}: {missing}")))?;
+            let to = to.ok_or_else(|| Failure::new(format!("{context}: {missing}")))?;
             let path = "/v1/operator/raft/transfer-leadership";
-            client.send(Method::PUT, path, &[to], None).await.map_err(failed(what))?;
+            client.send(Method::PUT, path, &[to], None).await.map_err(failed(context))?;
             output::line("Success");
             Ok(0)
         }
@@ -103,18 +103,18 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
 }
 
 /// Maximum time to wait for the agent to restart and become leader after a recovery.
-const BACK: Duration = Duration::from_secs(20);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
+async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
     // If this read is denied, the recovery request reports the error.
-    let asked: Value =
+    let result: Value =
         connection.client().get_json("/v1/agent/self", &[]).await.unwrap_or_default();
-    if asked["config"]["Server"]["Enabled"] == false {
+    if result["config"]["Server"]["Enabled"] == false {
         return Err(Failure::new(
             "the agent is not a server\nhint: run this command on a surviving server",
         ));
     }
-    if !is_meant {
+    if !is_confirmed {
         list_peers(true, connection).await?;
         output::note(
             "Recovery makes this server a single-server cluster and permanently removes the other peers. They can rejoin only with an empty data directory.\nAn unreachable peer may still be running: if the other servers have quorum, every write they have accepted since would be lost. Check or stop them first.",
@@ -123,13 +123,13 @@ async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
             .hint("to proceed, run `stead operator raft recover -yes`"));
     }
     let client = connection.client();
-    let asked = client.send(Method::PUT, "/v1/operator/raft/recover", &[], None).await;
-    asked.map_err(failed("Error recovering the cluster"))?;
+    let result = client.send(Method::PUT, "/v1/operator/raft/recover", &[], None).await;
+    result.map_err(failed("Error recovering the cluster"))?;
     output::note(
         "The agent is exiting and will recover on its next start. systemd restarts it \
          automatically; otherwise, start it now. Waiting...",
     );
-    let back = async {
+    let wait_for_leader = async {
         // The old process responds briefly before it exits, so only a consistent read proves that
         // there is a leader.
         let path = "/v1/operator/scheduler/configuration";
@@ -137,7 +137,7 @@ async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    let is_led = tokio::time::timeout(BACK, back).await.is_ok();
+    let has_leader = tokio::time::timeout(RESTART_TIMEOUT, wait_for_leader).await.is_ok();
     let path = "/v1/operator/raft/configuration";
     let servers: Result<Value, _> = client.get_json(path, &[("stale", "true")]).await;
     let servers = servers.unwrap_or_default();
@@ -148,7 +148,7 @@ async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
             let text = "recovery aborted: other servers of this cluster are reachable again";
             Err(Failure::new(text).hint(hint))
         }
-        _ if is_led => {
+        _ if has_leader => {
             output::line("Recovery complete: this server is now a single-server cluster");
             Ok(0)
         }
@@ -161,13 +161,13 @@ async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
 
 async fn list_peers(stale: bool, connection: &Connection) -> Outcome {
     let query: &[(&str, &str)] = if stale { &[("stale", "true")] } else { &[] };
-    let answer: Value = connection
+    let response: Value = connection
         .client()
         .get_json("/v1/operator/raft/configuration", query)
         .await
         .map_err(failed("Failed to retrieve raft configuration"))?;
     let mut rows = vec![row(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"])];
-    rows.extend(list(&answer, "Servers").iter().map(|server| {
+    rows.extend(list(&response, "Servers").iter().map(|server| {
         let state = if is_true(server, "Leader") { "leader" } else { "follower" };
         vec![
             text(server, "Node").to_owned(),

@@ -6,7 +6,7 @@ use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{is_true, number, text};
 use crate::cli::output::{self, pairs};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 const PATH: &str = "/v1/operator/scheduler/configuration";
 
@@ -22,7 +22,7 @@ pub(in crate::cli) enum Command {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct GetArgs {
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Change the scheduler configuration
@@ -61,19 +61,19 @@ pub(in crate::cli) struct SetArgs {
 
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let what = "Error querying scheduler configuration";
-    let answer = match &command {
+    let context = "Error querying scheduler configuration";
+    let response = match &command {
         Command::GetConfig(_) => client.get_json::<Value>(PATH, &[]).await,
         Command::SetConfig(_) => client.newest_json(PATH).await,
     };
-    let answer = answer.map_err(failed(what))?;
+    let response = response.map_err(failed(context))?;
     match command {
         Command::GetConfig(args) => {
-            let form = args.form.of(&answer)?;
-            output::line(form.unwrap_or_else(|| detail(&answer["SchedulerConfig"])));
+            let form = args.form.render(&response)?;
+            output::line(form.unwrap_or_else(|| detail(&response["SchedulerConfig"])));
         }
         Command::SetConfig(args) => {
-            let mut config = answer["SchedulerConfig"].clone();
+            let mut config = response["SchedulerConfig"].clone();
             if let Some(algorithm) = &args.scheduler_algorithm {
                 config["SchedulerAlgorithm"] = algorithm.as_str().into();
             }
@@ -98,8 +98,8 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             }
             let index = args.check_index.map(|index| index.to_string());
             let query: Vec<(&str, &str)> = index.iter().map(|i| ("cas", i.as_str())).collect();
-            let what = "Error setting scheduler configuration";
-            let done = put(&client, PATH, &query, &config, what).await?;
+            let context = "Error setting scheduler configuration";
+            let done = put(&client, PATH, &query, &config, context).await?;
             if !is_true(&done, "Updated") {
                 let text =
                     "Scheduler configuration could not be atomically updated, please try again";

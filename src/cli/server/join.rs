@@ -29,14 +29,15 @@ pub(in crate::cli) async fn join(args: Join, connection: &Connection) -> Outcome
     let query: Vec<(&str, &str)> =
         args.addresses.iter().map(|address| ("address", address.as_str())).collect();
     let client = connection.client();
-    let answer = client.send(Method::PUT, "/v1/agent/join", &query, None).await;
-    let answer: Value = answer.and_then(|answer| answer.json()).map_err(failed("Error joining"))?;
-    match answer["error"].as_str() {
+    let response = client.send(Method::PUT, "/v1/agent/join", &query, None).await;
+    let response: Value =
+        response.and_then(|response| response.json()).map_err(failed("Error joining"))?;
+    match response["error"].as_str() {
         Some(error) if !error.is_empty() => {
             Err(Failure::new(format!("Error joining: failed joining: {error}")))
         }
         Some(_) | None => {
-            let count = answer["num_joined"].as_u64().unwrap_or_default();
+            let count = response["num_joined"].as_u64().unwrap_or_default();
             output::line(format!("Joined {count} servers successfully"));
             Ok(0)
         }

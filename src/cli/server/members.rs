@@ -6,7 +6,7 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
 use crate::cli::format::{list, number, text};
 use crate::cli::output::{self, row, table};
-use crate::cli::output_format::Form;
+use crate::cli::output_format::OutputFormat;
 
 /// List the servers and their status
 #[derive(Debug, clap::Args)]
@@ -15,14 +15,15 @@ pub(in crate::cli) struct Args {
     #[arg(long, alias = "detailed")]
     verbose: bool,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let what = "Error querying servers";
-    let answer: Value = client.get_json("/v1/agent/members", &[]).await.map_err(failed(what))?;
-    if let Some(text) = args.form.of(&answer["Members"])? {
+    let context = "Error querying servers";
+    let response: Value =
+        client.get_json("/v1/agent/members", &[]).await.map_err(failed(context))?;
+    if let Some(text) = args.form.render(&response["Members"])? {
         output::line(text);
         return Ok(0);
     }
@@ -36,7 +37,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         header.extend(row(["Tags"]));
     }
     let mut rows = vec![header];
-    for member in list(&answer, "Members") {
+    for member in list(&response, "Members") {
         let tags = &member["Tags"];
         let rpc = format!("{}:{}", text(tags, "rpc_addr"), text(tags, "port"));
         let mut cells = vec![

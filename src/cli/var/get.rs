@@ -1,7 +1,7 @@
 //! The `var get` command.
 
 use stead_api::variable::Variable;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::{route, show};
 use crate::cli::connection::{Connection, failed};
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let found = connection.client().get_json(&route(&args.path), &[]).await;
     let variable: Variable = found.map_err(|error| match error.kind() {
-        Kind::NotFound => Failure::new("Variable not found"),
+        ErrorKind::NotFound => Failure::new("Variable not found"),
         _ => failed("Error retrieving variable")(error),
     })?;
     if let Some(name) = args.item {
@@ -36,8 +36,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::raw(value.ok_or_else(missing)?.as_bytes());
         return Ok(0);
     }
-    let usual = if output::is_terminal() { "table" } else { "json" };
-    let form = args.out.as_deref().unwrap_or(usual);
+    let default_format = if output::is_terminal() { "table" } else { "json" };
+    let form = args.out.as_deref().unwrap_or(default_format);
     output::line(show::text(&variable, form, args.template.as_deref())?);
     Ok(0)
 }

@@ -20,19 +20,19 @@ pub(in crate::cli) struct Args {
 }
 
 pub(in crate::cli) fn run(args: &Args) -> Outcome {
-    let (usual, text) = match args.out.as_str() {
+    let (default_name, text) = match args.out.as_str() {
         "json" => ("spec.nv.json", include_str!("spec.nv.json")),
         _ => ("spec.nv.hcl", include_str!("spec.nv.hcl")),
     };
-    let file = args.file.clone().unwrap_or_else(|| usual.into());
+    let file = args.file.clone().unwrap_or_else(|| default_name.into());
     let name = file.display();
-    let made = std::fs::OpenOptions::new().write(true).create_new(true).open(&file);
-    let written = made.and_then(|mut made| made.write_all(text.as_bytes()));
+    let created = std::fs::OpenOptions::new().write(true).create_new(true).open(&file);
+    let written = created.and_then(|mut created| created.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
             Failure::new(format!("File \"{name}\" already exists"))
         }
-        _ => Failure::of(&format!("Failed to write \"{name}\""), &error),
+        _ => Failure::with_context(&format!("Failed to write \"{name}\""), &error),
     })?;
     if !args.quiet {
         output::line(format!("Example variable specification written to {name}"));

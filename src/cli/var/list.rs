@@ -41,19 +41,19 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     ];
     let query: Vec<(&str, &str)> =
         given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-    let what = "Error retrieving vars";
-    let answer = connection.client().get("/v1/vars", &query).await.map_err(failed(what))?;
-    let found: Vec<Value> = answer.json().map_err(failed(what))?;
-    let usual = if output::is_terminal() { "table" } else { "json" };
-    output::line(match args.out.as_deref().unwrap_or(usual) {
-        "go-template" => output_format::templated(args.template.as_deref(), &found.into())?,
+    let context = "Error retrieving vars";
+    let response = connection.client().get("/v1/vars", &query).await.map_err(failed(context))?;
+    let found: Vec<Value> = response.json().map_err(failed(context))?;
+    let default_format = if output::is_terminal() { "table" } else { "json" };
+    output::line(match args.out.as_deref().unwrap_or(default_format) {
+        "go-template" => output_format::render_template(args.template.as_deref(), &found.into())?,
         "json" => format::json(&found.into()),
         _ if found.is_empty() => "No matching variables found".to_owned(),
         "terse" => found.iter().map(|one| text(one, "Path")).collect::<Vec<_>>().join("\n"),
         _ => listed(&found),
     });
-    if !answer.next_token.is_empty() {
-        output::note(format!("Next page token: {}", answer.next_token));
+    if !response.next_token.is_empty() {
+        output::note(format!("Next page token: {}", response.next_token));
     }
     Ok(0)
 }

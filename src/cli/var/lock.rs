@@ -12,7 +12,7 @@ use stead_model::Items;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::put::described;
+use super::put::read_spec;
 use super::route;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::connection::{Connection, failed};
@@ -47,25 +47,27 @@ pub(in crate::cli) struct Args {
 
 /// Wait time of the blocking query on a held lock. It is short because lock expiry does not wake
 /// the query.
-const NEWS: &str = "2s";
+const LOCK_POLL_WAIT: &str = "2s";
 /// Time that the command has to exit after SIGTERM when the lock is lost.
-const GRACE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outcome {
-    let mut said = Variable::default();
+    let mut spec = Variable::default();
     if args.path.starts_with('@') {
-        said = described(&args.path, None)?;
-        args.path.clone_from(&said.path);
+        spec = read_spec(&args.path, None)?;
+        args.path.clone_from(&spec.path);
     } else if args.command.len() > 1 && args.command[0].starts_with('@') {
-        said = described(&args.command.remove(0), None)?;
+        spec = read_spec(&args.command.remove(0), None)?;
     }
-    let usual = said.lock.unwrap_or_default();
-    let or = |asked: &String, usual: String| if asked.is_empty() { usual } else { asked.clone() };
-    let (ttl, lock_delay) = (or(&args.ttl, usual.ttl), or(&args.delay, usual.lock_delay));
+    let spec_value = spec.lock.unwrap_or_default();
+    let or =
+        |flag: &String, spec_value: String| if flag.is_empty() { spec_value } else { flag.clone() };
+    let (ttl, lock_delay) = (or(&args.ttl, spec_value.ttl), or(&args.delay, spec_value.lock_delay));
     let wanted = Lock { ttl, lock_delay, ..Lock::default() };
-    let (ttl, _) = wanted.times().map_err(|error| Failure::of("Error acquiring lock", &error))?;
+    let (ttl, _) =
+        wanted.times().map_err(|error| Failure::with_context("Error acquiring lock", &error))?;
     let (client, route) = (connection.client(), route(&args.path));
-    let mut holder = Holder { client, route, lock: wanted, items: said.items };
+    let mut holder = Holder { client, route, lock: wanted, items: spec.items };
     let mut seen = "0".to_owned();
     while !holder.change("lock-acquire").await.map_err(failed("Error acquiring lock"))? {
         if args.early_return {
@@ -73,11 +75,11 @@ pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outc
             return Err(Failure::new(text));
         }
         // The first query returns immediately, with the index to block on.
-        let news = [("index", seen.as_str()), ("wait", NEWS)];
-        let news = holder.client.get(&holder.route, &news).await;
-        seen = news.map_err(failed("Error waiting for the lock"))?.index.to_string();
+        let poll = [("index", seen.as_str()), ("wait", LOCK_POLL_WAIT)];
+        let poll = holder.client.get(&holder.route, &poll).await;
+        seen = poll.map_err(failed("Error waiting for the lock"))?.index.to_string();
     }
-    let ended = match start(&args) {
+    let outcome = match start(&args) {
         Ok(child) => hold(&mut holder, child, ttl.to_std() / 3).await,
         Err(failure) => Err(failure),
     };
@@ -85,7 +87,7 @@ pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outc
         // The lock expires after its TTL.
         crate::cli::output::note(format!("warning: failed to release the lock: {error}"));
     }
-    ended
+    outcome
 }
 
 /// State for acquiring, renewing and releasing one lock.
@@ -106,8 +108,8 @@ impl Holder {
         let body = Bytes::from(serde_json::to_vec(&wanted).unwrap_or_default());
         let query = [(operation, "")];
         match self.client.send(Method::PUT, &self.route, &query, Some(body)).await {
-            Ok(answer) => {
-                self.lock = answer.json::<Variable>()?.lock.unwrap_or_default();
+            Ok(response) => {
+                self.lock = response.json::<Variable>()?.lock.unwrap_or_default();
                 Ok(true)
             }
             Err(ClientError::Status { status: 409, .. }) => Ok(false),
@@ -123,17 +125,21 @@ fn start(args: &Args) -> Result<Child, Failure> {
         Some(false) => args.command.clone(),
         Some(true) | None => vec![shell, "-c".to_owned(), args.command.join(" ")],
     };
-    let (program, rest) = words.split_first().ok_or_else(|| Failure::new("missing command to run"))?;
+    let (program, rest) =
+        words.split_first().ok_or_else(|| Failure::new("missing command to run"))?;
     let mut command = stead_sys::command::command(program);
     command.args(rest).envs(std::env::vars_os()).stdin(Stdio::inherit());
     let started = tokio::process::Command::from(command).kill_on_drop(true).spawn();
-    started.map_err(|error| Failure::of(&format!("failed to run {program}"), &error))
+    started.map_err(|error| Failure::with_context(&format!("failed to run {program}"), &error))
 }
 
 /// Renews the lock until the command exits. `every` is a third of the TTL, so two consecutive
 /// renewals may fail.
 async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome {
-    let listen = |kind| signal(kind).map_err(|error| Failure::of("failed to install a signal handler", &error));
+    let listen = |kind| {
+        signal(kind)
+            .map_err(|error| Failure::with_context("failed to install a signal handler", &error))
+    };
     let (mut terminate, mut interrupt) =
         (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     let mut renewal = tokio::time::interval(every);
@@ -141,10 +147,10 @@ async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome
     loop {
         tokio::select! {
             biased;
-            ended = child.wait() => {
-                return ended.map(code).map_err(|error| Failure::of("failed to wait for the command", &error));
+            outcome = child.wait() => {
+                return outcome.map(code).map_err(|error| Failure::with_context("failed to wait for the command", &error));
             }
-            _ = terminate.recv() => tell(&child, Signal::SIGTERM),
+            _ = terminate.recv() => send_signal(&child, Signal::SIGTERM),
             // The terminal sends SIGINT to the child as well.
             _ = interrupt.recv() => {}
             // A renewal that times out is retried on the next tick.
@@ -155,8 +161,8 @@ async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome
                     Ok(Err(_)) | Err(_) => failures += 1,
                 }
                 if failures > 2 {
-                    tell(&child, Signal::SIGTERM);
-                    drop(tokio::time::timeout(GRACE, child.wait()).await);
+                    send_signal(&child, Signal::SIGTERM);
+                    drop(tokio::time::timeout(KILL_TIMEOUT, child.wait()).await);
                     return Err(Failure::new("The lock was lost, so the command was terminated"));
                 }
             }
@@ -164,7 +170,7 @@ async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome
     }
 }
 
-fn tell(child: &Child, signal: Signal) {
+fn send_signal(child: &Child, signal: Signal) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
         // The child may have just exited.
         kill(Pid::from_raw(pid), signal).unwrap_or_default();

@@ -49,29 +49,29 @@ fn route(path: &str) -> String {
 }
 
 /// Like `failed`, but explains a check-and-set or lock conflict.
-fn refused(what: &str, check_index: u64) -> impl Fn(ClientError) -> Failure + '_ {
+fn write_failed(context: &str, check_index: u64) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| match &error {
         ClientError::Status { status: 409, body, .. } => {
             match decode::from_slice::<Variable>(body.as_bytes()) {
-                Ok(there) => Failure::new(conflict(&there, check_index)),
-                Err(_) => failed(what)(error),
+                Ok(current) => Failure::new(conflict(&current, check_index)),
+                Err(_) => failed(context)(error),
             }
         }
-        _ => failed(what)(error),
+        _ => failed(context)(error),
     }
 }
 
-fn conflict(there: &Variable, check_index: u64) -> String {
-    let index = there.modify_index;
+fn conflict(current: &Variable, check_index: u64) -> String {
+    let index = current.modify_index;
     if index == check_index {
         return format!(
             "Variable \"{}\" is locked and can only be written by the lock holder",
-            there.path
+            current.path
         );
     }
     let updated = match index {
         0 => String::new(),
-        _ => format!("The server-side item was last updated on {}. ", time(there.modify_time)),
+        _ => format!("The server-side item was last updated on {}. ", time(current.modify_time)),
     };
     let text = format!(
         "Your provided check-index ({check_index}) does not match the server-side index ({index}). {updated}If you are \

@@ -2,7 +2,7 @@
 
 use http::Method;
 
-use super::{refused, route};
+use super::{route, write_failed};
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output;
@@ -21,7 +21,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let index = args.check_index.map(|index| index.to_string());
     let query: Vec<(&str, &str)> = index.iter().map(|index| ("cas", index.as_str())).collect();
     let purged = connection.client().send(Method::DELETE, &route(&args.path), &query, None).await;
-    purged.map_err(refused("Error purging variable", args.check_index.unwrap_or(0)))?;
+    purged.map_err(write_failed("Error purging variable", args.check_index.unwrap_or(0)))?;
     output::line(format!("Successfully purged variable \"{}\"!", args.path));
     Ok(0)
 }

@@ -7,7 +7,7 @@ use http::Method;
 use stead_api::decode;
 use stead_api::variable::Variable;
 
-use super::{refused, route, show};
+use super::{route, show, write_failed};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::{output, spec};
@@ -46,7 +46,7 @@ pub(in crate::cli) struct Args {
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let variable = wanted(&args, connection)?;
+    let variable = build_variable(&args, connection)?;
     let check_index = args.check_index.unwrap_or(variable.modify_index);
     let index = check_index.to_string();
     let mut query = vec![("namespace", variable.namespace.as_str())];
@@ -54,30 +54,32 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if !args.force {
         query.push(("cas", &index));
     }
-    let what = "Error creating variable";
-    let body = serde_json::to_vec(&variable).map_err(|error| Failure::of(what, &error))?;
+    let context = "Error creating variable";
+    let body =
+        serde_json::to_vec(&variable).map_err(|error| Failure::with_context(context, &error))?;
     let path = route(&variable.path);
-    let answer =
+    let response =
         connection.client().send(Method::PUT, &path, &query, Some(Bytes::from(body))).await;
-    let made: Variable =
-        answer.and_then(|answer| answer.json()).map_err(refused(what, check_index))?;
-    let told =
-        format!("Created variable \"{}\" with modify index {}", made.path, made.modify_index);
-    let usual = if output::is_terminal() { "none" } else { "json" };
-    match args.out.as_deref().unwrap_or(usual) {
-        "none" => output::line(told),
+    let stored: Variable = response
+        .and_then(|response| response.json())
+        .map_err(write_failed(context, check_index))?;
+    let message =
+        format!("Created variable \"{}\" with modify index {}", stored.path, stored.modify_index);
+    let default_format = if output::is_terminal() { "none" } else { "json" };
+    match args.out.as_deref().unwrap_or(default_format) {
+        "none" => output::line(message),
         form => {
             if args.verbose {
-                output::note(told);
+                output::note(message);
             }
-            output::line(show::text(&made, form, args.template.as_deref())?);
+            output::line(show::text(&stored, form, args.template.as_deref())?);
         }
     }
     Ok(0)
 }
 
 /// Builds the variable to write: the specification file, overridden by the command line.
-fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
+fn build_variable(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
     let is_file = |word: &str| word == "-" || word.starts_with('@');
     let words: Vec<&str> =
         std::iter::once(&args.path).chain(&args.items).map(String::as_str).collect();
@@ -93,7 +95,7 @@ fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
         return Err(Failure::new("Must supply data"));
     }
     let mut variable = match file {
-        Some(word) => described(word, args.form.as_deref())?,
+        Some(word) => read_spec(word, args.form.as_deref())?,
         None => Variable::default(),
     };
     let namespace = connection.namespace().unwrap_or_else(|| variable.namespace.clone());
@@ -126,12 +128,16 @@ fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
 }
 
 /// Reads a variable specification from `@file`, or from stdin for `-`.
-pub(super) fn described(word: &str, form: Option<&str>) -> Result<Variable, Failure> {
+pub(super) fn read_spec(word: &str, form: Option<&str>) -> Result<Variable, Failure> {
     let path = word.strip_prefix('@').unwrap_or(word);
-    let end = std::path::Path::new(path).extension().and_then(|end| end.to_str());
-    let form = end.filter(|end| ["hcl", "json"].contains(end)).or(form).unwrap_or("json");
-    let said = spec::read(path, form == "json", spec::variable)?;
-    decode::from_value(said).map_err(|error| Failure::of(&format!("Error parsing {path}"), &error))
+    let extension = std::path::Path::new(path).extension().and_then(|extension| extension.to_str());
+    let form = extension
+        .filter(|extension| ["hcl", "json"].contains(extension))
+        .or(form)
+        .unwrap_or("json");
+    let document = spec::read(path, form == "json", spec::variable)?;
+    decode::from_value(document)
+        .map_err(|error| Failure::with_context(&format!("Error parsing {path}"), &error))
 }
 
 /// Resolves an item's value: a literal, `@file`, or `-` for stdin.
@@ -140,10 +146,10 @@ fn value_of(word: &str) -> Result<String, Failure> {
     if word == "-" {
         std::io::stdin()
             .read_to_string(&mut text)
-            .map_err(|error| Failure::of("failed to read stdin", &error))?;
+            .map_err(|error| Failure::with_context("failed to read stdin", &error))?;
     } else if let Some(path) = word.strip_prefix('@') {
         text = std::fs::read_to_string(path)
-            .map_err(|error| Failure::of(&format!("failed to read {path}"), &error))?;
+            .map_err(|error| Failure::with_context(&format!("failed to read {path}"), &error))?;
     } else {
         // `\@` escapes a literal value that starts with `@`.
         word.strip_prefix('\\')

@@ -16,7 +16,7 @@ pub(super) fn text(
     template: Option<&str>,
 ) -> Result<String, Failure> {
     Ok(match form {
-        "go-template" => output_format::templated(template, &json!(variable))?,
+        "go-template" => output_format::render_template(template, &json!(variable))?,
         // Serializing a `Variable` cannot fail.
         "json" => serde_json::to_string_pretty(variable).unwrap_or_default(),
         "hcl" => hcl(variable),
@@ -62,8 +62,8 @@ fn hcl(variable: &Variable) -> String {
 
 fn name_in_hcl(name: &str) -> String {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let starts_well = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    if starts_well && name.chars().all(is_word) { name.to_owned() } else { quoted(name) }
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    if has_valid_start && name.chars().all(is_word) { name.to_owned() } else { quoted(name) }
 }
 
 /// Quotes an HCL string: JSON escaping, plus escaping of the template markers `${` and `%{`.
@@ -80,7 +80,7 @@ mod tests {
     use crate::cli::spec;
 
     #[test]
-    fn what_is_shown_as_hcl_can_be_put_again() {
+    fn hcl_output_round_trips_through_put() {
         let items = [
             ("plain", "v"),
             ("with-dash", "a \"quoted\" ${name}"),
@@ -99,7 +99,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("spec.hcl");
         std::fs::write(&path, text(&variable, "hcl", None).unwrap()).unwrap();
-        let said = spec::read(&path.to_string_lossy(), false, spec::variable).unwrap();
-        assert_eq!(decode::from_value::<Variable>(said).unwrap(), variable);
+        let document = spec::read(&path.to_string_lossy(), false, spec::variable).unwrap();
+        assert_eq!(decode::from_value::<Variable>(document).unwrap(), variable);
     }
 }

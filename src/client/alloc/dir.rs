@@ -47,20 +47,20 @@ pub struct DirError {
     pub source: io::Error,
 }
 
-const SHARED: &[(&str, u32)] = &[("data", 0o777), ("logs", 0o777), ("tmp", 0o777)];
-const OWN: &[(&str, u32)] = &[("local", 0o777), ("tmp", 0o1777), ("private", 0o700)];
+const SHARED_SUBDIRS: &[(&str, u32)] = &[("data", 0o777), ("logs", 0o777), ("tmp", 0o777)];
+const TASK_SUBDIRS: &[(&str, u32)] = &[("local", 0o777), ("tmp", 0o1777), ("private", 0o700)];
 /// Size of the private tmpfs. A task's environment takes at most 2 MiB.
 const PRIVATE_MIB: i64 = 8;
 /// Temporary name of the dispatch payload while it is written.
-const UNFINISHED: &str = ".dispatched.tmp";
+const PAYLOAD_TEMP_NAME: &str = ".dispatched.tmp";
 
 /// Rejects task names that are not a single path component, regardless of server-side validation.
 fn check_names(group: &TaskGroup) -> io::Result<()> {
-    let is_own = |task: &Task| {
+    let is_single_component = |task: &Task| {
         let mut parts = Path::new(&task.name).components();
         matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None))
     };
-    match group.tasks.iter().find(|task| !is_own(task)) {
+    match group.tasks.iter().find(|task| !is_single_component(task)) {
         Some(task) => Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{}`", task.name))),
         None => Ok(()),
     }
@@ -106,17 +106,20 @@ impl AllocDir {
             .mode(0o711)
             .create(parent)
             .map_err(failed("create the parent directory"))?;
-        let parent: OwnedFd = File::open(parent).map_err(failed("open the parent directory"))?.into();
+        let parent: OwnedFd =
+            File::open(parent).map_err(failed("open the parent directory"))?.into();
         let name = self.root.file_name().unwrap_or_default();
         // Containers get their mounts through file descriptors, so other users of the host need no
         // access.
-        let is_plain =
+        let is_unisolated =
             |task: &Task| !matches!(task.driver.as_str(), "docker" | "container" | "exec");
-        let mode = if group.tasks.iter().any(is_plain) { 0o755 } else { 0o700 };
-        let root = ensure(&parent, Path::new(name), mode).map_err(failed("make"))?;
-        let shared = ensure(&root, Path::new("alloc"), 0o777).map_err(failed("create alloc/"))?;
-        for (name, mode) in SHARED {
-            ensure(&shared, Path::new(name), *mode).map_err(failed("create a subdirectory of alloc/"))?;
+        let mode = if group.tasks.iter().any(is_unisolated) { 0o755 } else { 0o700 };
+        let root = ensure_dir(&parent, Path::new(name), mode).map_err(failed("make"))?;
+        let shared =
+            ensure_dir(&root, Path::new("alloc"), 0o777).map_err(failed("create alloc/"))?;
+        for (name, mode) in SHARED_SUBDIRS {
+            ensure_dir(&shared, Path::new(name), *mode)
+                .map_err(failed("create a subdirectory of alloc/"))?;
         }
         for task in &group.tasks {
             build_task(&root, task).map_err(failed("create a task directory"))?;
@@ -126,7 +129,7 @@ impl AllocDir {
 
     /// Writes `data` to `file` under a task's `local/`, unless the file exists.
     pub fn put_local(&self, task: &str, file: &Path, data: &[u8]) -> Result<(), DirError> {
-        put(&self.root, &Path::new(task).join("local").join(file), data).map_err(|source| {
+        write_once(&self.root, &Path::new(task).join("local").join(file), data).map_err(|source| {
             let path = self.task(task).join("local").join(file);
             DirError { path, doing: "write the dispatch payload", source }
         })
@@ -137,12 +140,16 @@ impl AllocDir {
     pub fn build_private(&self, group: &TaskGroup) -> Result<(), DirError> {
         for task in &group.tasks {
             let path = self.task(&task.name);
-            let made = std::fs::DirBuilder::new()
+            let created = std::fs::DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
                 .create(&path)
-                .and_then(|()| keep_in_memory(&File::open(&path)?.into(), PRIVATE_MIB, 0o700));
-            made.map_err(|source| DirError { path, doing: "create the private directory", source })?;
+                .and_then(|()| mount_tmpfs(&File::open(&path)?.into(), PRIVATE_MIB, 0o700));
+            created.map_err(|source| DirError {
+                path,
+                doing: "create the private directory",
+                source,
+            })?;
         }
         Ok(())
     }
@@ -171,7 +178,7 @@ impl AllocDir {
 }
 
 /// Opens the directory `name` in `parent`, creating it if necessary. Rejects a symlink.
-fn ensure(parent: impl AsFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
+fn ensure_dir(parent: impl AsFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     let mode = Mode::from_bits_truncate(mode);
     match mkdirat(&parent, name, mode) {
         Ok(()) | Err(Errno::EEXIST) => {}
@@ -188,7 +195,7 @@ fn ensure(parent: impl AsFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
 
 /// Creates a file at `path` under `root`, with its parent directories. The write is atomic, even on
 /// power loss or a full disk, because a later call trusts any existing file.
-fn put(root: &Path, path: &Path, data: &[u8]) -> io::Result<()> {
+fn write_once(root: &Path, path: &Path, data: &[u8]) -> io::Result<()> {
     let mut names = Vec::new();
     for part in path.components() {
         match part {
@@ -200,28 +207,29 @@ fn put(root: &Path, path: &Path, data: &[u8]) -> io::Result<()> {
     let name = names.pop().ok_or(Errno::EINVAL)?;
     let mut dir: OwnedFd = File::open(root)?.into();
     for name in names {
-        dir = ensure(&dir, Path::new(name), 0o777)?;
+        dir = ensure_dir(&dir, Path::new(name), 0o777)?;
     }
     match fstatat(&dir, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
         Err(Errno::ENOENT) => {}
         // Keep an existing file: the task may have modified it.
         found => return Ok(found.map(drop)?),
     }
-    let remove = || unlinkat(&dir, UNFINISHED, UnlinkatFlags::NoRemoveDir);
+    let remove = || unlinkat(&dir, PAYLOAD_TEMP_NAME, UnlinkatFlags::NoRemoveDir);
     // Left behind by an interrupted write.
     remove().unwrap_or_default();
-    let written = put_new(&dir, data).and_then(|()| Ok(renameat(&dir, UNFINISHED, &dir, name)?));
+    let written = write_temp_file(&dir, data)
+        .and_then(|()| Ok(renameat(&dir, PAYLOAD_TEMP_NAME, &dir, name)?));
     if written.is_err() {
         remove().unwrap_or_default();
     }
     written
 }
 
-fn put_new(dir: &OwnedFd, data: &[u8]) -> io::Result<()> {
+fn write_temp_file(dir: &OwnedFd, data: &[u8]) -> io::Result<()> {
     let flags =
         OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mode = Mode::from_bits_truncate(0o777);
-    let mut file = File::from(openat(dir, UNFINISHED, flags, mode)?);
+    let mut file = File::from(openat(dir, PAYLOAD_TEMP_NAME, flags, mode)?);
     fchmod(&file, mode)?;
     file.write_all(data)?;
     file.sync_all()
@@ -274,17 +282,17 @@ fn unescaped(text: &str) -> String {
 }
 
 fn build_task(root: &OwnedFd, task: &Task) -> io::Result<()> {
-    let own = ensure(root, Path::new(&task.name), 0o777)?;
-    for (name, mode) in OWN {
-        ensure(&own, Path::new(name), *mode)?;
+    let task_dir = ensure_dir(root, Path::new(&task.name), 0o777)?;
+    for (name, mode) in TASK_SUBDIRS {
+        ensure_dir(&task_dir, Path::new(name), *mode)?;
     }
-    let secrets = ensure(&own, Path::new("secrets"), 0o777)?;
-    keep_in_memory(&secrets, task.resources.secrets_mb.max(1), 0o777)
+    let secrets = ensure_dir(&task_dir, Path::new("secrets"), 0o777)?;
+    mount_tmpfs(&secrets, task.resources.secrets_mb.max(1), 0o777)
 }
 
 /// Mounts a tmpfs on `dir`, so that its contents never reach the disk. Does nothing if it is
 /// already a tmpfs or the agent is not root.
-fn keep_in_memory(dir: &OwnedFd, mib: i64, mode: u32) -> io::Result<()> {
+fn mount_tmpfs(dir: &OwnedFd, mib: i64, mode: u32) -> io::Result<()> {
     if !nix::unistd::geteuid().is_root() || is_tmpfs(dir)? {
         return Ok(());
     }
@@ -314,9 +322,9 @@ mod tests {
     use super::*;
 
     /// Removes the directory and its mounts on drop, even if the test fails.
-    struct Removed(AllocDir);
+    struct RemoveOnDrop(AllocDir);
 
-    impl Drop for Removed {
+    impl Drop for RemoveOnDrop {
         fn drop(&mut self) {
             drop(self.0.remove());
         }
@@ -328,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_have_nomads_modes_and_all_go_away() {
+    fn directories_have_nomads_modes_and_are_removed() {
         let base = tempfile::tempdir().unwrap();
         let dir = AllocDir::new(&base.path().join("alloc"), &"a1".into());
         dir.build(&group()).unwrap();
@@ -360,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_place_of_a_directory_is_not_followed() {
+    fn symlink_in_place_of_a_directory_is_not_followed() {
         let base = tempfile::tempdir().unwrap();
         let outside = tempfile::tempdir().unwrap();
         let dir = AllocDir::new(base.path(), &"a1".into());
@@ -372,9 +380,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_job_was_dispatched_with_is_there_whole_or_not_at_all() {
+    fn dispatch_payload_is_written_atomically() {
         let base = tempfile::tempdir().unwrap();
-        let dir = Removed(AllocDir::new(base.path(), &"a1".into()));
+        let dir = RemoveOnDrop(AllocDir::new(base.path(), &"a1".into()));
         dir.0.build(&group()).unwrap();
         let local = dir.0.task("main").join("local");
         let (input, sent) = (local.join("in/data"), vec![7; 20_000]);
@@ -398,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_stays_however_deep_a_task_has_dug() {
+    fn deeply_nested_directories_are_removed() {
         let base = stead_testkit::deep_tree::tmpfs_dir();
         let dir = AllocDir::new(base.path(), &"a1".into());
         dir.build(&group()).unwrap();
@@ -408,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn mount_points_with_blanks_are_read() {
+    fn mount_point_escapes_are_decoded() {
         assert_eq!(unescaped(r"/a\040b\134"), r"/a b\");
     }
 }

@@ -7,25 +7,25 @@ use stead_model::{AllocCheck, Allocation};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::ClientError;
-use crate::task::handle::TaskLine;
+use crate::task::handle::TaskRunnerHandle;
 
 /// Message in an allocation runner's mailbox.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum AllocCommand {
     /// The servers modified the allocation.
     Update(Arc<Allocation>),
     /// The node's addresses changed.
-    Moved,
+    AddressesChanged,
     /// Stop the allocation and remove all its files.
     Destroy,
     /// Restart all tasks in lifecycle order.
-    StartOver { reason: String, reply: oneshot::Sender<Result<(), ClientError>> },
+    RestartAll { reason: String, reply: oneshot::Sender<Result<(), ClientError>> },
 }
 
 /// Status that an allocation runner publishes.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
-pub(crate) struct View {
+pub(crate) struct AllocSnapshot {
     /// Latest version received from the servers.
     pub alloc: Arc<Allocation>,
     /// ID of the cluster that assigned it.
@@ -43,15 +43,15 @@ pub(crate) struct View {
 
 /// Mailbox and status of an allocation runner, and the handles of its tasks.
 #[derive(Debug, Clone)]
-pub(crate) struct AllocLine {
-    pub orders: mpsc::Sender<Order>,
-    pub view: watch::Receiver<View>,
-    pub tasks: BTreeMap<String, TaskLine>,
+pub(crate) struct AllocHandle {
+    pub commands: mpsc::Sender<AllocCommand>,
+    pub snapshot: watch::Receiver<AllocSnapshot>,
+    pub tasks: BTreeMap<String, TaskRunnerHandle>,
 }
 
-impl AllocLine {
+impl AllocHandle {
     /// Sends a command, waiting if the mailbox is full. Does nothing if the runner has exited.
-    pub(crate) async fn tell(&self, order: Order) {
-        drop(self.orders.send(order).await);
+    pub(crate) async fn send(&self, command: AllocCommand) {
+        drop(self.commands.send(command).await);
     }
 }

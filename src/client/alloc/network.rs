@@ -9,10 +9,10 @@ use stead_model::network::DnsConfig;
 use stead_model::node::NodeNetwork;
 use stead_model::resources::AllocatedPort;
 use stead_model::{Allocation, NetworkResource, Node};
-use stead_network::types::{Attachment, Dns, Published};
+use stead_network::types::{Attachment, Dns, PortBindings};
 use stead_network::{Mode, NetworkPlan, NetworkRequest, NetworkStatus, PortRequest, Protocols};
 
-use crate::task::interpolate::Names;
+use crate::task::interpolate::Interpolator;
 
 /// Invalid network settings of an allocation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,23 +31,26 @@ pub enum RequestError {
 }
 
 /// Builds the network request for `alloc`.
-pub fn request(alloc: &Allocation, names: &Names<'_>) -> Result<NetworkRequest, RequestError> {
-    let wanted = wanted(alloc);
-    let mode = match wanted.map(|network| network.mode.as_str()) {
+pub fn request(
+    alloc: &Allocation,
+    interpolator: &Interpolator<'_>,
+) -> Result<NetworkRequest, RequestError> {
+    let group_network = group_network(alloc);
+    let mode = match group_network.map(|network| network.mode.as_str()) {
         _ if is_bridged(alloc) => Mode::Bridge,
         None | Some("" | "host") => Mode::Host,
         Some("bridge") => Mode::Bridge,
         Some("none") => Mode::None,
         Some(other) => return Err(RequestError::Mode(other.to_owned())),
     };
-    let hostname = wanted.map(|network| names.fill(&network.hostname));
+    let hostname = group_network.map(|network| interpolator.fill(&network.hostname));
     let ports = &alloc.allocated_resources.shared.ports;
     // In host mode, tasks bind their own ports. A port with `ignore_collision` is shared, so it
     // cannot be reserved.
-    let is_kept = |port: &&AllocatedPort| mode != Mode::Host || !port.ignore_collision;
+    let is_reserved = |port: &&AllocatedPort| mode != Mode::Host || !port.ignore_collision;
     let ports: Result<Vec<PortRequest>, RequestError> = ports
         .iter()
-        .filter(is_kept)
+        .filter(is_reserved)
         .map(|port| {
             let host_ip = match port.host_ip.as_str() {
                 "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -69,7 +72,9 @@ pub fn request(alloc: &Allocation, names: &Names<'_>) -> Result<NetworkRequest, 
         alloc_id: alloc.id.to_string(),
         mode,
         hostname: hostname.filter(|name| !name.is_empty()),
-        dns: wanted.and_then(|network| network.dns.as_ref()).map(|dns| self::dns(dns, names)),
+        dns: group_network
+            .and_then(|network| network.dns.as_ref())
+            .map(|dns| self::dns(dns, interpolator)),
         ports: ports?,
     })
 }
@@ -77,7 +82,7 @@ pub fn request(alloc: &Allocation, names: &Names<'_>) -> Result<NetworkRequest, 
 /// Returns whether all tasks are containers that default to bridge mode, whatever the group's mode
 /// is.
 pub fn is_bridged(alloc: &Allocation) -> bool {
-    let mode = wanted(alloc).map_or("", |network| network.mode.as_str());
+    let mode = group_network(alloc).map_or("", |network| network.mode.as_str());
     let tasks = alloc.group().map(|group| group.tasks.as_slice()).unwrap_or_default();
     !tasks.is_empty() && tasks.iter().all(|task| task.is_bridged(mode))
 }
@@ -93,13 +98,13 @@ pub fn with_node_addresses(alloc: Arc<Allocation>, node: &Node) -> Arc<Allocatio
         }
         let networks =
             alloc.group()?.networks.iter().chain(&alloc.allocated_resources.shared.networks);
-        let mut asked = networks.flat_map(NetworkResource::ports);
-        let network = asked.find(|one| one.label == port.label)?.host_network.as_str();
+        let mut requested = networks.flat_map(NetworkResource::ports);
+        let network = requested.find(|one| one.label == port.label)?.host_network.as_str();
         let network = if network.is_empty() { "default" } else { network };
         // While the interface is still down, only loopback is left. Do not move to it.
-        let is_next = |new: &IpAddr| new.is_ipv4() == old.is_ipv4() && !new.is_loopback();
+        let is_candidate = |new: &IpAddr| new.is_ipv4() == old.is_ipv4() && !new.is_loopback();
         let of_network = addresses().filter(|one| one.alias == network);
-        of_network.filter_map(|one| one.address.parse().ok()).find(is_next)
+        of_network.filter_map(|one| one.address.parse().ok()).find(is_candidate)
     };
     let ports = &alloc.allocated_resources.shared.ports;
     let moved: Vec<Option<IpAddr>> = ports.iter().map(moved).collect();
@@ -116,10 +121,10 @@ pub fn with_node_addresses(alloc: Arc<Allocation>, node: &Node) -> Arc<Allocatio
 }
 
 /// Returns the host address of each port of an allocation.
-pub fn published(alloc: &Allocation) -> Published {
+pub fn port_bindings(alloc: &Allocation) -> PortBindings {
     let ports = alloc.allocated_resources.shared.ports.iter();
     let ports = ports.filter_map(|port| Some((port.label.clone(), port.host_ip.parse().ok()?)));
-    Published { alloc_id: alloc.id.to_string(), ports: ports.collect() }
+    PortBindings { alloc_id: alloc.id.to_string(), ports: ports.collect() }
 }
 
 /// Returns the node's addresses, grouped by interface.
@@ -132,7 +137,7 @@ pub fn host_networks(node: &Node) -> Vec<Vec<IpAddr>> {
 }
 
 /// Returns the status directly if the request needs no setup: host mode without ports.
-pub fn bare(request: &NetworkRequest) -> Option<NetworkStatus> {
+pub fn without_setup(request: &NetworkRequest) -> Option<NetworkStatus> {
     if request.mode != Mode::Host || !request.ports.is_empty() {
         return None;
     }
@@ -154,24 +159,24 @@ pub fn bare(request: &NetworkRequest) -> Option<NetworkStatus> {
 }
 
 /// Returns the group's network as assigned by the scheduler, or else as requested in the job.
-fn wanted(alloc: &Allocation) -> Option<&NetworkResource> {
-    let given = alloc.allocated_resources.shared.networks.first();
-    given.or_else(|| alloc.group()?.networks.first())
+fn group_network(alloc: &Allocation) -> Option<&NetworkResource> {
+    let assigned = alloc.allocated_resources.shared.networks.first();
+    assigned.or_else(|| alloc.group()?.networks.first())
 }
 
-fn dns(dns: &DnsConfig, names: &Names<'_>) -> Dns {
-    let fill = |texts: &[String]| texts.iter().map(|text| names.fill(text)).collect();
+fn dns(dns: &DnsConfig, interpolator: &Interpolator<'_>) -> Dns {
+    let fill = |texts: &[String]| texts.iter().map(|text| interpolator.fill(text)).collect();
     Dns { servers: fill(&dns.servers), searches: fill(&dns.searches), options: fill(&dns.options) }
 }
 
 /// Returns the network status to report to the servers, or `None` in host mode.
-pub fn told(alloc: &Allocation, status: &NetworkStatus) -> Option<AllocNetworkStatus> {
+pub fn reported_status(alloc: &Allocation, status: &NetworkStatus) -> Option<AllocNetworkStatus> {
     let address = status.address?;
     Some(AllocNetworkStatus {
         interface_name: status.interface.clone().unwrap_or_default(),
         address: address.to_string(),
         address_ipv6: status.address_v6.map(|address| address.to_string()).unwrap_or_default(),
-        dns: wanted(alloc).and_then(|network| network.dns.clone()),
+        dns: group_network(alloc).and_then(|network| network.dns.clone()),
     })
 }
 
@@ -186,7 +191,7 @@ mod tests {
 
     use super::*;
 
-    fn ask(mode: &str, host_ip: &str) -> Result<NetworkRequest, RequestError> {
+    fn request_for(mode: &str, host_ip: &str) -> Result<NetworkRequest, RequestError> {
         let mut alloc = Allocation { id: "a1".into(), ..Allocation::default() };
         let network = NetworkResource {
             mode: mode.to_owned(),
@@ -202,16 +207,19 @@ mod tests {
             ignore_collision: false,
         });
         let (node, env) = (Node::default(), BTreeMap::new());
-        request(&alloc, &Names { node: &node, region: "global", env: &env })
+        request(&alloc, &Interpolator { node: &node, region: "global", env: &env })
     }
 
     #[test]
-    fn ports_and_names_go_to_the_network_room() {
-        let asked = ask("bridge", "192.0.2.7").unwrap();
-        assert_eq!((asked.mode, asked.hostname.as_deref()), (Mode::Bridge, Some("web-global")));
-        let port = asked.ports.first().unwrap();
+    fn request_has_the_ports_and_the_interpolated_hostname() {
+        let requested = request_for("bridge", "192.0.2.7").unwrap();
+        assert_eq!(
+            (requested.mode, requested.hostname.as_deref()),
+            (Mode::Bridge, Some("web-global"))
+        );
+        let port = requested.ports.first().unwrap();
         assert_eq!((port.host_port, port.to), (8080, 80));
-        assert_eq!(ask("", "").unwrap().mode, Mode::Host);
+        assert_eq!(request_for("", "").unwrap().mode, Mode::Host);
     }
 
     fn with_task(driver: &str, mode: &str, config: serde_json::Value) -> Allocation {
@@ -247,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_have_a_network_of_their_own_unless_they_ask_for_the_hosts() {
+    fn containers_default_to_bridge_mode() {
         let is = |driver, mode, config| is_bridged(&with_task(driver, mode, config));
         assert!(is("docker", "", json!({})) && is("docker", "host", json!({})));
         assert!(is("container", "", json!({ "network_mode": "bridge" })));
@@ -281,8 +289,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_by_name() {
-        assert_eq!(ask("cni/x", "").unwrap_err(), RequestError::Mode("cni/x".to_owned()));
-        assert!(matches!(ask("bridge", "eth0"), Err(RequestError::HostIp { .. })));
+    fn unsupported_mode_and_invalid_host_address_are_rejected() {
+        assert_eq!(request_for("cni/x", "").unwrap_err(), RequestError::Mode("cni/x".to_owned()));
+        assert!(matches!(request_for("bridge", "eth0"), Err(RequestError::HostIp { .. })));
     }
 }

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::{Allocation, Node, Registration, Service, Task};
 
-use super::check::{self, Planned};
-use super::lifecycle::Role;
-use crate::task::env::{self, Dirs, Scene};
-use crate::task::interpolate::Names;
-use crate::workload::Given;
+use super::check::{self, ResolvedCheck};
+use super::lifecycle::LifecycleHook;
+use crate::task::env::{self, Dirs, EnvInputs};
+use crate::task::interpolate::Interpolator;
+use crate::workload::TaskCredentials;
 
 /// Inputs for resolving the services of an allocation.
 #[derive(Debug, Clone, Copy)]
-pub struct Ground<'a> {
+pub struct RegistrationContext<'a> {
     /// The allocation, with its job.
     pub alloc: &'a Allocation,
     /// Node that runs it.
@@ -27,63 +27,64 @@ pub struct Ground<'a> {
 
 /// A service with its checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Offer {
+pub struct ResolvedService {
     /// Catalog entry. Its status is filled in later.
     pub registration: Registration,
     /// Checks of the service.
-    pub checks: Vec<Planned>,
+    pub checks: Vec<ResolvedCheck>,
 }
 
 /// Resolves all services of the allocation. Also returns an error message for each service that
 /// cannot be resolved.
-pub fn offers(ground: Ground<'_>) -> (Vec<Offer>, Vec<String>) {
-    let (mut offers, mut problems) = (Vec::new(), Vec::new());
-    let (Some(job), Some(group)) = (ground.alloc.job.as_deref(), ground.alloc.group()) else {
-        return (offers, problems);
+pub fn resolve_services(context: RegistrationContext<'_>) -> (Vec<ResolvedService>, Vec<String>) {
+    let (mut resolve_services, mut errors) = (Vec::new(), Vec::new());
+    let (Some(job), Some(group)) = (context.alloc.job.as_deref(), context.alloc.group()) else {
+        return (resolve_services, errors);
     };
-    let (group_itself, host) = (Task::default(), BTreeMap::new());
-    let of_tasks = group.tasks.iter().map(|task| (task, &task.services));
-    for (task, services) in std::iter::once((&group_itself, &group.services)).chain(of_tasks) {
+    let (group_task, host) = (Task::default(), BTreeMap::new());
+    let task_services = group.tasks.iter().map(|task| (task, &task.services));
+    for (task, services) in std::iter::once((&group_task, &group.services)).chain(task_services) {
         if services.is_empty() {
             continue;
         }
-        let env = env::environment(&Scene {
-            alloc: ground.alloc,
+        let env = env::environment(&EnvInputs {
+            alloc: context.alloc,
             job,
             group,
             task,
-            node: ground.node,
-            region: ground.region,
+            node: context.node,
+            region: context.region,
             // Registrations are public, so secrets must not be interpolated.
-            given: &Given::default(),
-            network: ground.inside,
+            given: &TaskCredentials::default(),
+            network: context.inside,
             dirs: Dirs::isolated(),
             host: &host,
         });
-        let names = Names { node: ground.node, region: ground.region, env: &env };
+        let interpolator = Interpolator { node: context.node, region: context.region, env: &env };
         for service in services {
-            match offer(ground, &names, &task.name, service) {
-                Ok(offer) => offers.push(offer),
-                Err(reason) => problems.push(format!("service `{}`: {reason}", service.name)),
+            match resolve_service(context, &interpolator, &task.name, service) {
+                Ok(resolve_service) => resolve_services.push(resolve_service),
+                Err(reason) => errors.push(format!("service `{}`: {reason}", service.name)),
             }
         }
     }
-    (offers, problems)
+    (resolve_services, errors)
 }
 
-fn offer(
-    ground: Ground<'_>,
-    names: &Names<'_>,
+fn resolve_service(
+    context: RegistrationContext<'_>,
+    interpolator: &Interpolator<'_>,
     task: &str,
     service: &Service,
-) -> Result<Offer, String> {
-    let alloc = ground.alloc;
-    let (name, port_label) = (names.fill(&service.name), names.fill(&service.port_label));
+) -> Result<ResolvedService, String> {
+    let alloc = context.alloc;
+    let (name, port_label) =
+        (interpolator.fill(&service.name), interpolator.fill(&service.port_label));
     if name.contains("${") {
         return Err(format!("name `{name}` contains an unresolved variable"));
     }
-    let custom = names.fill(&service.address);
-    let (address, port) = reach(ground, &service.address_mode, &custom, &port_label)?;
+    let custom = interpolator.fill(&service.address);
+    let (address, port) = resolve_address(context, &service.address_mode, &custom, &port_label)?;
     let is_canary = alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
     let tags = match &service.canary_tags {
         tags if is_canary && !tags.is_empty() => tags,
@@ -92,59 +93,61 @@ fn offer(
     let owner =
         if task.is_empty() { format!("group-{}", alloc.task_group) } else { task.to_owned() };
     let checks = service.checks.iter();
-    let checks = checks.map(|check| check::plan(ground, names, (task, service), check)).collect();
+    let checks =
+        checks.map(|check| check::resolve(context, interpolator, (task, service), check)).collect();
     let registration = Registration {
         id: format!("_nomad-task-{}-{owner}-{name}-{port_label}", alloc.id),
         name,
-        tags: tags.iter().map(|tag| names.fill(tag)).collect(),
+        tags: tags.iter().map(|tag| interpolator.fill(tag)).collect(),
         address,
         port,
-        datacenter: ground.node.datacenter.clone(),
+        datacenter: context.node.datacenter.clone(),
         task: task.to_owned(),
         ..Registration::default()
     };
-    Ok(Offer { registration, checks })
+    Ok(ResolvedService { registration, checks })
 }
 
 /// Returns the address and port for a port label or number, according to Nomad's `address_mode`.
 /// The port is 0 if the label is empty.
-pub(super) fn reach(
-    ground: Ground<'_>,
+pub(super) fn resolve_address(
+    context: RegistrationContext<'_>,
     mode: &str,
     custom: &str,
     label: &str,
 ) -> Result<(String, u16), String> {
-    let given = ground.alloc.allocated_resources.shared.ports.iter().find(|p| p.label == label);
+    let assigned = context.alloc.allocated_resources.shared.ports.iter().find(|p| p.label == label);
     let number = label.parse::<u16>().ok();
-    if given.is_none() && number.is_none() && !label.is_empty() {
+    if assigned.is_none() && number.is_none() && !label.is_empty() {
         return Err(format!(
             "port `{label}` is neither a port label of the group's network nor a number"
         ));
     }
     let number = number.unwrap_or_default();
-    let outer = given.map_or(number, |port| port.value);
-    let inner = given.map_or(number, |port| if port.to > 0 { port.to } else { port.value });
-    let inside = ground.inside.filter(|network| !network.address.is_empty());
+    let host_port = assigned.map_or(number, |port| port.value);
+    let mapped_port =
+        assigned.map_or(number, |port| if port.to > 0 { port.to } else { port.value });
+    let inside = context.inside.filter(|network| !network.address.is_empty());
     match (mode, inside) {
-        ("alloc" | "driver", Some(network)) => Ok((network.address.clone(), inner)),
+        ("alloc" | "driver", Some(network)) => Ok((network.address.clone(), mapped_port)),
         ("alloc_ipv6", Some(network)) if !network.address_ipv6.is_empty() => {
-            Ok((network.address_ipv6.clone(), inner))
+            Ok((network.address_ipv6.clone(), mapped_port))
         }
         ("alloc" | "alloc_ipv6", _) => {
             Err(format!("address_mode `{mode}`: the allocation's network has no such address"))
         }
-        (_, _) if !custom.is_empty() => Ok((custom.to_owned(), outer)),
+        (_, _) if !custom.is_empty() => Ok((custom.to_owned(), host_port)),
         (_, _) => {
-            let own = ground.node.attributes.get("unique.network.ip-address");
-            let host = given.map(|port| &port.host_ip).filter(|ip| !ip.is_empty());
-            Ok((host.or(own).cloned().unwrap_or_default(), outer))
+            let node_address = context.node.attributes.get("unique.network.ip-address");
+            let host = assigned.map(|port| &port.host_ip).filter(|ip| !ip.is_empty());
+            Ok((host.or(node_address).cloned().unwrap_or_default(), host_port))
         }
     }
 }
 
 /// State of a task, as far as its services are concerned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Presence {
+pub enum TaskAvailability {
     /// Running and not being stopped.
     Runs,
     /// Completed successfully.
@@ -156,13 +159,15 @@ pub enum Presence {
 /// Returns whether the services of `owner` are available. A task's services require that it is
 /// running. Group services (empty `owner`) require that all main tasks are running or have
 /// completed successfully, and at least one is running.
-pub fn is_up(owner: &str, tasks: &BTreeMap<String, (Role, Presence)>) -> bool {
+pub fn is_up(owner: &str, tasks: &BTreeMap<String, (LifecycleHook, TaskAvailability)>) -> bool {
     if !owner.is_empty() {
-        return tasks.get(owner).is_some_and(|(_, presence)| *presence == Presence::Runs);
+        return tasks
+            .get(owner)
+            .is_some_and(|(_, availability)| *availability == TaskAvailability::Runs);
     }
-    let mains = || tasks.values().filter(|(role, _)| *role == Role::Main);
-    mains().any(|(_, presence)| *presence == Presence::Runs)
-        && mains().all(|(_, presence)| *presence != Presence::Away)
+    let mains = || tasks.values().filter(|(role, _)| *role == LifecycleHook::Main);
+    mains().any(|(_, availability)| *availability == TaskAvailability::Runs)
+        && mains().all(|(_, availability)| *availability != TaskAvailability::Away)
 }
 
 #[cfg(test)]
@@ -211,7 +216,7 @@ mod tests {
         alloc
     }
 
-    fn offered(alloc: &Allocation, bridged: bool) -> (Vec<Registration>, Vec<String>) {
+    fn registrations(alloc: &Allocation, bridged: bool) -> (Vec<Registration>, Vec<String>) {
         let mut node = Node { datacenter: "dc1".to_owned(), ..Node::default() };
         node.attributes.insert("unique.network.ip-address".to_owned(), "192.0.2.9".to_owned());
         let network = AllocNetworkStatus {
@@ -219,8 +224,15 @@ mod tests {
             ..AllocNetworkStatus::default()
         };
         let inside = bridged.then_some(&network);
-        let (offers, problems) = offers(Ground { alloc, node: &node, region: "global", inside });
-        (offers.into_iter().map(|offer| offer.registration).collect(), problems)
+        let (resolve_services, errors) =
+            resolve_services(RegistrationContext { alloc, node: &node, region: "global", inside });
+        (
+            resolve_services
+                .into_iter()
+                .map(|resolve_service| resolve_service.registration)
+                .collect(),
+            errors,
+        )
     }
 
     #[test]
@@ -229,7 +241,7 @@ mod tests {
         of_group.tags = vec!["rule=${NOMAD_GROUP_NAME}".to_owned()];
         of_group.canary_tags = vec!["canary".to_owned()];
         let mut alloc = alloc(vec![of_group], vec![service("api", "8080")]);
-        let (found, _) = offered(&alloc, false);
+        let (found, _) = registrations(&alloc, false);
         assert_eq!(found[0].id, "_nomad-task-a1-group-app-app-web-http");
         assert_eq!(
             (found[0].name.as_str(), &*found[0].tags),
@@ -239,11 +251,11 @@ mod tests {
         assert_eq!((found[1].task.as_str(), found[1].datacenter.as_str()), ("main", "dc1"));
         alloc.deployment_status =
             Some(AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() });
-        assert_eq!(offered(&alloc, false).0[0].tags, ["canary"]);
+        assert_eq!(registrations(&alloc, false).0[0].tags, ["canary"]);
     }
 
     #[test]
-    fn checks_without_names_are_told_apart() {
+    fn unnamed_checks_get_distinct_ids() {
         let check = |port: &str| ServiceCheck {
             name: "service: \"web\" check".to_owned(),
             kind: "tcp".to_owned(),
@@ -252,21 +264,22 @@ mod tests {
         };
         let of = Service { checks: vec![check("http"), check("9")], ..service("web", "http") };
         let (alloc, node) = (alloc(vec![of], Vec::new()), Node::default());
-        let ground = Ground { alloc: &alloc, node: &node, region: "global", inside: None };
-        let (found, _) = offers(ground);
+        let context =
+            RegistrationContext { alloc: &alloc, node: &node, region: "global", inside: None };
+        let (found, _) = resolve_services(context);
         assert_ne!(found[0].checks[0].id, found[0].checks[1].id);
     }
 
     #[test]
-    fn the_address_is_where_the_mode_says() {
+    fn address_mode_selects_the_address() {
         let at = |mode: &str, custom: &str, port: &str, bridged: bool| {
             let service = Service {
                 address_mode: mode.to_owned(),
                 address: custom.to_owned(),
                 ..service("s", port)
             };
-            let (found, problems) = offered(&alloc(vec![service], Vec::new()), bridged);
-            found.first().map_or_else(|| problems.concat(), |s| format!("{}:{}", s.address, s.port))
+            let (found, errors) = registrations(&alloc(vec![service], Vec::new()), bridged);
+            found.first().map_or_else(|| errors.concat(), |s| format!("{}:{}", s.address, s.port))
         };
         assert_eq!(at("auto", "", "http", true), "192.0.2.1:20080");
         assert_eq!(at("host", "", "http", false), "192.0.2.1:20080");
@@ -282,14 +295,21 @@ mod tests {
 
     #[test]
     fn a_groups_services_are_up_when_all_its_main_tasks_are() {
-        use Presence::{Away, Done, Runs};
-        let up = |owner: &str, tasks: &[(Role, Presence)]| {
+        use TaskAvailability::{Away, Done, Runs};
+        let up = |owner: &str, tasks: &[(LifecycleHook, TaskAvailability)]| {
             let tasks = tasks.iter().enumerate().map(|(n, task)| (n.to_string(), *task)).collect();
             is_up(owner, &tasks)
         };
-        assert!(up("", &[(Role::Main, Runs), (Role::Main, Done), (Role::PoststartSidecar, Away)]));
-        assert!(!up("", &[(Role::Main, Runs), (Role::Main, Away)]));
-        assert!(!up("", &[(Role::Main, Done)]));
-        assert!(up("1", &[(Role::Main, Away), (Role::Main, Runs)]));
+        assert!(up(
+            "",
+            &[
+                (LifecycleHook::Main, Runs),
+                (LifecycleHook::Main, Done),
+                (LifecycleHook::PoststartSidecar, Away)
+            ]
+        ));
+        assert!(!up("", &[(LifecycleHook::Main, Runs), (LifecycleHook::Main, Away)]));
+        assert!(!up("", &[(LifecycleHook::Main, Done)]));
+        assert!(up("1", &[(LifecycleHook::Main, Away), (LifecycleHook::Main, Runs)]));
     }
 }

@@ -8,56 +8,59 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
-use stead_model::{AllocCheck, Allocation, CheckStatus, Registration, Steady, Task};
+use stead_model::{AllocCheck, Allocation, CheckStatus, MonotonicTime, Registration, Task};
 use stead_sys::error;
 
-use super::check::{Planned, Question};
-use super::health::Gate;
-use super::lifecycle::Role;
-use super::registration::{self, Ground, Offer, Presence};
-use crate::checks::Trust;
+use super::check::{CheckKind, ResolvedCheck};
+use super::health::CheckHealth;
+use super::lifecycle::LifecycleHook;
+use super::registration::{self, RegistrationContext, ResolvedService, TaskAvailability};
+use crate::checks::RootStore;
 use crate::checks::probe::{self, Outcome};
 use crate::checks::state::{Action, Check, Event};
 use crate::context;
-use crate::task::handle::TaskLine;
+use crate::task::handle::TaskRunnerHandle;
 
 /// Maximum length of the script output recorded for a check.
-const KEPT: usize = 3 * 1024;
+const MAX_OUTPUT_BYTES: usize = 3 * 1024;
 
 /// Lifecycle hook and availability of each task, by name.
-pub(super) type Presences = BTreeMap<String, (Role, Presence)>;
+pub(super) type TaskAvailabilities = BTreeMap<String, (LifecycleHook, TaskAvailability)>;
 
 /// Reads the availability of each task from its runner.
-pub(super) fn presences(alloc: &Allocation, lines: &BTreeMap<String, TaskLine>) -> Presences {
+pub(super) fn availabilities(
+    alloc: &Allocation,
+    runners: &BTreeMap<String, TaskRunnerHandle>,
+) -> TaskAvailabilities {
     let tasks = alloc.group().into_iter().flat_map(|group| &group.tasks);
-    let presence = |task: &Task| {
-        let view = lines.get(&task.name)?.view.borrow();
-        let presence = if view.running {
-            Presence::Runs
-        } else if view.state.is_successful() {
-            Presence::Done
+    let availability = |task: &Task| {
+        let snapshot = runners.get(&task.name)?.snapshot.borrow();
+        let availability = if snapshot.running {
+            TaskAvailability::Runs
+        } else if snapshot.state.is_successful() {
+            TaskAvailability::Done
         } else {
-            Presence::Away
+            TaskAvailability::Away
         };
-        Some((task.name.clone(), (Role::of(task), presence)))
+        Some((task.name.clone(), (LifecycleHook::of(task), availability)))
     };
-    tasks.filter_map(presence).collect()
+    tasks.filter_map(availability).collect()
 }
 
 pub(super) struct Services {
-    trust: Trust,
+    roots: RootStore,
     /// Whether to register services as healthy regardless of their checks.
     lists_unhealthy: bool,
     /// Resolved services. `None` until the allocation has its network.
-    offers: Option<Vec<Offer>>,
+    resolved: Option<Vec<ResolvedService>>,
     checks: BTreeMap<String, Check>,
     /// Latest check results, for the API.
-    found: Arc<BTreeMap<String, AllocCheck>>,
-    questions: FuturesUnordered<BoxFuture<'static, Answer>>,
+    results: Arc<BTreeMap<String, AllocCheck>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, CheckResult>>,
 }
 
 /// Result of one probe or script.
-pub(super) struct Answer {
+pub(super) struct CheckResult {
     check: String,
     round: u64,
     outcome: Outcome,
@@ -65,28 +68,28 @@ pub(super) struct Answer {
 
 /// Actions that the checks request from the runner.
 #[derive(Debug, Default)]
-pub(super) struct Needs {
+pub(super) struct CheckActions {
     /// Time at which to poll the checks again.
-    pub wake: Option<Steady>,
+    pub wake: Option<MonotonicTime>,
     /// Name and reason for each task to restart. An empty name restarts all tasks.
     pub restarts: Vec<(String, String)>,
 }
 
-impl Needs {
-    fn wake_at(&mut self, time: Steady) {
-        context::sooner(&mut self.wake, time);
+impl CheckActions {
+    fn wake_at(&mut self, time: MonotonicTime) {
+        context::wake_by(&mut self.wake, time);
     }
 }
 
 impl Services {
-    pub(super) fn new(trust: Trust, lists_unhealthy: bool) -> Self {
+    pub(super) fn new(roots: RootStore, lists_unhealthy: bool) -> Self {
         Self {
-            trust,
+            roots,
             lists_unhealthy,
-            offers: None,
+            resolved: None,
             checks: BTreeMap::new(),
-            found: Arc::default(),
-            questions: FuturesUnordered::new(),
+            results: Arc::default(),
+            in_flight: FuturesUnordered::new(),
         }
     }
 
@@ -95,19 +98,25 @@ impl Services {
     ///
     /// `registered` holds the previous registrations. A service that was healthy, even under a
     /// previous agent, stays healthy until a check fails.
-    pub(super) fn offer(&mut self, ground: Ground<'_>, told: &[Registration]) -> Vec<String> {
-        let (offers, problems) = registration::offers(ground);
-        let planned = |offers: &[Offer]| -> BTreeMap<String, Planned> {
-            let all = offers.iter().flat_map(|offer| offer.checks.iter().cloned());
-            all.map(|planned| (planned.id.clone(), planned)).collect()
+    pub(super) fn resolve(
+        &mut self,
+        context: RegistrationContext<'_>,
+        registered: &[Registration],
+    ) -> Vec<String> {
+        let (resolved, errors) = registration::resolve_services(context);
+        let definition = |resolved: &[ResolvedService]| -> BTreeMap<String, ResolvedCheck> {
+            let all = resolved.iter().flat_map(|resolve| resolve.checks.iter().cloned());
+            all.map(|definition| (definition.id.clone(), definition)).collect()
         };
-        let before = planned(self.offers());
+        let before = definition(self.resolved());
         let mut checks = std::mem::take(&mut self.checks);
-        for offer in &offers {
-            let known = told.iter().find(|told| told.id == offer.registration.id);
-            let known = known.map(|t| t.status).filter(|status| *status == CheckStatus::Success);
-            for check in &offer.checks {
-                let new = || Check::new(check.terms.clone(), known);
+        for resolve in &resolved {
+            let inherited =
+                registered.iter().find(|registered| registered.id == resolve.registration.id);
+            let inherited =
+                inherited.map(|t| t.status).filter(|status| *status == CheckStatus::Success);
+            for check in &resolve.checks {
+                let new = || Check::new(check.terms.clone(), inherited);
                 let check_now = match checks.remove(&check.id) {
                     Some(same) if before.get(&check.id) == Some(check) => same,
                     Some(old) => new().in_place_of(&old),
@@ -116,82 +125,89 @@ impl Services {
                 self.checks.insert(check.id.clone(), check_now);
             }
         }
-        Arc::make_mut(&mut self.found).retain(|id, _| self.checks.contains_key(id));
-        self.offers = Some(offers);
-        problems
+        Arc::make_mut(&mut self.results).retain(|id, _| self.checks.contains_key(id));
+        self.resolved = Some(resolved);
+        errors
     }
 
-    fn offers(&self) -> &[Offer] {
-        self.offers.as_deref().unwrap_or_default()
+    fn resolved(&self) -> &[ResolvedService] {
+        self.resolved.as_deref().unwrap_or_default()
     }
 
     /// Starts, advances or stops each check, depending on whether its service's tasks are running.
-    pub(super) fn tend(
+    pub(super) fn poll_checks(
         &mut self,
-        tasks: &Presences,
-        lines: &BTreeMap<String, TaskLine>,
-        now: Steady,
-    ) -> Needs {
-        let mut needs = Needs::default();
-        for offer in self.offers.iter().flatten() {
-            let is_up = registration::is_up(&offer.registration.task, tasks);
+        tasks: &TaskAvailabilities,
+        runners: &BTreeMap<String, TaskRunnerHandle>,
+        now: MonotonicTime,
+    ) -> CheckActions {
+        let mut requests = CheckActions::default();
+        for resolve in self.resolved.iter().flatten() {
+            let is_up = registration::is_up(&resolve.registration.task, tasks);
             let events: &[Event] = if is_up { &[Event::Begin, Event::Tick] } else { &[Event::End] };
-            for planned in &offer.checks {
-                let Some(check) = self.checks.get_mut(&planned.id) else { continue };
+            for definition in &resolve.checks {
+                let Some(check) = self.checks.get_mut(&definition.id) else { continue };
                 for action in events.iter().flat_map(|event| check.step(*event, now)) {
                     match action {
                         Action::Ask { round } => {
-                            let asked = ask(planned.clone(), round, lines, self.trust.clone());
-                            self.questions.push(asked);
+                            let probing =
+                                run_check(definition.clone(), round, runners, self.roots.clone());
+                            self.in_flight.push(probing);
                         }
-                        Action::WakeAt(time) => needs.wake_at(time),
+                        Action::WakeAt(time) => requests.wake_at(time),
                         // Only a probe result produces this action.
                         Action::Restart => {}
                     }
                 }
             }
         }
-        needs
+        requests
     }
 
     /// Waits for the next check result. Cancel safe.
-    pub(super) async fn next(&mut self) -> Answer {
-        match self.questions.next().await {
-            Some(answer) => answer,
+    pub(super) async fn next(&mut self) -> CheckResult {
+        match self.in_flight.next().await {
+            Some(result) => result,
             None => std::future::pending().await,
         }
     }
 
     /// Applies a check result.
-    pub(super) fn judge(&mut self, answer: Answer, alloc: &str, now: Steady) -> Needs {
-        let mut needs = Needs::default();
-        let planned = self.offers.iter().flatten().find_map(|offer| {
-            let planned = offer.checks.iter().find(|planned| planned.id == answer.check)?;
-            Some((&offer.registration, planned))
+    pub(super) fn on_result(
+        &mut self,
+        result: CheckResult,
+        alloc: &str,
+        now: MonotonicTime,
+    ) -> CheckActions {
+        let mut requests = CheckActions::default();
+        let definition = self.resolved.iter().flatten().find_map(|resolve| {
+            let definition =
+                resolve.checks.iter().find(|definition| definition.id == result.check)?;
+            Some((&resolve.registration, definition))
         });
-        let Some((service, planned)) = planned else { return needs };
-        let Some(check) = self.checks.get_mut(&answer.check) else { return needs };
-        let Outcome { well, code, output } = answer.outcome;
-        let actions = check.step(Event::Went { round: answer.round, well }, now);
+        let Some((service, definition)) = definition else { return requests };
+        let Some(check) = self.checks.get_mut(&result.check) else { return requests };
+        let Outcome { well, code, output } = result.outcome;
+        let actions = check.step(Event::Went { round: result.round, well }, now);
         if actions.is_empty() {
-            return needs;
+            return requests;
         }
         for action in actions {
             match action {
-                Action::WakeAt(time) => needs.wake_at(time),
+                Action::WakeAt(time) => requests.wake_at(time),
                 Action::Restart => {
-                    let reason = format!("healthcheck: check \"{}\" unhealthy", planned.name);
-                    needs.restarts.push((planned.task.clone(), reason));
+                    let reason = format!("healthcheck: check \"{}\" unhealthy", definition.name);
+                    requests.restarts.push((definition.task.clone(), reason));
                 }
                 // Only `Begin` and `Tick` produce this action.
                 Action::Ask { .. } => {}
             }
         }
-        let found = AllocCheck {
-            id: planned.id.clone(),
-            check: planned.name.clone(),
+        let results = AllocCheck {
+            id: definition.id.clone(),
+            check: definition.name.clone(),
             group: alloc.to_owned(),
-            mode: if planned.is_readiness { "readiness" } else { "healthiness" }.to_owned(),
+            mode: if definition.is_readiness { "readiness" } else { "healthiness" }.to_owned(),
             output,
             service: service.name.clone(),
             task: service.task.clone(),
@@ -199,81 +215,91 @@ impl Services {
             status_code: code,
             timestamp: context::now().0 / 1_000_000_000,
         };
-        Arc::make_mut(&mut self.found).insert(answer.check, found);
-        needs
+        Arc::make_mut(&mut self.results).insert(result.check, results);
+        requests
     }
 
     /// Returns the registrations of the running tasks, each with the status of its checks. After an
     /// agent restart, the previous registrations apply until the services are resolved again.
-    pub(super) fn listed(&self, tasks: &Presences, told: &[Registration]) -> Vec<Registration> {
-        let Some(offers) = &self.offers else {
-            let is_up = |told: &&Registration| registration::is_up(&told.task, tasks);
-            return told.iter().filter(is_up).cloned().collect();
+    pub(super) fn registrations(
+        &self,
+        tasks: &TaskAvailabilities,
+        registered: &[Registration],
+    ) -> Vec<Registration> {
+        let Some(resolved) = &self.resolved else {
+            let is_up = |registered: &&Registration| registration::is_up(&registered.task, tasks);
+            return registered.iter().filter(is_up).cloned().collect();
         };
-        let is_up = |offer: &&Offer| registration::is_up(&offer.registration.task, tasks);
-        let listed = |offer: &Offer| {
+        let is_up =
+            |resolve: &&ResolvedService| registration::is_up(&resolve.registration.task, tasks);
+        let registrations = |resolve: &ResolvedService| {
             let is = |wanted: CheckStatus| {
                 if self.lists_unhealthy {
                     return false;
                 }
-                let mut checks = offer.checks.iter().filter_map(|c| self.checks.get(&c.id));
+                let mut checks = resolve.checks.iter().filter_map(|c| self.checks.get(&c.id));
                 checks.any(|check| check.status() == wanted)
             };
             let status = [CheckStatus::Failure, CheckStatus::Pending].into_iter().find(|s| is(*s));
             let status = status.unwrap_or(CheckStatus::Success);
-            Registration { status, ..offer.registration.clone() }
+            Registration { status, ..resolve.registration.clone() }
         };
-        offers.iter().filter(is_up).map(listed).collect()
+        resolved.iter().filter(is_up).map(registrations).collect()
     }
 
     /// Returns the checks that affect deployment health.
-    pub(super) fn gates(&self) -> Vec<Gate> {
-        let checks = self.offers().iter().flat_map(|offer| &offer.checks);
-        let gate = |planned: &Planned| Gate {
-            check: planned.name.clone(),
-            well_since: self.checks.get(&planned.id).and_then(Check::well_since),
+    pub(super) fn check_health(&self) -> Vec<CheckHealth> {
+        let checks = self.resolved().iter().flat_map(|resolve| &resolve.checks);
+        let health = |definition: &ResolvedCheck| CheckHealth {
+            check: definition.name.clone(),
+            well_since: self.checks.get(&definition.id).and_then(Check::well_since),
         };
-        checks.filter(|planned| !planned.is_readiness).map(gate).collect()
+        checks.filter(|definition| !definition.is_readiness).map(health).collect()
     }
 
     /// Returns the latest results, by check ID.
-    pub(super) fn found(&self) -> Arc<BTreeMap<String, AllocCheck>> {
-        Arc::clone(&self.found)
+    pub(super) fn results(&self) -> Arc<BTreeMap<String, AllocCheck>> {
+        Arc::clone(&self.results)
     }
 }
 
-fn ask(
-    planned: Planned,
+fn run_check(
+    definition: ResolvedCheck,
     round: u64,
-    lines: &BTreeMap<String, TaskLine>,
-    trust: Trust,
-) -> BoxFuture<'static, Answer> {
-    let handle = match &planned.question {
-        Question::Script { task, .. } => {
-            lines.get(task).and_then(|line| line.view.borrow().handle.clone())
+    runners: &BTreeMap<String, TaskRunnerHandle>,
+    roots: RootStore,
+) -> BoxFuture<'static, CheckResult> {
+    let handle = match &definition.question {
+        CheckKind::Script { task, .. } => {
+            runners.get(task).and_then(|runner| runner.snapshot.borrow().handle.clone())
         }
-        Question::Probe(_) | Question::Impossible(_) => None,
+        CheckKind::Probe(_) | CheckKind::Impossible(_) => None,
     };
     Box::pin(async move {
-        let outcome = match planned.question {
-            Question::Probe(probe) => probe::ask(&probe, planned.timeout, &trust).await,
-            Question::Impossible(reason) => Outcome::bad(reason),
-            Question::Script { task, command } => match handle {
+        let outcome = match definition.question {
+            CheckKind::Probe(probe) => probe::run(&probe, definition.timeout, &roots).await,
+            CheckKind::Impossible(reason) => Outcome::bad(reason),
+            CheckKind::Script { task, command } => match handle {
                 Some(handle) => {
-                    let ran = tokio::time::timeout(planned.timeout, run(&handle, command)).await;
+                    let ran =
+                        tokio::time::timeout(definition.timeout, run_script(&handle, command))
+                            .await;
                     ran.unwrap_or_else(|_| {
-                        Outcome::bad(format!("timed out after {} ms", planned.timeout.as_millis()))
+                        Outcome::bad(format!(
+                            "timed out after {} ms",
+                            definition.timeout.as_millis()
+                        ))
                     })
                 }
                 None => Outcome::bad(format!("task {task} is not running")),
             },
         };
-        Answer { check: planned.id, round, outcome }
+        CheckResult { check: definition.id, round, outcome }
     })
 }
 
 /// Runs a script check in its task. Dropping the future kills the script.
-async fn run(handle: &TaskHandle, command: Vec<String>) -> Outcome {
+async fn run_script(handle: &TaskHandle, command: Vec<String>) -> Outcome {
     let request = ExecRequest { command, ..ExecRequest::default() };
     let mut session = match handle.exec(&request).await {
         Ok(session) => session,
@@ -285,8 +311,8 @@ async fn run(handle: &TaskHandle, command: Vec<String>) -> Outcome {
     loop {
         match session.output.next().await {
             Some(ExecEvent::Stdout(bytes) | ExecEvent::Stderr(bytes)) => {
-                let room = KEPT.saturating_sub(output.len()).min(bytes.len());
-                output.extend_from_slice(&bytes[..room]);
+                let len = MAX_OUTPUT_BYTES.saturating_sub(output.len()).min(bytes.len());
+                output.extend_from_slice(&bytes[..len]);
             }
             Some(ExecEvent::Exited(code)) => {
                 let output = String::from_utf8_lossy(&output).into_owned();

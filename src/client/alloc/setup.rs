@@ -13,22 +13,22 @@ use stead_sys::{error, remove_tree};
 
 use super::dir::{AllocDir, DirError};
 use super::network;
-use crate::context::Site;
+use crate::context::ClientContext;
 use crate::journal::{AllocRow, Entry};
 use crate::task::env::identity;
-use crate::task::interpolate::Names;
-use crate::task::prepare::Attached;
+use crate::task::interpolate::Interpolator;
+use crate::task::prepare::TaskSandbox;
 
 /// Creates the directory and the network concurrently, and journals them before they are used.
 /// Skips the journal write if a previous agent recorded the same. After a failure, [`tear_down`]
 /// removes the partial result.
-pub(super) async fn attach(
-    site: Arc<Site>,
+pub(super) async fn set_up_alloc(
+    client: Arc<ClientContext>,
     mut row: AllocRow,
     dir: AllocDir,
     is_journaled: bool,
-) -> Result<(Attached, AllocRow), String> {
-    let known = is_journaled.then(|| row.network.clone());
+) -> Result<(TaskSandbox, AllocRow), String> {
+    let journaled = is_journaled.then(|| row.network.clone());
     let Some(group) = row.alloc.group().cloned() else {
         return Err(format!(
             "alloc {}: task group {} is not in its job",
@@ -36,36 +36,38 @@ pub(super) async fn attach(
         ));
     };
     let has_root = group.tasks.iter().any(|task| {
-        let driver = site.drivers.get(&task.driver);
+        let driver = client.drivers.get(&task.driver);
         driver.is_ok_and(|driver| driver.isolation() != Isolation::None)
     });
     if has_root {
-        site.drivers.expect_starts();
+        client.drivers.expect_starts();
     }
-    let (built, status) = tokio::join!(build(&site, dir, group, &row), set_up(&site, &row));
+    let (built, status) =
+        tokio::join!(create_dirs(&client, dir, group, &row), set_up_network(&client, &row));
     built?;
-    let mut attached = Attached { is_made: true, ..Attached::default() };
+    let mut sandbox = TaskSandbox { is_made: true, ..TaskSandbox::default() };
     if let Some(status) = status? {
         let plan = serde_json::to_value(&status.plan);
         if !is_bare(&status.plan) {
             row.network = Some(plan.map_err(|error| format!("alloc {}: {error}", row.alloc.id))?);
         }
-        attached.status = network::told(&row.alloc, &status);
-        attached.hostname = (status.netns.is_some()).then(|| status.plan.hostname.clone());
-        attached.is_new_network = status.is_new && status.netns.is_some();
-        attached.netns = status.netns;
-        let searches = site.resolver.as_ref().map(|r| r.admit(&row.alloc, status.address));
+        sandbox.status = network::reported_status(&row.alloc, &status);
+        sandbox.hostname = (status.netns.is_some()).then(|| status.plan.hostname.clone());
+        sandbox.is_new_network = status.is_new && status.netns.is_some();
+        sandbox.netns = status.netns;
+        let searches =
+            client.resolver.as_ref().map(|r| r.register_alloc(&row.alloc, status.address));
         if has_root {
             let searches = searches.into_iter().flatten().collect();
-            attached.etc = etc(&site, row.alloc.id.as_str(), &status.plan, searches).await?;
+            sandbox.etc = etc(&client, row.alloc.id.as_str(), &status.plan, searches).await?;
         }
     }
     // Until this row is written, the next agent would treat the directory and network as leftovers.
-    if known.as_ref() != Some(&row.network) {
-        let written = site.journal.commit(vec![Entry::Alloc(&row)]).await;
+    if journaled.as_ref() != Some(&row.network) {
+        let written = client.journal.commit(vec![Entry::Alloc(&row)]).await;
         written.map_err(|error| error::chain(&error))?;
     }
-    Ok((attached, row))
+    Ok((sandbox, row))
 }
 
 /// Returns the decoded dispatch payload.
@@ -75,35 +77,46 @@ fn payload(row: &AllocRow) -> Vec<u8> {
     base64::engine::general_purpose::STANDARD.decode(text.unwrap_or_default()).unwrap_or_default()
 }
 
-async fn build(site: &Site, dir: AllocDir, group: TaskGroup, row: &AllocRow) -> Result<(), String> {
-    let (private, payload) = (site.private_dir(&row.alloc.id), payload(row));
-    let make = move || {
+async fn create_dirs(
+    client: &ClientContext,
+    dir: AllocDir,
+    group: TaskGroup,
+    row: &AllocRow,
+) -> Result<(), String> {
+    let (private, payload) = (client.private_dir(&row.alloc.id), payload(row));
+    let create = move || {
         dir.build(&group)?;
         private.build_private(&group)?;
         for task in group.tasks.iter().filter(|_| !payload.is_empty()) {
-            if let Some(wanted) = &task.dispatch_payload {
-                dir.put_local(&task.name, Path::new(&wanted.file), &payload)?;
+            if let Some(dispatch) = &task.dispatch_payload {
+                dir.put_local(&task.name, Path::new(&dispatch.file), &payload)?;
             }
         }
         Ok(())
     };
-    blocking(move || make().map_err(|error: DirError| error::chain(&error))).await
+    blocking(move || create().map_err(|error: DirError| error::chain(&error))).await
 }
 
 /// Sets up the network. After an agent restart, this returns the existing one.
-async fn set_up(site: &Site, row: &AllocRow) -> Result<Option<NetworkStatus>, String> {
-    let node = Arc::clone(&site.node.borrow());
-    let region = &site.settings.region;
+async fn set_up_network(
+    client: &ClientContext,
+    row: &AllocRow,
+) -> Result<Option<NetworkStatus>, String> {
+    let node = Arc::clone(&client.node.borrow());
+    let region = &client.settings.region;
     let job = row.alloc.job.as_ref();
     let env = job.map(|job| identity(&row.alloc, job, &node, region)).unwrap_or_default();
-    let names = Names { node: &node, region, env: &env };
-    let request = network::request(&row.alloc, &names).map_err(|error| error::chain(&error))?;
-    if let Some(status) = network::bare(&request) {
+    let interpolator = Interpolator { node: &node, region, env: &env };
+    let request =
+        network::request(&row.alloc, &interpolator).map_err(|error| error::chain(&error))?;
+    if let Some(status) = network::without_setup(&request) {
         return Ok(Some(status));
     }
-    let room = site.networks.get().await.map_err(|error| error::chain(&error))?;
-    match room {
-        Some(room) => room.setup(&request).await.map(Some).map_err(|error| error::chain(&error)),
+    let subsystem = client.networks.get().await.map_err(|error| error::chain(&error))?;
+    match subsystem {
+        Some(subsystem) => {
+            subsystem.setup(&request).await.map(Some).map_err(|error| error::chain(&error))
+        }
         None if request.mode == Mode::Host || network::is_bridged(&row.alloc) => Ok(None),
         None => Err("network: this agent cannot create networks; hint: run it as root".to_owned()),
     }
@@ -116,14 +129,15 @@ fn is_bare(plan: &NetworkPlan) -> bool {
 
 /// Writes the `/etc` files for tasks with their own root filesystem.
 async fn etc(
-    site: &Site,
+    client: &ClientContext,
     alloc: &str,
     plan: &NetworkPlan,
     searches: Vec<String>,
 ) -> Result<EtcFiles, String> {
-    let (dir, plan) = (etc_dir(site, alloc), plan.clone());
-    let failed =
-        |path: &Path, error: &std::io::Error| format!("failed to write `{}`: {error}", path.display());
+    let (dir, plan) = (etc_dir(client, alloc), plan.clone());
+    let failed = |path: &Path, error: &std::io::Error| {
+        format!("failed to write `{}`: {error}", path.display())
+    };
     blocking(move || {
         let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
         let resolvers = etc_files::HOST_RESOLV_CONFS.map(|path| read(Path::new(path)));
@@ -151,21 +165,25 @@ async fn etc(
     .await
 }
 
-fn etc_dir(site: &Site, alloc: &str) -> PathBuf {
-    site.settings.state_dir.join("etc").join(alloc)
+fn etc_dir(client: &ClientContext, alloc: &str) -> PathBuf {
+    client.settings.state_dir.join("etc").join(alloc)
 }
 
 /// Removes the network and the secrets, but keeps the other files. Continues after a failure and
 /// returns all errors. Idempotent.
-pub(super) async fn detach(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec<String> {
+pub(super) async fn tear_down(
+    client: Arc<ClientContext>,
+    row: AllocRow,
+    dir: AllocDir,
+) -> Vec<String> {
     let network = async {
-        match site.networks.opened().await {
-            Some(room) => room.teardown(row.alloc.id.as_str()).await,
+        match client.networks.opened().await {
+            Some(subsystem) => subsystem.teardown(row.alloc.id.as_str()).await,
             None => Ok(()),
         }
     };
     let group = row.alloc.group().cloned().unwrap_or_default();
-    let private = site.private_dir(&row.alloc.id);
+    let private = client.private_dir(&row.alloc.id);
     let unmounted = blocking(move || {
         let failures = dir.take_secrets(&group).into_iter().chain(private.remove().err());
         Ok(failures.map(|error| error::chain(&error)).collect::<Vec<_>>())
@@ -177,21 +195,27 @@ pub(super) async fn detach(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec
 }
 
 /// Like [`tear_down`], and also removes all files. Idempotent.
-pub(super) async fn remove(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec<String> {
+pub(super) async fn remove(
+    client: Arc<ClientContext>,
+    row: AllocRow,
+    dir: AllocDir,
+) -> Vec<String> {
     let id = row.alloc.id.clone();
-    let records = site.settings.state_dir.join("tasks").join(id.as_str());
-    let etc = etc_dir(&site, id.as_str());
+    let records = client.settings.state_dir.join("tasks").join(id.as_str());
+    let etc = etc_dir(&client, id.as_str());
     if row.alloc.job.is_none() {
         // The task list is lost, so no task runner will stop the processes.
-        site.drivers.end_unknown(&site.settings.cgroup_parent, id.as_str()).await;
+        client.drivers.end_unknown(&client.settings.cgroup_parent, id.as_str()).await;
     }
-    let mut failures = detach(site, row, dir.clone()).await;
+    let mut failures = tear_down(client, row, dir.clone()).await;
     let removed = blocking(move || {
         let mut failures: Vec<String> =
             dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
         for dir in [records, etc] {
             let failed = remove_tree::remove(&dir).err();
-            failures.extend(failed.map(|error| format!("failed to remove `{}`: {error}", dir.display())));
+            failures.extend(
+                failed.map(|error| format!("failed to remove `{}`: {error}", dir.display())),
+            );
         }
         Ok(failures)
     });

@@ -24,7 +24,10 @@ pub fn derive(tasks: &BTreeMap<String, TaskState>) -> (ClientStatus, &'static st
 
 /// Returns the status to report to the servers. A terminal status is withheld until the shared
 /// resources are released.
-pub fn told(tasks: &BTreeMap<String, TaskState>, row: &AllocRow) -> (ClientStatus, &'static str) {
+pub fn reported(
+    tasks: &BTreeMap<String, TaskState>,
+    row: &AllocRow,
+) -> (ClientStatus, &'static str) {
     let (status, text) = derive(tasks);
     if status.is_terminal() && !row.ended {
         let began = tasks.values().any(|state| !state.started_at.is_never());
@@ -48,7 +51,7 @@ pub fn told(tasks: &BTreeMap<String, TaskState>, row: &AllocRow) -> (ClientStatu
 }
 
 /// Returns the group's `stop_on_client_after`, if set.
-pub fn alone_for_at_most(alloc: &Allocation) -> Option<Nanos> {
+pub fn stop_on_client_after(alloc: &Allocation) -> Option<Nanos> {
     alloc.group()?.disconnect.as_ref()?.stop_on_client_after
 }
 

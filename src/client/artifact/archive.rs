@@ -12,18 +12,18 @@ use stead_image::tar::{Entries, Entry, Kind, TarError};
 use stead_model::glob;
 use zip::ZipArchive;
 
-use super::confined_dir::Tree;
+use super::confined_dir::ConfinedDir;
 use super::format::Format;
 
 /// Memory limit for the dictionary of an xz archive, in KiB. Sufficient for `xz -9`.
-const XZ_MEMORY: u32 = 128 << 10;
+const XZ_MEMORY_LIMIT_KIB: u32 = 128 << 10;
 
 /// `PATH_MAX`, the longest possible symlink target.
-const LONGEST_LINK: u64 = 4096;
+const MAX_LINK_TARGET_BYTES: u64 = 4096;
 
 /// Selects the entries to extract.
 #[derive(Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ExtractOptions<'a> {
     /// Path components of the subdirectory to extract. Each may contain `*` wildcards.
     pub part: &'a [String],
     /// If set, the archive must contain exactly one file, which gets this name.
@@ -38,7 +38,7 @@ pub(super) struct Budget {
     /// Maximum number of files and directories.
     pub entries: u64,
     /// Set when the caller cancels the extraction.
-    pub given_up: Arc<AtomicBool>,
+    pub cancelled: Arc<AtomicBool>,
 }
 
 /// Failure to unpack an archive.
@@ -69,7 +69,9 @@ pub enum ArchiveError {
     #[error("no archive entry matches `{0}`")]
     Nothing(String),
     /// The archive has several files where one was expected.
-    #[error("mode `file` expects one file, but the archive has several; hint: use mode `any` or `dir`")]
+    #[error(
+        "mode `file` expects one file, but the archive has several; hint: use mode `any` or `dir`"
+    )]
     Several,
     /// The archive exceeds the file count limit.
     #[error(
@@ -80,19 +82,19 @@ pub enum ArchiveError {
 }
 
 /// Reader that fails once the byte budget is exhausted or the extraction is cancelled.
-pub(super) struct Limited<'a, R> {
+pub(super) struct BudgetReader<'a, R> {
     pub data: R,
     pub budget: &'a mut Budget,
 }
 
-impl<R: Read> Read for Limited<'_, R> {
+impl<R: Read> Read for BudgetReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.budget.given_up.load(Ordering::Relaxed) {
+        if self.budget.cancelled.load(Ordering::Relaxed) {
             return Err(io::Error::other("extraction was cancelled"));
         }
         let read = self.data.read(buffer)?;
-        let left = self.budget.bytes.checked_sub(u64::try_from(read).unwrap_or(u64::MAX));
-        self.budget.bytes = left.ok_or_else(|| {
+        let remaining = self.budget.bytes.checked_sub(u64::try_from(read).unwrap_or(u64::MAX));
+        self.budget.bytes = remaining.ok_or_else(|| {
             io::Error::other(
                 "unpacked size exceeds the free disk space or client { artifact { \
                  decompression_size_limit } }",
@@ -103,39 +105,39 @@ impl<R: Read> Read for Limited<'_, R> {
 }
 
 /// Maps archive entries to destination paths and counts them.
-struct Placing<'a> {
-    wanted: &'a Wanted<'a>,
-    left: u64,
-    placed: u64,
+struct Extractor<'a> {
+    options: &'a ExtractOptions<'a>,
+    remaining: u64,
+    extracted: u64,
 }
 
-impl Placing<'_> {
+impl Extractor<'_> {
     /// Returns the destination of an entry, or `None` to skip it.
-    fn place(&mut self, path: &[u8], is_file: bool) -> Result<Option<PathBuf>, ArchiveError> {
-        self.left = self.left.checked_sub(1).ok_or(ArchiveError::Entries)?;
-        let Some(place) = self.within(path)? else { return Ok(None) };
-        let place = match self.wanted.only {
+    fn destination(&mut self, path: &[u8], is_file: bool) -> Result<Option<PathBuf>, ArchiveError> {
+        self.remaining = self.remaining.checked_sub(1).ok_or(ArchiveError::Entries)?;
+        let Some(destination) = self.relative_path(path)? else { return Ok(None) };
+        let destination = match self.options.only {
             Some(_) if !is_file => return Ok(None),
-            Some(_) if self.placed > 0 => return Err(ArchiveError::Several),
+            Some(_) if self.extracted > 0 => return Err(ArchiveError::Several),
             Some(only) => only.into(),
-            None => place,
+            None => destination,
         };
-        self.placed += 1;
-        Ok(Some(place).filter(|place| !place.as_os_str().is_empty()))
+        self.extracted += 1;
+        Ok(Some(destination).filter(|destination| !destination.as_os_str().is_empty()))
     }
 
     /// Returns the path relative to the selected subdirectory, or `None` if it lies outside.
-    fn within(&self, path: &[u8]) -> Result<Option<PathBuf>, ArchiveError> {
+    fn relative_path(&self, path: &[u8]) -> Result<Option<PathBuf>, ArchiveError> {
         let names: Vec<&[u8]> =
             path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")).collect();
         if names.contains(&b"..".as_slice()) || path.contains(&0) {
-            return Err(ArchiveError::Escape(text(path)));
+            return Err(ArchiveError::Escape(printable(path)));
         }
-        let part = self.wanted.part;
-        let fits = |(pattern, name): (&String, &&[u8])| {
-            std::str::from_utf8(name).is_ok_and(|name| glob::fits(pattern, name))
+        let part = self.options.part;
+        let component_matches = |(pattern, name): (&String, &&[u8])| {
+            std::str::from_utf8(name).is_ok_and(|name| glob::matches(pattern, name))
         };
-        if names.len() < part.len() || !part.iter().zip(&names).all(fits) {
+        if names.len() < part.len() || !part.iter().zip(&names).all(component_matches) {
             return Ok(None);
         }
         // If the selection names a file, the file keeps its name.
@@ -145,7 +147,7 @@ impl Placing<'_> {
     }
 }
 
-fn text(path: &[u8]) -> String {
+fn printable(path: &[u8]) -> String {
     String::from_utf8_lossy(path).chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
@@ -153,36 +155,43 @@ fn text(path: &[u8]) -> String {
 pub(super) fn unpack(
     mut file: File,
     format: Format,
-    wanted: &Wanted<'_>,
+    options: &ExtractOptions<'_>,
     budget: &mut Budget,
-    tree: &Tree,
+    dir: &ConfinedDir,
 ) -> Result<(), ArchiveError> {
     file.rewind().map_err(ArchiveError::Read)?;
-    let mut placing = Placing { wanted, left: budget.entries, placed: 0 };
+    let mut extractor = Extractor { options, remaining: budget.entries, extracted: 0 };
     match format {
-        Format::Tar => untar(Limited { data: plain(file)?, budget }, &mut placing, tree)?,
-        Format::Zip => unzip(file, budget, &mut placing, tree)?,
+        Format::Tar => {
+            untar(BudgetReader { data: decompress(file)?, budget }, &mut extractor, dir)?;
+        }
+        Format::Zip => unzip(file, budget, &mut extractor, dir)?,
         Format::File => {
-            let data = Limited { data: plain(file)?, budget };
-            return write(tree, Path::new(wanted.only.unwrap_or_default()), 0o755, data)
+            let data = BudgetReader { data: decompress(file)?, budget };
+            return write(dir, Path::new(options.only.unwrap_or_default()), 0o755, data)
                 .map_err(ArchiveError::Read);
         }
     }
-    if placing.placed == 0 && !wanted.part.is_empty() {
-        return Err(ArchiveError::Nothing(wanted.part.join("/")));
+    if extractor.extracted == 0 && !options.part.is_empty() {
+        return Err(ArchiveError::Nothing(options.part.join("/")));
     }
     Ok(())
 }
 
 /// Creates a file with the given mode and contents.
-pub(super) fn write(tree: &Tree, path: &Path, mode: u32, mut data: impl Read) -> io::Result<()> {
-    let mut file = tree.create(path)?;
+pub(super) fn write(
+    dir: &ConfinedDir,
+    path: &Path,
+    mode: u32,
+    mut data: impl Read,
+) -> io::Result<()> {
+    let mut file = dir.create(path)?;
     io::copy(&mut data, &mut file)?;
-    tree.finish(&file, mode)
+    dir.finish(&file, mode)
 }
 
 /// Returns a decompressing reader. The compression is detected from the magic bytes.
-fn plain(file: File) -> Result<Box<dyn Read>, ArchiveError> {
+fn decompress(file: File) -> Result<Box<dyn Read>, ArchiveError> {
     let mut reader = BufReader::with_capacity(256 << 10, file);
     let start = reader.fill_buf().map_err(ArchiveError::Read)?;
     Ok(match start {
@@ -192,76 +201,90 @@ fn plain(file: File) -> Result<Box<dyn Read>, ArchiveError> {
         }
         [b'B', b'Z', b'h', ..] => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),
         [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
-            Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, XZ_MEMORY))
+            Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, XZ_MEMORY_LIMIT_KIB))
         }
         _ => Box::new(reader),
     })
 }
 
-fn untar(data: impl Read, placing: &mut Placing<'_>, tree: &Tree) -> Result<(), ArchiveError> {
+fn untar(
+    data: impl Read,
+    extractor: &mut Extractor<'_>,
+    dir: &ConfinedDir,
+) -> Result<(), ArchiveError> {
     let mut entries = Entries::new(data);
     while let Some(entry) = entries.next()? {
-        let Some(place) = placing.place(&entry.path, entry.kind == Kind::File)? else { continue };
+        let Some(destination) = extractor.destination(&entry.path, entry.kind == Kind::File)?
+        else {
+            continue;
+        };
         let written = match entry.kind {
-            Kind::File => write_entry(tree, &place, &entry, &mut entries),
-            Kind::Directory => tree.directory(&place, entry.mode),
-            Kind::Symlink => tree.symlink(&place, OsStr::from_bytes(&entry.link)),
-            Kind::HardLink => match placing.within(&entry.link)? {
-                Some(target) => tree.hard_link(&place, &target),
-                None => Err(io::Error::other("hard link target is outside the selected subdirectory")),
+            Kind::File => write_entry(dir, &destination, &entry, &mut entries),
+            Kind::Directory => dir.directory(&destination, entry.mode),
+            Kind::Symlink => dir.symlink(&destination, OsStr::from_bytes(&entry.link)),
+            Kind::HardLink => match extractor.relative_path(&entry.link)? {
+                Some(target) => dir.hard_link(&destination, &target),
+                None => {
+                    Err(io::Error::other("hard link target is outside the selected subdirectory"))
+                }
             },
             Kind::Char { .. } | Kind::Block { .. } | Kind::Fifo => {
-                return Err(ArchiveError::Device(text(&entry.path)));
+                return Err(ArchiveError::Device(printable(&entry.path)));
             }
         };
-        written.map_err(|source| ArchiveError::Entry { path: text(&entry.path), source })?;
+        written.map_err(|source| ArchiveError::Entry { path: printable(&entry.path), source })?;
     }
     Ok(())
 }
 
-fn write_entry(tree: &Tree, place: &Path, entry: &Entry, data: &mut impl Read) -> io::Result<()> {
-    let Some(map) = &entry.map else { return write(tree, place, entry.mode, data) };
-    let mut file = tree.create(place)?;
+fn write_entry(
+    dir: &ConfinedDir,
+    destination: &Path,
+    entry: &Entry,
+    data: &mut impl Read,
+) -> io::Result<()> {
+    let Some(map) = &entry.map else { return write(dir, destination, entry.mode, data) };
+    let mut file = dir.create(destination)?;
     for extent in map {
         file.seek(SeekFrom::Start(extent.offset))?;
         io::copy(&mut data.take(extent.length), &mut file)?;
     }
     // Holes in a sparse file use no disk space, so they do not count against the budget.
     file.set_len(entry.size)?;
-    tree.finish(&file, entry.mode)
+    dir.finish(&file, entry.mode)
 }
 
 fn unzip(
     mut file: File,
     budget: &mut Budget,
-    placing: &mut Placing<'_>,
-    tree: &Tree,
+    extractor: &mut Extractor<'_>,
+    dir: &ConfinedDir,
 ) -> Result<(), ArchiveError> {
     // The `zip` crate loads the whole central directory into memory, so check its size first.
-    if zip_entries(&mut file).map_err(ArchiveError::Read)? > placing.left {
+    if max_zip_entries(&mut file).map_err(ArchiveError::Read)? > extractor.remaining {
         return Err(ArchiveError::Entries);
     }
-    let broken = |error: zip::result::ZipError| ArchiveError::Read(error.into());
-    let mut archive = ZipArchive::new(BufReader::new(file)).map_err(broken)?;
+    let read_error = |error: zip::result::ZipError| ArchiveError::Read(error.into());
+    let mut archive = ZipArchive::new(BufReader::new(file)).map_err(read_error)?;
     for at in 0..archive.len() {
-        let mut entry = archive.by_index(at).map_err(broken)?;
+        let mut entry = archive.by_index(at).map_err(read_error)?;
         let path = entry.name_raw().to_vec();
         let is_file = !entry.is_dir() && !entry.is_symlink();
-        let Some(place) = placing.place(&path, is_file)? else { continue };
+        let Some(destination) = extractor.destination(&path, is_file)? else { continue };
         // Archives created on systems without Unix modes have none.
         let mode = entry.unix_mode().filter(|mode| mode & 0o777 != 0);
         let written = if entry.is_dir() {
-            tree.directory(&place, mode.unwrap_or(0o755))
+            dir.directory(&destination, mode.unwrap_or(0o755))
         } else if entry.is_symlink() {
             let mut target = Vec::new();
-            let read = entry.by_ref().take(LONGEST_LINK).read_to_end(&mut target);
-            read.and_then(|_| tree.symlink(&place, &OsString::from_vec(target)))
+            let read = entry.by_ref().take(MAX_LINK_TARGET_BYTES).read_to_end(&mut target);
+            read.and_then(|_| dir.symlink(&destination, &OsString::from_vec(target)))
         } else {
             // The size that the entry declares is untrusted.
-            let data = Limited { data: &mut entry, budget: &mut *budget };
-            write(tree, &place, mode.unwrap_or(0o644), data)
+            let data = BudgetReader { data: &mut entry, budget: &mut *budget };
+            write(dir, &destination, mode.unwrap_or(0o644), data)
         };
-        written.map_err(|source| ArchiveError::Entry { path: text(&path), source })?;
+        written.map_err(|source| ArchiveError::Entry { path: printable(&path), source })?;
     }
     Ok(())
 }
@@ -269,15 +292,15 @@ fn unzip(
 /// Returns an upper bound on the number of entries in a zip archive. It is derived from the size of
 /// the central directory, read from the end record or its Zip64 variant (APPNOTE.TXT, 4.3.14 to
 /// 4.3.16).
-fn zip_entries(file: &mut File) -> io::Result<u64> {
+fn max_zip_entries(file: &mut File) -> io::Result<u64> {
     /// Minimum size of a central directory header.
-    const HEADER: u64 = 46;
+    const MIN_HEADER_BYTES: u64 = 46;
     /// Size of the end record with the longest possible comment.
-    const END: u64 = 22 + 0xffff;
+    const MAX_END_RECORD_BYTES: u64 = 22 + 0xffff;
     let length = file.seek(SeekFrom::End(0))?;
-    file.seek(SeekFrom::Start(length.saturating_sub(END)))?;
+    file.seek(SeekFrom::Start(length.saturating_sub(MAX_END_RECORD_BYTES)))?;
     let mut end = Vec::new();
-    file.by_ref().take(END).read_to_end(&mut end)?;
+    file.by_ref().take(MAX_END_RECORD_BYTES).read_to_end(&mut end)?;
     let Some(at) = end.windows(22).rposition(|record| record.starts_with(b"PK\x05\x06")) else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "not a zip archive"));
     };
@@ -293,5 +316,5 @@ fn zip_entries(file: &mut File) -> io::Result<u64> {
         file.read_exact(&mut record)?;
         size = number(&record[40..48]);
     }
-    Ok(size.min(length) / HEADER)
+    Ok(size.min(length) / MIN_HEADER_BYTES)
 }

@@ -13,23 +13,23 @@ use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, open, openat};
 use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
-use stead_sys::fs::{Owner, explained, open_beneath};
+use stead_sys::fs::{Owner, explain_escape, open_beneath};
 
 /// Open directory that confines all writes.
 #[derive(Debug)]
-pub(super) struct Tree {
+pub(super) struct ConfinedDir {
     root: OwnedFd,
     owner: Option<Owner>,
 }
 
-const DIRECTORY: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
+const DIRECTORY_FLAGS: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
 
-impl Tree {
+impl ConfinedDir {
     /// Opens `path` beneath `base`, creating it if necessary.
     pub(super) fn open(base: &Path, path: &Path, owner: Option<Owner>) -> io::Result<Self> {
-        let base = Self { root: open(base, DIRECTORY, Mode::empty())?, owner };
-        let root = base.reach(path)?;
-        own(&root, owner)?;
+        let base = Self { root: open(base, DIRECTORY_FLAGS, Mode::empty())?, owner };
+        let root = base.open_dir_all(path)?;
+        set_owner(&root, owner)?;
         Ok(Self { root, owner })
     }
 
@@ -37,7 +37,8 @@ impl Tree {
     pub(super) fn directory(&self, path: &Path, mode: u32) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         // The owner needs full access to populate it.
-        self.make(&parent, name, Mode::from_bits_truncate(mode & 0o777) | Mode::S_IRWXU).map(drop)
+        self.create_entry(&parent, name, Mode::from_bits_truncate(mode & 0o777) | Mode::S_IRWXU)
+            .map(drop)
     }
 
     /// Creates a file, replacing any existing one. Call [`Self::finish`] after writing it.
@@ -45,13 +46,13 @@ impl Tree {
         let (parent, name) = self.parent(path)?;
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW;
         let private = Mode::S_IRUSR | Mode::S_IWUSR;
-        let make = || openat(&parent, name, flags | OFlag::O_CLOEXEC, private);
-        replacing(&parent, name, make).map(File::from)
+        let create_entry = || openat(&parent, name, flags | OFlag::O_CLOEXEC, private);
+        replacing(&parent, name, create_entry).map(File::from)
     }
 
     /// Sets the owner and mode of a written file.
     pub(super) fn finish(&self, file: &File, mode: u32) -> io::Result<()> {
-        own(file, self.owner)?;
+        set_owner(file, self.owner)?;
         Ok(fchmod(file, Mode::from_bits_truncate(mode & 0o777))?)
     }
 
@@ -74,47 +75,47 @@ impl Tree {
     /// Opens or creates the parent directory of `path`, and returns it with the file name.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
         let name = path.file_name().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-        Ok((self.reach(path.parent().unwrap_or_else(|| Path::new("")))?, name))
+        Ok((self.open_dir_all(path.parent().unwrap_or_else(|| Path::new("")))?, name))
     }
 
     /// Opens the directory `path`, creating missing components.
-    fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
+    fn open_dir_all(&self, path: &Path) -> io::Result<OwnedFd> {
         // Make the path relative and non-empty.
         let path = Path::new(".").join(path.strip_prefix("/").unwrap_or(path));
-        match open_beneath(&self.root, &path, DIRECTORY, Mode::empty()) {
+        match open_beneath(&self.root, &path, DIRECTORY_FLAGS, Mode::empty()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            opened => return opened.map_err(explained),
+            opened => return opened.map_err(explain_escape),
         }
         let (mut here, mut so_far) = (self.root.try_clone()?, PathBuf::new());
         for part in path.components() {
             so_far.push(part);
-            here = match open_beneath(&self.root, &so_far, DIRECTORY, Mode::empty()) {
+            here = match open_beneath(&self.root, &so_far, DIRECTORY_FLAGS, Mode::empty()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    self.make(&here, part.as_os_str(), Mode::from_bits_truncate(0o755))?
+                    self.create_entry(&here, part.as_os_str(), Mode::from_bits_truncate(0o755))?
                 }
-                opened => opened.map_err(explained)?,
+                opened => opened.map_err(explain_escape)?,
             };
         }
         Ok(here)
     }
 
     /// Opens a subdirectory, creating it if necessary.
-    fn make(&self, parent: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
+    fn create_entry(&self, parent: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
         let is_new = match mkdirat(parent, name, Mode::S_IRWXU) {
             Err(Errno::EEXIST) => false,
-            made => made.map(|()| true)?,
+            created => created.map(|()| true)?,
         };
-        let made = openat(parent, name, DIRECTORY | OFlag::O_NOFOLLOW, Mode::empty())?;
+        let created = openat(parent, name, DIRECTORY_FLAGS | OFlag::O_NOFOLLOW, Mode::empty())?;
         if is_new {
-            own(&made, self.owner)?;
+            set_owner(&created, self.owner)?;
             // Set the mode explicitly to bypass the agent's umask.
-            fchmod(&made, mode)?;
+            fchmod(&created, mode)?;
         }
-        Ok(made)
+        Ok(created)
     }
 }
 
-fn own(file: impl AsFd, owner: Option<Owner>) -> io::Result<()> {
+fn set_owner(file: impl AsFd, owner: Option<Owner>) -> io::Result<()> {
     let Some((uid, gid)) = owner else { return Ok(()) };
     Ok(fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?)
 }
@@ -123,14 +124,14 @@ fn own(file: impl AsFd, owner: Option<Owner>) -> io::Result<()> {
 fn replacing<T>(
     parent: &OwnedFd,
     name: &OsStr,
-    make: impl Fn() -> nix::Result<T>,
+    create_entry: impl Fn() -> nix::Result<T>,
 ) -> io::Result<T> {
-    match make() {
+    match create_entry() {
         Err(Errno::EEXIST) => {
             unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)?;
-            Ok(make()?)
+            Ok(create_entry()?)
         }
-        made => Ok(made?),
+        created => Ok(created?),
     }
 }
 
@@ -141,10 +142,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_made_outside_and_what_is_there_keeps_its_mode() {
+    fn writes_are_confined_and_existing_modes_are_kept() {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let path = |name: &str| dir.path().join("a").join(name);
-        let tree = Tree::open(dir.path(), Path::new("a/"), None).unwrap();
+        let tree = ConfinedDir::open(dir.path(), Path::new("a/"), None).unwrap();
         std::os::unix::fs::symlink(other.path(), path("out")).unwrap();
         std::fs::create_dir(path("tmp")).unwrap();
         let open = std::fs::Permissions::from_mode(0o777);
@@ -163,6 +164,6 @@ mod tests {
             assert_eq!(mode(name), 0o640);
         }
         assert_eq!((mode("b"), std::fs::read_dir(other.path()).unwrap().count()), (0o755, 0));
-        Tree::open(dir.path(), Path::new("../x"), None).unwrap_err();
+        ConfinedDir::open(dir.path(), Path::new("../x"), None).unwrap_err();
     }
 }

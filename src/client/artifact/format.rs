@@ -14,7 +14,7 @@ pub(super) enum Format {
 
 /// Known extensions. The compression algorithm is detected from the magic bytes, not from this
 /// table.
-const ENDS: [(&str, Format); 15] = [
+const EXTENSIONS: [(&str, Format); 15] = [
     (".tar", Format::Tar),
     (".tar.gz", Format::Tar),
     (".tgz", Format::Tar),
@@ -34,17 +34,22 @@ const ENDS: [(&str, Format); 15] = [
 
 impl Format {
     /// Returns the format of a file with this name, or `None` for a plain file.
-    pub(super) fn of(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
         // The first match wins, so `.tar.gz` is listed before `.gz`.
-        ENDS.iter().find(|(end, _)| name.ends_with(end)).map(|(_, format)| *format)
+        EXTENSIONS
+            .iter()
+            .find(|(extension, _)| name.ends_with(extension))
+            .map(|(_, format)| *format)
     }
 }
 
 /// Returns the name of a compressed file without its compression extension.
 pub(super) fn unpacked_name(name: &str) -> &str {
     match name.rsplit_once('.') {
-        Some((start, _)) if !start.is_empty() && Format::of(name) == Some(Format::File) => start,
+        Some((stem, _)) if !stem.is_empty() && Format::from_name(name) == Some(Format::File) => {
+            stem
+        }
         Some(_) | None => name,
     }
 }
@@ -54,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_how_a_file_is_packed() {
+    fn format_is_detected_from_the_extension() {
         for (name, format, unpacked) in [
             ("a.tar.gz", Some(Format::Tar), "a.tar.gz"),
             ("A.TGZ", Some(Format::Tar), "A.TGZ"),
@@ -63,7 +68,11 @@ mod tests {
             ("a.jar", None, "a.jar"),
             ("tar", None, "tar"),
         ] {
-            assert_eq!((Format::of(name), unpacked_name(name)), (format, unpacked), "{name}");
+            assert_eq!(
+                (Format::from_name(name), unpacked_name(name)),
+                (format, unpacked),
+                "{name}"
+            );
         }
     }
 }

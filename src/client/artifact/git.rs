@@ -23,48 +23,48 @@ use nix::unistd::Pid;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use stead_sys::command::command;
-use stead_sys::http_client::Way;
-use stead_sys::tasks::{Stop, Tasks, blocking};
+use stead_sys::http_client::HttpClientConfig;
+use stead_sys::tasks::{CancellationToken, TaskSet, blocking};
 use stead_sys::{ids, remove_tree};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::oneshot;
 
-use super::Fault;
+use super::FetchFailure;
 
 /// Repository, revision and credentials to fetch with.
-pub(super) struct Wanted {
+pub(super) struct CloneOptions {
     pub url: Url,
     pub reference: Option<String>,
     pub key: Option<Vec<u8>>,
     pub headers: BTreeMap<String, String>,
-    pub way: Way,
+    pub http_config: HttpClientConfig,
     pub insecure: bool,
     /// Size limit for each file of the repository and for the exported archive, in bytes.
-    pub most: u64,
+    pub max_bytes: u64,
 }
 
 /// Length of the stderr tail retained for error messages.
-const SAID: usize = 4096;
+const MAX_STDERR_BYTES: usize = 4096;
 
 /// Debian's CA bundle. Git accepts only one CA file, so additional CAs are appended to a copy.
-const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const SYSTEM_CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Writes a tar archive of the repository's files to `file`. `scratch` must be private to the
 /// agent. Returns whether the repository has submodules, which are omitted.
 pub(super) async fn fetch(
-    wanted: Wanted,
+    options: CloneOptions,
     file: File,
     scratch: PathBuf,
-    tasks: &Tasks,
-) -> Result<bool, Fault> {
-    let (reply, answer) = oneshot::channel();
+    tasks: &TaskSet,
+) -> Result<bool, FetchFailure> {
+    let (reply, response) = oneshot::channel();
     let stop = tasks.stop_token().child_token();
-    let _waits = stop.clone().drop_guard();
+    let _cancel_on_drop = stop.clone().drop_guard();
     tasks.spawn("git", async move {
         let path = scratch.join(format!("git-{:016x}", ids::random_u64()));
-        let fetched = match Repository::new(&wanted, &scratch, path.clone(), stop) {
+        let fetched = match Repository::new(&options, &scratch, path.clone(), stop) {
             Ok(repository) => repository.fetch(file).await,
-            Err(error) => Err(Fault::Keep(error)),
+            Err(error) => Err(FetchFailure::Scratch(error)),
         };
         // The caller may have been cancelled.
         drop(reply.send(fetched));
@@ -72,7 +72,7 @@ pub(super) async fn fetch(
             tracing::warn!(%error, "failed to remove temporary Git repository");
         }
     });
-    answer.await.unwrap_or(Err(Fault::Git("fetch was cancelled".to_owned())))
+    response.await.unwrap_or(Err(FetchFailure::Git("fetch was cancelled".to_owned())))
 }
 
 /// Temporary bare repository.
@@ -87,18 +87,23 @@ struct Repository {
     secrets: Vec<String>,
     no_proxy: Option<String>,
     reference: String,
-    most: u64,
-    stop: Stop,
+    max_bytes: u64,
+    stop: CancellationToken,
 }
 
 impl Repository {
-    fn new(wanted: &Wanted, scratch: &Path, path: PathBuf, stop: Stop) -> io::Result<Self> {
+    fn new(
+        options: &CloneOptions,
+        scratch: &Path,
+        path: PathBuf,
+        stop: CancellationToken,
+    ) -> io::Result<Self> {
         std::fs::create_dir(&path)?;
         // Override the repository's own export attributes, which would omit or rewrite files.
         std::fs::create_dir(path.join("info"))?;
         std::fs::write(path.join("info/attributes"), "* -export-ignore -export-subst\n")?;
-        let key = match &wanted.key {
-            Some(key) => Some(in_memory(key)?),
+        let key = match &options.key {
+            Some(key) => Some(memory_file(key)?),
             None => None,
         };
         // Never fall back to root's SSH keys: they may grant access that the job's submitter lacks.
@@ -108,54 +113,54 @@ impl Repository {
         );
         // Trust on first use: a host's first key is recorded, and a different key is rejected
         // later.
-        let known = scratch.join("known_hosts");
+        let known_hosts = scratch.join("known_hosts");
         let ssh = format!(
             "ssh -F none -o BatchMode=yes -o IdentitiesOnly=yes -o 'IdentityFile={identity}' \
              -o StrictHostKeyChecking=accept-new -o 'UserKnownHostsFile={}'",
-            known.display()
+            known_hosts.display()
         );
-        let is_secret = matches!(wanted.url.scheme(), "http" | "https");
-        let user = Some(wanted.url.username()).filter(|_| is_secret);
-        let secrets = user.into_iter().chain(wanted.url.password()).map(str::to_owned);
-        let secrets = secrets.chain(wanted.headers.values().cloned());
+        let is_secret = matches!(options.url.scheme(), "http" | "https");
+        let user = Some(options.url.username()).filter(|_| is_secret);
+        let secrets = user.into_iter().chain(options.url.password()).map(str::to_owned);
+        let secrets = secrets.chain(options.headers.values().cloned());
         Ok(Self {
-            settings: settings(wanted, &path)?,
+            settings: settings(options, &path)?,
             ssh,
             _key: key,
             secrets: secrets.filter(|secret| !secret.is_empty()).collect(),
-            reference: wanted.reference.clone().unwrap_or_else(|| "HEAD".to_owned()),
-            no_proxy: wanted.way.no_proxy.clone(),
-            most: wanted.most,
+            reference: options.reference.clone().unwrap_or_else(|| "HEAD".to_owned()),
+            no_proxy: options.http_config.no_proxy.clone(),
+            max_bytes: options.max_bytes,
             path,
             stop,
         })
     }
 
-    async fn fetch(&self, file: File) -> Result<bool, Fault> {
-        let mut nowhere = tokio::io::sink();
-        self.run(&["init", "--quiet", "--bare", "."], &mut nowhere).await?;
+    async fn fetch(&self, file: File) -> Result<bool, FetchFailure> {
+        let mut discard = tokio::io::sink();
+        self.run(&["init", "--quiet", "--bare", "."], &mut discard).await?;
         let reference = self.reference.as_str();
         let fetch = ["fetch", "--quiet", "--no-tags"];
         let shallow = [&fetch[..], &["--depth=1", "origin", reference]].concat();
-        let mut found = "FETCH_HEAD";
-        if let Err(error) = self.run(&shallow, &mut nowhere).await {
+        let mut revision = "FETCH_HEAD";
+        if let Err(error) = self.run(&shallow, &mut discard).await {
             // Old servers cannot serve a single commit, and the dumb HTTP protocol has no shallow
             // fetch.
             let is_commit =
                 reference.len() >= 7 && reference.bytes().all(|byte| byte.is_ascii_hexdigit());
-            let again = if is_commit {
-                found = reference;
+            let fallback = if is_commit {
+                revision = reference;
                 [&fetch[..], &["origin", "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"]]
             } else {
                 [&fetch[..], &["origin", reference]]
             };
-            self.run(&again.concat(), &mut nowhere).await.map_err(|_| error)?;
+            self.run(&fallback.concat(), &mut discard).await.map_err(|_| error)?;
         }
         let mut file = tokio::fs::File::from_std(file);
-        self.run(&["archive", "--format=tar", found], &mut file).await?;
-        tokio::io::AsyncWriteExt::flush(&mut file).await.map_err(Fault::Keep)?;
-        let modules = format!("{found}:.gitmodules");
-        Ok(self.run(&["cat-file", "-e", &modules], &mut nowhere).await.is_ok())
+        self.run(&["archive", "--format=tar", revision], &mut file).await?;
+        tokio::io::AsyncWriteExt::flush(&mut file).await.map_err(FetchFailure::Scratch)?;
+        let modules = format!("{revision}:.gitmodules");
+        Ok(self.run(&["cat-file", "-e", &modules], &mut discard).await.is_ok())
     }
 
     /// Runs Git, then kills its process group. Secrets go in the environment, which only root can
@@ -164,11 +169,11 @@ impl Repository {
         &self,
         arguments: &[&str],
         output: &mut (impl tokio::io::AsyncWrite + Unpin),
-    ) -> Result<(), Fault> {
+    ) -> Result<(), FetchFailure> {
         // `ulimit -f` limits the size of the files that Git writes, in 512-byte blocks.
         let mut git = command("/bin/sh");
         git.args(["-c", "ulimit -f \"$0\"; exec git --git-dir=. \"$@\""]);
-        git.arg((self.most / 512).saturating_add(1).to_string()).args(arguments);
+        git.arg((self.max_bytes / 512).saturating_add(1).to_string()).args(arguments);
         git.env("HOME", &self.path).env("GIT_CONFIG_NOSYSTEM", "1").env("GIT_TERMINAL_PROMPT", "0");
         git.env("GIT_ALLOW_PROTOCOL", "http:https:git:ssh").env("GIT_SSH_COMMAND", &self.ssh);
         git.env("GIT_CONFIG_COUNT", self.settings.len().to_string());
@@ -178,25 +183,30 @@ impl Repository {
         }
         git.envs(self.no_proxy.iter().map(|hosts| ("NO_PROXY", hosts)));
         git.current_dir(&self.path).process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut git = tokio::process::Command::from(git).spawn().map_err(Fault::Keep)?;
+        let mut git = tokio::process::Command::from(git).spawn().map_err(FetchFailure::Scratch)?;
         let group = git.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         let (stdout, stderr) = (git.stdout.take(), git.stderr.take());
         let written = async {
             let Some(stdout) = stdout else { return Ok(()) };
-            let mut stdout = stdout.take(self.most.saturating_add(1));
-            let length = tokio::io::copy(&mut stdout, output).await.map_err(Fault::Keep)?;
-            if length > self.most { Err(Fault::TooLong(self.most)) } else { Ok(()) }
-        };
-        let ended = async {
-            let ((), said) = tokio::try_join!(written, async { Ok(last_said(stderr).await) })?;
-            let status = git.wait().await.map_err(Fault::Keep)?;
-            match status.code() {
-                Some(0) => Ok(()),
-                Some(127) => Err(Fault::NoGit),
-                _ => Err(Fault::Git(self.told(&String::from_utf8_lossy(&said)))),
+            let mut stdout = stdout.take(self.max_bytes.saturating_add(1));
+            let length =
+                tokio::io::copy(&mut stdout, output).await.map_err(FetchFailure::Scratch)?;
+            if length > self.max_bytes {
+                Err(FetchFailure::TooLarge(self.max_bytes))
+            } else {
+                Ok(())
             }
         };
-        let ended = self.stop.run_until_cancelled(ended).await;
+        let result = async {
+            let ((), tail) = tokio::try_join!(written, async { Ok(stderr_tail(stderr).await) })?;
+            let status = git.wait().await.map_err(FetchFailure::Scratch)?;
+            match status.code() {
+                Some(0) => Ok(()),
+                Some(127) => Err(FetchFailure::GitNotInstalled),
+                _ => Err(FetchFailure::Git(self.summary(&String::from_utf8_lossy(&tail)))),
+            }
+        };
+        let result = self.stop.run_until_cancelled(result).await;
         if let Some(group) = group {
             // The group is usually empty by now.
             let _gone = killpg(group, Signal::SIGKILL);
@@ -206,58 +216,59 @@ impl Repository {
             });
             drop(reaped.await);
         }
-        ended.unwrap_or_else(|| Err(Fault::Git("fetch was cancelled".to_owned())))
+        result.unwrap_or_else(|| Err(FetchFailure::Git("fetch was cancelled".to_owned())))
     }
 
     /// Returns stderr up to the first `fatal:` line, with secrets redacted.
-    fn told(&self, text: &str) -> String {
+    fn summary(&self, text: &str) -> String {
         let lines: Vec<&str> =
             text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         let last = lines.iter().position(|line| line.starts_with("fatal:")).unwrap_or(lines.len());
-        let mut told = lines.into_iter().take(last + 1).collect::<Vec<_>>().join("; ");
+        let mut summary = lines.into_iter().take(last + 1).collect::<Vec<_>>().join("; ");
         for secret in &self.secrets {
-            told = told.replace(secret, "…");
+            summary = summary.replace(secret, "…");
         }
-        told.chars().filter(|c| !c.is_control()).take(400).collect()
+        summary.chars().filter(|c| !c.is_control()).take(400).collect()
     }
 }
 
 /// Moves the URL's credentials into an `Authorization` header. Git passes the URL to its helpers as
 /// an argument, which is visible to all users.
-fn without_login(url: &Url) -> (Url, Option<String>) {
+fn split_credentials(url: &Url) -> (Url, Option<String>) {
     let mut bare = url.clone();
     let is_web = matches!(url.scheme(), "http" | "https");
     if !is_web || (url.username().is_empty() && url.password().is_none()) {
         return (bare, None);
     }
-    let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let login = format!("{}:{}", plain(url.username()), plain(url.password().unwrap_or_default()));
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let login =
+        format!("{}:{}", decode(url.username()), decode(url.password().unwrap_or_default()));
     // Cannot fail for a URL that had credentials.
     bare.set_username("").and_then(|()| bare.set_password(None)).unwrap_or_default();
     let login = data_encoding::BASE64.encode(login.as_bytes());
     (bare, Some(format!("Authorization: Basic {login}")))
 }
 
-fn settings(wanted: &Wanted, repository: &Path) -> io::Result<Vec<(String, String)>> {
+fn settings(options: &CloneOptions, repository: &Path) -> io::Result<Vec<(String, String)>> {
     let setting = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-    let (url, authorization) = without_login(&wanted.url);
+    let (url, authorization) = split_credentials(&options.url);
     let mut settings = vec![
         setting("remote.origin.url", url.as_str()),
         // Abort a transfer that stays below 1 byte/s for a minute.
         setting("http.lowSpeedLimit", "1"),
         setting("http.lowSpeedTime", "60"),
     ];
-    let way = &wanted.way;
-    settings.extend(way.proxy.iter().map(|proxy| setting("http.proxy", proxy)));
-    settings.extend(wanted.insecure.then(|| setting("http.sslVerify", "false")));
+    let http_config = &options.http_config;
+    settings.extend(http_config.proxy.iter().map(|proxy| setting("http.proxy", proxy)));
+    settings.extend(options.insecure.then(|| setting("http.sslVerify", "false")));
     let header = |(name, value): (&String, &String)| {
         setting("http.extraHeader", &format!("{name}: {value}"))
     };
-    settings.extend(wanted.headers.iter().map(header));
+    settings.extend(options.headers.iter().map(header));
     settings.extend(authorization.map(|text| setting("http.extraHeader", &text)));
-    if !way.ca_certificates.is_empty() {
-        let mut all = std::fs::read(CERTIFICATES).unwrap_or_default();
-        for path in &way.ca_certificates {
+    if !http_config.ca_certificates.is_empty() {
+        let mut all = std::fs::read(SYSTEM_CA_BUNDLE).unwrap_or_default();
+        for path in &http_config.ca_certificates {
             all.push(b'\n');
             all.extend(std::fs::read(path)?);
         }
@@ -269,7 +280,7 @@ fn settings(wanted: &Wanted, repository: &Path) -> io::Result<Vec<(String, Strin
 }
 
 /// Returns a memfd holding `bytes`, so that they never reach the disk.
-fn in_memory(bytes: &[u8]) -> io::Result<File> {
+fn memory_file(bytes: &[u8]) -> io::Result<File> {
     let mut file = File::from(memfd_create("key", MFdFlags::MFD_CLOEXEC)?);
     // `ssh` rejects keys that other users can read.
     fchmod(&file, Mode::S_IRUSR)?;
@@ -278,14 +289,14 @@ fn in_memory(bytes: &[u8]) -> io::Result<File> {
 }
 
 /// Reads stderr to the end and returns its tail. A server can make Git print unlimited output.
-async fn last_said(stderr: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
-    let (mut said, mut buffer) = (Vec::new(), [0; SAID]);
-    let Some(mut stderr) = stderr else { return said };
+async fn stderr_tail(stderr: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
+    let (mut tail, mut buffer) = (Vec::new(), [0; MAX_STDERR_BYTES]);
+    let Some(mut stderr) = stderr else { return tail };
     while let Ok(read @ 1..) = stderr.read(&mut buffer).await {
-        said.extend_from_slice(&buffer[..read]);
-        said.drain(..said.len().saturating_sub(SAID));
+        tail.extend_from_slice(&buffer[..read]);
+        tail.drain(..tail.len().saturating_sub(MAX_STDERR_BYTES));
     }
-    said
+    tail
 }
 
 /// Reaps the remaining processes of a group. Orphans have been reparented to the agent.
@@ -298,8 +309,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_no_part_of_the_url() {
-        let login = |url: &str| without_login(&url.parse().unwrap());
+    fn credentials_move_from_the_url_to_a_header() {
+        let login = |url: &str| split_credentials(&url.parse().unwrap());
         let (url, header) = login("https://me:a%40b@example.com/x");
         assert_eq!(url.as_str(), "https://example.com/x");
         assert_eq!(header.as_deref(), Some("Authorization: Basic bWU6YUBi"));

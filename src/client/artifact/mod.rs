@@ -29,14 +29,14 @@ use reqwest::Client;
 use reqwest::redirect::Policy;
 pub use source::SourceError;
 use stead_model::task::TaskArtifact;
-use stead_sys::error::Kind;
-use stead_sys::fs::{Owner, room, unnamed};
-use stead_sys::http_client::{FetchError, Trusted, Way, WayError};
-use stead_sys::tasks::Tasks;
+use stead_sys::error::ErrorKind;
+use stead_sys::fs::{Owner, anonymous_file, free_bytes};
+use stead_sys::http_client::{ClientBuildError, FetchError, HttpClientConfig, TlsVerify};
+use stead_sys::tasks::TaskSet;
 use tokio::sync::OnceCell;
 
-use self::archive::{Budget, Limited};
-use self::confined_dir::Tree;
+use self::archive::{Budget, BudgetReader};
+use self::confined_dir::ConfinedDir;
 use self::source::{Getter, Source};
 
 /// Size and time limits for one artifact.
@@ -61,7 +61,7 @@ impl Default for Limits {
 }
 
 /// Disk space that artifacts must leave free.
-const KEPT: u64 = 256 << 20;
+const RESERVED_DISK_BYTES: u64 = 256 << 20;
 
 /// Destination of an artifact.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,44 +80,44 @@ pub struct Target {
 pub struct ArtifactError {
     shown: String,
     #[source]
-    why: Fault,
+    why: FetchFailure,
 }
 
 /// Cause of an [`ArtifactError`].
 #[derive(Debug, thiserror::Error)]
-enum Fault {
+enum FetchFailure {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error("invalid name or value in HTTP header `{0}`")]
     Header(String),
     #[error(transparent)]
-    Way(#[from] WayError),
+    HttpClient(#[from] ClientBuildError),
     #[error(transparent)]
     Fetch(FetchError),
     #[error("timed out after {} s; hint: raise the timeout in client {{ artifact }}", .0.as_secs())]
-    Late(Duration),
+    Timeout(Duration),
     #[error("download exceeds {0} bytes; hint: raise client {{ artifact {{ http_max_size }} }}")]
-    TooLong(u64),
+    TooLarge(u64),
     #[error("not enough free disk space on the node")]
-    Full,
+    DiskFull,
     #[error("checksum mismatch: {0}")]
-    Sum(String),
+    ChecksumMismatch(String),
     #[error("`git` is not installed on this node")]
-    NoGit,
+    GitNotInstalled,
     #[error("git: {0}")]
     Git(String),
     #[error("failed to use the agent's download directory")]
-    Keep(#[source] io::Error),
+    Scratch(#[source] io::Error),
     #[error("failed to write to the destination")]
     Write(#[source] io::Error),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
 }
 
-impl From<FetchError> for Fault {
+impl From<FetchError> for FetchFailure {
     fn from(error: FetchError) -> Self {
         match error {
-            FetchError::TooLong(most) => Self::TooLong(most),
+            FetchError::TooLong(max_bytes) => Self::TooLarge(max_bytes),
             FetchError::Way(_) | FetchError::Unreachable(_) | FetchError::Refused(_) => {
                 Self::Fetch(error)
             }
@@ -127,43 +127,48 @@ impl From<FetchError> for Fault {
 
 impl ArtifactError {
     /// Returns `Invalid` if the job specification is at fault. All other errors may be transient.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self.why {
-            Fault::Source(_) | Fault::Header(_) => Kind::Invalid,
-            _ => Kind::Unavailable,
+            FetchFailure::Source(_) | FetchFailure::Header(_) => ErrorKind::Invalid,
+            _ => ErrorKind::Unavailable,
         }
     }
 }
 
 /// Warning that part of an artifact was omitted.
-pub type Note = &'static str;
+pub type Warning = &'static str;
 
 /// Downloads artifacts for all tasks of a node.
 #[derive(Debug)]
-pub struct Artifacts {
+pub struct ArtifactFetcher {
     limits: Limits,
-    way: Way,
+    http_config: HttpClientConfig,
     /// Directory for downloads in progress. Only the agent can write to it.
     scratch: PathBuf,
-    tasks: Tasks,
+    tasks: TaskSet,
     /// HTTP clients with and without certificate verification, created on first use.
-    certified: OnceCell<Client>,
-    anybody: OnceCell<Client>,
+    verifying_client: OnceCell<Client>,
+    insecure_client: OnceCell<Client>,
 }
 
 /// Sets the cancellation flag of a blocking thread when dropped.
-struct Waiting(Arc<AtomicBool>);
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for Waiting {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-impl Artifacts {
+impl ArtifactFetcher {
     /// Creates a fetcher that stores downloads in `scratch`, which must be writable only by the
     /// agent. Removes any Git repositories that a killed agent left there.
-    pub fn new(limits: Limits, way: Way, scratch: PathBuf, tasks: Tasks) -> io::Result<Self> {
+    pub fn new(
+        limits: Limits,
+        http_config: HttpClientConfig,
+        scratch: PathBuf,
+        tasks: TaskSet,
+    ) -> io::Result<Self> {
         std::fs::create_dir_all(&scratch)?;
         for entry in std::fs::read_dir(&scratch)? {
             let entry = entry?;
@@ -171,8 +176,8 @@ impl Artifacts {
                 stead_sys::remove_tree::remove(&entry.path())?;
             }
         }
-        let (certified, anybody) = (OnceCell::new(), OnceCell::new());
-        Ok(Self { limits, way, scratch, tasks, certified, anybody })
+        let (verifying_client, insecure_client) = (OnceCell::new(), OnceCell::new());
+        Ok(Self { limits, http_config, scratch, tasks, verifying_client, insecure_client })
     }
 
     /// Downloads and unpacks an artifact whose fields are already interpolated. Returns a warning
@@ -181,91 +186,100 @@ impl Artifacts {
         &self,
         artifact: &TaskArtifact,
         target: Target,
-    ) -> Result<Option<Note>, ArtifactError> {
+    ) -> Result<Option<Warning>, ArtifactError> {
         let patience = self.limits.patience;
-        let fetched = tokio::time::timeout(patience, self.bring(artifact, target)).await;
-        let fetched = fetched.unwrap_or(Err(Fault::Late(patience)));
-        let shown = || source::shown(&artifact.getter_source);
-        fetched.map_err(|why| ArtifactError { shown: shown(), why })
+        let fetched =
+            tokio::time::timeout(patience, self.download_and_unpack(artifact, target)).await;
+        let fetched = fetched.unwrap_or(Err(FetchFailure::Timeout(patience)));
+        let shown = || source::redact(&artifact.getter_source);
+        fetched.map_err(|cause| ArtifactError { shown: shown(), why: cause })
     }
 
-    async fn bring(&self, artifact: &TaskArtifact, target: Target) -> Result<Option<Note>, Fault> {
+    async fn download_and_unpack(
+        &self,
+        artifact: &TaskArtifact,
+        target: Target,
+    ) -> Result<Option<Warning>, FetchFailure> {
         let source = Source::parse(&artifact.getter_source, &artifact.getter_options)?;
-        let (path, name) = source.place(&artifact.getter_mode, &target.path)?;
-        let left = spare(&self.scratch);
-        if left == 0 {
-            return Err(Fault::Full);
+        let (path, name) = source.resolve_destination(&artifact.getter_mode, &target.path)?;
+        let available = available_bytes(&self.scratch);
+        if available == 0 {
+            return Err(FetchFailure::DiskFull);
         }
-        let file = unnamed(&self.scratch).map_err(Fault::Keep)?;
-        let into = file.try_clone().map_err(Fault::Keep)?;
-        let most = self.limits.fetched.min(left);
+        let file = anonymous_file(&self.scratch).map_err(FetchFailure::Scratch)?;
+        let into = file.try_clone().map_err(FetchFailure::Scratch)?;
+        let max_bytes = self.limits.fetched.min(available);
         let fetched = match &source.getter {
             Getter::Http => {
                 let client = self.client(artifact.getter_insecure).await?;
                 let (url, headers) = (source.url.clone(), &artifact.getter_headers);
-                http::download(client, url, headers, (into, most), source.sum.as_ref())
+                http::download(client, url, headers, (into, max_bytes), source.checksum.as_ref())
                     .await
                     .map(|()| false)
             }
             Getter::Git { reference, key } => {
-                let wanted = git::Wanted {
+                let options = git::CloneOptions {
                     url: source.url.clone(),
                     reference: reference.clone(),
                     key: key.clone(),
                     headers: artifact.getter_headers.clone(),
-                    way: self.way.clone(),
+                    http_config: self.http_config.clone(),
                     insecure: artifact.getter_insecure,
-                    most,
+                    max_bytes,
                 };
-                git::fetch(wanted, into, self.scratch.clone(), &self.tasks).await
+                git::fetch(options, into, self.scratch.clone(), &self.tasks).await
             }
         };
-        let lacks_modules = fetched.map_err(|fault| match fault {
-            Fault::TooLong(most) if most < self.limits.fetched => Fault::Full,
-            fault => fault,
+        let has_submodules = fetched.map_err(|failure| match failure {
+            FetchFailure::TooLarge(max_bytes) if max_bytes < self.limits.fetched => {
+                FetchFailure::DiskFull
+            }
+            failure => failure,
         })?;
-        let given_up = Arc::new(AtomicBool::new(false));
-        let _waits = Waiting(Arc::clone(&given_up));
-        let bytes = self.limits.unpacked.min(spare(&target.base));
-        let budget = Budget { bytes, entries: self.limits.files, given_up };
+        let cancelled = Arc::new(AtomicBool::new(false));
+        let _cancel_on_drop = CancelOnDrop(Arc::clone(&cancelled));
+        let bytes = self.limits.unpacked.min(available_bytes(&target.base));
+        let budget = Budget { bytes, entries: self.limits.files, cancelled };
         let written = tokio::task::spawn_blocking(move || {
-            let tree = Tree::open(&target.base, &path, target.owner).map_err(Fault::Write)?;
-            put(file, &source, name.as_deref(), budget, &tree)
+            let dir = ConfinedDir::open(&target.base, &path, target.owner)
+                .map_err(FetchFailure::Write)?;
+            install(file, &source, name.as_deref(), budget, &dir)
         });
-        written.await.map_err(|error| Fault::Write(io::Error::other(error)))??;
-        Ok(lacks_modules.then_some("Git submodules were not fetched"))
+        written.await.map_err(|error| FetchFailure::Write(io::Error::other(error)))??;
+        Ok(has_submodules.then_some("Git submodules were not fetched"))
     }
 
-    async fn client(&self, is_insecure: bool) -> Result<&Client, WayError> {
-        let (cell, trusted) = if is_insecure {
-            (&self.anybody, Trusted::Anybody)
+    async fn client(&self, is_insecure: bool) -> Result<&Client, ClientBuildError> {
+        let (cell, verify) = if is_insecure {
+            (&self.insecure_client, TlsVerify::Anybody)
         } else {
-            (&self.certified, Trusted::Certified)
+            (&self.verifying_client, TlsVerify::Certified)
         };
-        cell.get_or_try_init(|| self.way.client(trusted, Policy::none())).await
+        cell.get_or_try_init(|| self.http_config.client(verify, Policy::none())).await
     }
 }
 
 /// Returns the bytes available to artifacts on the filesystem of `path`.
-fn spare(path: &Path) -> u64 {
-    room(path).unwrap_or(u64::MAX).saturating_sub(KEPT)
+fn available_bytes(path: &Path) -> u64 {
+    free_bytes(path).unwrap_or(u64::MAX).saturating_sub(RESERVED_DISK_BYTES)
 }
 
 /// Unpacks or copies the downloaded file into the destination.
-fn put(
+fn install(
     mut file: File,
     source: &Source,
     only: Option<&OsStr>,
     mut budget: Budget,
-    tree: &Tree,
-) -> Result<(), Fault> {
+    dir: &ConfinedDir,
+) -> Result<(), FetchFailure> {
     if let Some(format) = source.format {
-        let wanted = archive::Wanted { part: &source.part, only };
-        return Ok(archive::unpack(file, format, &wanted, &mut budget, tree)?);
+        let options = archive::ExtractOptions { part: &source.part, only };
+        return Ok(archive::unpack(file, format, &options, &mut budget, dir)?);
     }
-    io::Seek::rewind(&mut file).map_err(Fault::Keep)?;
-    let data = Limited { data: file, budget: &mut budget };
+    io::Seek::rewind(&mut file).map_err(FetchFailure::Scratch)?;
+    let data = BudgetReader { data: file, budget: &mut budget };
     // Nomad makes a task's command executable when it starts the task. It is not yet known whether
     // this file is the command, so every plain file is executable.
-    archive::write(tree, Path::new(only.unwrap_or_default()), 0o755, data).map_err(Fault::Write)
+    archive::write(dir, Path::new(only.unwrap_or_default()), 0o755, data)
+        .map_err(FetchFailure::Write)
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
-use super::checksum::Sum;
+use super::checksum::Checksum;
 use super::format::{Format, unpacked_name};
 
 /// Parsed artifact source. It may contain credentials, so messages must use [`redact`].
@@ -23,7 +23,7 @@ pub(super) struct Source {
     pub name: Option<String>,
     /// Archive format, or `None` for a file that is not unpacked.
     pub format: Option<Format>,
-    pub sum: Option<Sum>,
+    pub checksum: Option<Checksum>,
 }
 
 /// Download protocol.
@@ -65,12 +65,14 @@ pub enum SourceError {
     #[error("URL has no file name; hint: set options {{ filename }}")]
     NoName,
     /// A checksum was given for a Git repository.
-    #[error("checksums are not supported for Git repositories; hint: pin a commit with options {{ ref }}")]
+    #[error(
+        "checksums are not supported for Git repositories; hint: pin a commit with options {{ ref }}"
+    )]
     NoSum,
 }
 
 /// Returns the source without its credentials and query string, which may contain secrets.
-pub(super) fn shown(source: &str) -> String {
+pub(super) fn redact(source: &str) -> String {
     let source = source.split('?').next().unwrap_or_default();
     let Some((scheme, rest)) = source.split_once("://") else { return source.to_owned() };
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -84,40 +86,43 @@ impl Source {
         text: &str,
         options: &BTreeMap<String, String>,
     ) -> Result<Self, SourceError> {
-        let (forced, text) = forced(text);
-        let (is_repository, text) = complete(text)?;
-        let (address, part) = split_part(&text);
+        let (forced_getter, text) = forced_getter(text);
+        let (is_repository, text) = expand_shorthand(text)?;
+        let (address, part) = split_subdir(&text);
         let mut url = Url::parse(&address).map_err(|error| SourceError::Url(error.to_string()))?;
-        let asked: Vec<(String, String)> = url.query_pairs().into_owned().collect();
-        let all: BTreeMap<&str, &str> = asked
+        let query_pairs: Vec<(String, String)> = url.query_pairs().into_owned().collect();
+        let all: BTreeMap<&str, &str> = query_pairs
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .chain(options.iter().map(|(name, value)| (name.as_str(), value.as_str())))
             .collect();
-        let is_git = match (forced, url.scheme()) {
+        let is_git = match (forced_getter, url.scheme()) {
             (Some("git"), _) | (None, "git" | "ssh") => true,
             (None, "http" | "https") => is_repository || is_git_url(&url),
             (Some("http" | "https"), "http" | "https") => false,
-            (forced, scheme) => {
-                return Err(SourceError::Getter(forced.unwrap_or(scheme).to_owned()));
+            (forced_getter, scheme) => {
+                return Err(SourceError::Getter(forced_getter.unwrap_or(scheme).to_owned()));
             }
         };
-        let sum = all.get("checksum").map(|text| Sum::parse(text)).transpose();
-        let sum = sum.map_err(|reason| SourceError::Option { name: "checksum", reason })?;
+        let checksum = all.get("checksum").map(|text| Checksum::parse(text)).transpose();
+        let checksum =
+            checksum.map_err(|reason| SourceError::Option { name: "checksum", reason })?;
         if is_git {
-            if sum.is_some() {
+            if checksum.is_some() {
                 return Err(SourceError::NoSum);
             }
             url.set_query(None);
             let getter = git(&all)?;
-            return Ok(Self { url, getter, part, name: None, format: Some(Format::Tar), sum });
+            return Ok(Self { url, getter, part, name: None, format: Some(Format::Tar), checksum });
         }
-        let own = ["archive", "checksum", "filename"];
-        let is_own = |name: &String| own.contains(&name.as_str());
-        if asked.iter().any(|(name, _)| is_own(name)) || !options.keys().all(is_own) {
+        let getter_options = ["archive", "checksum", "filename"];
+        let is_getter_option = |name: &String| getter_options.contains(&name.as_str());
+        if query_pairs.iter().any(|(name, _)| is_getter_option(name))
+            || !options.keys().all(is_getter_option)
+        {
             // Rewrite the query only when necessary: re-encoding can invalidate a signed URL.
             url.set_query(None);
-            let others = all.iter().filter(|(name, _)| !own.contains(name));
+            let others = all.iter().filter(|(name, _)| !getter_options.contains(name));
             for (name, value) in others {
                 url.query_pairs_mut().append_pair(name, value);
             }
@@ -127,23 +132,27 @@ impl Source {
         let name = all.get("filename").map_or(last.as_str(), |name| *name);
         let format = match all.get("archive").copied().unwrap_or("true") {
             "false" | "0" | "f" | "F" | "FALSE" | "False" => None,
-            "" | "true" | "1" | "t" | "T" | "TRUE" | "True" => Format::of(&last),
-            named => Some(Format::of(&format!(".{named}")).ok_or_else(|| {
+            "" | "true" | "1" | "t" | "T" | "TRUE" | "True" => Format::from_name(&last),
+            named => Some(Format::from_name(&format!(".{named}")).ok_or_else(|| {
                 let reason = format!("unsupported archive format `{named}`");
                 SourceError::Option { name: "archive", reason }
             })?),
         };
         let name = Some(name).filter(|name| !name.is_empty()).map(str::to_owned);
-        Ok(Self { url, getter: Getter::Http, part, name, format, sum })
+        Ok(Self { url, getter: Getter::Http, part, name, format, checksum })
     }
 }
 
 /// Destination directory, and the file name if the artifact is a single file.
-pub(super) type Place = (PathBuf, Option<OsString>);
+pub(super) type Destination = (PathBuf, Option<OsString>);
 
 impl Source {
     /// Resolves the job's `destination` according to Nomad's artifact `mode`.
-    pub(super) fn place(&self, mode: &str, destination: &Path) -> Result<Place, SourceError> {
+    pub(super) fn resolve_destination(
+        &self,
+        mode: &str,
+        destination: &Path,
+    ) -> Result<Destination, SourceError> {
         let is_file = matches!(self.format, None | Some(Format::File));
         let name = || match (self.name.as_deref(), self.format) {
             (None, _) => Err(SourceError::NoName),
@@ -168,7 +177,7 @@ fn is_git_url(url: &Url) -> bool {
     Path::new(url.path()).extension().is_some_and(|end| end == "git")
 }
 
-fn forced(text: &str) -> (Option<&str>, &str) {
+fn forced_getter(text: &str) -> (Option<&str>, &str) {
     match text.split_once("::") {
         Some((getter, rest))
             if !getter.is_empty() && getter.chars().all(|c| c.is_ascii_alphanumeric()) =>
@@ -180,17 +189,17 @@ fn forced(text: &str) -> (Option<&str>, &str) {
 }
 
 /// Hosts for which go-getter accepts the shorthand `host/owner/name`.
-const HOSTS: [&str; 3] = ["github.com", "gitlab.com", "bitbucket.org"];
+const SHORTHAND_HOSTS: [&str; 3] = ["github.com", "gitlab.com", "bitbucket.org"];
 
 /// Expands a shorthand address. Returns whether it denotes a Git repository, and the full URL.
-fn complete(text: &str) -> Result<(bool, String), SourceError> {
+fn expand_shorthand(text: &str) -> Result<(bool, String), SourceError> {
     if text.contains("://") {
         return Ok((false, text.to_owned()));
     }
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let parts: Vec<&str> = path.splitn(4, '/').collect();
     if let [host, owner, name, rest @ ..] = &parts[..]
-        && HOSTS.contains(host)
+        && SHORTHAND_HOSTS.contains(host)
     {
         let inner = rest.first().map(|rest| format!("//{}", rest.trim_start_matches('/')));
         let name = name.trim_end_matches(".git");
@@ -207,7 +216,7 @@ fn complete(text: &str) -> Result<(bool, String), SourceError> {
 }
 
 /// Splits a source at `//` into the address and the subdirectory components.
-fn split_part(text: &str) -> (String, Vec<String>) {
+fn split_subdir(text: &str) -> (String, Vec<String>) {
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let start = path.find("://").map_or(0, |at| at + 3);
     let Some(at) = path[start..].find("//") else { return (text.to_owned(), Vec::new()) };
@@ -254,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_an_archive_follows_two_slashes() {
+    fn double_slash_selects_a_subdirectory() {
         let source = parse("https://example.com/a-1.0.tar.gz//a-*/bin/?archive=tgz").unwrap();
         assert_eq!(source.url.as_str(), "https://example.com/a-1.0.tar.gz");
         assert_eq!(
@@ -264,8 +273,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_called_as_mode_and_destination_say() {
-        for (source, mode, destination, placed) in [
+    fn mode_and_destination_determine_the_file_name() {
+        for (source, mode, destination, expected) in [
             ("https://a/b.bin", "any", "local/", Ok(("local/", Some("b.bin")))),
             ("https://a/b.gz", "any", "local/x", Ok(("local/x", Some("b")))),
             ("https://a/b.zip", "any", "local/x", Ok(("local/x", None))),
@@ -275,14 +284,14 @@ mod tests {
             ("https://a/b.bin", "dir", "local/x", Err(SourceError::NoDirectory)),
             ("https://a/", "any", "local/", Err(SourceError::NoName)),
         ] {
-            let found = parse(source).unwrap().place(mode, Path::new(destination));
-            let placed = placed.map(|(path, name)| (path.into(), name.map(Into::into)));
-            assert_eq!(found, placed, "{source} {mode} {destination}");
+            let found = parse(source).unwrap().resolve_destination(mode, Path::new(destination));
+            let expected = expected.map(|(path, name)| (path.into(), name.map(Into::into)));
+            assert_eq!(found, expected, "{source} {mode} {destination}");
         }
     }
 
     #[test]
-    fn repositories_have_short_names() {
+    fn repository_shorthands_are_expanded() {
         for (text, url, part) in [
             ("git::https://example.com/a", "https://example.com/a", ""),
             ("https://example.com/a.git?ref=v1", "https://example.com/a.git", ""),
@@ -306,8 +315,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_fetched_is_refused() {
-        for (text, told) in [
+    fn unsupported_sources_are_rejected() {
+        for (text, expected) in [
             ("local.txt", "has no scheme"),
             ("file:///etc/shadow", "getter `file`"),
             ("s3::https://s3.amazonaws.com/a/b", "getter `s3`"),
@@ -317,18 +326,18 @@ mod tests {
             ("https://", "host"),
         ] {
             let error = parse(text).err().unwrap_or_else(|| panic!("{text}")).to_string();
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
     #[test]
-    fn passwords_are_not_shown() {
-        for (text, seen) in [
+    fn credentials_are_redacted() {
+        for (text, expected) in [
             ("https://me:secret@example.com/a?token=x", "https://example.com/a"),
             ("git::https://me@example.com", "git::https://example.com"),
             ("git@github.com:a/b", "git@github.com:a/b"),
         ] {
-            assert_eq!(shown(text), seen);
+            assert_eq!(redact(text), expected);
         }
     }
 }

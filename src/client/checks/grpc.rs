@@ -7,13 +7,13 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use stead_sys::error;
 
-use super::probe::{GrpcProbe, Outcome, connect, driven};
-use super::tls::Trust;
+use super::probe::{GrpcProbe, Outcome, connect, drive_connection};
+use super::tls::RootStore;
 
 /// A valid response is only a few bytes.
-const LONGEST: usize = 4 * 1024;
+const MAX_RESPONSE_BYTES: usize = 4 * 1024;
 
-pub(super) async fn ask(probe: &GrpcProbe, trust: &Trust) -> Result<Outcome, String> {
+pub(super) async fn check(probe: &GrpcProbe, roots: &RootStore) -> Result<Outcome, String> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
         format!("{}: gRPC: {}", probe.address, error::chain(error))
     };
@@ -23,24 +23,24 @@ pub(super) async fn ask(probe: &GrpcProbe, trust: &Trust) -> Result<Outcome, Str
         .uri(format!("{scheme}://{}/grpc.health.v1.Health/Check", probe.address))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
-        .body(Full::new(question(&probe.service)))
+        .body(Full::new(encode_request(&probe.service)))
         .map_err(|error| failed(&error))?;
-    let stream = connect(&probe.address, probe.tls.as_ref(), trust).await?;
-    let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (mut sender, connection) = shaken.map_err(|error| failed(&error))?;
-    let answered = async {
+    let stream = connect(&probe.address, probe.tls.as_ref(), roots).await?;
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
+    let exchange = async {
         let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         let head = response.headers().clone();
-        let body = Limited::new(response.into_body(), LONGEST).collect().await;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         let body = body.map_err(|error| failed(&*error))?;
         let trailers = body.trailers().cloned().unwrap_or_default();
-        Ok(judge(&head, &trailers, &body.to_bytes()))
+        Ok(parse_response(&head, &trailers, &body.to_bytes()))
     };
-    driven(connection, answered).await
+    drive_connection(connection, exchange).await
 }
 
 /// Encodes `HealthCheckRequest { service = 1 }` as an uncompressed, length-prefixed message.
-fn question(service: &str) -> Bytes {
+fn encode_request(service: &str) -> Bytes {
     let mut message = BytesMut::new();
     if !service.is_empty() {
         message.put_u8(0x0a);
@@ -60,7 +60,7 @@ fn question(service: &str) -> Bytes {
 }
 
 /// Interprets a response. `grpc-status` is in the trailers, or in the headers if there is no body.
-fn judge(head: &HeaderMap, trailers: &HeaderMap, body: &[u8]) -> Outcome {
+fn parse_response(head: &HeaderMap, trailers: &HeaderMap, body: &[u8]) -> Outcome {
     let field = |name: &str| {
         let value = trailers.get(name).or_else(|| head.get(name));
         value.and_then(|value| value.to_str().ok()).unwrap_or_default()
@@ -84,23 +84,26 @@ mod tests {
 
     #[test]
     fn messages_are_protobuf() {
-        assert_eq!(&question("")[..], [0, 0, 0, 0, 0]);
-        assert_eq!(&question("ab")[..], [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
-        let long = question(&"x".repeat(300));
+        assert_eq!(&encode_request("")[..], [0, 0, 0, 0, 0]);
+        assert_eq!(&encode_request("ab")[..], [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
+        let long = encode_request(&"x".repeat(300));
         assert_eq!(&long[..8], [0, 0, 0, 1, 47, 0x0a, 0xac, 2]);
     }
 
     #[test]
-    fn only_serving_is_well() {
+    fn only_serving_is_healthy() {
         let status = |code: &str| {
             let mut trailers = HeaderMap::new();
             trailers.insert("grpc-status", code.parse().unwrap());
             trailers
         };
         let none = HeaderMap::new();
-        assert!(judge(&none, &status("0"), &[0, 0, 0, 0, 2, 8, 1]).well);
-        assert_eq!(judge(&none, &status("0"), &[0, 0, 0, 0, 2, 8, 2]).output, "NOT_SERVING");
-        assert_eq!(judge(&status("12"), &none, &[]).output, "grpc-status 12: ");
-        assert!(!judge(&none, &status("0"), &[0, 0, 0, 0, 0]).well);
+        assert!(parse_response(&none, &status("0"), &[0, 0, 0, 0, 2, 8, 1]).well);
+        assert_eq!(
+            parse_response(&none, &status("0"), &[0, 0, 0, 0, 2, 8, 2]).output,
+            "NOT_SERVING"
+        );
+        assert_eq!(parse_response(&status("12"), &none, &[]).output, "grpc-status 12: ");
+        assert!(!parse_response(&none, &status("0"), &[0, 0, 0, 0, 0]).well);
     }
 }

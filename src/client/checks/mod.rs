@@ -14,4 +14,4 @@ pub mod state;
 pub mod tls;
 
 pub use probe::{Outcome, Probe};
-pub use tls::Trust;
+pub use tls::RootStore;

@@ -13,10 +13,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::grpc;
-use super::tls::{Tls, Trust};
+use super::tls::{RootStore, Tls};
 
 /// Maximum length of the response body recorded as check output.
-const KEPT: usize = 3 * 1024;
+const MAX_OUTPUT_BYTES: usize = 3 * 1024;
 
 /// Type and target of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,20 +80,20 @@ pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// Runs a probe. A timeout counts as a failure.
-pub async fn ask(probe: &Probe, timeout: Duration, trust: &Trust) -> Outcome {
-    let asked = async {
+pub async fn run(probe: &Probe, timeout: Duration, roots: &RootStore) -> Outcome {
+    let attempt = async {
         match probe {
-            Probe::Tcp(address) => connect(address, None, trust).await.map(|_| Outcome {
+            Probe::Tcp(address) => connect(address, None, roots).await.map(|_| Outcome {
                 well: true,
                 code: 0,
                 // Nomad's exact text, which scripts match.
                 output: "nomad: tcp ok".to_owned(),
             }),
-            Probe::Http(probe) => http(probe, trust).await,
-            Probe::Grpc(probe) => grpc::ask(probe, trust).await,
+            Probe::Http(probe) => http(probe, roots).await,
+            Probe::Grpc(probe) => grpc::check(probe, roots).await,
         }
     };
-    match tokio::time::timeout(timeout, asked).await {
+    match tokio::time::timeout(timeout, attempt).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(reason)) => Outcome::bad(reason),
         Err(_) => Outcome::bad(format!("timed out after {} ms", timeout.as_millis())),
@@ -104,17 +104,17 @@ pub async fn ask(probe: &Probe, timeout: Duration, trust: &Trust) -> Outcome {
 pub(super) async fn connect(
     address: &str,
     tls: Option<&Tls>,
-    trust: &Trust,
+    roots: &RootStore,
 ) -> Result<Box<dyn Duplex>, String> {
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| format!("{address}: connect: {error}"))?;
     match tls {
         None => Ok(Box::new(stream)),
-        Some(tls) => trust.secure(stream, address, tls).await,
+        Some(tls) => roots.handshake(stream, address, tls).await,
     }
 }
 
-async fn http(probe: &HttpProbe, trust: &Trust) -> Result<Outcome, String> {
+async fn http(probe: &HttpProbe, roots: &RootStore) -> Result<Outcome, String> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
         format!("{} {}{}: {}", probe.method, probe.address, probe.path, error::chain(error))
     };
@@ -134,27 +134,27 @@ async fn http(probe: &HttpProbe, trust: &Trust) -> Result<Outcome, String> {
     }
     let body = Full::new(Bytes::from(probe.body.clone()));
     let request = request.body(body).map_err(|error| failed(&error))?;
-    let stream = connect(&probe.address, probe.tls.as_ref(), trust).await?;
-    let shaken = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = shaken.map_err(|error| failed(&error))?;
-    let answered = async {
+    let stream = connect(&probe.address, probe.tls.as_ref(), roots).await?;
+    let handshake = http1::handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
+    let exchange = async {
         let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         let status = response.status();
         let output = if status == http::StatusCode::OK {
             "nomad: http ok".to_owned()
         } else {
-            beginning(response.into_body()).await
+            body_prefix(response.into_body()).await
         };
         let well = !status.is_client_error() && !status.is_server_error();
         Ok(Outcome { well, code: status.as_u16(), output })
     };
-    driven(connection, answered).await
+    drive_connection(connection, exchange).await
 }
 
 /// Drives `connection` until `exchange` completes, and returns the result of `exchange`.
-pub(super) async fn driven<T>(
+pub(super) async fn drive_connection<T>(
     connection: impl Future<Output = Result<(), hyper::Error>>,
-    answered: impl Future<Output = T>,
+    exchange: impl Future<Output = T>,
 ) -> T {
     let connection = async {
         // Connection errors also surface in the pending request.
@@ -163,22 +163,22 @@ pub(super) async fn driven<T>(
     };
     tokio::select! {
         biased;
-        answer = answered => answer,
+        reply = exchange => reply,
         // Never completes. Dropping it closes the connection.
         never = connection => never,
     }
 }
 
 /// Reads the first [`MAX_OUTPUT_BYTES`] of a body, ignoring read errors.
-async fn beginning(mut body: Incoming) -> String {
+async fn body_prefix(mut body: Incoming) -> String {
     let mut bytes = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {
         bytes.extend_from_slice(frame.data_ref().map(AsRef::as_ref).unwrap_or_default());
-        if bytes.len() >= KEPT {
+        if bytes.len() >= MAX_OUTPUT_BYTES {
             break;
         }
     }
-    bytes.truncate(KEPT);
+    bytes.truncate(MAX_OUTPUT_BYTES);
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -189,17 +189,17 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Serves one connection with a canned response. The future returns the request.
-    async fn server(answer: &'static str) -> (String, impl Future<Output = String>) {
+    async fn server(reply: &'static str) -> (String, impl Future<Output = String>) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let served = async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut sent = vec![0; 4096];
             let count = stream.read(&mut sent).await.unwrap();
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(reply.as_bytes()).await.unwrap();
             String::from_utf8_lossy(&sent[..count]).into_owned()
         };
         (address, served)
@@ -217,10 +217,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_no_error_is_well() {
+    async fn http_success_status_passes() {
         let (address, served) = server("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
-        let (probe, trust) = (Probe::Http(get(&address)), Trust::default());
-        let (outcome, sent) = tokio::join!(ask(&probe, LIMIT, &trust), served);
+        let (probe, roots) = (Probe::Http(get(&address)), RootStore::default());
+        let (outcome, sent) = tokio::join!(run(&probe, TIMEOUT, &roots), served);
         assert_eq!(outcome, Outcome { well: true, code: 200, output: "nomad: http ok".into() });
         let sent = sent.to_lowercase();
         assert!(sent.starts_with("get /health?full=1 http/1.1\r\n"), "{sent}");
@@ -228,30 +228,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_is_told_with_what_came() {
+    async fn http_error_status_fails_with_the_body_as_output() {
         let (address, served) =
             server("HTTP/1.1 503 Busy\r\nContent-Length: 7\r\n\r\nno disk").await;
-        let (probe, trust) = (Probe::Http(get(&address)), Trust::default());
-        let (outcome, _) = tokio::join!(ask(&probe, LIMIT, &trust), served);
+        let (probe, roots) = (Probe::Http(get(&address)), RootStore::default());
+        let (outcome, _) = tokio::join!(run(&probe, TIMEOUT, &roots), served);
         assert_eq!(outcome, Outcome { well: false, code: 503, output: "no disk".into() });
     }
 
     #[tokio::test]
-    async fn a_port_is_well_when_somebody_listens() {
+    async fn tcp_probe_passes_only_while_the_port_is_open() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let probe = Probe::Tcp(address.clone());
-        assert!(ask(&probe, LIMIT, &Trust::default()).await.well);
+        assert!(run(&probe, TIMEOUT, &RootStore::default()).await.well);
         drop(listener);
-        let refused = ask(&probe, LIMIT, &Trust::default()).await;
+        let refused = run(&probe, TIMEOUT, &RootStore::default()).await;
         assert!(!refused.well && refused.output.starts_with(&address), "{refused:?}");
     }
 
     #[tokio::test]
-    async fn who_does_not_answer_in_time_is_not_well() {
+    async fn probe_fails_on_timeout() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let probe = get(&listener.local_addr().unwrap().to_string());
-        let outcome = ask(&Probe::Http(probe), Duration::from_millis(20), &Trust::default()).await;
+        let outcome =
+            run(&Probe::Http(probe), Duration::from_millis(20), &RootStore::default()).await;
         assert_eq!(outcome, Outcome::bad("timed out after 20 ms"));
     }
 }

@@ -15,14 +15,14 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use stead_model::{CheckStatus, Nanos, Steady};
+use stead_model::{CheckStatus, MonotonicTime, Nanos};
 
 /// Delay after the first failed probe during start-up. Doubles after each failure.
-const SOON: Nanos = Nanos::from_millis(50);
+const INITIAL_BACKOFF: Nanos = Nanos::from_millis(50);
 
 /// Settings from the job's `check` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct CheckConfig {
     /// Delay between probes.
     pub interval: Nanos,
     /// Consecutive passes needed for `Success`.
@@ -32,12 +32,12 @@ pub struct Terms {
     /// Status before the first result.
     pub initial: CheckStatus,
     /// The `check_restart` block, if any.
-    pub restart: Option<Patience>,
+    pub restart: Option<RestartThreshold>,
 }
 
 /// Condition under which a failing check restarts its task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct RestartThreshold {
     /// Number of consecutive failures. 0 disables restarts.
     pub limit: i64,
     /// Period after the task starts in which failures are not counted.
@@ -71,32 +71,32 @@ pub enum Action {
         round: u64,
     },
     /// Send `Tick` at this time.
-    WakeAt(Steady),
+    WakeAt(MonotonicTime),
     /// Restart the task.
     Restart,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    Resting,
-    Asking,
-    Waiting { until: Steady },
+    Idle,
+    Probing,
+    Waiting { until: MonotonicTime },
 }
 
 /// State of one check.
 #[derive(Debug, Clone)]
 pub struct Check {
-    terms: Terms,
+    config: CheckConfig,
     stage: Stage,
     status: CheckStatus,
     /// Time when probes first confirmed `status`. `None` while the status is only assumed.
-    since: Option<Steady>,
+    since: Option<MonotonicTime>,
     /// Status inherited from a previous agent or a replaced check.
-    known: Option<CheckStatus>,
+    inherited: Option<CheckStatus>,
     /// Whether a probe has passed, or a status was inherited, since `Begin`.
-    proven: bool,
-    began: Steady,
-    soon: Nanos,
+    has_passed: bool,
+    started_at: MonotonicTime,
+    backoff: Nanos,
     round: u64,
     good: i64,
     bad: i64,
@@ -107,16 +107,16 @@ pub struct Check {
 impl Check {
     /// Creates an idle check. `inherited` is the status until the first result. It comes from the
     /// previous agent, or from the checks that this one replaces.
-    pub fn new(terms: Terms, known: Option<CheckStatus>) -> Self {
+    pub fn new(config: CheckConfig, inherited: Option<CheckStatus>) -> Self {
         Self {
-            terms,
-            stage: Stage::Resting,
+            config,
+            stage: Stage::Idle,
             status: CheckStatus::Pending,
             since: None,
-            known,
-            proven: false,
-            began: Steady::default(),
-            soon: SOON,
+            inherited,
+            has_passed: false,
+            started_at: MonotonicTime::default(),
+            backoff: INITIAL_BACKOFF,
             round: 0,
             good: 0,
             bad: 0,
@@ -136,21 +136,21 @@ impl Check {
     }
 
     /// Returns the time since which probes have been passing.
-    pub fn well_since(&self) -> Option<Steady> {
+    pub fn well_since(&self) -> Option<MonotonicTime> {
         self.since.filter(|_| self.status == CheckStatus::Success)
     }
 
     /// Applies `event` and returns the actions to perform.
-    pub fn step(&mut self, event: Event, now: Steady) -> Vec<Action> {
+    pub fn step(&mut self, event: Event, now: MonotonicTime) -> Vec<Action> {
         match (event, self.stage) {
-            (Event::Begin, Stage::Resting) => self.begin(now),
-            (Event::Went { round, well }, Stage::Asking) if round == self.round => {
-                self.went(well, now)
+            (Event::Begin, Stage::Idle) => self.begin(now),
+            (Event::Went { round, well }, Stage::Probing) if round == self.round => {
+                self.on_result(well, now)
             }
-            (Event::Tick, Stage::Waiting { until }) if now >= until => vec![self.ask()],
+            (Event::Tick, Stage::Waiting { until }) if now >= until => vec![self.start_probe()],
             (Event::Tick, Stage::Waiting { until }) => vec![Action::WakeAt(until)],
             (Event::End, _) => {
-                self.stage = Stage::Resting;
+                self.stage = Stage::Idle;
                 (self.status, self.since) = (CheckStatus::Pending, None);
                 Vec::new()
             }
@@ -158,50 +158,51 @@ impl Check {
         }
     }
 
-    fn begin(&mut self, now: Steady) -> Vec<Action> {
-        let known = self.known.take();
-        self.proven = known.is_some();
-        (self.status, self.since) = (known.unwrap_or(self.terms.initial), None);
-        (self.began, self.soon) = (now, SOON);
+    fn begin(&mut self, now: MonotonicTime) -> Vec<Action> {
+        let inherited = self.inherited.take();
+        self.has_passed = inherited.is_some();
+        (self.status, self.since) = (inherited.unwrap_or(self.config.initial), None);
+        (self.started_at, self.backoff) = (now, INITIAL_BACKOFF);
         (self.good, self.bad, self.strikes) = (0, 0, 0);
-        vec![self.ask()]
+        vec![self.start_probe()]
     }
 
-    fn ask(&mut self) -> Action {
-        self.stage = Stage::Asking;
+    fn start_probe(&mut self) -> Action {
+        self.stage = Stage::Probing;
         self.round += 1;
         Action::Ask { round: self.round }
     }
 
-    fn went(&mut self, well: bool, now: Steady) -> Vec<Action> {
-        let young = self.began..self.began.plus(self.terms.interval);
-        let starts = !self.proven && young.contains(&now);
-        if !well && starts {
-            let wait = self.soon.min(self.terms.interval);
-            self.soon = Nanos(self.soon.0.saturating_mul(2));
+    fn on_result(&mut self, well: bool, now: MonotonicTime) -> Vec<Action> {
+        let startup_window = self.started_at..self.started_at.plus(self.config.interval);
+        let is_starting = !self.has_passed && startup_window.contains(&now);
+        if !well && is_starting {
+            let wait = self.backoff.min(self.config.interval);
+            self.backoff = Nanos(self.backoff.0.saturating_mul(2));
             return vec![self.wait(wait, now)];
         }
-        self.proven |= well;
+        self.has_passed |= well;
         let mut actions = Vec::new();
         if well {
             (self.good, self.bad, self.strikes) = (self.good + 1, 0, 0);
-            if self.good >= self.terms.good {
+            if self.good >= self.config.good {
                 self.set(CheckStatus::Success, now);
             }
         } else {
             (self.good, self.bad) = (0, self.bad + 1);
-            if self.bad >= self.terms.bad {
+            if self.bad >= self.config.bad {
                 self.set(CheckStatus::Failure, now);
             }
             actions.extend(self.strike(now));
         }
-        actions.push(self.wait(self.terms.interval, now));
+        actions.push(self.wait(self.config.interval, now));
         actions
     }
 
-    fn strike(&mut self, now: Steady) -> Option<Action> {
-        let Patience { limit, grace } = self.terms.restart.filter(|patience| patience.limit > 0)?;
-        if now < self.began.plus(grace) {
+    fn strike(&mut self, now: MonotonicTime) -> Option<Action> {
+        let RestartThreshold { limit, grace } =
+            self.config.restart.filter(|threshold| threshold.limit > 0)?;
+        if now < self.started_at.plus(grace) {
             return None;
         }
         self.strikes += 1;
@@ -211,13 +212,13 @@ impl Check {
         })
     }
 
-    fn wait(&mut self, wait: Nanos, now: Steady) -> Action {
+    fn wait(&mut self, wait: Nanos, now: MonotonicTime) -> Action {
         let until = now.plus(wait);
         self.stage = Stage::Waiting { until };
         Action::WakeAt(until)
     }
 
-    fn set(&mut self, status: CheckStatus, now: Steady) {
+    fn set(&mut self, status: CheckStatus, now: MonotonicTime) {
         if self.status != status || self.since.is_none() {
             (self.status, self.since) = (status, Some(now));
         }
@@ -233,28 +234,29 @@ mod tests {
     const MILLIS: i64 = 1_000_000;
     const SECOND: Nanos = Nanos::from_secs(1);
 
-    fn terms() -> Terms {
+    fn config() -> CheckConfig {
         let initial = CheckStatus::Pending;
-        Terms { interval: SECOND, good: 0, bad: 0, initial, restart: None }
+        CheckConfig { interval: SECOND, good: 0, bad: 0, initial, restart: None }
     }
 
     /// A check with a simulated clock.
-    struct World {
+    struct Harness {
         check: Check,
-        now: Steady,
+        now: MonotonicTime,
         restarts: usize,
     }
 
-    impl World {
-        fn new(terms: Terms, known: Option<CheckStatus>) -> Self {
-            let mut world = Self { check: Check::new(terms, known), now: Steady(1), restarts: 0 };
-            let actions = world.check.step(Event::Begin, world.now);
+    impl Harness {
+        fn new(config: CheckConfig, inherited: Option<CheckStatus>) -> Self {
+            let mut harness =
+                Self { check: Check::new(config, inherited), now: MonotonicTime(1), restarts: 0 };
+            let actions = harness.check.step(Event::Begin, harness.now);
             assert_eq!(actions, [Action::Ask { round: 1 }]);
-            world
+            harness
         }
 
         /// Completes the current probe and advances to the next. Returns the delay in milliseconds.
-        fn answer(&mut self, well: bool) -> i64 {
+        fn complete_probe(&mut self, well: bool) -> i64 {
             let round = self.check.round;
             let actions = self.check.step(Event::Went { round, well }, self.now);
             self.restarts += actions.iter().filter(|action| **action == Action::Restart).count();
@@ -268,51 +270,54 @@ mod tests {
     }
 
     #[test]
-    fn what_starts_is_asked_again_soon_and_has_not_failed() {
-        let mut world = World::new(terms(), None);
-        let waits: Vec<i64> = (0..4).map(|_| world.answer(false)).collect();
+    fn startup_failures_back_off_and_stay_pending() {
+        let mut harness = Harness::new(config(), None);
+        let waits: Vec<i64> = (0..4).map(|_| harness.complete_probe(false)).collect();
         assert_eq!(waits, [50, 100, 200, 400]);
-        assert_eq!(world.check.status(), CheckStatus::Pending);
-        assert_eq!(world.answer(true), 1000);
-        assert_eq!(world.check.status(), CheckStatus::Success);
-        world.answer(false);
-        assert_eq!(world.check.status(), CheckStatus::Failure);
-        assert_eq!(world.check.well_since(), None);
+        assert_eq!(harness.check.status(), CheckStatus::Pending);
+        assert_eq!(harness.complete_probe(true), 1000);
+        assert_eq!(harness.check.status(), CheckStatus::Success);
+        harness.complete_probe(false);
+        assert_eq!(harness.check.status(), CheckStatus::Failure);
+        assert_eq!(harness.check.well_since(), None);
     }
 
     #[test]
-    fn so_many_answers_in_a_row_make_the_difference() {
-        let mut world = World::new(Terms { good: 2, bad: 3, ..terms() }, None);
-        world.answer(true);
-        assert_eq!(world.check.status(), CheckStatus::Pending);
-        world.answer(true);
-        assert_eq!(world.check.status(), CheckStatus::Success);
+    fn status_changes_after_consecutive_results() {
+        let mut harness = Harness::new(CheckConfig { good: 2, bad: 3, ..config() }, None);
+        harness.complete_probe(true);
+        assert_eq!(harness.check.status(), CheckStatus::Pending);
+        harness.complete_probe(true);
+        assert_eq!(harness.check.status(), CheckStatus::Success);
         for well in [false, false, true, false, false] {
-            world.answer(well);
-            assert_eq!(world.check.status(), CheckStatus::Success);
+            harness.complete_probe(well);
+            assert_eq!(harness.check.status(), CheckStatus::Success);
         }
-        world.answer(false);
-        assert_eq!(world.check.status(), CheckStatus::Failure);
+        harness.complete_probe(false);
+        assert_eq!(harness.check.status(), CheckStatus::Failure);
     }
 
     #[test]
-    fn what_was_well_under_the_last_agent_stays_so_until_it_fails() {
-        let mut world = World::new(terms(), Some(CheckStatus::Success));
-        assert_eq!((world.check.status(), world.check.well_since()), (CheckStatus::Success, None));
-        world.answer(true);
-        assert_eq!(world.check.well_since(), Some(Steady(1)));
-        assert_eq!(world.answer(false), 1000);
-        assert_eq!(world.check.status(), CheckStatus::Failure);
+    fn inherited_success_lasts_until_a_probe_fails() {
+        let mut harness = Harness::new(config(), Some(CheckStatus::Success));
+        assert_eq!(
+            (harness.check.status(), harness.check.well_since()),
+            (CheckStatus::Success, None)
+        );
+        harness.complete_probe(true);
+        assert_eq!(harness.check.well_since(), Some(MonotonicTime(1)));
+        assert_eq!(harness.complete_probe(false), 1000);
+        assert_eq!(harness.check.status(), CheckStatus::Failure);
     }
 
     #[test]
-    fn a_task_is_started_again_after_its_grace_and_so_many_failures() {
-        let restart = Some(Patience { limit: 2, grace: Nanos::from_secs(3) });
-        let mut world = World::new(Terms { restart, ..terms() }, None);
-        world.answer(true);
+    fn restart_needs_the_failure_limit_after_the_grace_period() {
+        let restart = Some(RestartThreshold { limit: 2, grace: Nanos::from_secs(3) });
+        let mut harness = Harness::new(CheckConfig { restart, ..config() }, None);
+        harness.complete_probe(true);
         let mut after = 0;
-        while world.restarts == 0 {
-            world.answer(false);
+        while harness.restarts == 0 {
+            harness.complete_probe(false);
             after += 1;
         }
         // The failures at 1 s and 2 s are within the grace period.
@@ -320,23 +325,23 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_comes_late_says_nothing() {
-        let mut world = World::new(terms(), None);
-        world.check.step(Event::End, world.now);
-        world.check.step(Event::Begin, world.now);
+    fn stale_result_is_ignored() {
+        let mut harness = Harness::new(config(), None);
+        harness.check.step(Event::End, harness.now);
+        harness.check.step(Event::Begin, harness.now);
         let late = Event::Went { round: 1, well: true };
-        assert!(world.check.step(late, world.now).is_empty());
-        assert_eq!(world.check.status(), CheckStatus::Pending);
+        assert!(harness.check.step(late, harness.now).is_empty());
+        assert_eq!(harness.check.status(), CheckStatus::Pending);
     }
 
     proptest! {
         #[test]
-        fn it_always_asks_or_waits_while_something_runs(
-            answers in proptest::collection::vec(any::<bool>(), 0..60), good in 0..4i64, bad in 0..4i64,
+        fn running_check_always_schedules_the_next_probe(
+            results in proptest::collection::vec(any::<bool>(), 0..60), good in 0..4i64, bad in 0..4i64,
         ) {
-            let mut world = World::new(Terms { good, bad, ..terms() }, None);
-            for well in answers {
-                let waited = world.answer(well);
+            let mut harness = Harness::new(CheckConfig { good, bad, ..config() }, None);
+            for well in results {
+                let waited = harness.complete_probe(well);
                 prop_assert!((50..=1000).contains(&waited));
             }
         }

@@ -7,7 +7,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls_platform_verifier::Verifier;
-use stead_sys::insecure_tls::Anybody;
+use stead_sys::insecure_tls::NoCertVerifier;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
@@ -27,12 +27,12 @@ pub struct Tls {
 
 /// The host's trusted CA certificates, loaded on first use. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub struct Trust {
-    authorities: Arc<OnceCell<Arc<dyn ServerCertVerifier>>>,
+pub struct RootStore {
+    system_verifier: Arc<OnceCell<Arc<dyn ServerCertVerifier>>>,
 }
 
-impl Trust {
-    pub(super) async fn secure(
+impl RootStore {
+    pub(super) async fn handshake(
         &self,
         stream: TcpStream,
         address: &str,
@@ -41,9 +41,9 @@ impl Trust {
         let failed = |error: &dyn std::fmt::Display| format!("{address}: TLS: {error}");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier: Arc<dyn ServerCertVerifier> = if tls.skip_verify {
-            Arc::new(Anybody(Arc::clone(&provider)))
+            Arc::new(NoCertVerifier(Arc::clone(&provider)))
         } else {
-            self.authorities(&provider).await.map_err(|error| failed(&error))?
+            self.system_verifier(&provider).await.map_err(|error| failed(&error))?
         };
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -59,7 +59,7 @@ impl Trust {
         Ok(Box::new(secured.map_err(|error| failed(&error))?))
     }
 
-    async fn authorities(
+    async fn system_verifier(
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Arc<dyn ServerCertVerifier>, String> {
@@ -71,6 +71,6 @@ impl Trust {
             let verifier = verifier.map_err(|error| error.to_string())?;
             Ok(Arc::new(verifier) as Arc<dyn ServerCertVerifier>)
         };
-        self.authorities.get_or_try_init(read).await.cloned()
+        self.system_verifier.get_or_try_init(read).await.cloned()
     }
 }

@@ -9,8 +9,8 @@ use stead_model::{Allocation, CheckStatus, ClientStatus, ServiceRegistration};
 fn usable<'a>(
     allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
 ) -> impl Iterator<Item = ServiceRegistration> {
-    let heard = |alloc: &&Arc<Allocation>| alloc.client_status != ClientStatus::Unknown;
-    let allocs = allocs.into_iter().filter(heard);
+    let is_connected = |alloc: &&Arc<Allocation>| alloc.client_status != ClientStatus::Unknown;
+    let allocs = allocs.into_iter().filter(is_connected);
     allocs
         .flat_map(|alloc| alloc.service_registrations())
         .filter(|service| service.status == CheckStatus::Success)
@@ -43,7 +43,11 @@ mod tests {
 
     use super::*;
 
-    fn alloc(id: &str, heard: bool, services: &[(&str, &str, CheckStatus)]) -> Arc<Allocation> {
+    fn alloc(
+        id: &str,
+        is_connected: bool,
+        services: &[(&str, &str, CheckStatus)],
+    ) -> Arc<Allocation> {
         let service = |(name, tag, status): &(&str, &str, CheckStatus)| Registration {
             id: format!("{id}-{name}"),
             name: (*name).to_owned(),
@@ -51,13 +55,14 @@ mod tests {
             status: *status,
             ..Registration::default()
         };
-        let client_status = if heard { ClientStatus::Running } else { ClientStatus::Unknown };
+        let client_status =
+            if is_connected { ClientStatus::Running } else { ClientStatus::Unknown };
         let services = services.iter().map(service).collect();
         Arc::new(Allocation { id: id.into(), client_status, services, ..Allocation::default() })
     }
 
     #[test]
-    fn nobody_is_sent_to_what_does_not_pass_or_is_not_heard_of() {
+    fn unhealthy_and_disconnected_instances_are_excluded() {
         use CheckStatus::{Failure, Pending, Success};
         let allocs = [
             alloc("b", true, &[("web", "blue", Success), ("admin", "x", Failure)]),

@@ -2,14 +2,14 @@
 
 use tokio::sync::oneshot;
 
-use super::Local;
-use crate::alloc::handle::Order as AllocOrder;
+use super::ClientEndpoint;
+use crate::alloc::handle::AllocCommand as AllocOrder;
 use crate::error::ClientError;
-use crate::task::handle::{Order, TaskLine, View};
-use crate::task::restart::Ending;
+use crate::task::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot};
+use crate::task::restart::ExitReason;
 use crate::task::signal;
 
-impl Local {
+impl ClientEndpoint {
     /// Sends a signal to one task or to all tasks. For all tasks, the failures are collected in
     /// Nomad's multierror format.
     pub async fn signal(
@@ -18,20 +18,20 @@ impl Local {
         task: Option<&str>,
         name: &str,
     ) -> Result<(), ClientError> {
-        let line = self.line(alloc)?;
+        let runner = self.runner(alloc)?;
         let number =
             signal::number(name).ok_or_else(|| ClientError::UnknownSignal(name.to_owned()))?;
-        let send = async |line: &TaskLine| {
+        let send = async |runner: &TaskRunnerHandle| {
             let name = name.to_owned();
-            ask(alloc, line, |reply| Order::Signal { name, number, reply }).await
+            request(alloc, runner, |reply| TaskCommand::Signal { name, number, reply }).await
         };
         if let Some(task) = task {
-            let line = line.tasks.get(task).ok_or(ClientError::TaskNotFound)?;
-            return send(line).await;
+            let runner = runner.tasks.get(task).ok_or(ClientError::TaskNotFound)?;
+            return send(runner).await;
         }
         let mut failures = Vec::new();
-        for (task, line) in &line.tasks {
-            if let Err(error) = send(line).await {
+        for (task, runner) in &runner.tasks {
+            if let Err(error) = send(runner).await {
                 failures.push(format!("Failed to signal task: {task}, err: {error}"));
             }
         }
@@ -40,27 +40,30 @@ impl Local {
 
     /// Restarts one task or all running tasks. Like Nomad, returns once the old process has exited.
     pub async fn restart(&self, alloc: &str, task: Option<&str>) -> Result<(), ClientError> {
-        let line = self.line(alloc)?;
-        if line.view.borrow().stopping {
+        let runner = self.runner(alloc)?;
+        if runner.snapshot.borrow().stopping {
             return Err(ClientError::ShouldNotRun);
         }
-        let restart = async |line: &TaskLine| {
+        let restart = async |runner: &TaskRunnerHandle| {
             let which = if task.is_some() { "task" } else { "running tasks" };
             let reason = format!("User requested {which} to restart");
-            let (counted_as, mut view) = (Ending::Asked, line.view.clone());
-            let began = view.borrow().state.started_at;
-            ask(alloc, line, |reply| Order::Restart { reason, counted_as, reply }).await?;
-            let has_ended = |view: &View| view.handle.is_none() || view.state.started_at != began;
+            let (counted_as, mut snapshot) = (ExitReason::Asked, runner.snapshot.clone());
+            let started_at = snapshot.borrow().state.started_at;
+            request(alloc, runner, |reply| TaskCommand::Restart { reason, counted_as, reply })
+                .await?;
+            let has_ended = |snapshot: &TaskSnapshot| {
+                snapshot.handle.is_none() || snapshot.state.started_at != started_at
+            };
             // An error means that the agent is stopping. The next agent finishes the restart.
-            drop(view.wait_for(has_ended).await);
+            drop(snapshot.wait_for(has_ended).await);
             Ok(())
         };
         if let Some(task) = task {
             let unknown = || ClientError::UnknownTask(task.to_owned());
-            return restart(line.tasks.get(task).ok_or_else(unknown)?).await;
+            return restart(runner.tasks.get(task).ok_or_else(unknown)?).await;
         }
-        for line in line.tasks.values().filter(|line| line.view.borrow().running) {
-            match restart(line).await {
+        for runner in runner.tasks.values().filter(|runner| runner.snapshot.borrow().running) {
+            match restart(runner).await {
                 // The task has just exited.
                 Ok(()) | Err(ClientError::NotRunning) => {}
                 Err(error) => return Err(error),
@@ -71,46 +74,48 @@ impl Local {
 
     /// Stops all tasks and starts them again in lifecycle order.
     pub async fn restart_all(&self, alloc: &str) -> Result<(), ClientError> {
-        let line = self.line(alloc)?;
-        let (reply, answer) = oneshot::channel();
+        let runner = self.runner(alloc)?;
+        let (reply, response) = oneshot::channel();
         let reason = "User requested all tasks to restart".to_owned();
-        let order = AllocOrder::StartOver { reason, reply };
-        line.orders.try_send(order).map_err(|_| ClientError::Busy(alloc.to_owned()))?;
-        answer.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
+        let command = AllocOrder::RestartAll { reason, reply };
+        runner.commands.try_send(command).map_err(|_| ClientError::Busy(alloc.to_owned()))?;
+        response.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
     }
 
     /// Removes a terminal allocation and its logs. Succeeds if removal is already in progress.
     pub async fn collect(&self, alloc: &str) -> Result<(), ClientError> {
-        let line = self.line(alloc)?;
-        let mut view = line.view.clone();
-        if !view.borrow().ended {
+        let runner = self.runner(alloc)?;
+        let mut snapshot = runner.snapshot.clone();
+        if !snapshot.borrow().ended {
             return Err(ClientError::NotCollectable);
         }
-        line.tell(AllocOrder::Destroy).await;
+        runner.send(AllocOrder::Destroy).await;
         // An error means that the runner has exited, so the allocation is gone too.
-        drop(view.wait_for(|view| view.gone).await);
+        drop(snapshot.wait_for(|snapshot| snapshot.gone).await);
         Ok(())
     }
 
     /// Removes all terminal allocations.
     pub async fn collect_all(&self) {
-        let ids: Vec<String> = self.lines.borrow().keys().map(ToString::to_string).collect();
+        let ids: Vec<String> = self.handles.borrow().keys().map(ToString::to_string).collect();
         for id in ids {
             match self.collect(&id).await {
                 Ok(()) | Err(ClientError::NotCollectable | ClientError::UnknownAlloc(_)) => {}
-                Err(error) => tracing::warn!(alloc = %id, %error, "failed to garbage-collect the allocation"),
+                Err(error) => {
+                    tracing::warn!(alloc = %id, %error, "failed to garbage-collect the allocation");
+                }
             }
         }
     }
 }
 
 /// Sends a command to a task and waits for the reply. Fails with `Busy` if the mailbox is full.
-async fn ask(
+async fn request(
     alloc: &str,
-    line: &TaskLine,
-    order: impl FnOnce(oneshot::Sender<Result<(), ClientError>>) -> Order,
+    runner: &TaskRunnerHandle,
+    command: impl FnOnce(oneshot::Sender<Result<(), ClientError>>) -> TaskCommand,
 ) -> Result<(), ClientError> {
-    let (reply, answer) = oneshot::channel();
-    line.orders.try_send(order(reply)).map_err(|_| ClientError::Busy(alloc.to_owned()))?;
-    answer.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
+    let (reply, response) = oneshot::channel();
+    runner.commands.try_send(command(reply)).map_err(|_| ClientError::Busy(alloc.to_owned()))?;
+    response.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
 }

@@ -39,8 +39,8 @@ pub(super) fn content_type(info: &FileInfo, start: &[u8]) -> String {
     if info.is_dir {
         return BINARY.to_owned();
     }
-    let ending = info.name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase());
-    let known = match ending.as_deref() {
+    let extension = info.name.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase());
+    let known = match extension.as_deref() {
         Some("txt") => "text/plain; charset=utf-8",
         Some("html" | "htm") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_read_as_in_go() {
+    fn modes_are_formatted_as_in_go() {
         let cases = [
             (0o100_644, "-rw-r--r--"),
             (0o040_777, "drwxrwxrwx"),

@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
 use stead_model::Timestamp;
-use stead_sys::fs::{open_beneath, open_found};
+use stead_sys::fs::{open_beneath, reopen_regular_file};
 
 use super::file_info::{content_type, go_mode};
 use crate::alloc::dir::AllocDir;
@@ -76,7 +76,7 @@ pub(super) fn stat(dir: &AllocDir, path: &str) -> Result<FileInfo, ClientError> 
     let mut info = info(&name.unwrap_or_else(|| "/".to_owned()), &stat);
     let start = if is_regular(&stat) && !is_secret(dir, &handle).unwrap_or(true) {
         let mut start = [0; 512];
-        let file = open_found(&handle, OFlag::O_RDONLY).map(File::from);
+        let file = reopen_regular_file(&handle, OFlag::O_RDONLY).map(File::from);
         let read = file.and_then(|file| file.read_at(&mut start, 0)).map_err(failed)?;
         start.get(..read).unwrap_or_default().to_vec()
     } else {
@@ -102,12 +102,12 @@ pub(super) fn open_file(dir: &AllocDir, path: &str) -> Result<OpenedFile, Client
     if is_secret(dir, &found).map_err(failed)? {
         return Err(ClientError::Secret(path.to_owned()));
     }
-    let file = open_found(&found, OFlag::O_RDONLY).map_err(failed)?.into();
+    let file = reopen_regular_file(&found, OFlag::O_RDONLY).map_err(failed)?.into();
     Ok(OpenedFile { file, info })
 }
 
-fn open(dir: &AllocDir, path: &str, doing: &str, flags: OFlag) -> Result<File, ClientError> {
-    let failed = |source: &io::Error| file_error(dir, path, doing, source);
+fn open(dir: &AllocDir, path: &str, operation: &str, flags: OFlag) -> Result<File, ClientError> {
+    let failed = |source: &io::Error| file_error(dir, path, operation, source);
     let root = File::open(dir.root()).map_err(|source| failed(&source))?;
     let below = relative(path).ok_or(ClientError::Escapes)?;
     let below = if below.as_os_str().is_empty() { PathBuf::from(".") } else { below };
@@ -169,14 +169,14 @@ fn info(name: &str, stat: &FileStat) -> FileInfo {
 }
 
 /// Formats an error as Go does: `open /the/path: no such file or directory`.
-fn file_error(dir: &AllocDir, path: &str, doing: &str, source: &io::Error) -> ClientError {
+fn file_error(dir: &AllocDir, path: &str, operation: &str, source: &io::Error) -> ClientError {
     let full = dir.root().join(relative(path).unwrap_or_default());
     let reason = source.raw_os_error().map_or_else(
         || source.to_string(),
         |code| nix::errno::Errno::from_raw(code).desc().to_lowercase(),
     );
     ClientError::File {
-        text: format!("{doing} {}: {reason}", full.display()),
+        text: format!("{operation} {}: {reason}", full.display()),
         missing: source.kind() == io::ErrorKind::NotFound,
     }
 }
@@ -189,18 +189,18 @@ mod tests {
 
     use super::*;
 
-    struct Place {
+    struct Fixture {
         dir: AllocDir,
         _base: tempfile::TempDir,
     }
 
-    impl Drop for Place {
+    impl Drop for Fixture {
         fn drop(&mut self) {
             self.dir.remove().unwrap();
         }
     }
 
-    fn place() -> Place {
+    fn fixture() -> Fixture {
         let base = tempfile::tempdir().unwrap();
         let dir = AllocDir::new(base.path(), &"a1".into());
         let task = Task { name: "main".to_owned(), ..Task::default() };
@@ -208,54 +208,54 @@ mod tests {
         std::fs::write(dir.root().join("main/local/note.txt"), "hello file\n").unwrap();
         std::fs::write(dir.root().join("main/secrets/token"), "s3cret").unwrap();
         std::fs::write(base.path().join("outside"), "no").unwrap();
-        Place { dir, _base: base }
+        Fixture { dir, _base: base }
     }
 
     #[test]
-    fn files_are_listed_and_told_as_recorded() {
-        let place = place();
+    fn listing_and_stat_match_nomads_format() {
+        let fixture = fixture();
         let names: Vec<_> =
-            list(&place.dir, "/").unwrap().into_iter().map(|f| (f.name, f.mode)).collect();
+            list(&fixture.dir, "/").unwrap().into_iter().map(|f| (f.name, f.mode)).collect();
         let modes = [("alloc", "drwxrwxrwx"), ("main", "drwxrwxrwx")];
         assert_eq!(names, modes.map(|(n, m)| (n.to_owned(), m.to_owned())));
-        let note = stat(&place.dir, "main/local/note.txt").unwrap();
+        let note = stat(&fixture.dir, "main/local/note.txt").unwrap();
         assert_eq!((note.size, note.mode.as_str()), (11, "-rw-r--r--"));
         assert_eq!(note.content_type.as_deref(), Some("text/plain; charset=utf-8"));
-        assert_eq!(stat(&place.dir, "main/tmp").unwrap().mode, "dtrwxrwxrwx");
-        let missing = list(&place.dir, "nope").unwrap_err().to_string();
-        let path = place.dir.root().join("nope");
+        assert_eq!(stat(&fixture.dir, "main/tmp").unwrap().mode, "dtrwxrwxrwx");
+        let missing = list(&fixture.dir, "nope").unwrap_err().to_string();
+        let path = fixture.dir.root().join("nope");
         assert_eq!(missing, format!("open {}: no such file or directory", path.display()));
     }
 
     #[test]
-    fn nothing_leads_out_of_the_allocation() {
-        let place = place();
+    fn paths_cannot_escape_the_allocation() {
+        let fixture = fixture();
         for path in ["../outside", "../../..", "main/../../outside", "alloc/../../outside"] {
-            assert!(matches!(open_file(&place.dir, path), Err(ClientError::Escapes)), "{path}");
+            assert!(matches!(open_file(&fixture.dir, path), Err(ClientError::Escapes)), "{path}");
         }
-        symlink("/etc/hostname", place.dir.root().join("alloc/link")).unwrap();
-        symlink("../../outside", place.dir.root().join("alloc/up")).unwrap();
-        symlink("../..", place.dir.root().join("alloc/dir")).unwrap();
+        symlink("/etc/hostname", fixture.dir.root().join("alloc/link")).unwrap();
+        symlink("../../outside", fixture.dir.root().join("alloc/up")).unwrap();
+        symlink("../..", fixture.dir.root().join("alloc/dir")).unwrap();
         for path in ["alloc/link", "alloc/up", "alloc/dir/outside"] {
-            assert!(open_file(&place.dir, path).is_err(), "{path}");
+            assert!(open_file(&fixture.dir, path).is_err(), "{path}");
         }
     }
 
     #[test]
     fn secrets_are_not_read_by_any_path() {
-        let place = place();
-        symlink("../secrets/token", place.dir.root().join("main/local/link")).unwrap();
+        let fixture = fixture();
+        symlink("../secrets/token", fixture.dir.root().join("main/local/link")).unwrap();
         for path in ["main/secrets/token", "main/local/link", "main/local/../secrets/token"] {
-            assert!(matches!(open_file(&place.dir, path), Err(ClientError::Secret(_))), "{path}");
+            assert!(matches!(open_file(&fixture.dir, path), Err(ClientError::Secret(_))), "{path}");
         }
     }
 
     #[test]
-    fn a_pipe_is_not_waited_for() {
-        let place = place();
-        let pipe = place.dir.root().join("alloc/pipe");
+    fn opening_a_fifo_does_not_block() {
+        let fixture = fixture();
+        let pipe = fixture.dir.root().join("alloc/pipe");
         nix::unistd::mkfifo(&pipe, Mode::from_bits_truncate(0o666)).unwrap();
-        assert!(matches!(open_file(&place.dir, "alloc/pipe"), Err(ClientError::NotAFile(_))));
-        assert!(stat(&place.dir, "alloc/pipe").unwrap().mode.starts_with('p'));
+        assert!(matches!(open_file(&fixture.dir, "alloc/pipe"), Err(ClientError::NotAFile(_))));
+        assert!(stat(&fixture.dir, "alloc/pipe").unwrap().mode.starts_with('p'));
     }
 }

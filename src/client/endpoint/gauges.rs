@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use stead_model::allocation::TaskEvent;
 use stead_model::gauge::{Gauge, Labels, float, launch};
-use stead_model::usage::{Capacity, NodeUse};
+use stead_model::usage::{Capacity, NodeUsage};
 use stead_model::{Allocation, ClientStatus, Node, TaskState};
 
 use super::stats::{AllocUsage, DiskUsage, HostUsage, Usage};
@@ -14,7 +14,7 @@ use crate::alloc::status;
 
 /// An allocation with the state and resource usage of its tasks.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Measured {
+pub(super) struct AllocSample {
     pub alloc: Arc<Allocation>,
     pub tasks: BTreeMap<String, TaskState>,
     pub usage: AllocUsage,
@@ -34,31 +34,31 @@ fn labels(node: &Node) -> Labels {
 }
 
 /// Returns all gauges of a node.
-pub(super) fn all(node: &Node, host: &HostUsage, allocs: &[Measured]) -> Vec<Gauge> {
-    let mut gauges = of_room(node, allocs);
-    gauges.extend(of_host(&labels(node), host));
-    gauges.extend(allocs.iter().flat_map(of_alloc));
+pub(super) fn all(node: &Node, host: &HostUsage, allocs: &[AllocSample]) -> Vec<Gauge> {
+    let mut gauges = capacity_gauges(node, allocs);
+    gauges.extend(host_gauges(&labels(node), host));
+    gauges.extend(allocs.iter().flat_map(alloc_gauges));
     gauges
 }
 
 /// Returns the gauges for allocated and unallocated resources, and the allocation counts.
-fn of_room(node: &Node, allocs: &[Measured]) -> Vec<Gauge> {
-    let states = || allocs.iter().map(|one| status::derive(&one.tasks).0);
+fn capacity_gauges(node: &Node, allocs: &[AllocSample]) -> Vec<Gauge> {
+    let states = || allocs.iter().map(|sample| status::derive(&sample.tasks).0);
     let live = allocs.iter().zip(states()).filter(|(_, status)| !status.is_terminal());
-    let mut used = NodeUse::default();
-    live.for_each(|(one, _)| used.claim(&one.alloc.id, &one.alloc.allocated_resources));
-    let has = Capacity::of(node);
-    let count = |wanted: fn(ClientStatus) -> bool| {
-        float(i64::try_from(states().filter(|status| wanted(*status)).count()).unwrap_or(i64::MAX))
+    let mut used = NodeUsage::default();
+    live.for_each(|(sample, _)| used.claim(&sample.alloc.id, &sample.alloc.allocated_resources));
+    let capacity = Capacity::of(node);
+    let count = |matches: fn(ClientStatus) -> bool| {
+        float(i64::try_from(states().filter(|status| matches(*status)).count()).unwrap_or(i64::MAX))
     };
     let labels = labels(node);
     [
         ("nomad.client.allocated.cpu", float(used.cpu)),
         ("nomad.client.allocated.memory", float(used.memory)),
         ("nomad.client.allocated.disk", float(used.disk)),
-        ("nomad.client.unallocated.cpu", float(has.cpu - used.cpu)),
-        ("nomad.client.unallocated.memory", float(has.memory - used.memory)),
-        ("nomad.client.unallocated.disk", float(has.disk - used.disk)),
+        ("nomad.client.unallocated.cpu", float(capacity.cpu - used.cpu)),
+        ("nomad.client.unallocated.memory", float(capacity.memory - used.memory)),
+        ("nomad.client.unallocated.disk", float(capacity.disk - used.disk)),
         // Allocations are never in these states here.
         ("nomad.client.allocations.blocked", 0.0),
         ("nomad.client.allocations.migrating", 0.0),
@@ -70,7 +70,7 @@ fn of_room(node: &Node, allocs: &[Measured]) -> Vec<Gauge> {
     .into()
 }
 
-fn of_host(labels: &Labels, host: &HostUsage) -> Vec<Gauge> {
+fn host_gauges(labels: &Labels, host: &HostUsage) -> Vec<Gauge> {
     let memory = &host.memory;
     let mut gauges: Vec<Gauge> = [
         ("nomad.client.uptime", host.uptime),
@@ -82,7 +82,7 @@ fn of_host(labels: &Labels, host: &HostUsage) -> Vec<Gauge> {
     .map(|(name, value)| Gauge::new(name, labels, float(value)))
     .into();
     for cpu in &host.cpu {
-        let labels = with(labels, "cpu", &cpu.cpu);
+        let labels = with_label(labels, "cpu", &cpu.cpu);
         gauges.extend(
             [
                 ("nomad.client.host.cpu.total", cpu.total_percent),
@@ -95,12 +95,12 @@ fn of_host(labels: &Labels, host: &HostUsage) -> Vec<Gauge> {
             .map(|(name, value)| Gauge::new(name, &labels, value)),
         );
     }
-    gauges.extend(host.disk_stats.iter().flat_map(|disk| of_disk(labels, disk)));
+    gauges.extend(host.disk_stats.iter().flat_map(|disk| disk_gauges(labels, disk)));
     gauges
 }
 
-fn of_disk(labels: &Labels, disk: &DiskUsage) -> [Gauge; 5] {
-    let labels = with(labels, "disk", &disk.device);
+fn disk_gauges(labels: &Labels, disk: &DiskUsage) -> [Gauge; 5] {
+    let labels = with_label(labels, "disk", &disk.device);
     [
         ("nomad.client.host.disk.size", float(disk.size)),
         ("nomad.client.host.disk.used", float(disk.used)),
@@ -111,9 +111,9 @@ fn of_disk(labels: &Labels, disk: &DiskUsage) -> [Gauge; 5] {
     .map(|(name, value)| Gauge::new(name, &labels, value))
 }
 
-fn of_alloc(one: &Measured) -> Vec<Gauge> {
-    let alloc = &one.alloc;
-    let mut own: Labels = [
+fn alloc_gauges(sample: &AllocSample) -> Vec<Gauge> {
+    let alloc = &sample.alloc;
+    let mut alloc_labels: Labels = [
         ("alloc_id", alloc.id.to_string()),
         ("job", alloc.job_id.clone()),
         ("namespace", alloc.namespace.clone()),
@@ -121,23 +121,24 @@ fn of_alloc(one: &Measured) -> Vec<Gauge> {
     ]
     .into();
     let parent = alloc.job.as_ref().map_or("", |job| job.parent_id.as_str());
-    own.extend(launch(&alloc.job_id, parent));
+    alloc_labels.extend(launch(&alloc.job_id, parent));
     let mut gauges = Vec::new();
-    for (name, usage) in &one.usage.tasks {
-        let labels = with(&own, "task", name);
-        gauges.extend(of_usage(&labels, &usage.resource_usage));
-        let given = alloc.allocated_resources.tasks.get(name);
-        let given = given.map_or((0, 0), |task| (task.cpu.cpu_shares, task.memory.memory_mb));
-        let restarts = one.tasks.get(name).map_or(0, |task| task.restarts);
-        let events = one.tasks.get(name).into_iter().flat_map(|task| &task.events);
+    for (name, usage) in &sample.usage.tasks {
+        let labels = with_label(&alloc_labels, "task", name);
+        gauges.extend(usage_gauges(&labels, &usage.resource_usage));
+        let allocated = alloc.allocated_resources.tasks.get(name);
+        let allocated =
+            allocated.map_or((0, 0), |task| (task.cpu.cpu_shares, task.memory.memory_mb));
+        let restarts = sample.tasks.get(name).map_or(0, |task| task.restarts);
+        let events = sample.tasks.get(name).into_iter().flat_map(|task| &task.events);
         let is_oom = |event: &&TaskEvent| {
             event.details.get("oom_killed").is_some_and(|killed| killed == "true")
         };
         let oom_kills = i64::try_from(events.filter(is_oom).count()).unwrap_or(i64::MAX);
         gauges.extend(
             [
-                ("nomad.client.allocs.cpu.allocated", float(given.0)),
-                ("nomad.client.allocs.memory.allocated", float(given.1 * MIB)),
+                ("nomad.client.allocs.cpu.allocated", float(allocated.0)),
+                ("nomad.client.allocs.memory.allocated", float(allocated.1 * MIB)),
                 ("nomad.client.allocs.restart", float(restarts)),
                 // Counted from the last ten task events.
                 ("nomad.client.allocs.oom_killed", float(oom_kills)),
@@ -148,7 +149,7 @@ fn of_alloc(one: &Measured) -> Vec<Gauge> {
     gauges
 }
 
-fn of_usage(labels: &Labels, usage: &Usage) -> [Gauge; 13] {
+fn usage_gauges(labels: &Labels, usage: &Usage) -> [Gauge; 13] {
     let (memory, cpu) = (&usage.memory_stats, &usage.cpu_stats);
     [
         ("nomad.client.allocs.cpu.total_percent", cpu.percent),
@@ -168,7 +169,7 @@ fn of_usage(labels: &Labels, usage: &Usage) -> [Gauge; 13] {
     .map(|(name, value)| Gauge::new(name, labels, value))
 }
 
-fn with(labels: &Labels, name: &'static str, value: &str) -> Labels {
+fn with_label(labels: &Labels, name: &'static str, value: &str) -> Labels {
     let mut labels = labels.clone();
     labels.insert(name, value.to_owned());
     labels
@@ -184,22 +185,22 @@ mod tests {
 
     #[test]
     #[expect(clippy::float_cmp, reason = "these numbers are exact")]
-    fn what_runs_takes_room_and_what_has_ended_does_not() {
+    fn only_live_allocations_count_as_allocated() {
         let mut node = Node { id: "n".into(), ..Node::default() };
         node.node_resources.memory.memory_mb = 1000;
-        let one = |state: TaskPhase| {
+        let sample = |state: TaskPhase| {
             let mut alloc = Allocation { job_id: "web".into(), ..Allocation::default() };
-            let mut given = AllocatedTaskResources::default();
-            given.memory.memory_mb = 300;
-            alloc.allocated_resources.tasks.insert("main".into(), given);
+            let mut allocated = AllocatedTaskResources::default();
+            allocated.memory.memory_mb = 300;
+            alloc.allocated_resources.tasks.insert("main".into(), allocated);
             let task = TaskState { state, restarts: 2, ..TaskState::default() };
             let mut usage = AllocUsage::default();
             if state == TaskPhase::Running {
                 usage.tasks.insert("main".into(), TaskUsage::default());
             }
-            Measured { alloc: alloc.into(), tasks: [("main".to_owned(), task)].into(), usage }
+            AllocSample { alloc: alloc.into(), tasks: [("main".to_owned(), task)].into(), usage }
         };
-        let allocs = [one(TaskPhase::Running), one(TaskPhase::Dead)];
+        let allocs = [sample(TaskPhase::Running), sample(TaskPhase::Dead)];
         let gauges = all(&node, &HostUsage::default(), &allocs);
         let value = |name: &str| {
             let found: Vec<&Gauge> = gauges.iter().filter(|gauge| gauge.name == name).collect();

@@ -26,49 +26,50 @@ use stead_sys::clock;
 use tokio::sync::watch;
 
 use super::alloc::dir::AllocDir;
-use super::alloc::handle::AllocLine;
-use super::context::Site;
+use super::alloc::handle::AllocHandle;
+use super::context::ClientContext;
 use super::error::ClientError;
 use super::metadata::Metadata;
-use super::run::Lines;
-use super::task::handle::TaskLine;
+use super::run::AllocHandles;
+use super::task::handle::TaskRunnerHandle;
 
 /// API of this agent's client. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Local {
-    pub(crate) site: Arc<Site>,
-    pub(crate) lines: watch::Receiver<Lines>,
+pub struct ClientEndpoint {
+    pub(crate) client: Arc<ClientContext>,
+    pub(crate) handles: watch::Receiver<AllocHandles>,
     pub(crate) registered: watch::Receiver<u64>,
     /// Sending a change registers the node again.
     pub(crate) node: watch::Sender<Arc<Node>>,
     /// Node metadata. The lock is held while a change is persisted.
     pub(crate) meta: Arc<Mutex<Metadata>>,
     /// Recent samples for [`ClientEndpoint::gauges`], newest first. Never held across an await.
-    pub(crate) readings: Arc<Mutex<Readings>>,
+    pub(crate) samples: Arc<Mutex<StatsSamples>>,
 }
 
 /// Shortest interval that gives a meaningful CPU average.
-const LEAST: Duration = Duration::from_secs(5);
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) type Readings = [Option<Arc<Reading>>; 2];
+pub(crate) type StatsSamples = [Option<Arc<StatsSample>>; 2];
 
 /// CPU counters of the host and its tasks at one time.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct StatsSample {
     at: Instant,
-    processors: String,
+    host_cpu: String,
     tasks: BTreeMap<AllocId, stats::Counters>,
 }
 
-impl Reading {
-    fn of(lines: &Lines) -> Self {
-        let tasks = lines.iter().map(|(id, line)| (id.clone(), stats::so_far(line))).collect();
-        Self { at: clock::monotonic(), processors: stats::counters(), tasks }
+impl StatsSample {
+    fn take(handles: &AllocHandles) -> Self {
+        let tasks =
+            handles.iter().map(|(id, runner)| (id.clone(), stats::task_counters(runner))).collect();
+        Self { at: clock::monotonic(), host_cpu: stats::host_cpu_counters(), tasks }
     }
 
     /// Returns whether the sample is a usable baseline: neither too recent nor stale.
-    fn is_of_use(&self) -> bool {
-        (LEAST..Duration::from_mins(5)).contains(&self.at.elapsed())
+    fn is_usable_baseline(&self) -> bool {
+        (MIN_SAMPLE_INTERVAL..Duration::from_mins(5)).contains(&self.at.elapsed())
     }
 }
 
@@ -85,7 +86,7 @@ pub struct ImageUser {
     pub task: String,
 }
 
-impl Local {
+impl ClientEndpoint {
     /// Returns the current description of the node.
     pub fn node(&self) -> Arc<Node> {
         Arc::clone(&self.node.borrow())
@@ -96,18 +97,18 @@ impl Local {
         &self,
         change: MetaChange,
     ) -> Result<(BTreeMap<String, String>, Metadata), ClientError> {
-        let local = self.clone();
+        let endpoint = self.clone();
         blocking(move || {
-            let mut meta = local.meta.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut meta = endpoint.meta.lock().unwrap_or_else(PoisonError::into_inner);
             if !change.is_empty() {
                 let changed = meta.with(change);
-                changed.save(&local.site.settings.state_dir).map_err(|error| {
+                changed.save(&endpoint.client.settings.state_dir).map_err(|error| {
                     let text = format!("failed to persist node metadata: {error}");
                     ClientError::File { text, missing: false }
                 })?;
                 *meta = changed;
                 let all = meta.all();
-                local.node.send_modify(|node| {
+                endpoint.node.send_modify(|node| {
                     *node = Arc::new(Node { meta: all, ..Node::clone(node) });
                 });
             }
@@ -124,37 +125,41 @@ impl Local {
 
     /// Returns an allocation of this node, as last received from the servers.
     pub fn alloc(&self, id: &str) -> Result<Arc<Allocation>, ClientError> {
-        Ok(Arc::clone(&self.line(id)?.view.borrow().alloc))
+        Ok(Arc::clone(&self.runner(id)?.snapshot.borrow().alloc))
     }
 
     /// Returns the image store, or `None` if the node runs no containers.
     pub fn images(&self) -> Option<&Store> {
-        self.site.images.as_ref()
+        self.client.images.as_ref()
     }
 
     /// Returns the tasks that keep images in use.
     pub fn image_users(&self) -> Vec<ImageUser> {
-        let lines = self.lines.borrow();
-        let of_line = |line: &AllocLine| -> Vec<ImageUser> {
-            let alloc = Arc::clone(&line.view.borrow().alloc);
-            let user = |(task, line): (&String, &TaskLine)| {
-                let image = line.view.borrow().image?;
+        let handles = self.handles.borrow();
+        let users_of = |runner: &AllocHandle| -> Vec<ImageUser> {
+            let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
+            let user = |(task, runner): (&String, &TaskRunnerHandle)| {
+                let image = runner.snapshot.borrow().image?;
                 let (alloc, job) = (alloc.id.clone(), alloc.job_id.clone());
                 Some(ImageUser { image, alloc, job, task: task.clone() })
             };
-            line.tasks.iter().filter_map(user).collect()
+            runner.tasks.iter().filter_map(user).collect()
         };
-        lines.values().flat_map(of_line).collect()
+        handles.values().flat_map(users_of).collect()
     }
 
-    fn line(&self, id: &str) -> Result<AllocLine, ClientError> {
-        self.lines.borrow().get(id).cloned().ok_or_else(|| ClientError::UnknownAlloc(id.to_owned()))
+    fn runner(&self, id: &str) -> Result<AllocHandle, ClientError> {
+        self.handles
+            .borrow()
+            .get(id)
+            .cloned()
+            .ok_or_else(|| ClientError::UnknownAlloc(id.to_owned()))
     }
 
     fn dir(&self, id: &str) -> Result<AllocDir, ClientError> {
-        let line = self.line(id)?;
-        let alloc = Arc::clone(&line.view.borrow().alloc);
-        Ok(AllocDir::new(&self.site.settings.alloc_dir, &alloc.id))
+        let runner = self.runner(id)?;
+        let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
+        Ok(AllocDir::new(&self.client.settings.alloc_dir, &alloc.id))
     }
 
     /// Lists a directory of an allocation.
@@ -182,12 +187,12 @@ impl Local {
 
     /// Returns the latest check results of an allocation, by check ID.
     pub fn checks(&self, alloc: &str) -> Result<Arc<BTreeMap<String, AllocCheck>>, ClientError> {
-        Ok(Arc::clone(&self.line(alloc)?.view.borrow().checks))
+        Ok(Arc::clone(&self.runner(alloc)?.snapshot.borrow().checks))
     }
 
     /// Returns the task names of an allocation.
     pub fn tasks(&self, alloc: &str) -> Result<Vec<String>, ClientError> {
-        Ok(self.line(alloc)?.tasks.keys().cloned().collect())
+        Ok(self.runner(alloc)?.tasks.keys().cloned().collect())
     }
 
     /// Returns a future that completes when the task is dead and its logs are complete. It fails if
@@ -197,77 +202,79 @@ impl Local {
         alloc: &str,
         task: &str,
     ) -> Result<impl Future<Output = std::io::Result<()>> + Send + use<>, ClientError> {
-        let line = self.line(alloc)?;
-        let line = line.tasks.get(task).ok_or_else(|| ClientError::UnknownTask(task.to_owned()))?;
-        let mut view = line.view.clone();
+        let runner = self.runner(alloc)?;
+        let runner =
+            runner.tasks.get(task).ok_or_else(|| ClientError::UnknownTask(task.to_owned()))?;
+        let mut snapshot = runner.snapshot.clone();
         Ok(async move {
-            let ended = view.wait_for(|view| view.state.state == TaskPhase::Dead).await;
+            let ended = snapshot.wait_for(|snapshot| snapshot.state.state == TaskPhase::Dead).await;
             ended.map(drop).map_err(|_| std::io::Error::other("the agent is stopping"))
         })
     }
 
     /// Returns the resource usage of an allocation, or of one of its tasks.
     pub async fn stats(&self, alloc: &str, task: Option<&str>) -> Result<AllocUsage, ClientError> {
-        let (line, task) = (self.line(alloc)?, task.map(str::to_owned));
+        let (runner, task) = (self.runner(alloc)?, task.map(str::to_owned));
         let mhz = self.core_mhz();
-        let read = line.clone();
-        let before = blocking(move || Ok(stats::so_far(&read))).await?;
-        tokio::time::sleep(stats::BETWEEN).await;
+        let read = runner.clone();
+        let before = blocking(move || Ok(stats::task_counters(&read))).await?;
+        tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
         blocking(move || {
-            let now = stats::so_far(&line);
-            Ok(stats::alloc(&line, task.as_deref(), mhz, (&before, &now)))
+            let now = stats::task_counters(&runner);
+            Ok(stats::alloc(&runner, task.as_deref(), mhz, (&before, &now)))
         })
         .await
     }
 
     /// Returns the resource usage of the host.
     pub async fn host_stats(&self) -> Result<HostUsage, ClientError> {
-        let (dir, mhz) = (self.site.settings.alloc_dir.clone(), self.core_mhz());
-        let before = blocking(|| Ok(stats::counters())).await?;
-        tokio::time::sleep(stats::BETWEEN).await;
-        blocking(move || Ok(stats::host(&dir, mhz, (&before, &stats::counters())))).await
+        let (dir, mhz) = (self.client.settings.alloc_dir.clone(), self.core_mhz());
+        let before = blocking(|| Ok(stats::host_cpu_counters())).await?;
+        tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
+        blocking(move || Ok(stats::host(&dir, mhz, (&before, &stats::host_cpu_counters())))).await
     }
 
     /// Returns the node's metrics. Sampling happens only on request, so CPU percentages are
     /// averages since the previous request.
     pub async fn gauges(&self) -> Result<Vec<Gauge>, ClientError> {
-        let last = self.readings.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let before = if let Some(last) = last.into_iter().flatten().find(|last| last.is_of_use()) {
-            last
-        } else {
-            let lines = self.lines.borrow().clone();
-            let first = blocking(move || Ok(Reading::of(&lines))).await?;
-            tokio::time::sleep(stats::BETWEEN).await;
-            Arc::new(first)
-        };
-        let local = self.clone();
-        blocking(move || Ok(local.gauges_since(&before))).await
+        let last = self.samples.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let before =
+            if let Some(last) = last.into_iter().flatten().find(|last| last.is_usable_baseline()) {
+                last
+            } else {
+                let handles = self.handles.borrow().clone();
+                let first = blocking(move || Ok(StatsSample::take(&handles))).await?;
+                tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
+                Arc::new(first)
+            };
+        let endpoint = self.clone();
+        blocking(move || Ok(endpoint.gauges_since(&before))).await
     }
 
-    fn gauges_since(&self, before: &Reading) -> Vec<Gauge> {
-        let (lines, mhz) = (self.lines.borrow().clone(), self.core_mhz());
-        let now = Reading::of(&lines);
+    fn gauges_since(&self, before: &StatsSample) -> Vec<Gauge> {
+        let (handles, mhz) = (self.handles.borrow().clone(), self.core_mhz());
+        let now = StatsSample::take(&handles);
         let none = stats::Counters::new();
-        let measured = |(id, line): (&AllocId, &AllocLine)| {
+        let sample = |(id, runner): (&AllocId, &AllocHandle)| {
             let (old, new) = (before.tasks.get(id), now.tasks.get(id));
             let counters = (old.unwrap_or(&none), new.unwrap_or(&none));
-            let state = |(name, line): (&String, &TaskLine)| {
-                (name.clone(), line.view.borrow().state.clone())
+            let state = |(name, runner): (&String, &TaskRunnerHandle)| {
+                (name.clone(), runner.snapshot.borrow().state.clone())
             };
-            gauges::Measured {
-                alloc: Arc::clone(&line.view.borrow().alloc),
-                tasks: line.tasks.iter().map(state).collect(),
-                usage: stats::alloc(line, None, mhz, counters),
+            gauges::AllocSample {
+                alloc: Arc::clone(&runner.snapshot.borrow().alloc),
+                tasks: runner.tasks.iter().map(state).collect(),
+                usage: stats::alloc(runner, None, mhz, counters),
             }
         };
-        let allocs: Vec<gauges::Measured> = lines.iter().map(measured).collect();
-        let alloc_dir = &self.site.settings.alloc_dir;
-        let host = stats::host(alloc_dir, mhz, (&before.processors, &now.processors));
-        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
-        if readings[0].as_ref().is_none_or(|last| last.at.elapsed() >= LEAST) {
-            *readings = [Some(Arc::new(now)), readings[0].take()];
+        let allocs: Vec<gauges::AllocSample> = handles.iter().map(sample).collect();
+        let alloc_dir = &self.client.settings.alloc_dir;
+        let host = stats::host(alloc_dir, mhz, (&before.host_cpu, &now.host_cpu));
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        if samples[0].as_ref().is_none_or(|last| last.at.elapsed() >= MIN_SAMPLE_INTERVAL) {
+            *samples = [Some(Arc::new(now)), samples[0].take()];
         }
-        drop(readings);
+        drop(samples);
         gauges::all(&self.node(), &host, &allocs)
     }
 
@@ -284,16 +291,17 @@ impl Local {
         task: &str,
         request: &ExecRequest,
     ) -> Result<ExecSession, ClientError> {
-        let handle = self.running(alloc, task)?;
+        let handle = self.driver_handle(alloc, task)?;
         handle.exec(request).await.map_err(ClientError::Driver)
     }
 
     /// Returns the driver handle of a running task.
-    fn running(&self, alloc: &str, task: &str) -> Result<TaskHandle, ClientError> {
-        let line = self.line(alloc)?;
-        let line = line.tasks.get(task).ok_or_else(|| ClientError::UnknownTask(task.to_owned()))?;
-        let view = line.view.borrow().clone();
-        view.handle.filter(|_| view.running).ok_or(ClientError::NotRunning)
+    fn driver_handle(&self, alloc: &str, task: &str) -> Result<TaskHandle, ClientError> {
+        let runner = self.runner(alloc)?;
+        let runner =
+            runner.tasks.get(task).ok_or_else(|| ClientError::UnknownTask(task.to_owned()))?;
+        let snapshot = runner.snapshot.borrow().clone();
+        snapshot.handle.filter(|_| snapshot.running).ok_or(ClientError::NotRunning)
     }
 }
 

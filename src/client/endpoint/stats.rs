@@ -8,20 +8,20 @@ use serde::Serialize;
 use stead_driver::TaskStats;
 use stead_model::Timestamp;
 
-use crate::alloc::handle::AllocLine;
+use crate::alloc::handle::AllocHandle;
 use crate::context;
-use crate::task::handle::TaskLine;
+use crate::task::handle::TaskRunnerHandle;
 
 /// Per-CPU time counters, described in `proc(5)`.
-const STAT: &str = "/proc/stat";
+const PROC_STAT: &str = "/proc/stat";
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
 /// Returns the contents of `/proc/stat`.
-pub(super) fn counters() -> String {
-    read(STAT)
+pub(super) fn host_cpu_counters() -> String {
+    read(PROC_STAT)
 }
 
 /// Cumulative usage counters of each task of an allocation.
@@ -93,12 +93,12 @@ pub struct CpuStats {
 }
 
 /// Delay between the two CPU samples of a request. There is no background sampling.
-pub(super) const BETWEEN: Duration = Duration::from_millis(100);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the current counters of the allocation's running tasks.
-pub(super) fn so_far(line: &AllocLine) -> Counters {
-    let read = |(name, line): (&String, &TaskLine)| {
-        let handle = line.view.borrow().handle.clone()?;
+pub(super) fn task_counters(line: &AllocHandle) -> Counters {
+    let read = |(name, line): (&String, &TaskRunnerHandle)| {
+        let handle = line.snapshot.borrow().handle.clone()?;
         Some((name.clone(), handle.stats().ok()?))
     };
     line.tasks.iter().filter_map(read).collect()
@@ -107,7 +107,7 @@ pub(super) fn so_far(line: &AllocLine) -> Counters {
 /// Returns the usage of an allocation or of one task. CPU usage is the average between `before` and
 /// `now`.
 pub(super) fn alloc(
-    line: &AllocLine,
+    line: &AllocHandle,
     task: Option<&str>,
     core_mhz: i64,
     (before, now): (&Counters, &Counters),
@@ -118,19 +118,20 @@ pub(super) fn alloc(
         let Some(stats) = now.get(name) else { continue };
         // If the task restarted between the samples, average from its start.
         let before = before.get(name).filter(|before| before.cpu_total <= stats.cpu_total);
-        let since = before.map_or_else(|| line.view.borrow().state.started_at.0, |one| one.at);
+        let since = before.map_or_else(|| line.snapshot.borrow().state.started_at.0, |one| one.at);
         let before = before.cloned().unwrap_or_default();
-        let own = of_task(stats, &before, stats.at.saturating_sub(since).max(1), core_mhz);
-        add(&mut usage.resource_usage, &own);
+        let task_usage =
+            usage_between(stats, &before, stats.at.saturating_sub(since).max(1), core_mhz);
+        add(&mut usage.resource_usage, &task_usage);
         let pids = stats.pids.iter().map(|pid| (pid.to_string(), Usage::default())).collect();
-        let told = TaskUsage { resource_usage: own, timestamp, pids: Some(pids) };
-        usage.tasks.insert(name.clone(), told);
+        let entry = TaskUsage { resource_usage: task_usage, timestamp, pids: Some(pids) };
+        usage.tasks.insert(name.clone(), entry);
     }
     usage
 }
 
 #[expect(clippy::cast_precision_loss, reason = "percentages do not need 53 bits of precision")]
-fn of_task(stats: &TaskStats, before: &TaskStats, nanos: i64, core_mhz: i64) -> Usage {
+fn usage_between(stats: &TaskStats, before: &TaskStats, nanos: i64, core_mhz: i64) -> Usage {
     let share = |now: u64, before: u64| now.saturating_sub(before) as f64 / nanos as f64 * 100.0;
     let total = share(stats.cpu_total, before.cpu_total);
     Usage {
@@ -163,8 +164,8 @@ fn of_task(stats: &TaskStats, before: &TaskStats, nanos: i64, core_mhz: i64) -> 
     }
 }
 
-fn add(sum: &mut Usage, own: &Usage) {
-    let (all, one) = (&mut sum.memory_stats, &own.memory_stats);
+fn add(sum: &mut Usage, task_usage: &Usage) {
+    let (all, one) = (&mut sum.memory_stats, &task_usage.memory_stats);
     all.rss += one.rss;
     all.cache += one.cache;
     all.swap += one.swap;
@@ -172,7 +173,7 @@ fn add(sum: &mut Usage, own: &Usage) {
     all.max_usage += one.max_usage;
     all.kernel_usage += one.kernel_usage;
     all.measured.clone_from(&one.measured);
-    let (all, one) = (&mut sum.cpu_stats, &own.cpu_stats);
+    let (all, one) = (&mut sum.cpu_stats, &task_usage.cpu_stats);
     all.system_mode += one.system_mode;
     all.user_mode += one.user_mode;
     all.percent += one.percent;
@@ -246,7 +247,7 @@ pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str))
     let (total, free) = (bytes("MemTotal"), bytes("MemFree"));
     let used =
         total.saturating_sub(free + bytes("Buffers") + bytes("Cached") + bytes("SReclaimable"));
-    let (cpu, cpu_ticks_consumed) = processors(before, now, core_mhz);
+    let (cpu, cpu_ticks_consumed) = core_usage(before, now, core_mhz);
     let mut disk_stats = vec![disk(Path::new("/")), disk(alloc_dir)];
     disk_stats.dedup_by(|one, other| one.device == other.device);
     let uptime = read("/proc/uptime");
@@ -269,7 +270,7 @@ pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "percentages do not need 53 bits of precision")]
-fn processors(before: &str, now: &str, core_mhz: i64) -> (Vec<CoreUsage>, f64) {
+fn core_usage(before: &str, now: &str, core_mhz: i64) -> (Vec<CoreUsage>, f64) {
     let mut ticks = 0.0;
     let times = |line: &str| -> Vec<f64> {
         line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect()
@@ -302,7 +303,7 @@ fn processors(before: &str, now: &str, core_mhz: i64) -> (Vec<CoreUsage>, f64) {
 
 #[expect(clippy::cast_precision_loss, reason = "percentages do not need 53 bits of precision")]
 fn disk(path: &Path) -> DiskUsage {
-    let (device, mountpoint) = mounted(&read("/proc/self/mounts"), path);
+    let (device, mountpoint) = mount_of(&read("/proc/self/mounts"), path);
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return DiskUsage::default() };
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
     let share = |part: u64, whole: u64| part as f64 / whole.max(1) as f64 * 100.0;
@@ -322,13 +323,13 @@ fn disk(path: &Path) -> DiskUsage {
 
 /// Returns the device and mount point of `path`, from a `proc_pid_mounts(5)` table. The last of
 /// several mounts at one point wins.
-fn mounted(mounts: &str, path: &Path) -> (String, String) {
+fn mount_of(mounts: &str, path: &Path) -> (String, String) {
     let mounts = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');
         Some((fields.next()?, fields.next()?))
     });
-    let held = mounts.filter(|(_, at)| path.starts_with(at));
-    let nearest = held.max_by_key(|(_, at)| at.len()).unwrap_or_default();
+    let containing = mounts.filter(|(_, at)| path.starts_with(at));
+    let nearest = containing.max_by_key(|(_, at)| at.len()).unwrap_or_default();
     (nearest.0.to_owned(), nearest.1.to_owned())
 }
 
@@ -337,21 +338,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_on_the_disk_that_is_mounted_nearest_above_it() {
+    fn path_belongs_to_the_nearest_mount() {
         let mounts = "/dev/sda1 / ext4 rw 0 0\ntmpfs /var/lib tmpfs rw 0 0\n/dev/sdb1 /var/lib ext4 rw 0 0\n/dev/sdc1 /var/lib/steady ext4 rw 0 0\n";
-        let on = |path: &str| mounted(mounts, Path::new(path)).0;
+        let on = |path: &str| mount_of(mounts, Path::new(path)).0;
         assert_eq!([on("/"), on("/var/lib/stead/alloc")], ["/dev/sda1", "/dev/sdb1"]);
-        assert_eq!(mounted("", Path::new("/")), <(String, String)>::default());
+        assert_eq!(mount_of("", Path::new("/")), <(String, String)>::default());
     }
 
     #[test]
     #[expect(clippy::float_cmp, reason = "these numbers are exact")]
-    fn the_processors_are_as_busy_as_they_were_between_two_readings() {
+    fn core_usage_is_the_difference_of_two_samples() {
         let before = "cpu  9 9 9 9\ncpu0 1000 0 1000 8000 0 0 0 0\n";
         let now = "cpu  9 9 9 9\ncpu0 1020 0 1005 8075 0 0 0 0\nintr 1\n";
-        let (list, ticks) = processors(before, now, 2000);
+        let (list, ticks) = core_usage(before, now, 2000);
         assert_eq!(list.len(), 1);
         assert_eq!((list[0].total_percent, ticks), (25.0, 500.0));
-        assert_eq!(processors("", before, 2000).0[0].idle, 80.0);
+        assert_eq!(core_usage("", before, 2000).0[0].idle, 80.0);
     }
 }

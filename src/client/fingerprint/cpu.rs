@@ -24,10 +24,10 @@ impl Cpu {
 }
 
 /// Core speed assumed if the host reports none, as in Nomad.
-const GUESS_MHZ: i64 = 1_000;
+const DEFAULT_CORE_MHZ: i64 = 1_000;
 
 /// Reads `/proc` and `/sys` under `root`. A non-zero `override_mhz` replaces the detected total.
-pub(super) fn look(root: &Path, override_mhz: i64) -> Cpu {
+pub(super) fn detect(root: &Path, override_mhz: i64) -> Cpu {
     let info = fs::read_to_string(root.join("proc/cpuinfo")).unwrap_or_default();
     let cores = cpuset::read(
         &fs::read_to_string(root.join("sys/devices/system/cpu/online")).unwrap_or_default(),
@@ -41,15 +41,15 @@ pub(super) fn look(root: &Path, override_mhz: i64) -> Cpu {
         let path = root.join("sys/devices/system/cpu/cpu0/cpufreq").join(file);
         fs::read_to_string(path).ok()?.trim().parse::<i64>().ok().map(|khz| khz / 1000)
     };
-    let told = field("cpu MHz")
+    let current_mhz = field("cpu MHz")
         .and_then(|text| text.split('.').next().and_then(|whole| whole.parse::<i64>().ok()));
     // Prefer the base frequency, which all cores can sustain. The current frequency varies between
     // reads.
     let core_mhz = base("base_frequency")
         .or_else(|| base("cpuinfo_max_freq"))
-        .or(told)
+        .or(current_mhz)
         .filter(|mhz| *mhz > 0)
-        .unwrap_or(GUESS_MHZ);
+        .unwrap_or(DEFAULT_CORE_MHZ);
     let count = i64::try_from(cores.len().max(1)).unwrap_or(1);
     let total_mhz = if override_mhz > 0 { override_mhz } else { core_mhz * count };
     Cpu {
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_base_clock_counts_and_the_owner_knows_better() {
+    fn base_frequency_is_used_unless_overridden() {
         let dir = tempfile::tempdir().unwrap();
         let freq = dir.path().join("sys/devices/system/cpu/cpu0/cpufreq");
         fs::create_dir_all(&freq).unwrap();
@@ -73,8 +73,8 @@ mod tests {
         fs::write(dir.path().join("sys/devices/system/cpu/online"), "0-3\n").unwrap();
         fs::write(dir.path().join("proc/cpuinfo"), "model name\t: X\ncpu MHz\t\t: 900.1\n")
             .unwrap();
-        let cpu = look(dir.path(), 0);
+        let cpu = detect(dir.path(), 0);
         assert_eq!((cpu.total_mhz, cpu.core_mhz(), cpu.model.as_str()), (9600, 2400, "X"));
-        assert_eq!(look(dir.path(), 5000).total_mhz, 5000);
+        assert_eq!(detect(dir.path(), 5000).total_mhz, 5000);
     }
 }

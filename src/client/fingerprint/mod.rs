@@ -34,7 +34,7 @@ pub struct Fingerprint {
 }
 
 /// Fingerprints the host.
-pub fn look(config: &ClientConfig) -> Fingerprint {
+pub fn detect(config: &ClientConfig) -> Fingerprint {
     let mut found = Fingerprint::default();
     let put = |found: &mut Fingerprint, pairs: Vec<(&str, String)>| {
         found.attributes.extend(
@@ -44,7 +44,7 @@ pub fn look(config: &ClientConfig) -> Fingerprint {
                 .map(|(name, value)| (name.to_owned(), value)),
         );
     };
-    found.cpu = cpu::look(Path::new("/"), config.overrides.cpu_total_compute);
+    found.cpu = cpu::detect(Path::new("/"), config.overrides.cpu_total_compute);
     let usable = (found.cpu.total_mhz - config.reserved.cpu).max(0);
     let cpu = &found.cpu;
     let pairs = vec![
@@ -66,9 +66,9 @@ pub fn look(config: &ClientConfig) -> Fingerprint {
     put(&mut found, vec![("memory.totalbytes", bytes.to_string())]);
     put(&mut found, system::attributes(Path::new("/")));
     let disk = system::disk(&config.alloc_dir);
-    let own = |mib: i64, measured: i64| if mib > 0 { mib << 20 } else { measured };
-    let total = own(config.overrides.disk_total_mb, disk.total);
-    let free = own(config.overrides.disk_free_mb, disk.free);
+    let override_or = |mib: i64, measured: i64| if mib > 0 { mib << 20 } else { measured };
+    let total = override_or(config.overrides.disk_total_mb, disk.total);
+    let free = override_or(config.overrides.disk_free_mb, disk.free);
     found.disk_free_mb = free >> 20;
     let storage = vec![
         ("unique.storage.volume", system::device(&config.alloc_dir).unwrap_or_default()),
@@ -76,18 +76,18 @@ pub fn look(config: &ClientConfig) -> Fingerprint {
         ("unique.storage.bytesfree", free.to_string()),
     ];
     put(&mut found, storage);
-    found.host_volumes = volumes(&config.host_volumes);
-    found.interfaces = network::look(&config.network_interface, &config.host_networks);
+    found.host_volumes = available_volumes(&config.host_volumes);
+    found.interfaces = network::detect(&config.network_interface, &config.host_networks);
     let address = found.interfaces.first().and_then(|first| first.addresses.first());
     let address = address.map(|address| address.ip.to_string()).unwrap_or_default();
     put(&mut found, vec![("unique.network.ip-address", address)]);
-    put(&mut found, built_in(config));
+    put(&mut found, built_in_attributes(config));
     found
 }
 
 /// Returns the volumes whose directory exists. A missing disk blocks only the jobs that use it.
-fn volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, HostVolume> {
-    let is_there = |(name, volume): &(&String, &HostVolume)| {
+fn available_volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, HostVolume> {
+    let exists = |(name, volume): &(&String, &HostVolume)| {
         let found = volume.path.metadata();
         if let Err(error) = &found {
             let path = volume.path.display();
@@ -98,8 +98,8 @@ fn volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, HostVolume>
         }
         found.is_ok()
     };
-    let there = named.iter().filter(is_there);
-    there.map(|(name, volume)| (name.clone(), volume.clone())).collect()
+    let available = named.iter().filter(exists);
+    available.map(|(name, volume)| (name.clone(), volume.clone())).collect()
 }
 
 /// Returns the free space on the filesystem of `path`, in MiB.
@@ -114,12 +114,15 @@ pub fn disk_usage(path: &Path) -> i64 {
 }
 
 /// Returns the current interfaces for published ports, the default interface first.
-pub fn interfaces(wanted: &str, networks: &BTreeMap<String, HostNetwork>) -> Vec<Interface> {
-    network::look(wanted, networks)
+pub fn interfaces(
+    default_interface: &str,
+    networks: &BTreeMap<String, HostNetwork>,
+) -> Vec<Interface> {
+    network::detect(default_interface, networks)
 }
 
 /// Returns the attributes that satisfy jobs' implied constraints on built-in features.
-fn built_in(config: &ClientConfig) -> Vec<(&'static str, String)> {
+fn built_in_attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
     // Bridge networking is built in. This is the oldest plugin version that satisfies Nomad's
     // implied constraint.
     let plugin = || "1.0.0".to_owned();
@@ -148,12 +151,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_is_recognised_quickly() {
+    fn fingerprint_is_fast_and_has_the_basic_attributes() {
         let dir = tempfile::tempdir().unwrap();
         let config = ClientConfig::new(dir.path().to_owned(), dir.path().to_owned());
-        let began = stead_sys::clock::monotonic();
-        let found = look(&config);
-        assert!(began.elapsed().as_millis() < 200, "{:?}", began.elapsed());
+        let started = stead_sys::clock::monotonic();
+        let found = detect(&config);
+        assert!(started.elapsed().as_millis() < 200, "{:?}", started.elapsed());
         for name in [
             "kernel.name",
             "kernel.version",

@@ -37,9 +37,9 @@ pub struct Address {
 }
 
 /// Returns the default interface, followed by the interfaces of named host networks.
-pub(super) fn look(wanted: &str, networks: &BTreeMap<String, HostNetwork>) -> Vec<Interface> {
-    let found = all();
-    let default = if wanted.is_empty() { default_route() } else { Some(wanted.to_owned()) };
+pub(super) fn detect(configured: &str, networks: &BTreeMap<String, HostNetwork>) -> Vec<Interface> {
+    let found = addresses_by_interface();
+    let default = if configured.is_empty() { default_route() } else { Some(configured.to_owned()) };
     // Without a default route, fall back to loopback.
     let default =
         default.filter(|name| found.contains_key(name)).unwrap_or_else(|| "lo".to_owned());
@@ -47,15 +47,17 @@ pub(super) fn look(wanted: &str, networks: &BTreeMap<String, HostNetwork>) -> Ve
     for (name, ips) in &found {
         for ip in ips {
             let mut add = |network: &str, reserved_ports: &str| {
-                let interface = interfaces.entry(name.clone()).or_insert_with(|| described(name));
+                let interface = interfaces.entry(name.clone()).or_insert_with(|| describe(name));
                 interface.addresses.push(Address {
                     ip: *ip,
                     network: network.to_owned(),
                     reserved_ports: reserved_ports.to_owned(),
                 });
             };
-            for (network, what) in networks.iter().filter(|(_, what)| belongs(what, name, *ip)) {
-                add(network, &what.reserved_ports);
+            for (network, config) in
+                networks.iter().filter(|(_, config)| belongs(config, name, *ip))
+            {
+                add(network, &config.reserved_ports);
             }
             if *name == default {
                 add("default", "");
@@ -67,13 +69,13 @@ pub(super) fn look(wanted: &str, networks: &BTreeMap<String, HostNetwork>) -> Ve
     list
 }
 
-fn all() -> BTreeMap<String, Vec<IpAddr>> {
+fn addresses_by_interface() -> BTreeMap<String, Vec<IpAddr>> {
     let mut found: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let Ok(addresses) = getifaddrs() else { return found };
-    let passing = passing(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
+    let short_lived = short_lived(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
     for address in addresses {
         // Link-local addresses need a zone, which makes them unusable in URLs.
-        let usable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local() || passing.contains(v6));
+        let usable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local() || short_lived.contains(v6));
         if let Some(ip) = address.address.and_then(ip).filter(usable) {
             found.entry(address.interface_name).or_default().push(ip);
         }
@@ -86,7 +88,7 @@ fn all() -> BTreeMap<String, Vec<IpAddr>> {
 
 /// Returns the temporary (RFC 8981) and deprecated IPv6 addresses, which must not be advertised.
 /// `table` is `/proc/net/if_inet6`: address, link, prefix, scope, flags and name.
-fn passing(table: &str) -> Vec<Ipv6Addr> {
+fn short_lived(table: &str) -> Vec<Ipv6Addr> {
     const TEMPORARY: u32 = 0x01;
     const DEPRECATED: u32 = 0x20;
     let one = |line: &str| {
@@ -185,7 +187,7 @@ fn contains(cidr: &str, ip: IpAddr) -> bool {
     }
 }
 
-fn described(name: &str) -> Interface {
+fn describe(name: &str) -> Interface {
     let read = |file: &str| {
         fs::read_to_string(format!("/sys/class/net/{name}/{file}")).unwrap_or_default()
     };
@@ -203,20 +205,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_loopback_interface_can_be_asked_for() {
-        let list = look("lo", &BTreeMap::new());
+    fn loopback_can_be_the_default_interface() {
+        let list = detect("lo", &BTreeMap::new());
         let first = list.first().unwrap();
         assert_eq!(first.name, "lo");
         assert!(first.addresses.iter().any(|a| a.ip.is_loopback() && a.network == "default"));
     }
 
     #[test]
-    fn a_named_network_takes_its_addresses() {
+    fn host_network_selects_addresses_by_cidr() {
         let networks = BTreeMap::from([(
             "private".to_owned(),
             HostNetwork { cidr: "127.0.0.0/8".to_owned(), ..HostNetwork::default() },
         )]);
-        let list = look("", &networks);
+        let list = detect("", &networks);
         let named = list.iter().flat_map(|i| &i.addresses).filter(|a| a.network == "private");
         assert!(named.count() >= 1);
         assert!(contains("10.0.0.0/8", "10.9.9.9".parse().unwrap()));

@@ -17,16 +17,16 @@ pub(super) fn memory_bytes(root: &Path) -> i64 {
 
 pub(super) fn attributes(root: &Path) -> Vec<(&'static str, String)> {
     let uname = nix::sys::utsname::uname().ok();
-    let of = |part: Option<&std::ffi::OsStr>| {
+    let to_text = |part: Option<&std::ffi::OsStr>| {
         part.map(|text| text.to_string_lossy().into_owned()).unwrap_or_default()
     };
     let release = fs::read_to_string(root.join("etc/os-release")).unwrap_or_default();
     let machine_id = fs::read_to_string(root.join("etc/machine-id")).unwrap_or_default();
     vec![
         ("kernel.name", "linux".to_owned()),
-        ("kernel.version", of(uname.as_ref().map(nix::sys::utsname::UtsName::release))),
-        ("kernel.arch", of(uname.as_ref().map(nix::sys::utsname::UtsName::machine))),
-        ("unique.hostname", of(uname.as_ref().map(nix::sys::utsname::UtsName::nodename))),
+        ("kernel.version", to_text(uname.as_ref().map(nix::sys::utsname::UtsName::release))),
+        ("kernel.arch", to_text(uname.as_ref().map(nix::sys::utsname::UtsName::machine))),
+        ("unique.hostname", to_text(uname.as_ref().map(nix::sys::utsname::UtsName::nodename))),
         ("unique.host_id", machine_id.trim().to_owned()),
         ("os.name", os_release(&release, "ID")),
         ("os.version", os_release(&release, "VERSION_ID")),
@@ -75,9 +75,9 @@ pub(super) fn device(dir: &Path) -> Option<String> {
     use std::os::unix::fs::MetadataExt as _;
     let id = dir.ancestors().find_map(|dir| fs::metadata(dir).ok())?.dev();
     let (major, minor) = (nix::sys::stat::major(id), nix::sys::stat::minor(id));
-    let wanted = format!("{major}:{minor}");
+    let device_id = format!("{major}:{minor}");
     let table = fs::read_to_string("/proc/self/mountinfo").ok()?;
-    let line = table.lines().find(|line| line.split(' ').nth(2) == Some(wanted.as_str()))?;
+    let line = table.lines().find(|line| line.split(' ').nth(2) == Some(device_id.as_str()))?;
     line.split_once(" - ")?.1.split(' ').nth(1).map(str::to_owned)
 }
 

@@ -20,8 +20,8 @@ use std::time::Duration;
 
 pub use row::{AllocRow, Entry, Recovered, TaskRow};
 use rusqlite::{Connection, params};
-use stead_sys::error::{self, Kind};
-use stead_sys::fs::stretch_wal;
+use stead_sys::error::{self, ErrorKind};
+use stead_sys::fs::preallocate_wal;
 use tokio::sync::oneshot;
 
 /// Failure to read or write the journal.
@@ -57,10 +57,10 @@ pub enum JournalError {
 
 impl JournalError {
     /// Returns the error class.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Open { .. } | Self::Write(_) | Self::Encode { .. } => Kind::Internal,
-            Self::Closed => Kind::Unavailable,
+            Self::Open { .. } | Self::Write(_) | Self::Encode { .. } => ErrorKind::Internal,
+            Self::Closed => ErrorKind::Unavailable,
         }
     }
 }
@@ -114,10 +114,10 @@ pub struct Writer {
 impl Writer {
     /// Flushes the pending rows and stops the thread. Later writes fail.
     pub fn close(mut self) {
-        self.end();
+        self.shutdown();
     }
 
-    fn end(&mut self) {
+    fn shutdown(&mut self) {
         self.shared.lock().closed = true;
         self.shared.wake.notify_all();
         if let Some(thread) = self.thread.take() {
@@ -129,7 +129,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.end();
+        self.shutdown();
     }
 }
 
@@ -145,7 +145,7 @@ impl Journal {
         };
         let connection = Connection::open(path).map_err(failed("open"))?;
         prepare(&connection).map_err(failed("prepare"))?;
-        if let Err(error) = stretch_wal(path, WAL_BYTES) {
+        if let Err(error) = preallocate_wal(path, WAL_BYTES) {
             tracing::warn!(%error, "failed to preallocate the journal's WAL; tasks may not stop cleanly on a full disk");
         }
         let recovered = read(&connection).map_err(failed("read"))?;
@@ -153,7 +153,7 @@ impl Journal {
         let writer = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("journal".to_owned())
-            .spawn(move || write_all(&writer, connection))
+            .spawn(move || run_writer(&writer, connection))
             .map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
             .map_err(failed("start the writer thread"))?;
         let writer = Writer { shared: Arc::clone(&shared), thread: Some(thread) };
@@ -162,17 +162,17 @@ impl Journal {
 
     /// Queues the entries without waiting for the write.
     pub fn note(&self, entries: Vec<Entry<'_>>) -> Result<(), JournalError> {
-        self.put(entries, None)
+        self.enqueue(entries, None)
     }
 
     /// Writes the entries and waits until they are durable.
     pub async fn commit(&self, entries: Vec<Entry<'_>>) -> Result<(), JournalError> {
         let (sender, receiver) = oneshot::channel();
-        self.put(entries, Some(sender))?;
+        self.enqueue(entries, Some(sender))?;
         receiver.await.unwrap_or(Err(JournalError::Closed))
     }
 
-    fn put(&self, entries: Vec<Entry<'_>>, waiter: Option<Waiter>) -> Result<(), JournalError> {
+    fn enqueue(&self, entries: Vec<Entry<'_>>, waiter: Option<Waiter>) -> Result<(), JournalError> {
         let rows = entries.into_iter().map(Entry::encode).collect::<Result<Vec<_>, _>>()?;
         let mut pending = self.shared.lock();
         if pending.closed {
@@ -225,10 +225,10 @@ fn read(connection: &Connection) -> rusqlite::Result<Recovered> {
 }
 
 /// Delay before retrying a failed write, which usually means a full disk.
-const RETRY: Duration = Duration::from_secs(1);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-fn write_all(shared: &Shared, mut connection: Connection) {
-    let mut is_told = false;
+fn run_writer(shared: &Shared, mut connection: Connection) {
+    let mut is_failure_logged = false;
     loop {
         let (rows, waiters, closed) = {
             let mut pending = shared.lock();
@@ -244,7 +244,7 @@ fn write_all(shared: &Shared, mut connection: Connection) {
             drop(waiter.send(written.clone().map_err(JournalError::Write)));
         }
         let mut pending = shared.lock();
-        if !std::mem::replace(&mut is_told, written.is_err())
+        if !std::mem::replace(&mut is_failure_logged, written.is_err())
             && let Err(error) = &written
         {
             tracing::error!(error = %error::chain(error), "failed to write the journal; retrying");
@@ -254,7 +254,7 @@ fn write_all(shared: &Shared, mut connection: Connection) {
                 pending.rows.entry(key).or_insert(value);
             }
             if !closed {
-                drop(shared.wake.wait_timeout(pending, RETRY));
+                drop(shared.wake.wait_timeout(pending, WRITE_RETRY_INTERVAL));
                 continue;
             }
         }

@@ -11,8 +11,8 @@ use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::{AllocId, Allocation, Registration, TaskState, Timestamp};
 
 use super::{JournalError, Key};
-use crate::task::lifecycle::Purpose;
-use crate::task::restart::Tracker;
+use crate::task::lifecycle::StopReason;
+use crate::task::restart::RestartTracker;
 
 /// An allocation and its progress on this node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -57,13 +57,13 @@ pub struct TaskRow {
     /// State as reported to the servers.
     pub state: TaskState,
     /// Restart history.
-    pub tracker: Tracker,
+    pub tracker: RestartTracker,
     /// Driver handle for reattaching. Written before the task starts.
     pub handle: Option<StoredHandle>,
     /// Whether that process has exited and its exit has been handled.
     pub is_over: bool,
     /// Reason for the stop in progress.
-    pub purpose: Purpose,
+    pub purpose: StopReason,
     /// Time when the stop signal was sent. Reset when the task starts.
     pub asked_at: Timestamp,
     /// ID of the task's image, which is protected from garbage collection.
@@ -92,17 +92,17 @@ impl Entry<'_> {
         match self {
             Self::Alloc(row) => {
                 let id = row.alloc.id.to_string();
-                Ok((Key::Alloc(id.clone()), Some(text(row, &id)?)))
+                Ok((Key::Alloc(id.clone()), Some(to_json(row, &id)?)))
             }
             Self::Task(id, name, row) => {
-                Ok((Key::Task(id.to_string(), name.to_owned()), Some(text(row, name)?)))
+                Ok((Key::Task(id.to_string(), name.to_owned()), Some(to_json(row, name)?)))
             }
             Self::Forget(id) => Ok((Key::Alloc(id.to_string()), None)),
         }
     }
 }
 
-fn text(row: &impl Serialize, of: &str) -> Result<String, JournalError> {
+fn to_json(row: &impl Serialize, of: &str) -> Result<String, JournalError> {
     serde_json::to_string(row)
         .map_err(|error| JournalError::Encode { of: of.to_owned(), source: Arc::new(error) })
 }
@@ -123,7 +123,8 @@ impl Recovered {
                 self.allocs.insert(id.into(), (row, BTreeMap::new()));
             }
             Ok(_) => {
-                self.damaged.insert(id.into(), "row has a different allocation ID or no job".to_owned());
+                self.damaged
+                    .insert(id.into(), "row has a different allocation ID or no job".to_owned());
             }
             Err(error) => {
                 self.damaged.insert(id.into(), error.to_string());

@@ -12,7 +12,7 @@ fn row(id: &str) -> AllocRow {
 }
 
 #[tokio::test]
-async fn what_was_committed_is_there_after_a_restart() {
+async fn committed_rows_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("client.db");
     let (journal, writer, recovered) = Journal::open(&path).unwrap();
@@ -34,7 +34,7 @@ async fn what_was_committed_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_note_is_written_when_the_journal_is_closed() {
+async fn queued_rows_are_flushed_on_close() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("client.db");
     let (journal, writer, _) = Journal::open(&path).unwrap();
@@ -45,7 +45,7 @@ async fn a_note_is_written_when_the_journal_is_closed() {
 }
 
 #[tokio::test]
-async fn forgetting_an_allocation_forgets_its_tasks_also_those_not_written_yet() {
+async fn deleting_an_allocation_deletes_its_pending_task_rows() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("client.db");
     let (journal, writer, _) = Journal::open(&path).unwrap();
@@ -62,7 +62,7 @@ async fn forgetting_an_allocation_forgets_its_tasks_also_those_not_written_yet()
 }
 
 #[test]
-fn a_row_that_cannot_be_read_is_told_and_does_not_stop_the_rest() {
+fn corrupt_rows_are_reported_and_the_rest_is_loaded() {
     let mut recovered = Recovered::default();
     recovered.add_alloc("a", "{");
     recovered.add_alloc("b", &serde_json::to_string(&row("other")).unwrap());

@@ -6,25 +6,25 @@ use stead_driver::{ExitResult, StoredHandle, TaskHandle};
 use stead_model::Allocation;
 use stead_sys::error;
 
-use super::event::Happening;
-use super::prepare::{Place, Prepared};
-use crate::context::Site;
+use super::event::TaskEventKind;
+use super::prepare::{PreparedTask, TaskRef};
+use crate::context::ClientContext;
 use crate::journal::TaskRow;
 
 /// Delay between attempts to kill a task that does not exit.
-const AGAIN: Duration = Duration::from_secs(1);
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Result of a background operation.
-pub(super) enum Done {
-    Prepared(Box<Prepared>),
+pub(super) enum Completion {
+    Prepared(Box<PreparedTask>),
     NotPrepared {
-        told: Happening,
-        hopeless: bool,
+        event: TaskEventKind,
+        fatal: bool,
     },
     Started(TaskHandle),
     NotStarted {
         reason: String,
-        hopeless: bool,
+        fatal: bool,
     },
     Exited(ExitResult),
     Lost(String),
@@ -34,58 +34,58 @@ pub(super) enum Done {
 }
 
 /// Reattaches to a task of the previous agent. Returns `None` if it was never started.
-pub(super) async fn find(
-    site: &Site,
+pub(super) async fn reattach(
+    client: &ClientContext,
     alloc: &Allocation,
     task: &str,
     row: &TaskRow,
 ) -> Option<TaskHandle> {
     let stored = row.handle.clone().or_else(|| {
-        let state = site.task_state_dir(alloc.id.as_str(), task);
-        let place = Place::find(alloc, task).ok().filter(|_| state.exists())?;
+        let state = client.task_state_dir(alloc.id.as_str(), task);
+        let task_ref = TaskRef::find(alloc, task).ok().filter(|_| state.exists())?;
         Some(StoredHandle {
-            driver: place.task.driver.clone(),
+            driver: task_ref.task.driver.clone(),
             alloc_id: alloc.id.to_string(),
             task: task.to_owned(),
             state,
-            cgroup_parent: site.settings.cgroup_parent.clone(),
+            cgroup_parent: client.settings.cgroup_parent.clone(),
         })
     })?;
-    let driver = site.drivers.any(&stored.driver).ok()?;
+    let driver = client.drivers.any(&stored.driver).ok()?;
     Some(driver.recover(stored).await)
 }
 
-pub(super) async fn ended(handle: TaskHandle) -> Done {
-    Done::Exited(handle.wait().await)
+pub(super) async fn wait_for_exit(handle: TaskHandle) -> Completion {
+    Completion::Exited(handle.wait().await)
 }
 
 /// Like [`wait_for_exit`], for a recovered task. An exit with unknown status is reported as lost,
 /// not as a failure.
-pub(super) async fn taken_over(handle: TaskHandle) -> Done {
+pub(super) async fn wait_for_recovered_exit(handle: TaskHandle) -> Completion {
     let exit = handle.wait().await;
     match exit.err {
-        Some(reason) => Done::Lost(reason),
-        None => Done::Exited(exit),
+        Some(reason) => Completion::Lost(reason),
+        None => Completion::Exited(exit),
     }
 }
 
 /// Sends SIGKILL until the task exits. One attempt may not suffice: an exec process that joined the
 /// container at the last moment can block the exit, and is killable only after its parent gives up.
-pub(super) async fn force(handle: TaskHandle) -> Done {
+pub(super) async fn force_kill(handle: TaskHandle) -> Completion {
     loop {
         if let Err(error) = handle.kill().await {
             tracing::warn!(error = %error::chain(&error), "failed to kill the task; retrying");
         }
-        if tokio::time::timeout(AGAIN, handle.wait()).await.is_ok() {
-            return Done::Nothing;
+        if tokio::time::timeout(KILL_RETRY_INTERVAL, handle.wait()).await.is_ok() {
+            return Completion::Nothing;
         }
     }
 }
 
 /// Removes the driver's state of a dead task. After a failure, removing the allocation tries again.
-pub(super) async fn clean(handle: TaskHandle) -> Done {
+pub(super) async fn clean_up(handle: TaskHandle) -> Completion {
     if let Err(error) = handle.destroy().await {
         tracing::warn!(error = %error::chain(&error), "failed to clean up the task");
     }
-    Done::Cleaned
+    Completion::Cleaned
 }

@@ -12,12 +12,12 @@ use std::path::Path;
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
 
-use super::interpolate::Names;
-use crate::workload::Given;
+use super::interpolate::Interpolator;
+use crate::workload::TaskCredentials;
 
 /// Inputs of a task's environment.
 #[derive(Debug, Clone, Copy)]
-pub struct Scene<'a> {
+pub struct EnvInputs<'a> {
     /// The allocation.
     pub alloc: &'a Allocation,
     /// Job of the allocation.
@@ -33,7 +33,7 @@ pub struct Scene<'a> {
     /// Addresses of the allocation, once its network exists.
     pub network: Option<&'a AllocNetworkStatus>,
     /// Tokens and secrets of the task.
-    pub given: &'a Given,
+    pub given: &'a TaskCredentials,
     /// Directories as the task sees them.
     pub dirs: Dirs<'a>,
     /// Environment of the agent, for tasks that inherit it.
@@ -84,29 +84,33 @@ pub fn is_denied(name: &str) -> bool {
 }
 
 /// Builds the environment.
-pub fn environment(scene: &Scene<'_>) -> BTreeMap<String, String> {
+pub fn environment(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
     let mut env = BTreeMap::new();
-    who(scene, &mut env);
-    what(scene, &mut env);
-    ports(scene, &mut env);
-    env.extend(scene.given.tokens.clone());
-    metadata(scene, &mut env);
-    for (name, value) in scene.host {
+    add_identity(inputs, &mut env);
+    add_dirs_and_limits(inputs, &mut env);
+    add_ports(inputs, &mut env);
+    env.extend(inputs.given.tokens.clone());
+    add_metadata(inputs, &mut env);
+    for (name, value) in inputs.host {
         if !env.contains_key(name) && !is_denied(name) {
             env.insert(name.clone(), value.clone());
         }
     }
-    let known = scene.given.among(&env);
-    let names = Names { node: scene.node, region: scene.region, env: &known };
-    let own = scene.task.env.iter().map(|(name, value)| (names.fill(name), names.fill(value)));
-    env.extend(own);
-    env.into_iter().map(|(name, value)| (cleaned(name), value)).collect()
+    let known = inputs.given.among(&env);
+    let interpolator = Interpolator { node: inputs.node, region: inputs.region, env: &known };
+    let task_env = inputs
+        .task
+        .env
+        .iter()
+        .map(|(name, value)| (interpolator.fill(name), interpolator.fill(value)));
+    env.extend(task_env);
+    env.into_iter().map(|(name, value)| (sanitize_name(name), value)).collect()
 }
 
-fn who(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
-    env.extend(identity(scene.alloc, scene.job, scene.node, scene.region));
-    if !scene.task.name.is_empty() {
-        env.insert("NOMAD_TASK_NAME".to_owned(), scene.task.name.clone());
+fn add_identity(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
+    env.extend(identity(inputs.alloc, inputs.job, inputs.node, inputs.region));
+    if !inputs.task.name.is_empty() {
+        env.insert("NOMAD_TASK_NAME".to_owned(), inputs.task.name.clone());
     }
 }
 
@@ -140,17 +144,17 @@ pub fn identity(
     env
 }
 
-fn what(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
+fn add_dirs_and_limits(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
     let mut put = |name: &str, value: String| {
         env.insert(name.to_owned(), value);
     };
-    put("NOMAD_ALLOC_DIR", scene.dirs.alloc.display().to_string());
-    put("NOMAD_TASK_DIR", scene.dirs.local.display().to_string());
-    put("NOMAD_SECRETS_DIR", scene.dirs.secrets.display().to_string());
-    if scene.given.tokens.contains_key("NOMAD_TOKEN") {
-        put("NOMAD_UNIX_ADDR", format!("unix://{}/api.sock", scene.dirs.secrets.display()));
+    put("NOMAD_ALLOC_DIR", inputs.dirs.alloc.display().to_string());
+    put("NOMAD_TASK_DIR", inputs.dirs.local.display().to_string());
+    put("NOMAD_SECRETS_DIR", inputs.dirs.secrets.display().to_string());
+    if inputs.given.tokens.contains_key("NOMAD_TOKEN") {
+        put("NOMAD_UNIX_ADDR", format!("unix://{}/api.sock", inputs.dirs.secrets.display()));
     }
-    let Some(resources) = scene.alloc.allocated_resources.tasks.get(&scene.task.name) else {
+    let Some(resources) = inputs.alloc.allocated_resources.tasks.get(&inputs.task.name) else {
         return;
     };
     if resources.memory.memory_mb > 0 {
@@ -167,8 +171,8 @@ fn what(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
     }
 }
 
-fn ports(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
-    for port in &scene.alloc.allocated_resources.shared.ports {
+fn add_ports(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
+    for port in &inputs.alloc.allocated_resources.shared.ports {
         let label = &port.label;
         let host_port = port.value.to_string();
         let inside = if port.to > 0 { port.to.to_string() } else { host_port.clone() };
@@ -183,7 +187,7 @@ fn ports(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
         put("PORT", &inside);
         put("ALLOC_PORT", &inside);
         put("HOST_PORT", &host_port);
-        if let Some(network) = scene.network.filter(|network| !network.address.is_empty()) {
+        if let Some(network) = inputs.network.filter(|network| !network.address.is_empty()) {
             put("ALLOC_INTERFACE", &network.interface_name);
             put("ALLOC_IP", &network.address);
             put("ALLOC_ADDR", &self::address(&network.address, &inside));
@@ -195,19 +199,19 @@ fn address(ip: &str, port: &str) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
 
-fn metadata(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
+fn add_metadata(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
     let mut meta: BTreeMap<&str, &str> = BTreeMap::new();
     if let Some(parameterized) =
-        scene.job.parameterized_job.as_ref().filter(|_| scene.job.dispatched)
+        inputs.job.parameterized_job.as_ref().filter(|_| inputs.job.dispatched)
     {
         meta.extend(parameterized.meta_optional.iter().map(|key| (key.as_str(), "")));
     }
-    for level in [&scene.job.meta, &scene.group.meta, &scene.task.meta] {
+    for level in [&inputs.job.meta, &inputs.group.meta, &inputs.task.meta] {
         meta.extend(level.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     }
-    let names = Names { node: scene.node, region: scene.region, env };
+    let interpolator = Interpolator { node: inputs.node, region: inputs.region, env };
     let filled: Vec<(String, String)> =
-        meta.into_iter().map(|(key, value)| (key.to_owned(), names.fill(value))).collect();
+        meta.into_iter().map(|(key, value)| (key.to_owned(), interpolator.fill(value))).collect();
     for (key, value) in filled {
         env.insert(format!("NOMAD_META_{}", key.to_uppercase()), value.clone());
         env.insert(format!("NOMAD_META_{key}"), value);
@@ -216,12 +220,12 @@ fn metadata(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
 
 /// Replaces characters that a shell rejects with `_` in names derived from labels and keys, as
 /// Nomad does.
-fn cleaned(name: String) -> String {
-    const MADE: &[&str] = &["ADDR_", "IP_", "PORT_", "HOST_PORT_", "META_"];
-    let made = name
+fn sanitize_name(name: String) -> String {
+    const DERIVED_PREFIXES: &[&str] = &["ADDR_", "IP_", "PORT_", "HOST_PORT_", "META_"];
+    let is_derived = name
         .strip_prefix("NOMAD_")
-        .is_some_and(|rest| MADE.iter().any(|prefix| rest.starts_with(prefix)));
-    if !made {
+        .is_some_and(|rest| DERIVED_PREFIXES.iter().any(|prefix| rest.starts_with(prefix)));
+    if !is_derived {
         return name;
     }
     name.chars()
@@ -279,11 +283,11 @@ mod tests {
             address: "172.26.64.9".to_owned(),
             ..AllocNetworkStatus::default()
         };
-        let given = Given {
+        let given = TaskCredentials {
             tokens: map(&[("NOMAD_TOKEN", "a.b.c")]),
             secrets: map(&[("secret.db.password", "p")]),
         };
-        environment(&Scene {
+        environment(&EnvInputs {
             alloc: &alloc,
             job: &job,
             group: &group,
@@ -298,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_told_who_and_where_it_is() {
+    fn environment_has_identity_directories_and_ports() {
         let env = build(&[]);
         let expected = [
             ("NOMAD_ALLOC_DIR", "/alloc"),
@@ -328,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agents_environment_gives_way_and_keeps_its_secrets() {
+    fn agent_environment_has_low_precedence_and_is_filtered() {
         let env = build(&[
             ("PATH", "/agent"),
             ("HOME", "/root"),

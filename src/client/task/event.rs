@@ -7,7 +7,7 @@ use stead_model::{Nanos, TaskEvent, Timestamp, duration};
 
 /// A task event without a timestamp. [`TaskEventKind::at`] adds one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Happening {
+pub enum TaskEventKind {
     /// The node accepted the allocation.
     Received,
     /// A setup step began.
@@ -89,7 +89,7 @@ impl Exit {
     }
 }
 
-impl Happening {
+impl TaskEventKind {
     /// Returns Nomad's event type.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -159,7 +159,7 @@ impl Happening {
         }
     }
 
-    fn facts(&self) -> Vec<(&'static str, String)> {
+    fn details(&self) -> Vec<(&'static str, String)> {
         match self {
             Self::Received
             | Self::Downloading
@@ -176,7 +176,7 @@ impl Happening {
             }
             Self::Driver(text) => vec![("driver_message", text.clone())],
             Self::DriverFailure(text) => vec![("driver_error", text.clone())],
-            Self::Terminated(exit) => exit_facts(exit),
+            Self::Terminated(exit) => exit_details(exit),
             Self::Restarting { reason, delay } => {
                 vec![("restart_reason", (*reason).to_owned()), ("start_delay", delay.0.to_string())]
             }
@@ -201,7 +201,7 @@ impl Happening {
     /// Builds the event with the given timestamp.
     pub fn at(&self, time: Timestamp) -> TaskEvent {
         let details: BTreeMap<String, String> =
-            self.facts().into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+            self.details().into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
         TaskEvent {
             kind: self.kind().to_owned(),
             time,
@@ -225,16 +225,16 @@ fn terminated(exit: &Exit) -> String {
     format!("Exit Code: {}{signal}{message}", exit.code)
 }
 
-fn exit_facts(exit: &Exit) -> Vec<(&'static str, String)> {
-    let mut facts = vec![
+fn exit_details(exit: &Exit) -> Vec<(&'static str, String)> {
+    let mut details = vec![
         ("exit_code", exit.code.to_string()),
         ("signal", exit.signal.to_string()),
         ("oom_killed", exit.oom_killed.to_string()),
     ];
     if !exit.message.is_empty() {
-        facts.push(("exit_message", exit.message.clone()));
+        details.push(("exit_message", exit.message.clone()));
     }
-    facts
+    details
 }
 
 fn restarting(reason: &str, delay: Nanos) -> String {
@@ -251,9 +251,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_read_as_recorded() {
-        let event = |happening: Happening| {
-            let event = happening.at(Timestamp(7));
+    fn events_match_nomads_format() {
+        let event = |event_kind: TaskEventKind| {
+            let event = event_kind.at(Timestamp(7));
             (
                 event.kind.clone(),
                 event.display_message.clone(),
@@ -262,36 +262,39 @@ mod tests {
         };
         let exit = Exit { code: 137, signal: 9, ..Exit::default() };
         let cases = [
-            (Happening::Received, "Received", "Task received by client", "{}"),
+            (TaskEventKind::Received, "Received", "Task received by client", "{}"),
             (
-                Happening::Terminated(exit),
+                TaskEventKind::Terminated(exit),
                 "Terminated",
                 "Exit Code: 137, Signal: 9",
                 r#"{"exit_code":"137","oom_killed":"false","signal":"9"}"#,
             ),
             (
-                Happening::Restarting { reason: "", delay: Nanos::ZERO },
+                TaskEventKind::Restarting { reason: "", delay: Nanos::ZERO },
                 "Restarting",
                 "Task restarting in 0s",
                 r#"{"restart_reason":"","start_delay":"0"}"#,
             ),
             (
-                Happening::Killing { timeout: Nanos::from_secs(1), reason: None },
+                TaskEventKind::Killing { timeout: Nanos::from_secs(1), reason: None },
                 "Killing",
                 "Sent interrupt. Waiting 1s before force killing",
                 r#"{"kill_timeout":"1s"}"#,
             ),
             (
-                Happening::NotRestarting("Policy allows no restarts".to_owned()),
+                TaskEventKind::NotRestarting("Policy allows no restarts".to_owned()),
                 "Not Restarting",
                 "Policy allows no restarts",
                 r#"{"fails_task":"true","restart_reason":"Policy allows no restarts"}"#,
             ),
         ];
-        for (happening, kind, sentence, facts) in cases {
-            assert_eq!(event(happening), (kind.to_owned(), sentence.to_owned(), facts.to_owned()));
+        for (event_kind, kind, sentence, details) in cases {
+            assert_eq!(
+                event(event_kind),
+                (kind.to_owned(), sentence.to_owned(), details.to_owned())
+            );
         }
-        let setup = Happening::Setup("Building Task Directory").at(Timestamp(7));
+        let setup = TaskEventKind::Setup("Building Task Directory").at(Timestamp(7));
         assert_eq!(setup.message, "Building Task Directory");
     }
 }

@@ -5,31 +5,31 @@ use std::sync::Arc;
 
 use stead_driver::TaskHandle;
 use stead_image::Digest;
-use stead_model::{Allocation, Steady, TaskState};
+use stead_model::{Allocation, MonotonicTime, TaskState};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::event::Happening;
-use super::lifecycle::Delay;
-use super::restart::Ending;
-use crate::alloc::lifecycle::Report;
+use super::event::TaskEventKind;
+use super::lifecycle::ShutdownDelay;
+use super::restart::ExitReason;
+use crate::alloc::lifecycle::TaskReport;
 use crate::error::ClientError;
-use crate::template::handle::Looked;
+use crate::template::handle::TemplateStatus;
 
 /// Message in a task runner's mailbox.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum TaskCommand {
     /// The task may start.
-    Open,
+    Release,
     /// Stop without restarting.
-    Kill(Delay),
+    Kill(ShutdownDelay),
     /// Record a task event.
-    Tell(Happening),
+    Emit(TaskEventKind),
     /// Fail without starting.
     Fail(String),
     /// Stop, then wait to be released again.
     StartOver(String),
     /// Stop and start again.
-    Restart { reason: String, counted_as: Ending, reply: Reply },
+    Restart { reason: String, counted_as: ExitReason, reply: Reply },
     /// Send a signal.
     Signal { name: String, number: i32, reply: Reply },
     /// Record the digests of the rendered templates, by destination.
@@ -44,13 +44,13 @@ pub(crate) type Reply = oneshot::Sender<Result<(), ClientError>>;
 
 /// Status that a task runner publishes.
 #[derive(Debug, Clone)]
-pub(crate) struct View {
+pub(crate) struct TaskSnapshot {
     /// State as reported to the servers.
     pub state: TaskState,
     /// Monotonic time of the last start.
-    pub started: Option<Steady>,
+    pub started: Option<MonotonicTime>,
     /// Status for the allocation's lifecycle.
-    pub report: Report,
+    pub report: TaskReport,
     /// Driver handle, while there is a process.
     pub handle: Option<TaskHandle>,
     /// Whether the task accepts signals, restarts and exec sessions.
@@ -61,16 +61,16 @@ pub(crate) struct View {
 
 /// Mailbox and status of a task runner.
 #[derive(Debug, Clone)]
-pub(crate) struct TaskLine {
-    pub orders: mpsc::Sender<Order>,
-    pub view: watch::Receiver<View>,
+pub(crate) struct TaskRunnerHandle {
+    pub commands: mpsc::Sender<TaskCommand>,
+    pub snapshot: watch::Receiver<TaskSnapshot>,
     /// Render status, or `None` if the task has no templates.
-    pub templates: Option<watch::Receiver<Looked>>,
+    pub templates: Option<watch::Receiver<TemplateStatus>>,
 }
 
-impl TaskLine {
+impl TaskRunnerHandle {
     /// Sends a command, waiting if the mailbox is full. Does nothing if the runner has exited.
-    pub(crate) async fn tell(&self, order: Order) {
-        drop(self.orders.send(order).await);
+    pub(crate) async fn send(&self, command: TaskCommand) {
+        drop(self.commands.send(command).await);
     }
 }

@@ -3,69 +3,70 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_driver::{ImageNeed, ImageRoot};
+use stead_driver::{ImageRequirement, ImageRoot};
 use stead_image::{Auth, Image, ImageError, Progress, PullPolicy, Reference, Request, Store};
-use stead_sys::error::{self, Kind};
+use stead_sys::error::{self, ErrorKind};
 use tokio::sync::Notify;
 
 use super::prepare::PrepareError;
 
 /// Default for `image_pull_timeout`.
-const PULL_TIMEOUT: Duration = Duration::from_mins(5);
+const DEFAULT_PULL_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Time the registry has to report a newer `latest` before the local copy is used.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Ensures that the required image is in the store. The returned `Image` protects it from garbage
 /// collection. Calls `on_pull` if the registry is contacted.
 pub(super) async fn ensure(
     store: &Store,
-    need: &ImageNeed,
-    began: impl FnOnce(),
+    requirement: &ImageRequirement,
+    on_pull: impl FnOnce(),
 ) -> Result<Image, PrepareError> {
-    let wrong = |source| PrepareError::Reference { image: need.reference.clone(), source };
-    let reference: Reference = need.reference.parse().map_err(wrong)?;
+    let invalid_reference =
+        |source| PrepareError::Reference { image: requirement.reference.clone(), source };
+    let reference: Reference = requirement.reference.parse().map_err(invalid_reference)?;
     let is_latest = reference.is_latest();
-    let platform = need
-        .platform
-        .as_deref()
-        .map(str::parse)
-        .transpose()
-        .map_err(|source| PrepareError::Platform { image: need.reference.clone(), source })?;
+    let platform =
+        requirement.platform.as_deref().map(str::parse).transpose().map_err(|source| {
+            PrepareError::Platform { image: requirement.reference.clone(), source }
+        })?;
     let request = Request::new(reference.clone()).for_platform(platform);
     let present = store.find(&request);
-    let policy = if let (Some(_), false) = (&present, need.force_pull || is_latest) {
+    let policy = if let (Some(_), false) = (&present, requirement.force_pull || is_latest) {
         PullPolicy::IfNotPresent
     } else {
-        began();
+        on_pull();
         PullPolicy::Always
     };
-    let auth = match &need.auth {
+    let auth = match &requirement.auth {
         Some(auth) => {
             Auth::Basic { username: auth.username.clone(), password: auth.password.clone() }
         }
         None => Auth::Configured,
     };
-    let patience = need.pull_timeout.map_or(PULL_TIMEOUT, Duration::from_secs);
-    let fallback = present.filter(|_| !need.force_pull);
-    let only_asks = fallback.is_some() && is_latest;
-    let moves = Arc::new(Notify::new());
+    let timeout = requirement.pull_timeout.map_or(DEFAULT_PULL_TIMEOUT, Duration::from_secs);
+    let fallback = present.filter(|_| !requirement.force_pull);
+    let is_update_check = fallback.is_some() && is_latest;
+    let progressed = Arc::new(Notify::new());
     let progress = {
-        let moves = Arc::clone(&moves);
-        Progress::new(move |_| moves.notify_one())
+        let progressed = Arc::clone(&progressed);
+        Progress::new(move |_| progressed.notify_one())
     };
-    let late = async {
+    let timed_out = async {
         // Once a download has started, the full pull timeout applies.
-        if only_asks && tokio::time::timeout(ASK_TIMEOUT, moves.notified()).await.is_err() {
+        if is_update_check
+            && tokio::time::timeout(UPDATE_CHECK_TIMEOUT, progressed.notified()).await.is_err()
+        {
             return;
         }
-        tokio::time::sleep(patience).await;
+        tokio::time::sleep(timeout).await;
     };
     let request = request.auth(auth).policy(policy);
     let pulled = tokio::select! {
         // Cancel safe: completed layers stay in the store.
-        pulled = pull(store, request, need.auth_soft_fail, &progress) => Some(pulled),
-        () = late => None,
+        pulled = pull(store, request, requirement.auth_soft_fail, &progress) => Some(pulled),
+        () = timed_out => None,
     };
     match pulled {
         Some(Ok(image)) => Ok(image),
@@ -78,8 +79,8 @@ pub(super) async fn ensure(
             None => Err(PrepareError::Image(error)),
         },
         None => fallback.ok_or_else(|| PrepareError::PullTimeout {
-            image: need.reference.clone(),
-            seconds: patience.as_secs(),
+            image: requirement.reference.clone(),
+            seconds: timeout.as_secs(),
         }),
     }
 }
@@ -89,11 +90,11 @@ pub(super) async fn ensure(
 async fn pull(
     store: &Store,
     request: Request,
-    soft: bool,
+    auth_soft_fail: bool,
     progress: &Progress,
 ) -> Result<Image, ImageError> {
     match store.ensure(&request, progress).await {
-        Err(error) if soft && error.kind() == Kind::Denied => {
+        Err(error) if auth_soft_fail && error.kind() == ErrorKind::Denied => {
             tracing::warn!(image = %request.reference, "registry rejected the credentials; retrying anonymously");
             store.ensure(&request.auth(Auth::Anonymous), progress).await
         }

@@ -11,7 +11,7 @@ use stead_model::Node;
 
 /// Variables available to one task on this node.
 #[derive(Debug, Clone, Copy)]
-pub struct Names<'a> {
+pub struct Interpolator<'a> {
     /// The node.
     pub node: &'a Node,
     /// Region of the node.
@@ -20,7 +20,7 @@ pub struct Names<'a> {
     pub env: &'a BTreeMap<String, String>,
 }
 
-impl Names<'_> {
+impl Interpolator<'_> {
     /// Looks up a variable.
     pub fn value(&self, name: &str) -> Option<&str> {
         let node = self.node;
@@ -111,11 +111,11 @@ mod tests {
             ("NOMAD_PORT_http".to_owned(), "8080".to_owned()),
             ("my-var".to_owned(), "${attr.kernel.name}".to_owned()),
         ]);
-        Names { node: &node(), region: "global", env: &env }.fill(text)
+        Interpolator { node: &node(), region: "global", env: &env }.fill(text)
     }
 
     #[test]
-    fn known_names_are_filled_in_and_unknown_ones_stay() {
+    fn known_names_are_interpolated_and_unknown_ones_are_kept() {
         let cases = [
             ("${node.unique.name}/${node.region}", "box/global"),
             ("${attr.kernel.name}-${meta.rack}", "linux-r1"),
@@ -132,10 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_filled_in_wherever_they_are_in_a_config() {
+    fn nested_config_strings_are_interpolated() {
         let env = BTreeMap::new();
         let node = node();
-        let names = Names { node: &node, region: "global", env: &env };
+        let names = Interpolator { node: &node, region: "global", env: &env };
         let config = json!({"args": ["${node.region}", {"x": "${meta.rack}"}], "n": 1});
         assert_eq!(names.fill_value(&config), json!({"args": ["global", {"x": "r1"}], "n": 1}));
     }
@@ -145,7 +145,7 @@ mod tests {
         fn text_without_known_names_is_not_changed(text in "[a-z${}. é]{0,40}") {
             let env = BTreeMap::new();
             let node = Node::default();
-            let names = Names { node: &node, region: "", env: &env };
+            let names = Interpolator { node: &node, region: "", env: &env };
             if !text.contains("node.") {
                 prop_assert_eq!(names.fill(&text), text);
             }

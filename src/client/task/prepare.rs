@@ -14,24 +14,24 @@ use stead_image::{Image, ImageError, PlatformError, ReferenceError};
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::volume::VolumeMount;
 use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
-use stead_sys::error::{self, Kind};
+use stead_sys::error::{self, ErrorKind};
 
-use super::env::{self, Dirs, Scene};
-use super::event::Happening;
-use super::interpolate::Names;
+use super::env::{self, Dirs, EnvInputs};
+use super::event::TaskEventKind;
+use super::interpolate::Interpolator;
 use super::{image, signal};
 use crate::alloc::dir::AllocDir;
 use crate::artifact::ArtifactError;
-use crate::context::Site;
-use crate::template::handle::Templates;
+use crate::context::ClientContext;
+use crate::template::handle::TemplateHandle;
 use crate::upstream::UpstreamError;
 use crate::volume::{self, VolumeError};
-use crate::workload::{Given, secret};
+use crate::workload::{TaskCredentials, secret};
 
 /// Resources that a task needs before it starts: the allocation's network and the task's
 /// credentials.
 #[derive(Debug, Clone, Default)]
-pub struct Attached {
+pub struct TaskSandbox {
     /// Whether the allocation's setup has finished.
     pub is_made: bool,
     /// Network namespace, or `None` for the host's.
@@ -46,12 +46,12 @@ pub struct Attached {
     /// Network status as reported to the servers.
     pub status: Option<AllocNetworkStatus>,
     /// Tokens and secrets of this task.
-    pub given: Given,
+    pub given: TaskCredentials,
 }
 
 /// A task that is ready to be started by its driver.
 #[derive(Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedTask {
     pub driver: String,
     pub plan: Plan,
     pub context: TaskContext,
@@ -151,11 +151,11 @@ pub enum PrepareError {
 
 impl PrepareError {
     /// Returns the task event for this error.
-    pub fn happening(&self) -> Happening {
+    pub fn happening(&self) -> TaskEventKind {
         let reason = error::chain(self);
         match self {
-            Self::Artifact(_) => Happening::DownloadFailure(reason),
-            _ => Happening::SetupFailure(reason),
+            Self::Artifact(_) => TaskEventKind::DownloadFailure(reason),
+            _ => TaskEventKind::SetupFailure(reason),
         }
     }
 
@@ -173,9 +173,11 @@ impl PrepareError {
             | Self::Reference { .. }
             | Self::Platform { .. }
             | Self::NoStore(_) => true,
-            Self::Image(error) => error.kind() == Kind::Invalid,
-            Self::Artifact(error) => error.kind() == Kind::Invalid,
-            Self::Refused { source, .. } => matches!(source.kind, Kind::Denied | Kind::Invalid),
+            Self::Image(error) => error.kind() == ErrorKind::Invalid,
+            Self::Artifact(error) => error.kind() == ErrorKind::Invalid,
+            Self::Refused { source, .. } => {
+                matches!(source.kind, ErrorKind::Denied | ErrorKind::Invalid)
+            }
             Self::PullTimeout { .. } | Self::Write { .. } => false,
             Self::Driver(error) => !error.is_recoverable(),
         }
@@ -184,14 +186,14 @@ impl PrepareError {
 
 /// A task with its group, job and allocation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct TaskRef<'a> {
     pub alloc: &'a Allocation,
     pub job: &'a Job,
     pub group: &'a TaskGroup,
     pub task: &'a Task,
 }
 
-impl<'a> Place<'a> {
+impl<'a> TaskRef<'a> {
     pub(crate) fn find(alloc: &'a Allocation, task: &str) -> Result<Self, PrepareError> {
         let missing = || PrepareError::NoSuchTask(task.to_owned());
         let job = alloc.job.as_deref().ok_or_else(missing)?;
@@ -202,59 +204,62 @@ impl<'a> Place<'a> {
 }
 
 /// Returns the task's environment, without variables from templates, and its directories.
-pub(crate) fn surroundings(
-    site: &Site,
+pub(crate) fn env_and_dirs(
+    client: &ClientContext,
     alloc: &Allocation,
     task: &str,
-    attached: &Attached,
+    sandbox: &TaskSandbox,
 ) -> Result<(BTreeMap<String, String>, TaskDirs), PrepareError> {
-    let place = Place::find(alloc, task)?;
-    let isolation = site.drivers.get(&place.task.driver)?.isolation();
-    let node = Arc::clone(&site.node.borrow());
-    let dirs = AllocDir::new(&site.settings.alloc_dir, &alloc.id);
-    let environment = environment(site, place, &node, &dirs, isolation, attached);
-    Ok((environment, task_dirs(site, &dirs, alloc, task)))
+    let task_ref = TaskRef::find(alloc, task)?;
+    let isolation = client.drivers.get(&task_ref.task.driver)?.isolation();
+    let node = Arc::clone(&client.node.borrow());
+    let dirs = AllocDir::new(&client.settings.alloc_dir, &alloc.id);
+    let environment = environment(client, task_ref, &node, &dirs, isolation, sandbox);
+    Ok((environment, task_dirs(client, &dirs, alloc, task)))
 }
 
 /// Prepares `task` without starting it. A pulled image stays in the store even if this fails. Slow
 /// steps are reported through `emit`.
 pub(super) async fn prepare(
-    site: &Site,
+    client: &ClientContext,
     alloc: &Allocation,
     task: &str,
-    attached: &Attached,
-    templates: Option<&Templates>,
-    tell: impl Fn(Happening),
-) -> Result<Prepared, PrepareError> {
-    let place = Place::find(alloc, task)?;
-    let driver = site.drivers.get(&place.task.driver)?;
-    let node = Arc::clone(&site.node.borrow());
-    let (mut environment, dirs) = surroundings(site, alloc, task, attached)?;
+    sandbox: &TaskSandbox,
+    templates: Option<&TemplateHandle>,
+    emit: impl Fn(TaskEventKind),
+) -> Result<PreparedTask, PrepareError> {
+    let task_ref = TaskRef::find(alloc, task)?;
+    let driver = client.drivers.get(&task_ref.task.driver)?;
+    let node = Arc::clone(&client.node.borrow());
+    let (mut environment, dirs) = env_and_dirs(client, alloc, task, sandbox)?;
     if let Some(templates) = templates {
         // As in Nomad, variables from templates override the job's.
         environment.extend(templates.render().await.map_err(PrepareError::Template)?);
     }
-    let names = Names { node: &node, region: &site.settings.region, env: &environment };
-    let config = config(place.task, names, &attached.given)?;
+    let interpolator =
+        Interpolator { node: &node, region: &client.settings.region, env: &environment };
+    let config = config(task_ref.task, interpolator, &sandbox.given)?;
     let plan = driver.plan(&TaskConfig { config })?;
     let known = &alloc.allocated_resources.shared.ports;
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
         return Err(PrepareError::NoSuchPort(label.clone()));
     }
-    let mounts = mounts(place, names, driver.isolation())?;
-    let user = names.fill(&place.task.user);
-    let image = match (&plan.image, &site.images) {
+    let mounts = mounts(task_ref, interpolator, driver.isolation())?;
+    let user = interpolator.fill(&task_ref.task.user);
+    let image = match (&plan.image, &client.images) {
         (None, _) => None,
-        (Some(need), Some(store)) => {
-            let began = || tell(Happening::Driver("Downloading image".to_owned()));
-            let image = image::ensure(store, need, began).await?;
+        (Some(requirement), Some(store)) => {
+            let on_pull = || emit(TaskEventKind::Driver("Downloading image".to_owned()));
+            let image = image::ensure(store, requirement, on_pull).await?;
             store.note_task(&image);
             Some(image)
         }
-        (Some(need), None) => return Err(PrepareError::NoStore(need.reference.clone())),
+        (Some(requirement), None) => {
+            return Err(PrepareError::NoStore(requirement.reference.clone()));
+        }
     };
     let root = image.as_ref().map(image::root);
-    let kill_signal = match place.task.kill_signal.as_str() {
+    let kill_signal = match task_ref.task.kill_signal.as_str() {
         "" => root
             .as_ref()
             .and_then(|root| root.stop_signal.as_deref())
@@ -269,64 +274,65 @@ pub(super) async fn prepare(
         user: Some(user).filter(|user| !user.is_empty()),
         env: environment,
         dirs,
-        logs: log_policy(place.task),
-        resources: resources(place, &node),
-        netns: attached.netns.clone(),
-        hostname: attached.hostname.clone(),
-        etc: attached.etc.clone(),
+        logs: log_policy(task_ref.task),
+        resources: resources(task_ref, &node),
+        netns: sandbox.netns.clone(),
+        hostname: sandbox.hostname.clone(),
+        etc: sandbox.etc.clone(),
         mounts,
         devices: Vec::new(),
         image: root,
-        cgroup_parent: site.settings.cgroup_parent.clone(),
+        cgroup_parent: client.settings.cgroup_parent.clone(),
     };
-    Ok(Prepared { driver: place.task.driver.clone(), plan, context, kill_signal, image })
+    Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
 }
 
 /// Interpolates the driver configuration. Secrets are substituted only in `auth`, because most
 /// other fields are visible in process and container listings.
 fn config(
     task: &Task,
-    names: Names<'_>,
-    given: &Given,
+    interpolator: Interpolator<'_>,
+    given: &TaskCredentials,
 ) -> Result<Map<String, Value>, PrepareError> {
     let written = task.config.clone().unwrap_or_default();
-    let mut config = names.fill_map(&written);
+    let mut config = interpolator.fill_map(&written);
     check_secrets(task, given)?;
     if let Some(auth) = written.get("auth") {
-        let env = &given.among(names.env);
-        config.insert("auth".to_owned(), Names { env, ..names }.fill_value(auth));
+        let env = &given.among(interpolator.env);
+        config.insert("auth".to_owned(), Interpolator { env, ..interpolator }.fill_value(auth));
     }
     Ok(config)
 }
 
 /// Fails if the task references a secret that it does not have.
-pub(super) fn check_secrets(task: &Task, given: &Given) -> Result<(), PrepareError> {
+pub(super) fn check_secrets(task: &Task, given: &TaskCredentials) -> Result<(), PrepareError> {
     secret::unknown(task, &given.secrets).map_or(Ok(()), |name| {
-        let why = match name.matches('.').count() {
+        let problem = match name.matches('.').count() {
             0 | 1 => "expected an item name, as in `${secret.name.item}`",
             _ => "the task has no `secret` block with that name",
         };
-        let text = format!("`${{{name}}}`: {why}");
+        let text = format!("`${{{name}}}`: {problem}");
         Err(PrepareError::Secret(text))
     })
 }
 
 /// Resolves the task's volume mounts.
 fn mounts(
-    place: Place<'_>,
-    names: Names<'_>,
+    task_ref: TaskRef<'_>,
+    interpolator: Interpolator<'_>,
     isolation: Isolation,
 ) -> Result<Vec<Mount>, PrepareError> {
-    let wanted = &place.task.volume_mounts;
-    if isolation == Isolation::None && !wanted.is_empty() {
-        return Err(PrepareError::NoMounts(place.task.driver.clone()));
+    let requested = &task_ref.task.volume_mounts;
+    if isolation == Isolation::None && !requested.is_empty() {
+        return Err(PrepareError::NoMounts(task_ref.task.driver.clone()));
     }
     let fill = |mount: &VolumeMount| VolumeMount {
-        destination: names.fill(&mount.destination),
+        destination: interpolator.fill(&mount.destination),
         ..mount.clone()
     };
-    let wanted: Vec<VolumeMount> = wanted.iter().map(fill).collect();
-    let binds = volume::binds(&wanted, &place.group.volumes, &names.node.host_volumes)?;
+    let requested: Vec<VolumeMount> = requested.iter().map(fill).collect();
+    let binds =
+        volume::binds(&requested, &task_ref.group.volumes, &interpolator.node.host_volumes)?;
     let mount = |bind: volume::Bind| Mount {
         source: bind.source,
         target: bind.target,
@@ -337,48 +343,53 @@ fn mounts(
 }
 
 fn environment(
-    site: &Site,
-    place: Place<'_>,
+    client: &ClientContext,
+    task_ref: TaskRef<'_>,
     node: &Node,
     dirs: &AllocDir,
     isolation: Isolation,
-    attached: &Attached,
+    sandbox: &TaskSandbox,
 ) -> BTreeMap<String, String> {
-    let (shared, own) = (dirs.shared(), dirs.task(&place.task.name));
-    let (local, secrets) = (own.join("local"), own.join("secrets"));
+    let (shared, task_dir) = (dirs.shared(), dirs.task(&task_ref.task.name));
+    let (local, secrets) = (task_dir.join("local"), task_dir.join("secrets"));
     let none = BTreeMap::new();
     let (dirs, host) = match isolation {
         Isolation::None => {
-            (Dirs { alloc: &shared, local: &local, secrets: &secrets }, &site.settings.host_env)
+            (Dirs { alloc: &shared, local: &local, secrets: &secrets }, &client.settings.host_env)
         }
-        Isolation::Chroot => (Dirs::isolated(), &site.settings.host_env),
+        Isolation::Chroot => (Dirs::isolated(), &client.settings.host_env),
         Isolation::Image => (Dirs::isolated(), &none),
     };
-    env::environment(&Scene {
-        alloc: place.alloc,
-        job: place.job,
-        group: place.group,
-        task: place.task,
+    env::environment(&EnvInputs {
+        alloc: task_ref.alloc,
+        job: task_ref.job,
+        group: task_ref.group,
+        task: task_ref.task,
         node,
-        region: &site.settings.region,
-        network: attached.status.as_ref(),
-        given: &attached.given,
+        region: &client.settings.region,
+        network: sandbox.status.as_ref(),
+        given: &sandbox.given,
         dirs,
         host,
     })
 }
 
 /// Returns the host paths of a task's directories.
-pub(super) fn task_dirs(site: &Site, dirs: &AllocDir, alloc: &Allocation, task: &str) -> TaskDirs {
-    let own = dirs.task(task);
+pub(super) fn task_dirs(
+    client: &ClientContext,
+    dirs: &AllocDir,
+    alloc: &Allocation,
+    task: &str,
+) -> TaskDirs {
+    let task_dir = dirs.task(task);
     TaskDirs {
         shared: dirs.shared(),
-        local: own.join("local"),
-        secrets: own.join("secrets"),
-        task: own,
+        local: task_dir.join("local"),
+        secrets: task_dir.join("secrets"),
+        task: task_dir,
         logs: dirs.logs(),
-        private: site.private_dir(&alloc.id).task(task),
-        state: site.task_state_dir(alloc.id.as_str(), task),
+        private: client.private_dir(&alloc.id).task(task),
+        state: client.task_state_dir(alloc.id.as_str(), task),
     }
 }
 
@@ -391,8 +402,8 @@ fn log_policy(task: &Task) -> LogPolicy {
     }
 }
 
-fn resources(place: Place<'_>, node: &Node) -> Resources {
-    let Some(given) = place.alloc.allocated_resources.tasks.get(&place.task.name) else {
+fn resources(task_ref: TaskRef<'_>, node: &Node) -> Resources {
+    let Some(given) = task_ref.alloc.allocated_resources.tasks.get(&task_ref.task.name) else {
         return Resources::default();
     };
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
@@ -405,7 +416,10 @@ fn resources(place: Place<'_>, node: &Node) -> Resources {
         -1 => Some(positive(node.node_resources.memory.memory_mb)),
         limit => Some(positive(limit)),
     };
-    #[expect(clippy::cast_precision_loss, reason = "a CPU fraction does not need 53 bits of precision")]
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "a CPU fraction does not need 53 bits of precision"
+    )]
     let cpu_fraction = (cpu_shares as f64 / total as f64).min(1.0);
     Resources {
         cpu_shares,

@@ -16,11 +16,11 @@
 
 use serde::{Deserialize, Serialize};
 use stead_model::policy::RestartPolicy;
-use stead_model::{Nanos, Steady};
+use stead_model::{MonotonicTime, Nanos};
 
 /// Reason why a run of a task ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum ExitReason {
     /// It was stopped permanently.
     Killed,
     /// A user, a template or a secret requested a restart.
@@ -39,7 +39,7 @@ pub enum Ending {
 
 /// Outcome of the restart policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RestartDecision {
     /// The task has completed successfully.
     Complete,
     /// The task has failed, with a human-readable reason.
@@ -73,63 +73,70 @@ const DELAYED: &str = "Exceeded allowed attempts, applying a delay";
 /// Counts the restarts of one task. It is persisted, so an agent crash does not reset the attempts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Tracker {
+pub struct RestartTracker {
     count: i64,
-    window_start: Steady,
+    window_start: MonotonicTime,
 }
 
-impl Tracker {
+impl RestartTracker {
     /// Decides how to handle an exit. `jitter` is a random number that adds up to 25 % to the
     /// delay.
     pub fn decide(
         &mut self,
         policy: &RestartPolicy,
         on_success: OnSuccess,
-        ending: Ending,
-        now: Steady,
+        exit_reason: ExitReason,
+        now: MonotonicTime,
         jitter: u64,
-    ) -> Verdict {
-        match ending {
-            Ending::Killed => return Verdict::Stay,
-            Ending::Asked => return Verdict::Restart { reason: "", delay: Nanos::ZERO },
-            Ending::Unhealthy
-            | Ending::Succeeded
-            | Ending::Failed
-            | Ending::NotStarted
-            | Ending::Hopeless => {}
+    ) -> RestartDecision {
+        match exit_reason {
+            ExitReason::Killed => return RestartDecision::Stay,
+            ExitReason::Asked => {
+                return RestartDecision::Restart { reason: "", delay: Nanos::ZERO };
+            }
+            ExitReason::Unhealthy
+            | ExitReason::Succeeded
+            | ExitReason::Failed
+            | ExitReason::NotStarted
+            | ExitReason::Hopeless => {}
         }
-        let completes = ending == Ending::Succeeded && on_success == OnSuccess::Complete;
+        let completes = exit_reason == ExitReason::Succeeded && on_success == OnSuccess::Complete;
         if policy.attempts <= 0 {
             return if completes {
-                Verdict::Complete
+                RestartDecision::Complete
             } else {
-                Verdict::Fail(NO_RESTARTS.to_owned())
+                RestartDecision::Fail(NO_RESTARTS.to_owned())
             };
         }
         // The window may come from a previous agent whose clock was ahead.
         self.window_start = self.window_start.min(now);
-        if self.window_start == Steady::default() || now > self.window_start.plus(policy.interval) {
+        if self.window_start == MonotonicTime::default()
+            || now > self.window_start.plus(policy.interval)
+        {
             self.count = 0;
             self.window_start = now;
         }
         self.count += 1;
-        if ending == Ending::Hopeless {
-            return Verdict::Fail(UNRECOVERABLE.to_owned());
+        if exit_reason == ExitReason::Hopeless {
+            return RestartDecision::Fail(UNRECOVERABLE.to_owned());
         }
         if completes {
-            return Verdict::Complete;
+            return RestartDecision::Complete;
         }
         if self.count <= policy.attempts {
-            return Verdict::Restart {
+            return RestartDecision::Restart {
                 reason: WITHIN_POLICY,
                 delay: jittered(policy.delay, jitter),
             };
         }
         if policy.mode == "delay" {
             let end = self.window_start.plus(policy.interval);
-            return Verdict::Restart { reason: DELAYED, delay: Nanos(end.since(now).0.max(0)) };
+            return RestartDecision::Restart {
+                reason: DELAYED,
+                delay: Nanos(end.since(now).0.max(0)),
+            };
         }
-        Verdict::Fail(format!(
+        RestartDecision::Fail(format!(
             "Exceeded allowed attempts {} in interval {} and mode is \"fail\"",
             policy.attempts,
             stead_model::duration::format(policy.interval)
@@ -159,23 +166,24 @@ mod tests {
         }
     }
 
-    fn at(secs: i64) -> Steady {
-        Steady(secs * 1_000_000_000)
+    fn at(secs: i64) -> MonotonicTime {
+        MonotonicTime(secs * 1_000_000_000)
     }
 
-    fn restarts(verdict: &Verdict) -> bool {
-        matches!(verdict, Verdict::Restart { .. })
+    fn restarts(decision: &RestartDecision) -> bool {
+        matches!(decision, RestartDecision::Restart { .. })
     }
 
     #[test]
     fn a_task_fails_when_its_attempts_are_used_up_and_gets_new_ones_with_the_next_window() {
-        let mut tracker = Tracker::default();
+        let mut tracker = RestartTracker::default();
         let policy = policy(2, "fail");
-        let mut end = |now| tracker.decide(&policy, OnSuccess::Restart, Ending::Failed, at(now), 0);
+        let mut end =
+            |now| tracker.decide(&policy, OnSuccess::Restart, ExitReason::Failed, at(now), 0);
         assert!(restarts(&end(100)) && restarts(&end(110)));
         assert_eq!(
             end(120),
-            Verdict::Fail(
+            RestartDecision::Fail(
                 "Exceeded allowed attempts 2 in interval 1m0s and mode is \"fail\"".to_owned()
             )
         );
@@ -183,50 +191,57 @@ mod tests {
     }
 
     #[test]
-    fn a_window_that_began_in_the_future_is_no_longer_for_it() {
-        let mut tracker = Tracker { count: 1, window_start: at(3700) };
+    fn window_start_in_the_future_is_clamped() {
+        let mut tracker = RestartTracker { count: 1, window_start: at(3700) };
         assert_eq!(
-            tracker.decide(&policy(1, "delay"), OnSuccess::Restart, Ending::Failed, at(100), 0),
-            Verdict::Restart { reason: DELAYED, delay: Nanos::from_secs(60) }
+            tracker.decide(&policy(1, "delay"), OnSuccess::Restart, ExitReason::Failed, at(100), 0),
+            RestartDecision::Restart { reason: DELAYED, delay: Nanos::from_secs(60) }
         );
     }
 
     #[test]
     fn mode_delay_waits_for_the_end_of_the_window() {
-        let mut tracker = Tracker::default();
+        let mut tracker = RestartTracker::default();
         let policy = policy(1, "delay");
-        assert!(restarts(&tracker.decide(&policy, OnSuccess::Restart, Ending::Failed, at(100), 0)));
+        assert!(restarts(&tracker.decide(
+            &policy,
+            OnSuccess::Restart,
+            ExitReason::Failed,
+            at(100),
+            0
+        )));
         assert_eq!(
-            tracker.decide(&policy, OnSuccess::Restart, Ending::Failed, at(130), 0),
-            Verdict::Restart { reason: DELAYED, delay: Nanos::from_secs(30) }
+            tracker.decide(&policy, OnSuccess::Restart, ExitReason::Failed, at(130), 0),
+            RestartDecision::Restart { reason: DELAYED, delay: Nanos::from_secs(30) }
         );
     }
 
     #[test]
-    fn success_ends_a_batch_task_and_restarts_a_service() {
+    fn success_completes_a_batch_task_and_restarts_a_service() {
         let policy = policy(1, "fail");
-        let decide =
-            |on_success, ending| Tracker::default().decide(&policy, on_success, ending, at(1), 0);
-        assert_eq!(decide(OnSuccess::Complete, Ending::Succeeded), Verdict::Complete);
-        assert!(restarts(&decide(OnSuccess::Restart, Ending::Succeeded)));
+        let decide = |on_success, exit_reason| {
+            RestartTracker::default().decide(&policy, on_success, exit_reason, at(1), 0)
+        };
+        assert_eq!(decide(OnSuccess::Complete, ExitReason::Succeeded), RestartDecision::Complete);
+        assert!(restarts(&decide(OnSuccess::Restart, ExitReason::Succeeded)));
         assert_eq!(
-            decide(OnSuccess::Restart, Ending::Hopeless),
-            Verdict::Fail(UNRECOVERABLE.to_owned())
+            decide(OnSuccess::Restart, ExitReason::Hopeless),
+            RestartDecision::Fail(UNRECOVERABLE.to_owned())
         );
     }
 
     #[test]
-    fn a_restart_that_was_asked_for_is_neither_counted_nor_delayed() {
-        let mut tracker = Tracker::default();
+    fn requested_restart_is_neither_counted_nor_delayed() {
+        let mut tracker = RestartTracker::default();
         let policy = policy(0, "fail");
         for _ in 0..5 {
-            let verdict = tracker.decide(&policy, OnSuccess::Restart, Ending::Asked, at(1), 9);
-            assert_eq!(verdict, Verdict::Restart { reason: "", delay: Nanos::ZERO });
+            let decision = tracker.decide(&policy, OnSuccess::Restart, ExitReason::Asked, at(1), 9);
+            assert_eq!(decision, RestartDecision::Restart { reason: "", delay: Nanos::ZERO });
         }
-        assert_eq!(tracker, Tracker::default());
+        assert_eq!(tracker, RestartTracker::default());
         assert_eq!(
-            tracker.decide(&policy, OnSuccess::Restart, Ending::Failed, at(1), 0),
-            Verdict::Fail(NO_RESTARTS.to_owned())
+            tracker.decide(&policy, OnSuccess::Restart, ExitReason::Failed, at(1), 0),
+            RestartDecision::Fail(NO_RESTARTS.to_owned())
         );
     }
 
@@ -236,12 +251,12 @@ mod tests {
             attempts in 1i64..5, gaps in proptest::collection::vec(0i64..40, 1..40), jitter: u64
         ) {
             let policy = policy(attempts, "fail");
-            let (mut tracker, mut now) = (Tracker::default(), 1000);
+            let (mut tracker, mut now) = (RestartTracker::default(), 1000);
             let mut granted: Vec<i64> = Vec::new();
             for gap in gaps {
                 now += gap;
-                let verdict = tracker.decide(&policy, OnSuccess::Restart, Ending::Failed, at(now), jitter);
-                if let Verdict::Restart { delay, .. } = verdict {
+                let decision = tracker.decide(&policy, OnSuccess::Restart, ExitReason::Failed, at(now), jitter);
+                if let RestartDecision::Restart { delay, .. } = decision {
                     prop_assert!(delay.0 >= policy.delay.0 && delay.0 <= policy.delay.0 * 5 / 4);
                     granted.push(now);
                 }

@@ -13,163 +13,172 @@ use futures::stream::FuturesUnordered;
 use stead_driver::TaskHandle;
 use stead_image::Image;
 use stead_model::allocation::TaskPhase;
-use stead_model::{Allocation, JobType, Steady, Timestamp};
+use stead_model::{Allocation, JobType, MonotonicTime, Timestamp};
 use stead_sys::error;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio_util::sync::CancellationToken;
 
 use super::artifacts;
-use super::background::{Done, clean, ended, find, force, taken_over};
-use super::event::{Exit, Happening};
-use super::handle::{Order, Reply, TaskLine, View};
-use super::lifecycle::{Action, Event, Lifecycle, Terms};
-use super::prepare::{self, Attached, Place, Prepared};
+use super::background::{
+    Completion, clean_up, force_kill, reattach, wait_for_exit, wait_for_recovered_exit,
+};
+use super::event::{Exit, TaskEventKind};
+use super::handle::{Reply, TaskCommand, TaskRunnerHandle, TaskSnapshot};
+use super::lifecycle::{Action, Event, Lifecycle, LifecycleConfig};
+use super::prepare::{self, PreparedTask, TaskRef, TaskSandbox};
 use super::restart::OnSuccess;
-use crate::alloc::lifecycle::{Report, Role, Stand};
-use crate::context::{self, Site};
+use crate::alloc::lifecycle::{LifecycleHook, TaskReport, TaskStatus};
+use crate::context::{self, ClientContext};
 use crate::error::ClientError;
 use crate::journal::{Entry, TaskRow};
 use crate::node;
-use crate::template::handle::Templates;
+use crate::template::handle::TemplateHandle;
 use crate::template::runner as template;
-use crate::workload::runner::Workload;
+use crate::workload::runner::CredentialsHandle;
 
-const MAILBOX: usize = 64;
+const MAILBOX_CAPACITY: usize = 64;
 
 /// Arguments of a task runner.
-pub(crate) struct Start {
-    pub site: Arc<Site>,
+pub(crate) struct TaskRunnerConfig {
+    pub client: Arc<ClientContext>,
     pub alloc: Arc<Allocation>,
     pub task: String,
     /// Row recovered from the journal, or `None` for a new task.
     pub row: Option<TaskRow>,
     /// The allocation's shared resources. Set before the task is released.
-    pub attached: watch::Receiver<Arc<Attached>>,
+    pub sandbox: watch::Receiver<Arc<TaskSandbox>>,
     /// Notified when the task's status changes.
     pub changed: Arc<Notify>,
 }
 
 struct Runner {
-    site: Arc<Site>,
+    client: Arc<ClientContext>,
     alloc: Arc<Allocation>,
     task: String,
-    workload: Arc<Workload>,
+    credentials: Arc<CredentialsHandle>,
     changed: Arc<Notify>,
-    life: Lifecycle,
+    lifecycle: Lifecycle,
     row: TaskRow,
     /// Templates that are rendered before the start and watched while the task runs.
-    templates: Option<Templates>,
-    prepared: Option<Box<Prepared>>,
+    templates: Option<TemplateHandle>,
+    prepared: Option<Box<PreparedTask>>,
     handle: Option<TaskHandle>,
     /// Protects the image from garbage collection while the task may run.
     image: Option<Image>,
     /// Lets background operations send progress events to this runner.
-    mailbox: mpsc::WeakSender<Order>,
-    wake: Option<Steady>,
+    mailbox: mpsc::WeakSender<TaskCommand>,
+    wake: Option<MonotonicTime>,
     /// Monotonic time of the last start.
-    started: Option<Steady>,
+    started: Option<MonotonicTime>,
     /// Whether a force-kill loop is already running.
-    is_forced: bool,
+    is_force_killing: bool,
     /// Exit time of the process, which may fall into agent downtime.
     ended_at: Option<Timestamp>,
     preparing: CancellationToken,
-    work: FuturesUnordered<BoxFuture<'static, Done>>,
-    out: watch::Sender<View>,
+    background: FuturesUnordered<BoxFuture<'static, Completion>>,
+    out: watch::Sender<TaskSnapshot>,
 }
 
 /// Spawns the runner and returns its handle. A new task waits to be released, and a recovered task
 /// is reattached.
-pub(crate) async fn run(start: Start, tasks: &Tasks) -> TaskLine {
-    let (orders, mailbox) = mpsc::channel(MAILBOX);
-    let (site, attached) = (&start.site, &start.attached);
-    let workload = Workload::new(site, &start.alloc, &start.task, attached, tasks);
-    let mut runner = Runner::new(start, Arc::clone(&workload), orders.downgrade()).await;
-    runner.catch_up();
+pub(crate) async fn run(start: TaskRunnerConfig, tasks: &TaskSet) -> TaskRunnerHandle {
+    let (commands, mailbox) = mpsc::channel(MAILBOX_CAPACITY);
+    let (client, sandbox) = (&start.client, &start.sandbox);
+    let credentials = CredentialsHandle::new(client, &start.alloc, &start.task, sandbox, tasks);
+    let mut runner = Runner::new(start, Arc::clone(&credentials), commands.downgrade()).await;
+    runner.resume();
     runner.publish();
-    let view = runner.out.subscribe();
-    runner.templates = runner.watch_templates(&orders, tasks);
-    let templates = runner.templates.as_ref().map(Templates::health);
+    let snapshot = runner.out.subscribe();
+    runner.templates = runner.watch_templates(&commands, tasks);
+    let templates = runner.templates.as_ref().map(TemplateHandle::health);
     let name = format!("{}/{}", runner.alloc.id.short(), runner.task);
-    tasks.spawn(&name, workload.run(view.clone(), orders.downgrade()));
+    tasks.spawn(&name, credentials.run(snapshot.clone(), commands.downgrade()));
     tasks.spawn(&name, runner.run(mailbox, tasks.stop_token()));
-    TaskLine { orders, view, templates }
+    TaskRunnerHandle { commands, snapshot, templates }
 }
 
 /// Reads the task's restart and kill settings from the job.
-fn terms(site: &Site, alloc: &Allocation, task: &str) -> Terms {
-    let Ok(place) = Place::find(alloc, task) else {
-        return Terms {
+fn lifecycle_config(client: &ClientContext, alloc: &Allocation, task: &str) -> LifecycleConfig {
+    let Ok(task_ref) = TaskRef::find(alloc, task) else {
+        return LifecycleConfig {
             policy: stead_model::policy::RestartPolicy::default(),
             on_success: OnSuccess::Complete,
-            kill_timeout: site.settings.max_kill_timeout,
+            kill_timeout: client.settings.max_kill_timeout,
             shutdown_delay: stead_model::Nanos::ZERO,
         };
     };
-    let role = Role::of(place.task);
-    let goes_on = role == Role::Main || role.is_sidecar();
-    let on_success = match place.job.kind {
-        JobType::Service | JobType::System if goes_on => OnSuccess::Restart,
+    let hook = LifecycleHook::of(task_ref.task);
+    let is_long_running = hook == LifecycleHook::Main || hook.is_sidecar();
+    let on_success = match task_ref.job.kind {
+        JobType::Service | JobType::System if is_long_running => OnSuccess::Restart,
         JobType::Service | JobType::System | JobType::Batch | JobType::Sysbatch => {
             OnSuccess::Complete
         }
     };
-    Terms {
-        policy: place.task.restart_policy.clone(),
+    LifecycleConfig {
+        policy: task_ref.task.restart_policy.clone(),
         on_success,
-        kill_timeout: place.task.kill_timeout.min(site.settings.max_kill_timeout),
-        shutdown_delay: place.task.shutdown_delay,
+        kill_timeout: task_ref.task.kill_timeout.min(client.settings.max_kill_timeout),
+        shutdown_delay: task_ref.task.shutdown_delay,
     }
 }
 
 impl Runner {
-    async fn new(start: Start, workload: Arc<Workload>, mailbox: mpsc::WeakSender<Order>) -> Self {
-        let Start { site, alloc, task, row, changed, .. } = start;
-        let terms = terms(&site, &alloc, &task);
+    async fn new(
+        start: TaskRunnerConfig,
+        credentials: Arc<CredentialsHandle>,
+        mailbox: mpsc::WeakSender<TaskCommand>,
+    ) -> Self {
+        let TaskRunnerConfig { client, alloc, task, row, changed, .. } = start;
+        let lifecycle_config = lifecycle_config(&client, &alloc, &task);
         let is_new = row.is_none();
         let row = row.unwrap_or_default();
-        let mut work: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
-        let found = if is_new { None } else { find(&site, &alloc, &task, &row).await };
+        let mut background: FuturesUnordered<BoxFuture<'static, Completion>> =
+            FuturesUnordered::new();
+        let recovered = if is_new { None } else { reattach(&client, &alloc, &task, &row).await };
         let image = row.image.as_ref().and_then(|id| {
-            let store = site.images.as_ref()?;
+            let store = client.images.as_ref()?;
             store.get(&id.parse().ok()?).inspect(|image| store.note_task(image))
         });
         let tracker = row.tracker.clone();
-        let (life, handle) = match (row.state.state, found) {
-            (TaskPhase::Dead, found) => {
-                work.extend(
-                    found.map(|found| -> BoxFuture<'static, Done> { Box::pin(clean(found)) }),
-                );
-                (Lifecycle::ended(terms, tracker, row.state.failed), None)
+        let (lifecycle, handle) = match (row.state.state, recovered) {
+            (TaskPhase::Dead, recovered) => {
+                background.extend(recovered.map(|recovered| -> BoxFuture<'static, Completion> {
+                    Box::pin(clean_up(recovered))
+                }));
+                (Lifecycle::ended(lifecycle_config, tracker, row.state.failed), None)
             }
             // The handle is kept so that its remains are destroyed before the next start.
-            (TaskPhase::Pending | TaskPhase::Running, found) if row.is_over => {
-                (Lifecycle::new(terms, tracker), found)
+            (TaskPhase::Pending | TaskPhase::Running, recovered) if row.is_over => {
+                (Lifecycle::new(lifecycle_config, tracker), recovered)
             }
-            (TaskPhase::Pending | TaskPhase::Running, Some(found)) => {
-                work.push(Box::pin(taken_over(found.clone())));
-                let asked = context::recalled(row.asked_at);
-                (Lifecycle::taken_over(terms, tracker, row.purpose, asked), Some(found))
+            (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
+                background.push(Box::pin(wait_for_recovered_exit(recovered.clone())));
+                let signaled = context::past_to_monotonic(row.asked_at);
+                (
+                    Lifecycle::taken_over(lifecycle_config, tracker, row.purpose, signaled),
+                    Some(recovered),
+                )
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
-                (Lifecycle::new(terms, tracker), None)
+                (Lifecycle::new(lifecycle_config, tracker), None)
             }
         };
-        let view = View {
+        let snapshot = TaskSnapshot {
             state: row.state.clone(),
             started: None,
-            report: Report { stand: Stand::Waiting, rounds: 0 },
+            report: TaskReport { stand: TaskStatus::Waiting, rounds: 0 },
             handle: None,
             running: false,
             image: None,
         };
         let mut runner = Self {
-            site,
+            client,
             alloc,
             task,
-            workload,
+            credentials,
             changed,
-            life,
+            lifecycle,
             row,
             templates: None,
             prepared: None,
@@ -178,14 +187,14 @@ impl Runner {
             mailbox,
             wake: None,
             started: None,
-            is_forced: false,
+            is_force_killing: false,
             ended_at: None,
             preparing: CancellationToken::new(),
-            work,
-            out: watch::channel(view).0,
+            background,
+            out: watch::channel(snapshot).0,
         };
         if is_new {
-            runner.tell(&Happening::Received);
+            runner.emit(&TaskEventKind::Received);
             // Persist now, because the task may wait a long time to be released.
             runner.save();
         }
@@ -194,55 +203,56 @@ impl Runner {
 
     /// Resumes a stop that the previous agent began, and records a start that it did not live to
     /// record.
-    fn catch_up(&mut self) {
-        for action in self.life.resume(context::moment()) {
-            self.act(action);
+    fn resume(&mut self) {
+        for action in self.lifecycle.resume(context::step_clock()) {
+            self.perform(action);
         }
         let running = self.handle.as_ref().filter(|_| !self.row.is_over);
         let started = running.and_then(TaskHandle::started_at).map(Timestamp);
         if let Some(at) = started.filter(|_| self.row.state.state == TaskPhase::Pending) {
-            self.row.state.push(Happening::Started.at(at));
+            self.row.state.push(TaskEventKind::Started.at(at));
             self.row.state.started_at = at;
             self.row.state.state = TaskPhase::Running;
             self.save();
         }
-        self.started = context::recalled(self.row.state.started_at);
+        self.started = context::past_to_monotonic(self.row.state.started_at);
     }
 
     /// Returns whether a kill or cleanup is in progress. Agent shutdown waits for it within its
     /// grace period, because no later agent may come to finish it.
     fn is_ending(&self) -> bool {
-        self.life.is_ending() || (self.life.phase() == TaskPhase::Dead && self.handle.is_some())
+        self.lifecycle.is_ending()
+            || (self.lifecycle.phase() == TaskPhase::Dead && self.handle.is_some())
     }
 
-    async fn run(mut self, mut mailbox: mpsc::Receiver<Order>, stop: Stop) {
+    async fn run(mut self, mut mailbox: mpsc::Receiver<TaskCommand>, stop: CancellationToken) {
         loop {
             let event = tokio::select! {
                 biased;
                 // The process keeps running. The next agent reattaches.
                 () = stop.cancelled(), if !self.is_ending() => {
-                    if self.site.halts.load(Ordering::Acquire) {
+                    if self.client.halts.load(Ordering::Acquire) {
                         self.halt().await;
                     }
                     return;
                 }
-                order = mailbox.recv() => match order {
-                    Some(order) => self.obey(order),
+                command = mailbox.recv() => match command {
+                    Some(command) => self.on_command(command),
                     None => return,
                 },
                 // Cancel safe: `FuturesUnordered` keeps its pending futures.
-                Some(done) = self.work.next() => self.completed(done),
-                () = context::until_steady(self.wake) => {
+                Some(completion) = self.background.next() => self.on_completion(completion),
+                () = context::sleep_until_monotonic(self.wake) => {
                     self.wake = None;
                     Some(Event::Tick)
                 }
             };
             if let Some(event) = event {
-                let actions = self.life.step(event, context::moment());
+                let actions = self.lifecycle.step(event, context::step_clock());
                 for action in actions {
-                    self.act(action);
+                    self.perform(action);
                 }
-                self.settle();
+                self.sync_row();
             }
             self.publish();
         }
@@ -252,72 +262,76 @@ impl Runner {
     /// agent starts the task again.
     async fn halt(mut self) {
         // Only one caller can wait for the exit at a time, so drop the existing waiter.
-        self.work.clear();
-        let handle = self.handle.as_ref().filter(|_| self.life.is_running());
+        self.background.clear();
+        let handle = self.handle.as_ref().filter(|_| self.lifecycle.is_running());
         // If the task has just exited on its own, keep that exit.
         let Some(handle) = handle.filter(|one| one.signal(self.row.kill_signal).is_ok()) else {
             return;
         };
-        let limit = self.life.kill_timeout().to_std();
+        let limit = self.lifecycle.kill_timeout().to_std();
         if tokio::time::timeout(limit, handle.wait()).await.is_err() {
-            drop(force(handle.clone()).await);
+            drop(force_kill(handle.clone()).await);
         }
         handle.forget_end();
     }
 
-    fn watch_templates(&self, orders: &mpsc::Sender<Order>, tasks: &Tasks) -> Option<Templates> {
-        let start = template::Start {
-            site: Arc::clone(&self.site),
+    fn watch_templates(
+        &self,
+        commands: &mpsc::Sender<TaskCommand>,
+        tasks: &TaskSet,
+    ) -> Option<TemplateHandle> {
+        let start = template::TemplateRunnerConfig {
+            client: Arc::clone(&self.client),
             alloc: Arc::clone(&self.alloc),
             task: self.task.clone(),
-            attached: self.workload.attached(),
-            view: self.out.subscribe(),
-            orders: orders.downgrade(),
+            sandbox: self.credentials.sandbox(),
+            snapshot: self.out.subscribe(),
+            commands: commands.downgrade(),
             changed: Arc::clone(&self.changed),
-            told: self.row.templates.clone(),
+            digests: self.row.templates.clone(),
         };
         template::run(start, tasks)
     }
 
-    fn obey(&mut self, order: Order) -> Option<Event> {
-        match order {
-            Order::Open => Some(Event::Open),
-            Order::Kill(delay) => Some(Event::Kill { because: None, delay }),
-            Order::Fail(reason) => Some(Event::Fail(reason)),
-            Order::StartOver(reason) => Some(Event::StartOver { reason }),
+    fn on_command(&mut self, command: TaskCommand) -> Option<Event> {
+        match command {
+            TaskCommand::Release => Some(Event::Open),
+            TaskCommand::Kill(delay) => Some(Event::Kill { because: None, delay }),
+            TaskCommand::Fail(reason) => Some(Event::Fail(reason)),
+            TaskCommand::StartOver(reason) => Some(Event::StartOver { reason }),
             // Ignore template events, such as missing dependencies, once the task is dead.
-            Order::Tell(Happening::Source { source: "Template", .. })
+            TaskCommand::Emit(TaskEventKind::Source { source: "Template", .. })
                 if self.row.state.state == TaskPhase::Dead =>
             {
                 None
             }
-            Order::Tell(happening) => {
-                self.tell(&happening);
+            TaskCommand::Emit(happening) => {
+                self.emit(&happening);
                 self.save();
                 None
             }
-            Order::Restart { reason, counted_as, reply } => {
-                let running = self.life.is_running();
-                answer(reply, if running { Ok(()) } else { Err(ClientError::NotRunning) });
+            TaskCommand::Restart { reason, counted_as, reply } => {
+                let running = self.lifecycle.is_running();
+                send_reply(reply, if running { Ok(()) } else { Err(ClientError::NotRunning) });
                 running.then_some(Event::Restart { reason, counted_as })
             }
-            Order::Signal { name, number, reply } => {
+            TaskCommand::Signal { name, number, reply } => {
                 let sent = self.signal(&name, number);
-                answer(reply, sent);
+                send_reply(reply, sent);
                 None
             }
-            Order::Rendered(templates) => {
+            TaskCommand::Rendered(templates) => {
                 self.row.templates = templates;
                 self.save();
                 None
             }
-            Order::Fetched(at) => {
+            TaskCommand::Fetched(at) => {
                 self.row.artifacts.insert(at);
                 self.save();
                 None
             }
-            Order::Update(alloc) => {
-                self.life.set_terms(terms(&self.site, &alloc, &self.task));
+            TaskCommand::Update(alloc) => {
+                self.lifecycle.set_terms(lifecycle_config(&self.client, &alloc, &self.task));
                 if let Some(templates) = &self.templates {
                     templates.update(&alloc);
                 }
@@ -328,28 +342,32 @@ impl Runner {
     }
 
     fn signal(&mut self, name: &str, number: i32) -> Result<(), ClientError> {
-        let handle = self.handle.as_ref().filter(|_| self.life.is_running());
+        let handle = self.handle.as_ref().filter(|_| self.lifecycle.is_running());
         let handle = handle.ok_or(ClientError::NotRunning)?.clone();
-        self.tell(&Happening::Signaling(name.to_owned()));
+        self.emit(&TaskEventKind::Signaling(name.to_owned()));
         self.save();
         handle.signal(number).map_err(ClientError::Driver)
     }
 
-    fn completed(&mut self, done: Done) -> Option<Event> {
-        match done {
-            Done::Prepared(prepared) => {
+    fn on_completion(&mut self, completion: Completion) -> Option<Event> {
+        match completion {
+            Completion::Prepared(prepared) => {
                 (self.prepared, self.handle) = (Some(prepared), None);
                 Some(Event::Prepared)
             }
-            Done::NotPrepared { told, hopeless } => Some(Event::NotPrepared { told, hopeless }),
-            Done::Started(handle) => {
-                self.work.push(Box::pin(ended(handle.clone())));
+            Completion::NotPrepared { event: told, fatal: hopeless } => {
+                Some(Event::NotPrepared { told, hopeless })
+            }
+            Completion::Started(handle) => {
+                self.background.push(Box::pin(wait_for_exit(handle.clone())));
                 self.handle = Some(handle);
-                self.site.crowd_changed.notify_one();
+                self.client.crowd_changed.notify_one();
                 Some(Event::Started)
             }
-            Done::NotStarted { reason, hopeless } => Some(Event::NotStarted { reason, hopeless }),
-            Done::Exited(exit) => {
+            Completion::NotStarted { reason, fatal: hopeless } => {
+                Some(Event::NotStarted { reason, hopeless })
+            }
+            Completion::Exited(exit) => {
                 self.row.is_over = true;
                 self.ended_at = Some(Timestamp(exit.finished_at));
                 Some(Event::Exited(Exit {
@@ -359,33 +377,33 @@ impl Runner {
                     message: exit.err.unwrap_or_default(),
                 }))
             }
-            Done::Lost(reason) => {
+            Completion::Lost(reason) => {
                 self.row.is_over = true;
                 Some(Event::Lost(reason))
             }
-            Done::Cleaned => {
+            Completion::Cleaned => {
                 (self.handle, self.image) = (None, None);
                 (self.row.handle, self.row.image) = (None, None);
                 self.save();
                 None
             }
-            Done::Nothing => None,
+            Completion::Nothing => None,
         }
     }
 
-    fn act(&mut self, action: Action) {
+    fn perform(&mut self, action: Action) {
         match action {
             Action::Prepare => self.prepare(),
             Action::Abandon => self.preparing.cancel(),
             Action::Start => self.start(),
             Action::Signal => self.send_kill_signal(),
             Action::ForceKill => {
-                if let Some(handle) = self.handle.clone().filter(|_| !self.is_forced) {
-                    self.is_forced = true;
-                    self.work.push(Box::pin(force(handle)));
+                if let Some(handle) = self.handle.clone().filter(|_| !self.is_force_killing) {
+                    self.is_force_killing = true;
+                    self.background.push(Box::pin(force_kill(handle)));
                 }
             }
-            Action::Tell(happening) => self.tell(&happening),
+            Action::Tell(happening) => self.emit(&happening),
             Action::CountRestart => {
                 self.row.state.restarts += 1;
                 self.row.state.last_restart = context::now();
@@ -396,50 +414,50 @@ impl Runner {
 
     fn prepare(&mut self) {
         if self.row.state.started_at.is_never() {
-            self.tell(&Happening::Setup("Building Task Directory"));
+            self.emit(&TaskEventKind::Setup("Building Task Directory"));
         }
         self.preparing = CancellationToken::new();
         let cancelled = self.preparing.clone();
-        let (site, alloc) = (Arc::clone(&self.site), Arc::clone(&self.alloc));
+        let (client, alloc) = (Arc::clone(&self.client), Arc::clone(&self.alloc));
         // Keep the old handle until it is destroyed, because preparation may fail or be cancelled.
         let (task, old) = (self.task.clone(), self.handle.clone());
-        let workload = Arc::clone(&self.workload);
+        let credentials = Arc::clone(&self.credentials);
         let (mailbox, templates) = (self.mailbox.clone(), self.templates.clone());
         let fetched = self.row.artifacts.clone();
-        let note = move |order| {
+        let send = move |command| {
             // With a full or closed mailbox, a progress event is lost or an artifact is downloaded
             // again.
             if let Some(mailbox) = mailbox.upgrade() {
-                drop(mailbox.try_send(order));
+                drop(mailbox.try_send(command));
             }
         };
-        let made = async move {
+        let preparation = async move {
             if let Some(old) = old
                 && let Err(error) = old.destroy().await
             {
-                let told = Happening::SetupFailure(error::chain(&error));
-                return Done::NotPrepared { told, hopeless: false };
+                let told = TaskEventKind::SetupFailure(error::chain(&error));
+                return Completion::NotPrepared { event: told, fatal: false };
             }
             let prepared = async {
-                let tell = |happening| note(Order::Tell(happening));
-                let attached = workload.ready(tell).await?;
-                artifacts::fetch(&site, &alloc, &task, &attached, &fetched, &note).await?;
-                prepare::prepare(&site, &alloc, &task, &attached, templates.as_ref(), tell).await
+                let emit = |happening| send(TaskCommand::Emit(happening));
+                let sandbox = credentials.ready(emit).await?;
+                artifacts::fetch(&client, &alloc, &task, &sandbox, &fetched, &send).await?;
+                prepare::prepare(&client, &alloc, &task, &sandbox, templates.as_ref(), emit).await
             };
             match prepared.await {
-                Ok(prepared) => Done::Prepared(Box::new(prepared)),
+                Ok(prepared) => Completion::Prepared(Box::new(prepared)),
                 Err(error) => {
-                    Done::NotPrepared { told: error.happening(), hopeless: error.is_hopeless() }
+                    Completion::NotPrepared { event: error.happening(), fatal: error.is_hopeless() }
                 }
             }
         };
-        self.work.push(Box::pin(async move {
+        self.background.push(Box::pin(async move {
             tokio::select! {
                 biased;
                 // Cancel safe: the store keeps completed layers, and a partial artifact is
                 // overwritten.
-                () = cancelled.cancelled() => Done::Nothing,
-                done = made => done,
+                () = cancelled.cancelled() => Completion::Nothing,
+                completion = preparation => completion,
             }
         }));
     }
@@ -448,27 +466,27 @@ impl Runner {
     /// durable, and the driver's state directory is derived from the allocation ID.
     fn start(&mut self) {
         let Some(prepared) = self.prepared.take() else { return };
-        (self.is_forced, self.row.is_over, self.ended_at) = (false, false, None);
+        (self.is_force_killing, self.row.is_over, self.ended_at) = (false, false, None);
         self.row.kill_signal = prepared.kill_signal;
         self.row.asked_at = Timestamp::default();
         self.row.image = prepared.image.as_ref().map(|image| image.id.to_string());
-        let Prepared { driver, plan, context, image, .. } = *prepared;
+        let PreparedTask { driver, plan, context, image, .. } = *prepared;
         self.image = image;
-        let driver = match self.site.drivers.get(&driver) {
+        let driver = match self.client.drivers.get(&driver) {
             Ok(driver) => driver,
             Err(error) => {
                 let reason = error::chain(&error);
-                let failed = async move { Done::NotStarted { reason, hopeless: true } };
-                self.work.push(Box::pin(failed));
+                let failed = async move { Completion::NotStarted { reason, fatal: true } };
+                self.background.push(Box::pin(failed));
                 return;
             }
         };
         self.row.handle = Some(driver.handle_of(&context));
-        self.work.push(Box::pin(async move {
+        self.background.push(Box::pin(async move {
             match driver.start(plan, context).await {
-                Ok(handle) => Done::Started(handle),
-                Err(error) => Done::NotStarted {
-                    hopeless: !error.is_recoverable(),
+                Ok(handle) => Completion::Started(handle),
+                Err(error) => Completion::NotStarted {
+                    fatal: !error.is_recoverable(),
                     reason: error::chain(&error),
                 },
             }
@@ -477,82 +495,84 @@ impl Runner {
 
     fn send_kill_signal(&mut self) {
         let Some(handle) = &self.handle else { return };
-        let limit = self.life.kill_timeout().to_std();
-        let asked =
+        let limit = self.lifecycle.kill_timeout().to_std();
+        let signaled =
             handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = context::now());
         // The task has just exited or is unreachable. The runner's own timer sends SIGKILL if
         // needed.
-        if let Err(error) = asked.and_then(|()| handle.kill_after(limit)) {
+        if let Err(error) = signaled.and_then(|()| handle.kill_after(limit)) {
             tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "failed to send the kill signal");
         }
     }
 
     /// Copies the lifecycle state into the row, and starts the cleanup of a dead task.
-    fn settle(&mut self) {
-        let (phase, now) = (self.life.phase(), context::now());
+    fn sync_row(&mut self) {
+        let (phase, now) = (self.lifecycle.phase(), context::now());
         let state = &mut self.row.state;
         if phase == TaskPhase::Running && state.state != TaskPhase::Running {
-            (state.started_at, self.started) = (now, Some(context::steady()));
+            (state.started_at, self.started) = (now, Some(context::monotonic_now()));
         }
         if phase == TaskPhase::Dead && state.state != TaskPhase::Dead {
             state.finished_at = self.ended_at.unwrap_or(now);
-            self.workload.close();
+            self.credentials.close();
             if let Some(handle) = self.handle.clone() {
-                self.work.push(Box::pin(clean(handle)));
+                self.background.push(Box::pin(clean_up(handle)));
             }
         }
         if phase != TaskPhase::Dead {
             state.finished_at = Timestamp::NEVER;
         }
         state.state = phase;
-        state.failed = self.life.has_failed();
-        self.row.tracker = self.life.tracker().clone();
-        self.row.purpose = self.life.purpose();
+        state.failed = self.lifecycle.has_failed();
+        self.row.tracker = self.lifecycle.tracker().clone();
+        self.row.purpose = self.lifecycle.purpose();
         self.save();
     }
 
-    fn tell(&mut self, happening: &Happening) {
-        if let Happening::DriverFailure(reason) = happening
-            && let Some(what) = node::shortage(reason)
+    fn emit(&mut self, happening: &TaskEventKind) {
+        if let TaskEventKind::DriverFailure(reason) = happening
+            && let Some(resource) = node::exhausted_resource(reason)
         {
-            self.site.tell(&format!("Tasks are failing to start: the host is out of {what}"));
+            self.client.emit_node_event(&format!(
+                "Tasks are failing to start: the host is out of {resource}"
+            ));
         }
-        let ended = self.ended_at.filter(|_| matches!(happening, Happening::Terminated(_)));
+        let ended = self.ended_at.filter(|_| matches!(happening, TaskEventKind::Terminated(_)));
         self.row.state.push(happening.at(ended.unwrap_or_else(context::now)));
     }
 
     fn save(&self) {
         let entry = Entry::Task(&self.alloc.id, &self.task, &self.row);
-        if let Err(error) = self.site.journal.note(vec![entry]) {
+        if let Err(error) = self.client.journal.note(vec![entry]) {
             tracing::warn!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "failed to journal the task state");
         }
     }
 
     fn publish(&mut self) {
-        let cleaning = self.life.phase() == TaskPhase::Dead && self.handle.is_some();
+        let cleaning = self.lifecycle.phase() == TaskPhase::Dead && self.handle.is_some();
         if cleaning {
             return;
         }
-        let stand = match self.life.phase() {
-            TaskPhase::Pending if self.life.is_waiting() => Stand::Waiting,
-            TaskPhase::Pending => Stand::Pending,
-            TaskPhase::Running => Stand::Running,
-            TaskPhase::Dead => Stand::Dead { failed: self.life.has_failed() },
+        let status = match self.lifecycle.phase() {
+            TaskPhase::Pending if self.lifecycle.is_waiting() => TaskStatus::Waiting,
+            TaskPhase::Pending => TaskStatus::Pending,
+            TaskPhase::Running => TaskStatus::Running,
+            TaskPhase::Dead => TaskStatus::Dead { failed: self.lifecycle.has_failed() },
         };
-        let view = View {
+        let snapshot = TaskSnapshot {
             state: self.row.state.clone(),
             started: self.started,
-            report: Report { stand, rounds: self.life.rounds() },
+            report: TaskReport { stand: status, rounds: self.lifecycle.rounds() },
             handle: self.handle.clone(),
-            running: self.life.is_running(),
+            running: self.lifecycle.is_running(),
             image: self.image.as_ref().map(|image| image.id),
         };
-        self.out.send_replace(view);
+        self.out.send_replace(snapshot);
         self.changed.notify_one();
     }
 }
 
-fn answer(reply: Reply, result: Result<(), ClientError>) {
+fn send_reply(reply: Reply, result: Result<(), ClientError>) {
     // The caller may have been cancelled.
     drop(reply.send(result));
 }

@@ -14,64 +14,64 @@ use tokio::sync::watch;
 
 /// Allocations that the files of one task reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Named {
+pub(super) enum ReferencedAllocs {
     /// The files come from the previous agent and may reference any allocation.
-    Anybody,
+    Unknown,
     /// The allocations of these service instances.
     Only(BTreeSet<AllocId>),
 }
 
 /// References of all tasks on this node. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub struct Mentions(watch::Sender<BTreeMap<u64, Named>>);
+pub struct AllocRefs(watch::Sender<BTreeMap<u64, ReferencedAllocs>>);
 
-impl Default for Mentions {
+impl Default for AllocRefs {
     fn default() -> Self {
         Self(watch::channel(BTreeMap::new()).0)
     }
 }
 
-impl Mentions {
+impl AllocRefs {
     /// Waits until no rendered file on this node references `alloc`.
-    pub(crate) async fn forgotten(&self, alloc: &AllocId) {
-        let names = |named: &Named| match named {
-            Named::Anybody => true,
-            Named::Only(allocs) => allocs.contains(alloc),
+    pub(crate) async fn unreferenced(&self, alloc: &AllocId) {
+        let references = |referenced: &ReferencedAllocs| match referenced {
+            ReferencedAllocs::Unknown => true,
+            ReferencedAllocs::Only(allocs) => allocs.contains(alloc),
         };
         let mut all = self.0.subscribe();
         // Cannot fail: `self` holds the sender.
-        let _gone = all.wait_for(|all| !all.values().any(names)).await.is_err();
+        let _gone = all.wait_for(|all| !all.values().any(references)).await.is_err();
     }
 
     /// Registers a task that has templates.
-    pub(super) fn reader(&self) -> Reader {
-        Reader { mentions: self.clone(), key: ids::random_u64() }
+    pub(super) fn register(&self) -> AllocRefGuard {
+        AllocRefGuard { refs: self.clone(), key: ids::random_u64() }
     }
 }
 
 /// Holds one task's references until it is dropped.
 #[derive(Debug)]
-pub(super) struct Reader {
-    mentions: Mentions,
+pub(super) struct AllocRefGuard {
+    refs: AllocRefs,
     key: u64,
 }
 
-impl Reader {
+impl AllocRefGuard {
     /// Replaces the references. Call it after the task has been notified of the new files.
-    pub(super) fn knows(&self, named: Named) {
-        self.mentions.0.send_if_modified(|all| {
-            let is_new = all.get(&self.key) != Some(&named);
+    pub(super) fn set(&self, referenced: ReferencedAllocs) {
+        self.refs.0.send_if_modified(|all| {
+            let is_new = all.get(&self.key) != Some(&referenced);
             if is_new {
-                all.insert(self.key, named);
+                all.insert(self.key, referenced);
             }
             is_new
         });
     }
 }
 
-impl Drop for Reader {
+impl Drop for AllocRefGuard {
     fn drop(&mut self) {
-        self.mentions.0.send_modify(|all| drop(all.remove(&self.key)));
+        self.refs.0.send_modify(|all| drop(all.remove(&self.key)));
     }
 }
 
@@ -82,17 +82,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_allocation_is_forgotten_when_the_last_reader_is() {
-        let mentions = Mentions::default();
-        let is_forgotten = |alloc: &str| mentions.forgotten(&alloc.into()).now_or_never().is_some();
-        let (first, second) = (mentions.reader(), mentions.reader());
-        assert!(is_forgotten("a"));
-        first.knows(Named::Only(BTreeSet::from(["a".into()])));
-        second.knows(Named::Anybody);
-        assert!(!is_forgotten("a") && !is_forgotten("b"));
-        second.knows(Named::Only(BTreeSet::new()));
-        assert!(!is_forgotten("a") && is_forgotten("b"));
+    fn allocation_is_unreferenced_once_no_task_references_it() {
+        let refs = AllocRefs::default();
+        let is_unreferenced =
+            |alloc: &str| refs.unreferenced(&alloc.into()).now_or_never().is_some();
+        let (first, second) = (refs.register(), refs.register());
+        assert!(is_unreferenced("a"));
+        first.set(ReferencedAllocs::Only(BTreeSet::from(["a".into()])));
+        second.set(ReferencedAllocs::Unknown);
+        assert!(!is_unreferenced("a") && !is_unreferenced("b"));
+        second.set(ReferencedAllocs::Only(BTreeSet::new()));
+        assert!(!is_unreferenced("a") && is_unreferenced("b"));
         drop(first);
-        assert!(is_forgotten("a"));
+        assert!(is_unreferenced("a"));
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use stead_model::task::{ChangeScript, Template, WaitConfig};
-use stead_model::{Nanos, Steady};
+use stead_model::{MonotonicTime, Nanos};
 
 /// Effect of changed templates on their task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum ChangeAction {
     /// Restart the task. This supersedes signals and scripts.
     Restart,
     /// Notify the running task.
@@ -20,7 +20,7 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl ChangeAction {
     /// Combines the change modes of templates that changed together.
     pub fn of<'a>(changed: impl IntoIterator<Item = &'a Template>) -> Self {
         let (mut signals, mut scripts) = (BTreeSet::new(), Vec::new());
@@ -47,34 +47,34 @@ const DEFAULT_SPLAY: Nanos = Nanos::from_secs(5);
 /// restarting together, so the default splay is applied only to such restarts.
 pub fn splay<'a>(
     changed: impl IntoIterator<Item = &'a Template>,
-    what: &Change,
+    action: &ChangeAction,
     instances: i64,
     random: u64,
 ) -> Nanos {
-    let is_spread = *what == Change::Restart && instances > 1;
-    let asked = changed.into_iter().map(|template| template.splay);
-    let asked = asked.filter(|splay| is_spread || *splay != DEFAULT_SPLAY);
-    let longest = asked.map(|splay| splay.0).max().unwrap_or(0).max(0);
+    let is_spread = *action == ChangeAction::Restart && instances > 1;
+    let splays = changed.into_iter().map(|template| template.splay);
+    let splays = splays.filter(|splay| is_spread || *splay != DEFAULT_SPLAY);
+    let longest = splays.map(|splay| splay.0).max().unwrap_or(0).max(0);
     let within = u64::try_from(longest).unwrap_or(0).saturating_add(1);
     Nanos(i64::try_from(random % within).unwrap_or(0))
 }
 
 /// Debounce state of a changed template that its `wait` block holds back.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gathering {
+pub struct Debounce {
     digest: String,
-    since: Steady,
-    last: Steady,
+    since: MonotonicTime,
+    last: MonotonicTime,
 }
 
-impl Gathering {
+impl Debounce {
     /// Starts debouncing at the first change since the file was written.
-    pub fn begin(digest: &str, now: Steady) -> Self {
+    pub fn begin(digest: &str, now: MonotonicTime) -> Self {
         Self { digest: digest.to_owned(), since: now, last: now }
     }
 
     /// Records the latest rendered digest.
-    pub fn note(&mut self, digest: &str, now: Steady) {
+    pub fn note(&mut self, digest: &str, now: MonotonicTime) {
         if self.digest != digest {
             digest.clone_into(&mut self.digest);
             self.last = now;
@@ -83,7 +83,7 @@ impl Gathering {
 
     /// Returns the time to write the file: after `min` without changes, or `max` after the first
     /// change. As in Consul Template, `max` defaults to four times `min`.
-    pub fn ends(&self, wait: &WaitConfig) -> Steady {
+    pub fn ends(&self, wait: &WaitConfig) -> MonotonicTime {
         let min = wait.min.unwrap_or_default();
         let max = wait.max.unwrap_or_else(|| Nanos(min.0.saturating_mul(4)));
         self.last.plus(min).min(self.since.plus(max))
@@ -95,17 +95,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_gathered_and_never_held_back_for_ever() {
+    fn burst_is_debounced_up_to_the_maximum() {
         let wait = WaitConfig { min: Some(Nanos(10)), max: Some(Nanos(25)) };
-        let mut held = Gathering::begin("a", Steady(100));
-        assert_eq!(held.ends(&wait), Steady(110));
-        held.note("a", Steady(105));
-        assert_eq!(held.ends(&wait), Steady(110), "an identical digest is not a change");
-        held.note("b", Steady(109));
-        assert_eq!(held.ends(&wait), Steady(119));
-        held.note("c", Steady(118));
-        assert_eq!(held.ends(&wait), Steady(125));
-        assert_eq!(held.ends(&WaitConfig { max: None, ..wait }), Steady(128));
+        let mut debounce = Debounce::begin("a", MonotonicTime(100));
+        assert_eq!(debounce.ends(&wait), MonotonicTime(110));
+        debounce.note("a", MonotonicTime(105));
+        assert_eq!(debounce.ends(&wait), MonotonicTime(110), "an identical digest is not a change");
+        debounce.note("b", MonotonicTime(109));
+        assert_eq!(debounce.ends(&wait), MonotonicTime(119));
+        debounce.note("c", MonotonicTime(118));
+        assert_eq!(debounce.ends(&wait), MonotonicTime(125));
+        assert_eq!(debounce.ends(&WaitConfig { max: None, ..wait }), MonotonicTime(128));
     }
 
     fn template(mode: &str, signal: &str) -> Template {
@@ -120,11 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_makes_all_else_needless() {
+    fn restart_supersedes_signals_and_scripts() {
         let all = [template("signal", "SIGHUP"), template("restart", ""), template("script", "")];
-        assert_eq!(Change::of(&all), Change::Restart);
-        let Change::Tell { signals, scripts } =
-            Change::of([&all[0], &all[0], &all[2], &template("noop", "")])
+        assert_eq!(ChangeAction::of(&all), ChangeAction::Restart);
+        let ChangeAction::Tell { signals, scripts } =
+            ChangeAction::of([&all[0], &all[0], &all[2], &template("noop", "")])
         else {
             panic!("restarted")
         };
@@ -132,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn a_splay_is_never_longer_than_asked_and_holds_back_nothing_unasked() {
-        let (own, default) =
+    fn splay_is_bounded_and_the_default_applies_only_to_group_restarts() {
+        let (explicit, default) =
             (template("noop", ""), Template { splay: DEFAULT_SPLAY, ..template("restart", "") });
         let wait = |one: &Template, count| {
-            let what = Change::of([one]);
-            (0..100).map(|random| splay([one], &what, count, random * 1_000_003).0).max().unwrap()
+            let action = ChangeAction::of([one]);
+            (0..100).map(|random| splay([one], &action, count, random * 1_000_003).0).max().unwrap()
         };
-        assert!((1..=10).contains(&wait(&own, 1)));
+        assert!((1..=10).contains(&wait(&explicit, 1)));
         assert_eq!(wait(&default, 1), 0);
         assert!(wait(&default, 2) > 0);
     }

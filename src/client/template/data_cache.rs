@@ -8,86 +8,100 @@ use stead_model::{
     AllocId, Node, ServiceKey, ServiceRegistration, Variable, VariableKey, VariableMetadata,
 };
 use stead_template::data_source::InterfaceAddress;
-use stead_template::{Answer, Dependency, Known, Place};
+use stead_template::{DataResult, DataSource, Dependency, VariablePath};
 
 use super::{paths, sink};
 use crate::fingerprint;
-use crate::task::interpolate::Names;
-use crate::upstream::{Asker, Question, Told};
+use crate::task::interpolate::Interpolator;
+use crate::upstream::{TaskIdentity, WatchQuery, WatchResult};
 
 /// Latest result for each dependency.
 #[derive(Debug, Default)]
-pub(super) struct Knowledge {
-    answers: BTreeMap<Dependency, Result<Told, String>>,
+pub(super) struct DataCache {
+    results: BTreeMap<Dependency, Result<WatchResult, String>>,
 }
 
-impl Knowledge {
+impl DataCache {
     /// Stores a result. Returns whether it differs from the previous one.
-    pub(super) fn note(&mut self, of: Dependency, answer: Result<Told, String>) -> bool {
-        let answer = match (answer, self.answers.get(&of)) {
+    pub(super) fn insert(
+        &mut self,
+        dependency: Dependency,
+        result: Result<WatchResult, String>,
+    ) -> bool {
+        let result = match (result, self.results.get(&dependency)) {
             // Keep the stale value instead of an error.
             (Err(_), Some(Ok(_))) => return false,
-            (answer, _) => answer,
+            (result, _) => result,
         };
-        let is_new = self.answers.get(&of) != Some(&answer);
-        self.answers.insert(of, answer);
+        let is_new = self.results.get(&dependency) != Some(&result);
+        self.results.insert(dependency, result);
         is_new
     }
 
     /// Drops a dependency that is no longer used.
-    pub(super) fn forget(&mut self, of: &Dependency) {
-        self.answers.remove(of);
+    pub(super) fn remove(&mut self, dependency: &Dependency) {
+        self.results.remove(dependency);
     }
 
     /// Returns whether there is a result, even an error.
-    pub(super) fn has(&self, of: &Dependency) -> bool {
-        self.answers.contains_key(of)
+    pub(super) fn contains(&self, dependency: &Dependency) -> bool {
+        self.results.contains_key(dependency)
     }
 
     /// Returns the allocations behind all cached service instances.
     pub(super) fn instances(&self) -> BTreeSet<AllocId> {
-        let known = self.answers.values().filter_map(|answer| match answer {
-            Ok(Told::Service(instances)) => Some(instances),
-            Ok(Told::Services(_) | Told::Variable(_) | Told::Variables(_) | Told::Identity(_))
+        let known = self.results.values().filter_map(|result| match result {
+            Ok(WatchResult::Service(instances)) => Some(instances),
+            Ok(
+                WatchResult::Services(_)
+                | WatchResult::Variable(_)
+                | WatchResult::Variables(_)
+                | WatchResult::Identity(_),
+            )
             | Err(_) => None,
         });
         known.flatten().map(|instance| instance.alloc_id.clone()).collect()
     }
 
-    fn answer<T>(&self, of: &Dependency, pick: impl Fn(&Told) -> Option<T>) -> Answer<T> {
-        match self.answers.get(of) {
-            None => Answer::NotYet,
-            Some(Err(reason)) => Answer::Failed(reason.clone()),
-            Some(Ok(told)) => pick(told).map_or_else(
-                || Answer::Failed("the servers returned a result of the wrong type".to_owned()),
-                Answer::Known,
+    fn result<T>(
+        &self,
+        dependency: &Dependency,
+        pick: impl Fn(&WatchResult) -> Option<T>,
+    ) -> DataResult<T> {
+        match self.results.get(dependency) {
+            None => DataResult::NotYet,
+            Some(Err(reason)) => DataResult::Failed(reason.clone()),
+            Some(Ok(data)) => pick(data).map_or_else(
+                || DataResult::Failed("the servers returned a result of the wrong type".to_owned()),
+                DataResult::Known,
             ),
         }
     }
 }
 
 /// Returns the server query for a dependency, or `None` if it is local or in another region.
-pub(super) fn question(
-    of: &Dependency,
-    by: &Asker,
+pub(super) fn query_for(
+    dependency: &Dependency,
+    by: &TaskIdentity,
     namespace: &str,
     region: &str,
-) -> Option<Question> {
-    let is_here = |wanted: &Option<String>| wanted.as_ref().is_none_or(|wanted| wanted == region);
-    match of {
-        Dependency::Service(name, at) if is_here(at) => {
-            Some(Question::Service(ServiceKey::new(namespace, name.as_str())))
+) -> Option<WatchQuery> {
+    let is_local_region =
+        |requested: &Option<String>| requested.as_ref().is_none_or(|requested| requested == region);
+    match dependency {
+        Dependency::Service(name, at) if is_local_region(at) => {
+            Some(WatchQuery::Service(ServiceKey::new(namespace, name.as_str())))
         }
-        Dependency::Services(at) if is_here(at) => {
-            Some(Question::Services { namespace: namespace.to_owned() })
+        Dependency::Services(at) if is_local_region(at) => {
+            Some(WatchQuery::Services { namespace: namespace.to_owned() })
         }
-        Dependency::Variable(place) if place.region == region => {
-            let key = VariableKey::new(place.namespace.as_str(), place.path.as_str());
-            Some(Question::Variable { by: by.clone(), key })
+        Dependency::Variable(location) if location.region == region => {
+            let key = VariableKey::new(location.namespace.as_str(), location.path.as_str());
+            Some(WatchQuery::Variable { by: by.clone(), key })
         }
-        Dependency::Variables(place) if place.region == region => {
-            let Place { namespace, path: prefix, .. } = place.clone();
-            Some(Question::Variables { by: by.clone(), namespace, prefix })
+        Dependency::Variables(location) if location.region == region => {
+            let VariablePath { namespace, path: prefix, .. } = location.clone();
+            Some(WatchQuery::Variables { by: by.clone(), namespace, prefix })
         }
         Dependency::Service(..)
         | Dependency::Services(_)
@@ -101,78 +115,91 @@ pub(super) fn question(
 
 /// Data source for the templates of one task.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct World<'a> {
-    pub knowledge: &'a Knowledge,
+pub(super) struct TaskDataSource<'a> {
+    pub cache: &'a DataCache,
     pub environment: &'a BTreeMap<String, String>,
     pub dirs: &'a TaskDirs,
     pub region: &'a str,
     pub node: &'a Node,
 }
 
-impl World<'_> {
-    fn elsewhere<T>(&self, region: &str) -> Option<Answer<T>> {
+impl TaskDataSource<'_> {
+    fn foreign_region_error<T>(&self, region: &str) -> Option<DataResult<T>> {
         let reason = format!("region `{region}` is not reachable from region `{}`", self.region);
-        (region != self.region).then_some(Answer::Failed(reason))
+        (region != self.region).then_some(DataResult::Failed(reason))
     }
 }
 
-impl Known for World<'_> {
+impl DataSource for TaskDataSource<'_> {
     fn environment(&self, name: &str) -> Option<String> {
         // As in Nomad, `env` also resolves node variables such as `attr.kernel.name`.
-        let names = Names { node: self.node, region: self.region, env: self.environment };
-        let known = || names.value(name).map(str::to_owned);
+        let interpolator =
+            Interpolator { node: self.node, region: self.region, env: self.environment };
+        let known = || interpolator.value(name).map(str::to_owned);
         self.environment.get(name).cloned().or_else(known)
     }
 
-    fn addresses(&self) -> Answer<Vec<InterfaceAddress>> {
-        Answer::Known(fingerprint::addresses())
+    fn addresses(&self) -> DataResult<Vec<InterfaceAddress>> {
+        DataResult::Known(fingerprint::addresses())
     }
 
-    fn file(&self, path: &str) -> Answer<Vec<u8>> {
-        match sink::read(&paths::of(path, self.dirs)) {
-            Ok(bytes) => Answer::Known(bytes),
-            Err(error) => Answer::Failed(format!("`{path}`: {error}")),
+    fn file(&self, path: &str) -> DataResult<Vec<u8>> {
+        match sink::read(&paths::resolve(path, self.dirs)) {
+            Ok(bytes) => DataResult::Known(bytes),
+            Err(error) => DataResult::Failed(format!("`{path}`: {error}")),
         }
     }
 
-    fn service(&self, name: &str, region: Option<&str>) -> Answer<Vec<ServiceRegistration>> {
-        let of = Dependency::Service(name.to_owned(), region.map(str::to_owned));
-        let pick = |told: &Told| match told {
-            Told::Service(instances) => Some(instances.clone()),
-            Told::Services(_) | Told::Variable(_) | Told::Variables(_) | Told::Identity(_) => None,
+    fn service(&self, name: &str, region: Option<&str>) -> DataResult<Vec<ServiceRegistration>> {
+        let dependency = Dependency::Service(name.to_owned(), region.map(str::to_owned));
+        let pick = |data: &WatchResult| match data {
+            WatchResult::Service(instances) => Some(instances.clone()),
+            WatchResult::Services(_)
+            | WatchResult::Variable(_)
+            | WatchResult::Variables(_)
+            | WatchResult::Identity(_) => None,
         };
         region
-            .and_then(|region| self.elsewhere(region))
-            .unwrap_or_else(|| self.knowledge.answer(&of, pick))
+            .and_then(|region| self.foreign_region_error(region))
+            .unwrap_or_else(|| self.cache.result(&dependency, pick))
     }
 
-    fn services(&self, region: Option<&str>) -> Answer<BTreeMap<String, BTreeSet<String>>> {
-        let of = Dependency::Services(region.map(str::to_owned));
-        let pick = |told: &Told| match told {
-            Told::Services(names) => Some(names.clone()),
-            Told::Service(_) | Told::Variable(_) | Told::Variables(_) | Told::Identity(_) => None,
+    fn services(&self, region: Option<&str>) -> DataResult<BTreeMap<String, BTreeSet<String>>> {
+        let dependency = Dependency::Services(region.map(str::to_owned));
+        let pick = |data: &WatchResult| match data {
+            WatchResult::Services(interpolator) => Some(interpolator.clone()),
+            WatchResult::Service(_)
+            | WatchResult::Variable(_)
+            | WatchResult::Variables(_)
+            | WatchResult::Identity(_) => None,
         };
         region
-            .and_then(|region| self.elsewhere(region))
-            .unwrap_or_else(|| self.knowledge.answer(&of, pick))
+            .and_then(|region| self.foreign_region_error(region))
+            .unwrap_or_else(|| self.cache.result(&dependency, pick))
     }
 
-    fn variable(&self, place: &Place) -> Answer<Option<Variable>> {
-        let pick = |told: &Told| match told {
-            Told::Variable(variable) => Some(variable.clone()),
-            Told::Service(_) | Told::Services(_) | Told::Variables(_) | Told::Identity(_) => None,
+    fn variable(&self, location: &VariablePath) -> DataResult<Option<Variable>> {
+        let pick = |data: &WatchResult| match data {
+            WatchResult::Variable(variable) => Some(variable.clone()),
+            WatchResult::Service(_)
+            | WatchResult::Services(_)
+            | WatchResult::Variables(_)
+            | WatchResult::Identity(_) => None,
         };
-        self.elsewhere(&place.region)
-            .unwrap_or_else(|| self.knowledge.answer(&Dependency::Variable(place.clone()), pick))
+        self.foreign_region_error(&location.region)
+            .unwrap_or_else(|| self.cache.result(&Dependency::Variable(location.clone()), pick))
     }
 
-    fn variables(&self, prefix: &Place) -> Answer<Vec<VariableMetadata>> {
-        let pick = |told: &Told| match told {
-            Told::Variables(found) => Some(found.clone()),
-            Told::Service(_) | Told::Services(_) | Told::Variable(_) | Told::Identity(_) => None,
+    fn variables(&self, prefix: &VariablePath) -> DataResult<Vec<VariableMetadata>> {
+        let pick = |data: &WatchResult| match data {
+            WatchResult::Variables(found) => Some(found.clone()),
+            WatchResult::Service(_)
+            | WatchResult::Services(_)
+            | WatchResult::Variable(_)
+            | WatchResult::Identity(_) => None,
         };
-        self.elsewhere(&prefix.region)
-            .unwrap_or_else(|| self.knowledge.answer(&Dependency::Variables(prefix.clone()), pick))
+        self.foreign_region_error(&prefix.region)
+            .unwrap_or_else(|| self.cache.result(&Dependency::Variables(prefix.clone()), pick))
     }
 }
 
@@ -181,23 +208,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_news_are_better_than_none() {
-        let mut knowledge = Knowledge::default();
-        let of = || Dependency::Services(None);
-        assert!(knowledge.note(of(), Err("away".to_owned())));
-        assert!(knowledge.note(of(), Ok(Told::Services(BTreeMap::new()))));
-        assert!(!knowledge.note(of(), Ok(Told::Services(BTreeMap::new()))));
-        assert!(!knowledge.note(of(), Err("away".to_owned())));
-        let pick = |told: &Told| matches!(told, Told::Services(_)).then_some(());
-        assert_eq!(knowledge.answer(&of(), pick), Answer::Known(()));
+    fn stale_value_is_kept_on_error() {
+        let mut cache = DataCache::default();
+        let dependency = || Dependency::Services(None);
+        assert!(cache.insert(dependency(), Err("away".to_owned())));
+        assert!(cache.insert(dependency(), Ok(WatchResult::Services(BTreeMap::new()))));
+        assert!(!cache.insert(dependency(), Ok(WatchResult::Services(BTreeMap::new()))));
+        assert!(!cache.insert(dependency(), Err("away".to_owned())));
+        let pick = |data: &WatchResult| matches!(data, WatchResult::Services(_)).then_some(());
+        assert_eq!(cache.result(&dependency(), pick), DataResult::Known(()));
     }
 
     #[test]
-    fn only_what_the_servers_know_is_asked_of_them() {
-        let ask = |of| question(&of, &Asker::default(), "default", "global");
-        assert!(ask(Dependency::Environment).is_none());
-        assert!(ask(Dependency::Service("a".into(), Some("moon".into()))).is_none());
-        let wanted = Question::Service(ServiceKey::new("default", "a"));
-        assert_eq!(ask(Dependency::Service("a".into(), None)), Some(wanted));
+    fn only_server_dependencies_have_a_query() {
+        let query =
+            |dependency| query_for(&dependency, &TaskIdentity::default(), "default", "global");
+        assert!(query(Dependency::Environment).is_none());
+        assert!(query(Dependency::Service("a".into(), Some("moon".into()))).is_none());
+        let requested = WatchQuery::Service(ServiceKey::new("default", "a"));
+        assert_eq!(query(Dependency::Service("a".into(), None)), Some(requested));
     }
 }

@@ -9,27 +9,27 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::alloc::health;
 
 /// Environment variables from `env` templates, or the render error.
-pub(super) type Rendered = Result<BTreeMap<String, String>, String>;
+pub(super) type RenderResult = Result<BTreeMap<String, String>, String>;
 
 /// Handle of a template runner. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Templates {
-    pub(super) requests: mpsc::Sender<oneshot::Sender<Rendered>>,
+pub(crate) struct TemplateHandle {
+    pub(super) requests: mpsc::Sender<oneshot::Sender<RenderResult>>,
     pub(super) alloc: watch::Sender<Arc<Allocation>>,
-    pub(super) health: watch::Receiver<Looked>,
+    pub(super) health: watch::Receiver<TemplateStatus>,
 }
 
 /// Render status, with the `AllocModifyIndex` that it refers to.
-pub(crate) type Looked = (Index, health::Templates);
+pub(crate) type TemplateStatus = (Index, health::TemplateHealth);
 
-impl Templates {
+impl TemplateHandle {
     /// Subscribes to the render status.
-    pub(crate) fn health(&self) -> watch::Receiver<Looked> {
+    pub(crate) fn health(&self) -> watch::Receiver<TemplateStatus> {
         self.health.clone()
     }
 
     /// Renders all templates, waiting for their dependencies. They are watched from then on.
-    pub(crate) async fn render(&self) -> Rendered {
+    pub(crate) async fn render(&self) -> RenderResult {
         let (reply, rendered) = oneshot::channel();
         // If the runner has exited, the reply channel reports that.
         drop(self.requests.send(reply).await);

@@ -7,7 +7,7 @@ use stead_driver::TaskDirs;
 
 /// A path beneath a directory that tasks can write to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct ConfinedPath {
     /// The task directory or the shared allocation directory.
     pub base: PathBuf,
     /// Path relative to `base`. It may contain `..`, so it must be opened with `open_beneath`.
@@ -16,13 +16,14 @@ pub struct Place {
 
 /// Resolves `path`. It is either relative to the task directory, or starts with one of the task's
 /// directories as seen on the host or in a container.
-pub fn of(path: &str, dirs: &TaskDirs) -> Place {
+pub fn resolve(path: &str, dirs: &TaskDirs) -> ConfinedPath {
     let path = Path::new(path);
-    let shared = |path: &Path| Place { base: dirs.shared.clone(), path: path.to_path_buf() };
-    let own = |path: &Path| Place { base: dirs.task.clone(), path: path.to_path_buf() };
+    let shared = |path: &Path| ConfinedPath { base: dirs.shared.clone(), path: path.to_path_buf() };
+    let in_task_dir =
+        |path: &Path| ConfinedPath { base: dirs.task.clone(), path: path.to_path_buf() };
     // Try the task directory first. The two overlap only if a task has an unusual name.
     if let Ok(rest) = path.strip_prefix(&dirs.task) {
-        return own(rest);
+        return in_task_dir(rest);
     }
     if let Some(rest) = [dirs.shared.as_path(), Path::new("/alloc"), Path::new("../alloc")]
         .iter()
@@ -32,7 +33,7 @@ pub fn of(path: &str, dirs: &TaskDirs) -> Place {
     }
     let relative: PathBuf =
         path.components().filter(|part| !matches!(part, Component::RootDir)).collect();
-    own(&relative)
+    in_task_dir(&relative)
 }
 
 #[cfg(test)]
@@ -40,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_mean_what_the_task_sees() {
+    fn paths_resolve_as_the_task_sees_them() {
         let dirs = TaskDirs {
             shared: "/a/1/alloc".into(),
             local: "/a/1/web/local".into(),
@@ -60,7 +61,11 @@ mod tests {
             ("/a/1/alloc/x", "/a/1/alloc", "x"),
             ("/etc/app.conf", "/a/1/web", "etc/app.conf"),
         ] {
-            assert_eq!(of(path, &dirs), Place { base: base.into(), path: below.into() }, "{path}");
+            assert_eq!(
+                resolve(path, &dirs),
+                ConfinedPath { base: base.into(), path: below.into() },
+                "{path}"
+            );
         }
     }
 }

@@ -10,28 +10,28 @@ use futures::{FutureExt as _, StreamExt as _};
 use stead_driver::{TaskDirs, TaskHandle};
 use stead_model::allocation::TaskPhase;
 use stead_model::task::{ChangeScript, Template};
-use stead_model::{Allocation, Index, Nanos, Steady, Timestamp};
-use stead_sys::error::{self, Kind};
-use stead_sys::tasks::{Stop, Tasks, at_length};
+use stead_model::{Allocation, Index, MonotonicTime, Nanos, Timestamp};
+use stead_sys::error::{self, ErrorKind};
+use stead_sys::tasks::{CancellationToken, TaskSet, cpu_bound};
 use stead_template::Dependency;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::alloc_refs::{Named, Reader};
-use super::change_mode::{self, Change, Gathering};
-use super::data_cache::{self, Knowledge, World};
-use super::file_watch::Files;
-use super::handle::{Looked, Rendered, Templates};
-use super::render::{File, Round, Scene};
+use super::alloc_refs::{AllocRefGuard, ReferencedAllocs};
+use super::change_mode::{self, ChangeAction, Debounce};
+use super::data_cache::{self, DataCache, TaskDataSource};
+use super::file_watch::FileWatcher;
+use super::handle::{RenderResult, TemplateHandle, TemplateStatus};
+use super::render::{RenderContext, RenderPass, RenderedFile};
 use super::script;
 use crate::alloc::health;
-use crate::alloc::lifecycle::Stand;
-use crate::context::{self, Site};
-use crate::task::event::Happening;
-use crate::task::handle::{Order, View};
-use crate::task::prepare::{self, Attached};
-use crate::task::restart::Ending;
+use crate::alloc::lifecycle::TaskStatus;
+use crate::context::{self, ClientContext};
+use crate::task::event::TaskEventKind;
+use crate::task::handle::{TaskCommand, TaskSnapshot};
+use crate::task::prepare::{self, TaskSandbox};
+use crate::task::restart::ExitReason;
 use crate::task::signal;
-use crate::upstream::{self, Asker, Question, Told};
+use crate::upstream::{self, TaskIdentity, WatchQuery, WatchResult};
 
 /// Time a template error must persist before it is reported as a task event.
 const PATIENCE: Nanos = Nanos::from_secs(3);
@@ -43,53 +43,53 @@ const QUESTIONS: usize = 1000;
 const NOTED: Nanos = Nanos(100_000_000);
 
 /// Arguments of a template runner.
-pub(crate) struct Start {
-    pub site: Arc<Site>,
+pub(crate) struct TemplateRunnerConfig {
+    pub client: Arc<ClientContext>,
     pub alloc: Arc<Allocation>,
     pub task: String,
-    pub attached: watch::Receiver<Arc<Attached>>,
-    pub view: watch::Receiver<View>,
-    pub orders: mpsc::WeakSender<Order>,
+    pub sandbox: watch::Receiver<Arc<TaskSandbox>>,
+    pub snapshot: watch::Receiver<TaskSnapshot>,
+    pub commands: mpsc::WeakSender<TaskCommand>,
     /// Notified when the render status changes.
     pub changed: Arc<Notify>,
     /// Digests of the files that the task was last notified of, by destination.
-    pub told: BTreeMap<String, String>,
+    pub digests: BTreeMap<String, String>,
 }
 
-struct Heard {
+struct DependencyUpdate {
     of: Dependency,
-    question: Question,
+    question: WatchQuery,
     index: Index,
-    answer: Result<Told, String>,
+    answer: Result<WatchResult, String>,
 }
 
 struct Runner {
-    start: Start,
+    start: TemplateRunnerConfig,
     /// Latest version of the allocation.
     newest: watch::Receiver<Arc<Allocation>>,
     templates: Vec<Template>,
     /// `once` templates that an in-place update has changed.
     renewed: BTreeSet<String>,
     /// Files held back by their `wait` block, by destination.
-    gathering: BTreeMap<String, Gathering>,
-    gathered: Option<Steady>,
+    gathering: BTreeMap<String, Debounce>,
+    gathered: Option<MonotonicTime>,
     /// Files that the templates read.
-    files: Files,
-    mention: Reader,
+    files: FileWatcher,
+    mention: AllocRefGuard,
     /// Scripts with `run_on_first_render`.
     first: Vec<ChangeScript>,
     /// Digests as last sent to the journal.
     journaled: BTreeMap<String, String>,
-    knowledge: Knowledge,
+    knowledge: DataCache,
     asked: BTreeSet<Dependency>,
     /// Dependencies of the last render pass.
     reads: BTreeSet<Dependency>,
-    answers: FuturesUnordered<BoxFuture<'static, Heard>>,
+    answers: FuturesUnordered<BoxFuture<'static, DependencyUpdate>>,
     acts: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Cancels pending notifications.
-    moot: Stop,
+    moot: CancellationToken,
     /// Reply channel of a task that is waiting to start.
-    waiting: Option<oneshot::Sender<Rendered>>,
+    waiting: Option<oneshot::Sender<RenderResult>>,
     /// Whether changes are delivered to the task.
     is_watching: bool,
     /// Changed templates that the task has not been notified of.
@@ -97,13 +97,13 @@ struct Runner {
     written: Timestamp,
     /// Current render error.
     trouble: Option<String>,
-    health: watch::Sender<Looked>,
+    health: watch::Sender<TemplateStatus>,
     complained: Option<String>,
-    wake: Option<Steady>,
+    wake: Option<MonotonicTime>,
 }
 
 /// Spawns the runner. Returns `None` if the task has no templates.
-pub(crate) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
+pub(crate) fn run(start: TemplateRunnerConfig, tasks: &TaskSet) -> Option<TemplateHandle> {
     let task = start.alloc.group()?.task(&start.task)?;
     let templates = task.templates.clone();
     if templates.is_empty() {
@@ -111,29 +111,29 @@ pub(crate) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
     }
     let (requests, mailbox) = mpsc::channel(1);
     let (alloc, newest) = watch::channel(Arc::clone(&start.alloc));
-    let (health, looked_at) = watch::channel((Index::default(), health::Templates::Unknown));
-    let mention = start.site.mentions.reader();
-    if start.view.borrow().running {
-        mention.knows(Named::Anybody);
+    let (health, looked_at) = watch::channel((Index::default(), health::TemplateHealth::Unknown));
+    let mention = start.client.mentions.register();
+    if start.snapshot.borrow().running {
+        mention.set(ReferencedAllocs::Unknown);
     }
     let name = format!("{}/{} templates", start.alloc.id.short(), start.task);
     let runner = Runner {
-        journaled: start.told.clone(),
+        journaled: start.digests.clone(),
         start,
         newest,
         templates,
         renewed: BTreeSet::new(),
         gathering: BTreeMap::new(),
         gathered: None,
-        files: Files::default(),
+        files: FileWatcher::default(),
         mention,
         first: Vec::new(),
-        knowledge: Knowledge::default(),
+        knowledge: DataCache::default(),
         asked: BTreeSet::new(),
         reads: BTreeSet::new(),
         answers: FuturesUnordered::new(),
         acts: FuturesUnordered::new(),
-        moot: Stop::new(),
+        moot: CancellationToken::new(),
         waiting: None,
         is_watching: false,
         untold: Vec::new(),
@@ -144,13 +144,17 @@ pub(crate) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
         wake: None,
     };
     tasks.spawn(&name, runner.run(mailbox, tasks.stop_token()));
-    Some(Templates { requests, alloc, health: looked_at })
+    Some(TemplateHandle { requests, alloc, health: looked_at })
 }
 
 impl Runner {
-    async fn run(mut self, mut requests: mpsc::Receiver<oneshot::Sender<Rendered>>, stop: Stop) {
+    async fn run(
+        mut self,
+        mut requests: mpsc::Receiver<oneshot::Sender<RenderResult>>,
+        stop: CancellationToken,
+    ) {
         // A recovered task receives the changes that it missed, once its network is known.
-        let mut resumes = self.start.view.borrow().running;
+        let mut resumes = self.start.snapshot.borrow().running;
         loop {
             let is_news = tokio::select! {
                 biased;
@@ -175,7 +179,7 @@ impl Runner {
                     }
                     is_new
                 }
-                Ok(()) = self.start.attached.changed(), if resumes => {
+                Ok(()) = self.start.sandbox.changed(), if resumes => {
                     (resumes, self.is_watching) = (false, true);
                     true
                 }
@@ -183,17 +187,17 @@ impl Runner {
                     self.renew();
                     true
                 }
-                Ok(()) = self.start.view.changed() => {
+                Ok(()) = self.start.snapshot.changed() => {
                     self.run_first();
                     false
                 }
                 () = self.files.changed() => true,
-                () = context::until_steady(self.gathered) => true,
+                () = context::sleep_until_monotonic(self.gathered) => true,
                 Some(()) = self.acts.next() => {
                     self.tell_next();
                     false
                 }
-                () = context::until_steady(self.wake) => {
+                () = context::sleep_until_monotonic(self.wake) => {
                     self.complain();
                     self.waiting.is_some()
                 }
@@ -208,20 +212,20 @@ impl Runner {
     /// Journals the digests and releases old references once the task has been notified. An agent
     /// that exits earlier repeats the notification.
     async fn remember(&mut self) {
-        let is_running = self.start.view.borrow().running;
+        let is_running = self.start.snapshot.borrow().running;
         if !is_running {
             // A stopped task references nothing.
-            self.mention.knows(Named::Only(BTreeSet::new()));
+            self.mention.set(ReferencedAllocs::Only(BTreeSet::new()));
         }
         if !self.acts.is_empty() || !self.untold.is_empty() {
             return;
         }
         if is_running && self.is_watching && self.gathering.is_empty() {
-            self.mention.knows(Named::Only(self.knowledge.instances()));
+            self.mention.set(ReferencedAllocs::Only(self.knowledge.instances()));
         }
-        if self.journaled != self.start.told {
-            self.journaled.clone_from(&self.start.told);
-            order(self.start.orders.clone(), Order::Rendered(self.journaled.clone())).await;
+        if self.journaled != self.start.digests {
+            self.journaled.clone_from(&self.start.digests);
+            order(self.start.commands.clone(), TaskCommand::Rendered(self.journaled.clone())).await;
         }
     }
 
@@ -239,47 +243,51 @@ impl Runner {
 
     /// Runs the `run_on_first_render` scripts once the task has started.
     fn run_first(&mut self) {
-        if self.first.is_empty() || !self.start.view.borrow_and_update().running {
+        if self.first.is_empty() || !self.start.snapshot.borrow_and_update().running {
             return;
         }
-        let what =
-            Change::Tell { signals: BTreeSet::new(), scripts: std::mem::take(&mut self.first) };
-        let (view, orders) = (self.start.view.clone(), self.start.orders.clone());
-        self.acts.push(Box::pin(async move { tell(what, &view, &orders).await }));
+        let what = ChangeAction::Tell {
+            signals: BTreeSet::new(),
+            scripts: std::mem::take(&mut self.first),
+        };
+        let (snapshot, commands) = (self.start.snapshot.clone(), self.start.commands.clone());
+        self.acts.push(Box::pin(async move { tell(what, &snapshot, &commands).await }));
     }
 
-    fn hear(&mut self, heard: Heard) -> bool {
-        let Heard { of, question, index, answer } = heard;
+    fn hear(&mut self, heard: DependencyUpdate) -> bool {
+        let DependencyUpdate { of, question, index, answer } = heard;
         if !self.reads.contains(&of) {
             self.asked.remove(&of);
-            self.knowledge.forget(&of);
+            self.knowledge.remove(&of);
             return false;
         }
         self.ask(of.clone(), question, index, answer.is_err());
-        self.knowledge.note(of, answer)
+        self.knowledge.insert(of, answer)
     }
 
     /// Starts the next blocking query for a dependency. A rejection is a result, and is retried
     /// slowly.
-    fn ask(&mut self, of: Dependency, question: Question, after: Index, was_refused: bool) {
-        let site = Arc::clone(&self.start.site);
-        let node = site.node.borrow().id.clone();
+    fn ask(&mut self, of: Dependency, question: WatchQuery, after: Index, was_refused: bool) {
+        let client = Arc::clone(&self.start.client);
+        let node = client.node.borrow().id.clone();
         self.answers.push(Box::pin(async move {
             let mut failures = if was_refused { usize::MAX } else { 0 };
             loop {
                 if failures > 0 {
                     tokio::time::sleep(upstream::retry_after(failures)).await;
                 }
-                let answered = site.upstream.learn(&node, question.clone(), after).await;
+                let answered = client.upstream.learn(&node, question.clone(), after).await;
                 let (index, answer) = match answered {
-                    Ok((index, told)) => (index, Ok(told)),
-                    Err(error) if matches!(error.kind, Kind::Unavailable | Kind::Busy) => {
+                    Ok((index, digests)) => (index, Ok(digests)),
+                    Err(error)
+                        if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy) =>
+                    {
                         failures = failures.saturating_add(1);
                         continue;
                     }
                     Err(error) => (after, Err(error.reason)),
                 };
-                return Heard { of, question, index, answer };
+                return DependencyUpdate { of, question, index, answer };
             }
         }));
     }
@@ -288,13 +296,13 @@ impl Runner {
     fn look(&mut self) {
         self.gathered = None;
         // Never write for a dead task: its secrets directory is no longer a tmpfs.
-        self.is_watching &= self.start.view.borrow().state.state != TaskPhase::Dead;
+        self.is_watching &= self.start.snapshot.borrow().state.state != TaskPhase::Dead;
         if self.waiting.is_none() && !self.is_watching {
             return;
         }
-        let Start { site, alloc, task, attached, .. } = &self.start;
-        let node = Arc::clone(&site.node.borrow());
-        let around = prepare::surroundings(site, alloc, task, &attached.borrow());
+        let TemplateRunnerConfig { client, alloc, task, sandbox, .. } = &self.start;
+        let node = Arc::clone(&client.node.borrow());
+        let around = prepare::env_and_dirs(client, alloc, task, &sandbox.borrow());
         let (environment, dirs) = match around {
             Ok(around) => around,
             Err(error) => {
@@ -302,36 +310,48 @@ impl Runner {
                 return;
             }
         };
-        let (region, knowledge) = (&site.settings.region, &self.knowledge);
-        let world =
-            World { knowledge, environment: &environment, dirs: &dirs, region, node: &node };
-        let told = &self.start.told;
-        let denied = &site.settings.denied_functions;
-        let scene = Scene { world, alloc, task, now: context::now(), told, denied };
+        let (region, knowledge) = (&client.settings.region, &self.knowledge);
+        let world = TaskDataSource {
+            cache: knowledge,
+            environment: &environment,
+            dirs: &dirs,
+            region,
+            node: &node,
+        };
+        let digests = &self.start.digests;
+        let denied = &client.settings.denied_functions;
+        let scene = RenderContext {
+            source: world,
+            alloc,
+            task,
+            now: context::now(),
+            written: digests,
+            denied,
+        };
         let is_due = |(_, template): &(usize, &Template)| {
             self.waiting.is_some() || !template.once || self.renewed.contains(&template.dest_path)
         };
         if self.waiting.is_none() && self.templates.iter().any(|one| one.change_script.is_some()) {
             // A change script is likely to run soon.
-            site.drivers.expect_starts();
+            client.drivers.expect_starts();
         }
         let due = || self.templates.iter().enumerate().filter(is_due);
-        let render = || at_length(|| Round::render(due(), &scene));
+        let render = || cpu_bound(|| RenderPass::render(due(), &scene));
         let mut round = render();
         // Render again after adding a watch, because the file may have changed before.
         while round.files_read(&dirs).map(|file| self.files.add(file)).fold(false, |a, b| a | b) {
             round = render();
         }
         let by = |of: &Dependency| {
-            let is_from_job = round.of_job.contains(of);
-            Asker { alloc: alloc.id.clone(), task: task.clone(), is_from_job }
+            let is_from_job = round.embedded_reads.contains(of);
+            TaskIdentity { alloc: alloc.id.clone(), task: task.clone(), is_from_job }
         };
         let questions: Vec<_> = round
             .reads
             .iter()
             .filter(|of| !self.asked.contains(*of))
             .filter_map(|of| {
-                Some((of.clone(), data_cache::question(of, &by(of), &alloc.namespace, region)?))
+                Some((of.clone(), data_cache::query_for(of, &by(of), &alloc.namespace, region)?))
             })
             .collect();
         self.reads.clone_from(&round.reads);
@@ -346,31 +366,31 @@ impl Runner {
             }
         }
         if self.waiting.is_some() {
-            self.set_trouble(round.trouble());
+            self.set_trouble(round.error_message());
             self.begin(&round, &dirs);
         } else {
             let unwritten = self.follow(&round);
-            self.set_trouble(round.trouble().or(unwritten));
+            self.set_trouble(round.error_message().or(unwritten));
         }
     }
 
     /// Returns the variables from the existing files of stale templates, if all are intact. A
     /// template error does not stop a running task, so it must not prevent its restart either.
-    fn kept(&self, round: &Round, dirs: &TaskDirs) -> Option<BTreeMap<String, String>> {
-        if round.lacks_beside(&self.start.told, dirs) {
+    fn kept(&self, round: &RenderPass, dirs: &TaskDirs) -> Option<BTreeMap<String, String>> {
+        if round.has_lost_side_file(&self.start.digests, dirs) {
             return None;
         }
         let mut environment = BTreeMap::new();
         for stale in &round.stale {
-            let digest = self.start.told.get(&stale.destination)?;
+            let digest = self.start.digests.get(&stale.destination)?;
             environment.extend(stale.environment(digest)?);
         }
         Some(environment)
     }
 
     /// Handles a render pass while the task is waiting to start.
-    fn begin(&mut self, round: &Round, dirs: &TaskDirs) {
-        let is_asked = |of: &&Dependency| self.asked.contains(*of) && !self.knowledge.has(of);
+    fn begin(&mut self, round: &RenderPass, dirs: &TaskDirs) {
+        let is_asked = |of: &&Dependency| self.asked.contains(*of) && !self.knowledge.contains(of);
         if self.wake.is_some() && round.reads.iter().any(|of| is_asked(&of)) {
             // Fall back to old files only if the servers do not respond.
             return;
@@ -381,24 +401,27 @@ impl Runner {
             }
             return;
         };
-        if self.start.told.is_empty() {
+        if self.start.digests.is_empty() {
             let scripts = self.templates.iter().filter_map(|one| one.change_script.as_ref());
             self.first = scripts.filter(|script| script.run_on_first_render).cloned().collect();
         }
         let mut environment = kept;
         for file in &round.files {
             if let Err(error) = file.write() {
-                self.answer(Err(format!("failed to write template `{}`: {error}", file.destination)));
+                self.answer(Err(format!(
+                    "failed to write template `{}`: {error}",
+                    file.destination
+                )));
                 return;
             }
             environment.extend(file.environment.clone());
         }
-        self.start.told.extend(round.digests());
+        self.start.digests.extend(round.digests());
         self.is_watching = true;
         self.answer(Ok(environment));
     }
 
-    fn answer(&mut self, rendered: Rendered) {
+    fn answer(&mut self, rendered: RenderResult) {
         if let Some(waiting) = self.waiting.take() {
             // The start may have been cancelled.
             drop(waiting.send(rendered));
@@ -406,13 +429,13 @@ impl Runner {
     }
 
     /// Writes the changed files of a started task. Returns the write error, if any.
-    fn follow(&mut self, round: &Round) -> Option<String> {
+    fn follow(&mut self, round: &RenderPass) -> Option<String> {
         let (mut changed, mut unwritten): (Vec<Template>, _) = (Vec::new(), None);
         // Stop debouncing files that are no longer rendered.
         self.gathering.retain(|path, _| round.files.iter().any(|file| file.destination == *path));
         for file in &round.files {
-            self.renewed.remove(&file.named);
-            if self.start.told.get(&file.destination) == Some(&file.digest) {
+            self.renewed.remove(&file.template_dest);
+            if self.start.digests.get(&file.destination) == Some(&file.digest) {
                 self.gathering.remove(&file.destination);
                 continue;
             }
@@ -423,14 +446,15 @@ impl Runner {
                 let text = format!("failed to write template `{}`: {error}", file.destination);
                 tracing::warn!(alloc = %self.start.alloc.id, task = %self.start.task, "{text}");
                 unwritten = Some(text);
-                let again = context::steady().plus(PATIENCE);
-                context::sooner(&mut self.gathered, again);
+                let again = context::monotonic_now().plus(PATIENCE);
+                context::wake_by(&mut self.gathered, again);
                 continue;
             }
-            self.start.told.insert(file.destination.clone(), file.digest.clone());
+            self.start.digests.insert(file.destination.clone(), file.digest.clone());
             // Notify once per template, not once per file.
-            if !changed.iter().any(|known| known.dest_path == file.named) {
-                let template = self.templates.iter().find(|one| one.dest_path == file.named);
+            if !changed.iter().any(|known| known.dest_path == file.template_dest) {
+                let template =
+                    self.templates.iter().find(|one| one.dest_path == file.template_dest);
                 changed.extend(template.cloned());
             }
         }
@@ -451,31 +475,31 @@ impl Runner {
             return;
         }
         let changed = std::mem::take(&mut self.untold);
-        let what = Change::of(&changed);
+        let what = ChangeAction::of(&changed);
         let is_environment = changed.iter().any(|template| template.envvars);
         let instances = self.start.alloc.group().map_or(1, |group| group.count);
-        let splay = change_mode::splay(&changed, &what, instances, context::moment().random);
-        let (mut view, orders) = (self.start.view.clone(), self.start.orders.clone());
+        let splay = change_mode::splay(&changed, &what, instances, context::step_clock().random);
+        let (mut snapshot, commands) = (self.start.snapshot.clone(), self.start.commands.clone());
         let (moot, written) = (self.moot.clone(), self.written);
         self.acts.push(Box::pin(async move {
-            let told = async {
+            let digests = async {
                 tokio::time::sleep(splay.to_std()).await;
-                starts(&mut view).await;
+                starts(&mut snapshot).await;
                 // A process started after the write has the new files, but not the new environment.
-                if is_environment || !started_after(&view, written) {
-                    tell(what, &view, &orders).await;
+                if is_environment || !started_after(&snapshot, written) {
+                    tell(what, &snapshot, &commands).await;
                 }
             };
-            moot.run_until_cancelled(told).await.unwrap_or_default();
+            moot.run_until_cancelled(digests).await.unwrap_or_default();
         }));
     }
 
     /// Returns whether the template's `wait` block holds the file back.
-    fn is_held_back(&mut self, file: &File) -> bool {
-        let template = self.templates.iter().find(|one| one.dest_path == file.named);
+    fn is_held_back(&mut self, file: &RenderedFile) -> bool {
+        let template = self.templates.iter().find(|one| one.dest_path == file.template_dest);
         let Some(wait) = template.and_then(|template| template.wait.as_ref()) else { return false };
-        let now = context::steady();
-        let begin = || Gathering::begin(&file.digest, now);
+        let now = context::monotonic_now();
+        let begin = || Debounce::begin(&file.digest, now);
         let held = self.gathering.entry(file.destination.clone()).or_insert_with(begin);
         held.note(&file.digest, now);
         let ends = held.ends(wait);
@@ -483,7 +507,7 @@ impl Runner {
             self.gathering.remove(&file.destination);
             return false;
         }
-        context::sooner(&mut self.gathered, ends);
+        context::wake_by(&mut self.gathered, ends);
         true
     }
 
@@ -491,7 +515,7 @@ impl Runner {
     fn set_trouble(&mut self, trouble: Option<String>) {
         let index = self.start.alloc.alloc_modify_index;
         let (known, health) = self.health.borrow().clone();
-        if trouble == self.trouble && health != health::Templates::Unknown {
+        if trouble == self.trouble && health != health::TemplateHealth::Unknown {
             if known != index {
                 self.health.send_replace((index, health));
                 self.start.changed.notify_one();
@@ -501,10 +525,10 @@ impl Runner {
         if trouble.is_none() {
             self.complained = None;
         }
-        self.wake = trouble.is_some().then(|| context::steady().plus(PATIENCE));
+        self.wake = trouble.is_some().then(|| context::monotonic_now().plus(PATIENCE));
         let health = match &trouble {
-            None => health::Templates::Rendered(context::steady()),
-            Some(why) => health::Templates::Broken(why.clone()),
+            None => health::TemplateHealth::Rendered(context::monotonic_now()),
+            Some(why) => health::TemplateHealth::Broken(why.clone()),
         };
         self.health.send_replace((index, health));
         self.trouble = trouble;
@@ -516,62 +540,72 @@ impl Runner {
         if self.trouble.is_some() && self.trouble != self.complained {
             self.complained.clone_from(&self.trouble);
             let message = self.trouble.clone().unwrap_or_default();
-            let happening = Happening::Source { source: "Template", message };
-            self.acts.push(Box::pin(order(self.start.orders.clone(), Order::Tell(happening))));
+            let happening = TaskEventKind::Source { source: "Template", message };
+            self.acts
+                .push(Box::pin(order(self.start.commands.clone(), TaskCommand::Emit(happening))));
         }
     }
 }
 
 /// Sends a command to the task runner, unless that has exited.
-async fn order(orders: mpsc::WeakSender<Order>, order: Order) {
-    if let Some(orders) = orders.upgrade() {
-        drop(orders.send(order).await);
+async fn order(commands: mpsc::WeakSender<TaskCommand>, order: TaskCommand) {
+    if let Some(commands) = commands.upgrade() {
+        drop(commands.send(order).await);
     }
 }
 
 /// Waits until a starting task runs. It got its environment before the change, possibly before a
 /// long image pull.
-async fn starts(view: &mut watch::Receiver<View>) {
-    let is_settled = |view: &View| view.running || view.report.stand != Stand::Pending;
+async fn starts(snapshot: &mut watch::Receiver<TaskSnapshot>) {
+    let is_settled =
+        |snapshot: &TaskSnapshot| snapshot.running || snapshot.report.stand != TaskStatus::Pending;
     // An error means that the runner has exited.
-    drop(view.wait_for(is_settled).await);
+    drop(snapshot.wait_for(is_settled).await);
 }
 
 /// Returns whether the process certainly started after `written`.
-fn started_after(view: &watch::Receiver<View>, written: Timestamp) -> bool {
-    let view = view.borrow();
-    let started = view.handle.as_ref().and_then(TaskHandle::started_at).map(Timestamp);
+fn started_after(snapshot: &watch::Receiver<TaskSnapshot>, written: Timestamp) -> bool {
+    let snapshot = snapshot.borrow();
+    let started = snapshot.handle.as_ref().and_then(TaskHandle::started_at).map(Timestamp);
     started.is_some_and(|started| started > written.plus(NOTED))
 }
 
 /// Applies a change to a running task. A stopped task reads the new files when it starts.
-async fn tell(what: Change, view: &watch::Receiver<View>, orders: &mpsc::WeakSender<Order>) {
-    if !view.borrow().running {
+async fn tell(
+    what: ChangeAction,
+    snapshot: &watch::Receiver<TaskSnapshot>,
+    commands: &mpsc::WeakSender<TaskCommand>,
+) {
+    if !snapshot.borrow().running {
         return;
     }
     let restart = |reason: &str, counted_as| {
         let (reply, _) = oneshot::channel();
-        order(orders.clone(), Order::Restart { reason: reason.to_owned(), counted_as, reply })
+        order(
+            commands.clone(),
+            TaskCommand::Restart { reason: reason.to_owned(), counted_as, reply },
+        )
     };
     let (signals, scripts) = match what {
-        Change::Restart => {
-            return restart("Template with change_mode restart re-rendered", Ending::Asked).await;
+        ChangeAction::Restart => {
+            return restart("Template with change_mode restart re-rendered", ExitReason::Asked)
+                .await;
         }
-        Change::Tell { signals, scripts } => (signals, scripts),
+        ChangeAction::Tell { signals, scripts } => (signals, scripts),
     };
     for name in signals {
         let Some(number) = signal::number(&name) else { continue };
         let (reply, _) = oneshot::channel();
-        order(orders.clone(), Order::Signal { name, number, reply }).await;
+        order(commands.clone(), TaskCommand::Signal { name, number, reply }).await;
     }
-    let Some(handle) = view.borrow().handle.clone() else { return };
+    let Some(handle) = snapshot.borrow().handle.clone() else { return };
     let runs =
         scripts.iter().map(|one| async { (one.fail_on_error, script::run(&handle, one).await) });
     for (fails, ended) in futures::future::join_all(runs).await {
         let is_failure = ended.is_err();
-        order(orders.clone(), Order::Tell(ended.unwrap_or_else(|failure| failure))).await;
+        order(commands.clone(), TaskCommand::Emit(ended.unwrap_or_else(|failure| failure))).await;
         if is_failure && fails {
-            restart("Template script failed", Ending::Hopeless).await;
+            restart("Template script failed", ExitReason::Hopeless).await;
         }
     }
 }

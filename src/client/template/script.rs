@@ -4,19 +4,22 @@ use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
 use stead_model::task::ChangeScript;
 use stead_sys::error;
 
-use crate::task::event::Happening;
+use crate::task::event::TaskEventKind;
 
 /// Runs the script to completion and returns the task event for its success or failure. Output is
 /// discarded.
-pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happening, Happening> {
+pub(super) async fn run(
+    task: &TaskHandle,
+    script: &ChangeScript,
+) -> Result<TaskEventKind, TaskEventKind> {
     let ChangeScript { command, args, timeout, .. } = script;
     let words = args.join(" ");
-    let failed = |message: String| Happening::Source { source: "Task hook failed", message };
+    let failed = |message: String| TaskEventKind::Source { source: "Task hook failed", message };
     let request = ExecRequest {
         command: std::iter::once(command).chain(args).cloned().collect(),
         ..ExecRequest::default()
     };
-    let ended = async {
+    let exit_code = async {
         let mut session = task.exec(&request).await?;
         // Keep stdin open: some shells exit on EOF.
         while let Some(event) = session.output.next().await {
@@ -26,12 +29,12 @@ pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happ
         }
         Ok(-1)
     };
-    match tokio::time::timeout(timeout.to_std(), ended).await {
+    match tokio::time::timeout(timeout.to_std(), exit_code).await {
         Ok(Ok(0)) => {
             let message = format!(
                 "Template successfully ran script {command} with arguments: [{words}]. Exit code: 0"
             );
-            Ok(Happening::Source { source: "Task hook message", message })
+            Ok(TaskEventKind::Source { source: "Task hook message", message })
         }
         Ok(Ok(code)) => Err(failed(format!(
             "Template ran script {command} with arguments [{words}] on change but it exited with code: {code}"

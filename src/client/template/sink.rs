@@ -14,37 +14,41 @@ use nix::fcntl::{OFlag, RenameFlags, open, openat, renameat, renameat2};
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat};
 use stead_model::Timestamp;
-use stead_sys::fs::{Resolve, explained, make_dirs, open_beneath, open_found};
+use stead_sys::fs::{Resolve, explain_escape, make_dirs, open_beneath, reopen_regular_file};
 
-use super::paths::Place;
+use super::paths::ConfinedPath;
 
 /// Maximum size of a file that a template reads.
-const LONGEST: u64 = 16 * 1024 * 1024;
+const MAX_READ_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Mode and owner of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Access {
+pub(crate) struct FilePermissions {
     pub mode: u32,
     pub uid: Option<u32>,
     pub gid: Option<u32>,
 }
 
 /// Replaces the file atomically, creating missing directories.
-pub(crate) fn write(place: &Place, bytes: &[u8], access: Access) -> io::Result<()> {
-    let name = place.path.file_name().ok_or_else(|| {
+pub(crate) fn write(
+    location: &ConfinedPath,
+    bytes: &[u8],
+    permissions: FilePermissions,
+) -> io::Result<()> {
+    let name = location.path.file_name().ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidInput, "destination has no file name")
     })?;
     let flags = OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-    let base = open(&place.base, flags, Mode::empty())?;
-    let parent = place.path.parent().filter(|path| !path.as_os_str().is_empty());
+    let base = open(&location.base, flags, Mode::empty())?;
+    let parent = location.path.parent().filter(|path| !path.as_os_str().is_empty());
     let parent = parent.unwrap_or_else(|| Path::new("."));
-    make_dirs(base.as_fd(), parent, Resolve::Beneath).map_err(explained)?;
-    let parent = open_beneath(&base, parent, flags, Mode::empty()).map_err(explained)?;
+    make_dirs(base.as_fd(), parent, Resolve::Beneath).map_err(explain_escape)?;
+    let parent = open_beneath(&base, parent, flags, Mode::empty()).map_err(explain_escape)?;
     let mut temporary = name.to_os_string();
     // A fixed name ensures that a file left by a killed agent is removed.
     temporary.push(".stead-new");
-    let written = write_new(parent.as_fd(), &temporary, bytes, access)
-        .and_then(|()| take_place(parent.as_fd(), &temporary, name));
+    let written = write_new(parent.as_fd(), &temporary, bytes, permissions)
+        .and_then(|()| replace(parent.as_fd(), &temporary, name));
     if written.is_err() {
         // Remove the partial file.
         unlinkat(&parent, temporary.as_os_str(), UnlinkatFlags::NoRemoveDir).unwrap_or_default();
@@ -57,7 +61,7 @@ pub(crate) fn write(place: &Place, bytes: &[u8], access: Access) -> io::Result<(
 /// An existing file is exchanged and then unlinked. A plain rename over it would make ext4 flush
 /// the data (`auto_da_alloc`, ext4(5)), which takes longer than everything else. Durability is not
 /// needed: after a power loss, each file is rewritten or verified before its task starts.
-fn take_place(parent: BorrowedFd<'_>, new: &OsStr, name: &OsStr) -> io::Result<()> {
+fn replace(parent: BorrowedFd<'_>, new: &OsStr, name: &OsStr) -> io::Result<()> {
     let swap = || renameat2(parent, new, parent, name, RenameFlags::RENAME_EXCHANGE);
     if swap().is_err() {
         // There is no old file, or the filesystem lacks `RENAME_EXCHANGE`.
@@ -70,47 +74,52 @@ fn take_place(parent: BorrowedFd<'_>, new: &OsStr, name: &OsStr) -> io::Result<(
     })
 }
 
-fn write_new(parent: BorrowedFd<'_>, name: &OsStr, bytes: &[u8], access: Access) -> io::Result<()> {
+fn write_new(
+    parent: BorrowedFd<'_>,
+    name: &OsStr,
+    bytes: &[u8],
+    permissions: FilePermissions,
+) -> io::Result<()> {
     let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW;
     // Remove any file left by a killed agent.
     unlinkat(parent, name, UnlinkatFlags::NoRemoveDir).unwrap_or_default();
     let secret = Mode::from_bits_truncate(0o600);
     let mut file = File::from(openat(parent, name, flags | OFlag::O_CLOEXEC, secret)?);
     file.write_all(bytes)?;
-    fchown(&file, access.uid.map(Uid::from_raw), access.gid.map(Gid::from_raw))?;
-    fchmod(&file, Mode::from_bits_truncate(access.mode))?;
+    fchown(&file, permissions.uid.map(Uid::from_raw), permissions.gid.map(Gid::from_raw))?;
+    fchmod(&file, Mode::from_bits_truncate(permissions.mode))?;
     Ok(())
 }
 
 /// Reads a regular file. FIFOs and devices are rejected.
-pub(crate) fn read(place: &Place) -> io::Result<Vec<u8>> {
-    let file = File::from(open_found(found(place)?, OFlag::O_RDONLY)?);
+pub(crate) fn read(location: &ConfinedPath) -> io::Result<Vec<u8>> {
+    let file = File::from(reopen_regular_file(open_path(location)?, OFlag::O_RDONLY)?);
     let mut bytes = Vec::new();
-    file.take(LONGEST + 1).read_to_end(&mut bytes)?;
-    if u64::try_from(bytes.len()).is_ok_and(|length| length > LONGEST) {
-        let reason = format!("file exceeds {LONGEST} bytes");
+    file.take(MAX_READ_BYTES + 1).read_to_end(&mut bytes)?;
+    if u64::try_from(bytes.len()).is_ok_and(|length| length > MAX_READ_BYTES) {
+        let reason = format!("file exceeds {MAX_READ_BYTES} bytes");
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(bytes)
 }
 
 /// Returns the modification time of a file.
-pub(crate) fn dated(place: &Place) -> Option<Timestamp> {
-    let modified = File::from(found(place).ok()?).metadata().ok()?.modified().ok()?;
+pub(crate) fn modified(location: &ConfinedPath) -> Option<Timestamp> {
+    let modified = File::from(open_path(location).ok()?).metadata().ok()?.modified().ok()?;
     let since = modified.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     Some(Timestamp(i64::try_from(since.as_nanos()).ok()?))
 }
 
 /// Sets the modification time of a file.
-pub(crate) fn date(place: &Place, time: Timestamp) -> io::Result<()> {
+pub(crate) fn set_modified(location: &ConfinedPath, time: Timestamp) -> io::Result<()> {
     let since = Duration::from_nanos(u64::try_from(time.0).unwrap_or(0));
-    let file = File::from(open_found(found(place)?, OFlag::O_RDONLY)?);
+    let file = File::from(reopen_regular_file(open_path(location)?, OFlag::O_RDONLY)?);
     file.set_modified(SystemTime::UNIX_EPOCH + since)
 }
 
-fn found(place: &Place) -> io::Result<OwnedFd> {
-    let base = open(&place.base, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
-    open_beneath(&base, &place.path, OFlag::O_PATH, Mode::empty()).map_err(explained)
+fn open_path(location: &ConfinedPath) -> io::Result<OwnedFd> {
+    let base = open(&location.base, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
+    open_beneath(&base, &location.path, OFlag::O_PATH, Mode::empty()).map_err(explain_escape)
 }
 
 #[cfg(test)]
@@ -119,17 +128,17 @@ mod tests {
 
     use super::*;
 
-    const ACCESS: Access = Access { mode: 0o640, uid: None, gid: None };
+    const PERMISSIONS: FilePermissions = FilePermissions { mode: 0o640, uid: None, gid: None };
 
     #[test]
     fn a_file_is_replaced_with_its_mode_and_its_directories() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place { base: dir.path().into(), path: "local/a/b.conf".into() };
-        write(&place, b"one", ACCESS).unwrap();
-        write(&place, b"two", ACCESS).unwrap();
-        assert_eq!(read(&place).unwrap(), b"two");
-        date(&place, Timestamp(1_700_000_000_123_456_789)).unwrap();
-        assert_eq!(dated(&place), Some(Timestamp(1_700_000_000_123_456_789)));
+        let location = ConfinedPath { base: dir.path().into(), path: "local/a/b.conf".into() };
+        write(&location, b"one", PERMISSIONS).unwrap();
+        write(&location, b"two", PERMISSIONS).unwrap();
+        assert_eq!(read(&location).unwrap(), b"two");
+        set_modified(&location, Timestamp(1_700_000_000_123_456_789)).unwrap();
+        assert_eq!(modified(&location), Some(Timestamp(1_700_000_000_123_456_789)));
         let file = dir.path().join("local/a/b.conf");
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640);
         assert_eq!(std::fs::read_dir(file.parent().unwrap()).unwrap().count(), 1);
@@ -139,20 +148,20 @@ mod tests {
     fn a_directory_is_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("local/a/b")).unwrap();
-        let place = Place { base: dir.path().into(), path: "local/a".into() };
-        assert!(write(&place, b"one", ACCESS).is_err());
+        let location = ConfinedPath { base: dir.path().into(), path: "local/a".into() };
+        assert!(write(&location, b"one", PERMISSIONS).is_err());
         assert!(dir.path().join("local/a/b").is_dir());
         assert_eq!(std::fs::read_dir(dir.path().join("local")).unwrap().count(), 1);
     }
 
     #[test]
-    fn links_lead_nowhere() {
+    fn symlinks_and_parent_paths_cannot_escape() {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::os::unix::fs::symlink(other.path(), dir.path().join("out")).unwrap();
-        let place = |path: &str| Place { base: dir.path().into(), path: path.into() };
-        assert!(write(&place("out/x"), b"x", ACCESS).is_err());
-        assert!(write(&place("../x"), b"x", ACCESS).is_err());
-        assert!(read(&place("out/../../etc/hostname")).is_err());
+        let location = |path: &str| ConfinedPath { base: dir.path().into(), path: path.into() };
+        assert!(write(&location("out/x"), b"x", PERMISSIONS).is_err());
+        assert!(write(&location("../x"), b"x", PERMISSIONS).is_err());
+        assert!(read(&location("out/../../etc/hostname")).is_err());
         assert_eq!(std::fs::read_dir(other.path()).unwrap().count(), 0);
     }
 }

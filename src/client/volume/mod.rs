@@ -51,14 +51,14 @@ pub enum VolumeError {
 /// Resolves `mounts` against the group's volume requests and the node's host volumes.
 pub fn binds(
     mounts: &[VolumeMount],
-    asked: &BTreeMap<String, VolumeRequest>,
-    has: &BTreeMap<String, HostVolumeInfo>,
+    requests: &BTreeMap<String, VolumeRequest>,
+    host_volumes: &BTreeMap<String, HostVolumeInfo>,
 ) -> Result<Vec<Bind>, VolumeError> {
     let bind = |mount: &VolumeMount| {
         let unknown = || VolumeError::Unknown(mount.volume.clone());
-        let request = asked.get(&mount.volume).ok_or_else(unknown)?;
+        let request = requests.get(&mount.volume).ok_or_else(unknown)?;
         let missing = || VolumeError::Missing(request.source.clone());
-        let volume = has.get(&request.source).ok_or_else(missing)?;
+        let volume = host_volumes.get(&request.source).ok_or_else(missing)?;
         Ok(Bind {
             source: PathBuf::from(&volume.path),
             target: target(mount)?,
@@ -72,11 +72,11 @@ pub fn binds(
 /// Validates the destination. As in Docker, a relative path starts at the root.
 fn target(mount: &VolumeMount) -> Result<PathBuf, VolumeError> {
     let parts = Path::new(&mount.destination).components();
-    let leads_out = parts.clone().any(|part| part == Component::ParentDir);
+    let escapes = parts.clone().any(|part| part == Component::ParentDir);
     let inside: PathBuf = parts.filter(|part| matches!(part, Component::Normal(_))).collect();
     // The container runtime populates these, and would do so inside the volume.
-    let is_its_own = ["dev", "proc", "sys"].iter().any(|own| inside == Path::new(own));
-    if leads_out || is_its_own || inside.as_os_str().is_empty() {
+    let is_reserved = ["dev", "proc", "sys"].iter().any(|reserved| inside == Path::new(reserved));
+    if escapes || is_reserved || inside.as_os_str().is_empty() {
         let destination = mount.destination.clone();
         return Err(VolumeError::Destination { volume: mount.volume.clone(), destination });
     }
@@ -87,13 +87,14 @@ fn target(mount: &VolumeMount) -> Result<PathBuf, VolumeError> {
 mod tests {
     use super::*;
 
-    fn look(mount: VolumeMount, read_only: bool) -> Result<Bind, VolumeError> {
+    fn resolve(mount: VolumeMount, read_only: bool) -> Result<Bind, VolumeError> {
         let request =
             VolumeRequest { source: "disk".into(), read_only, ..VolumeRequest::default() };
         let path = "/srv/disk".to_owned();
         let volume = HostVolumeInfo { path, ..HostVolumeInfo::default() };
-        let (asked, has) = ([("data".to_owned(), request)], [("disk".to_owned(), volume)]);
-        binds(&[mount], &asked.into(), &has.into()).map(|mut binds| binds.remove(0))
+        let (requests, host_volumes) =
+            ([("data".to_owned(), request)], [("disk".to_owned(), volume)]);
+        binds(&[mount], &requests.into(), &host_volumes.into()).map(|mut binds| binds.remove(0))
     }
 
     fn at(destination: &str) -> VolumeMount {
@@ -102,26 +103,26 @@ mod tests {
     }
 
     #[test]
-    fn a_task_sees_the_directory_that_the_node_calls_so() {
-        let seen = look(at("var/lib/db/"), false).unwrap();
-        assert_eq!((seen.source, seen.target), ("/srv/disk".into(), "/var/lib/db".into()));
-        assert!(!seen.read_only && !seen.follows_host);
-        assert!(look(at("/data"), true).unwrap().read_only);
+    fn mount_resolves_to_the_host_volume() {
+        let resolved = resolve(at("var/lib/db/"), false).unwrap();
+        assert_eq!((resolved.source, resolved.target), ("/srv/disk".into(), "/var/lib/db".into()));
+        assert!(!resolved.read_only && !resolved.follows_host);
+        assert!(resolve(at("/data"), true).unwrap().read_only);
         let follows = VolumeMount { propagation_mode: "host-to-task".into(), ..at("/data") };
-        assert!(look(follows, false).unwrap().follows_host);
+        assert!(resolve(follows, false).unwrap().follows_host);
     }
 
     #[test]
-    fn what_cannot_be_mounted_is_told_by_its_name() {
-        for odd in ["", "/", "/a/../..", "..", "/dev/"] {
-            let error = look(at(odd), false).unwrap_err();
-            assert!(matches!(error, VolumeError::Destination { .. }), "{odd}: {error}");
+    fn invalid_mounts_are_reported_by_name() {
+        for invalid in ["", "/", "/a/../..", "..", "/dev/"] {
+            let error = resolve(at(invalid), false).unwrap_err();
+            assert!(matches!(error, VolumeError::Destination { .. }), "{invalid}: {error}");
         }
         let unknown = VolumeMount { volume: "other".into(), ..at("/data") };
-        assert_eq!(look(unknown, false), Err(VolumeError::Unknown("other".into())));
-        let asked =
+        assert_eq!(resolve(unknown, false), Err(VolumeError::Unknown("other".into())));
+        let requests =
             [("data".to_owned(), VolumeRequest { source: "x".into(), ..Default::default() })];
-        let missing = binds(&[at("/data")], &asked.into(), &BTreeMap::new());
+        let missing = binds(&[at("/data")], &requests.into(), &BTreeMap::new());
         assert_eq!(missing, Err(VolumeError::Missing("x".into())));
     }
 }

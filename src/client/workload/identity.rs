@@ -26,10 +26,10 @@ pub fn file(identity: &WorkloadIdentity) -> String {
 /// Returns `None` for a token that does not expire, and a time in the past for an unreadable one.
 pub fn renewal(token: &str) -> Option<Timestamp> {
     let Some(claims) = Claims::of(token) else { return Some(Timestamp::NEVER) };
-    let life = Nanos::from_secs(claims.exp?.saturating_sub(claims.iat).clamp(0, 1 << 32));
-    let chance = claims.jti.bytes().fold(0, |sum, byte| (sum * 31 + i64::from(byte)) % 1_000);
-    let begin = Timestamp(0).plus(Nanos::from_secs(claims.iat.clamp(0, 1 << 32)));
-    Some(begin.plus(Nanos(life.0 / 2 + life.0 / 10_000 * chance)))
+    let lifetime = Nanos::from_secs(claims.exp?.saturating_sub(claims.iat).clamp(0, 1 << 32));
+    let jitter = claims.jti.bytes().fold(0, |sum, byte| (sum * 31 + i64::from(byte)) % 1_000);
+    let issued_at = Timestamp(0).plus(Nanos::from_secs(claims.iat.clamp(0, 1 << 32)));
+    Some(issued_at.plus(Nanos(lifetime.0 / 2 + lifetime.0 / 10_000 * jitter)))
 }
 
 #[cfg(test)]
@@ -61,10 +61,13 @@ mod tests {
             filepath: filepath.to_owned(),
             ..WorkloadIdentity::default()
         };
-        let shown = |identity: WorkloadIdentity| (variable(&identity), file(&identity));
+        let locations = |identity: WorkloadIdentity| (variable(&identity), file(&identity));
         let pair = |a: &str, b: &str| (a.to_owned(), b.to_owned());
-        assert_eq!(shown(identity("default", "")), pair("NOMAD_TOKEN", "secrets/nomad_token"));
-        assert_eq!(shown(identity("aws", "")), pair("NOMAD_TOKEN_aws", "secrets/nomad_aws.jwt"));
-        assert_eq!(shown(identity("aws", "local/t")), pair("NOMAD_TOKEN_aws", "local/t"));
+        assert_eq!(locations(identity("default", "")), pair("NOMAD_TOKEN", "secrets/nomad_token"));
+        assert_eq!(
+            locations(identity("aws", "")),
+            pair("NOMAD_TOKEN_aws", "secrets/nomad_aws.jwt")
+        );
+        assert_eq!(locations(identity("aws", "local/t")), pair("NOMAD_TOKEN_aws", "local/t"));
     }
 }

@@ -21,14 +21,14 @@ use std::fmt;
 
 /// Tokens and secrets of a task. `Debug` prints only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Given {
+pub struct TaskCredentials {
     /// Tokens, by environment variable name.
     pub tokens: BTreeMap<String, String>,
     /// Secret values, by the name inside `${…}`.
     pub secrets: BTreeMap<String, String>,
 }
 
-impl Given {
+impl TaskCredentials {
     /// Returns `environment` with the secret values added, for interpolation.
     pub fn among(&self, environment: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let both = environment.iter().chain(&self.secrets);
@@ -36,7 +36,7 @@ impl Given {
     }
 }
 
-impl fmt::Debug for Given {
+impl fmt::Debug for TaskCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "TaskCredentials({} tokens, {} secrets)", self.tokens.len(), self.secrets.len())
     }

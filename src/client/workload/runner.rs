@@ -6,69 +6,69 @@ use stead_driver::Isolation;
 use stead_model::task::WorkloadIdentity;
 use stead_model::{Allocation, Task, Timestamp, Variable};
 use stead_sys::error;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::DropGuard;
 
 use super::secret::{self, Secret};
 use super::socket::{self, TaskSocket};
-use super::{Given, identity};
+use super::{TaskCredentials, identity};
 use crate::alloc::dir::AllocDir;
-use crate::context::{self, Site};
-use crate::task::event::Happening;
-use crate::task::handle::{Order, View};
-use crate::task::prepare::{Attached, Place, PrepareError};
-use crate::task::restart::Ending;
+use crate::context::{self, ClientContext};
+use crate::task::event::TaskEventKind;
+use crate::task::handle::{TaskCommand, TaskSnapshot};
+use crate::task::prepare::{PrepareError, TaskRef, TaskSandbox};
+use crate::task::restart::ExitReason;
 use crate::task::signal;
 use crate::template::paths;
-use crate::template::sink::{self, Access};
-use crate::upstream::{Asker, Question, Told, UpstreamError, retry_after};
+use crate::template::sink::{self, FilePermissions};
+use crate::upstream::{TaskIdentity, UpstreamError, WatchQuery, WatchResult, retry_after};
 
 /// Manages the credentials of one task.
 #[derive(Debug)]
-pub(crate) struct Workload {
-    site: Arc<Site>,
+pub(crate) struct CredentialsHandle {
+    client: Arc<ClientContext>,
     alloc: Arc<Allocation>,
     task: String,
     /// Sandbox shared by all tasks of the allocation.
-    shared: watch::Receiver<Arc<Attached>>,
+    shared: watch::Receiver<Arc<TaskSandbox>>,
     /// The shared sandbox with this task's credentials added.
-    own: watch::Sender<Arc<Attached>>,
+    task_sandbox: watch::Sender<Arc<TaskSandbox>>,
     /// Stops serving the Task API socket when dropped. Never held across an await.
     socket: Mutex<Option<DropGuard>>,
-    stop: Stop,
+    stop: CancellationToken,
 }
 
-impl Workload {
+impl CredentialsHandle {
     pub(crate) fn new(
-        site: &Arc<Site>,
+        client: &Arc<ClientContext>,
         alloc: &Arc<Allocation>,
         task: &str,
-        shared: &watch::Receiver<Arc<Attached>>,
-        tasks: &Tasks,
+        shared: &watch::Receiver<Arc<TaskSandbox>>,
+        tasks: &TaskSet,
     ) -> Arc<Self> {
         Arc::new(Self {
-            site: Arc::clone(site),
+            client: Arc::clone(client),
             alloc: Arc::clone(alloc),
             task: task.to_owned(),
             shared: shared.clone(),
-            own: watch::channel(Arc::default()).0,
+            task_sandbox: watch::channel(Arc::default()).0,
             socket: Mutex::default(),
             stop: tasks.stop_token(),
         })
     }
 
     /// Subscribes to the task's sandbox, which changes when its credentials do.
-    pub(crate) fn attached(&self) -> watch::Receiver<Arc<Attached>> {
-        self.own.subscribe()
+    pub(crate) fn sandbox(&self) -> watch::Receiver<Arc<TaskSandbox>> {
+        self.task_sandbox.subscribe()
     }
 
     /// Waits for the allocation's setup, then fetches the tokens and secrets.
     pub(crate) async fn ready(
         &self,
-        tell: impl Fn(Happening),
-    ) -> Result<Arc<Attached>, PrepareError> {
-        let place = Place::find(&self.alloc, &self.task)?;
+        notify: impl Fn(TaskEventKind),
+    ) -> Result<Arc<TaskSandbox>, PrepareError> {
+        let task_ref = TaskRef::find(&self.alloc, &self.task)?;
         // A task that was lost in a reboot restarts immediately, and must not start before its
         // network exists.
         let mut shared = self.shared.clone();
@@ -77,22 +77,25 @@ impl Workload {
             std::future::pending::<()>().await;
         }
         self.listen();
-        let mut given = Given::default();
-        for identity in place.task.shown_identities() {
-            let token = self.show(place.task, identity).await?;
+        let mut credentials = TaskCredentials::default();
+        for identity in task_ref.task.shown_identities() {
+            let token = self.provide_token(task_ref.task, identity).await?;
             if identity.env {
-                given.tokens.insert(identity::variable(identity), token);
+                credentials.tokens.insert(identity::variable(identity), token);
             }
         }
         for secret in
-            secret::secrets(place.task, &self.alloc.namespace).map_err(PrepareError::Secret)?
+            secret::secrets(task_ref.task, &self.alloc.namespace).map_err(PrepareError::Secret)?
         {
-            let variable = self.variable(place.task, &secret, &tell).await?;
-            given.secrets.extend(secret::values(&secret, variable.items));
+            let variable = self.variable(task_ref.task, &secret, &notify).await?;
+            credentials.secrets.extend(secret::values(&secret, variable.items));
         }
-        let attached = Arc::new(Attached { given, ..Attached::clone(&self.shared.borrow()) });
-        self.own.send_replace(Arc::clone(&attached));
-        Ok(attached)
+        let sandbox = Arc::new(TaskSandbox {
+            given: credentials,
+            ..TaskSandbox::clone(&self.shared.borrow())
+        });
+        self.task_sandbox.send_replace(Arc::clone(&sandbox));
+        Ok(sandbox)
     }
 
     /// Closes the Task API socket of a dead task.
@@ -103,43 +106,50 @@ impl Workload {
     /// Recovers and renews the credentials until the agent stops.
     pub(crate) async fn run(
         self: Arc<Self>,
-        view: watch::Receiver<View>,
-        orders: mpsc::WeakSender<Order>,
+        snapshot: watch::Receiver<TaskSnapshot>,
+        commands: mpsc::WeakSender<TaskCommand>,
     ) {
         tokio::select! {
             biased;
             () = self.stop.cancelled() => {}
             // Cancelled only at shutdown.
-            () = self.look_after(view, orders) => {}
+            () = self.maintain(snapshot, commands) => {}
         }
     }
 
-    async fn look_after(&self, view: watch::Receiver<View>, orders: mpsc::WeakSender<Order>) {
-        let mut found = view.clone();
-        tokio::join!(self.renew(view, orders), async {
+    async fn maintain(
+        &self,
+        snapshot: watch::Receiver<TaskSnapshot>,
+        commands: mpsc::WeakSender<TaskCommand>,
+    ) {
+        let mut found = snapshot.clone();
+        tokio::join!(self.renew(snapshot, commands), async {
             if found.borrow().running {
                 tokio::select! {
-                    () = self.find_out() => {}
+                    () = self.recover() => {}
                     // Recovery is unnecessary once the task stops. An error means that its runner
                     // has exited.
-                    _ = found.wait_for(|view| !view.running) => {}
+                    _ = found.wait_for(|snapshot| !snapshot.running) => {}
                 }
             }
         });
     }
 
     /// Fetches the credentials of a task that the previous agent started.
-    async fn find_out(&self) {
+    async fn recover(&self) {
         let mut shared = self.shared.clone();
         if shared.changed().await.is_err() {
             return;
         }
         let mut failures = 0;
         // A restart of the task in the meantime also fetches them.
-        while !self.own.borrow().is_made {
+        while !self.task_sandbox.borrow().is_made {
             let Err(error) = self.ready(|_| {}).await else { return };
             if failures == 0 {
-                self.warn("failed to recover the task's credentials; retrying", &error::chain(&error));
+                self.warn(
+                    "failed to recover the task's credentials; retrying",
+                    &error::chain(&error),
+                );
             }
             failures += 1;
             tokio::time::sleep(retry_after(failures)).await;
@@ -147,23 +157,27 @@ impl Workload {
     }
 
     /// Renews tokens before they expire, for as long as the task exists.
-    async fn renew(&self, mut view: watch::Receiver<View>, orders: mpsc::WeakSender<Order>) {
-        let Ok(place) = Place::find(&self.alloc, &self.task) else { return };
-        let ending = |identity: &&WorkloadIdentity| identity.ttl.0 > 0;
-        let identities: Vec<_> = place.task.shown_identities().filter(ending).collect();
+    async fn renew(
+        &self,
+        mut snapshot: watch::Receiver<TaskSnapshot>,
+        commands: mpsc::WeakSender<TaskCommand>,
+    ) {
+        let Ok(task_ref) = TaskRef::find(&self.alloc, &self.task) else { return };
+        let expires = |identity: &&WorkloadIdentity| identity.ttl.0 > 0;
+        let identities: Vec<_> = task_ref.task.shown_identities().filter(expires).collect();
         if identities.is_empty() {
             return;
         }
         // A stopped task gets fresh tokens when it starts.
-        while view.wait_for(|view| view.running).await.is_ok() {
+        while snapshot.wait_for(|snapshot| snapshot.running).await.is_ok() {
             // An unreadable token is renewed immediately.
             let renewal = |identity: &&WorkloadIdentity| {
-                let kept = self.kept(identity);
-                kept.map_or(Some(Timestamp::NEVER), |token| identity::renewal(&token))
+                let stored_token = self.stored_token(identity);
+                stored_token.map_or(Some(Timestamp::NEVER), |token| identity::renewal(&token))
             };
             let Some(next) = identities.iter().filter_map(renewal).min() else { return };
-            context::until(Some(next)).await;
-            if !view.borrow().running {
+            context::sleep_until(Some(next)).await;
+            if !snapshot.borrow().running {
                 continue;
             }
             let now = context::now();
@@ -171,21 +185,24 @@ impl Workload {
                 if renewal(identity).is_none_or(|due| due > now) {
                     continue;
                 }
-                match self.show(place.task, identity).await {
+                match self.provide_token(task_ref.task, identity).await {
                     Ok(token) => {
                         if identity.env {
                             // The process keeps the old variable until it restarts, but templates
                             // see the new one.
                             let name = identity::variable(identity);
-                            let put = |own: &mut Arc<Attached>| {
-                                Arc::make_mut(own).given.tokens.insert(name, token);
+                            let put = |task_sandbox: &mut Arc<TaskSandbox>| {
+                                Arc::make_mut(task_sandbox).given.tokens.insert(name, token);
                             };
-                            self.own.send_modify(put);
+                            self.task_sandbox.send_modify(put);
                         }
-                        tell(identity, &orders).await;
+                        notify(identity, &commands).await;
                     }
                     Err(error) => {
-                        self.warn("failed to renew the workload identity token", &error::chain(&error));
+                        self.warn(
+                            "failed to renew the workload identity token",
+                            &error::chain(&error),
+                        );
                         tokio::time::sleep(retry_after(usize::MAX)).await;
                     }
                 }
@@ -194,14 +211,22 @@ impl Workload {
     }
 
     /// Returns a fresh token, and writes it to the task's token file if that is enabled.
-    async fn show(&self, task: &Task, identity: &WorkloadIdentity) -> Result<String, PrepareError> {
+    async fn provide_token(
+        &self,
+        task: &Task,
+        identity: &WorkloadIdentity,
+    ) -> Result<String, PrepareError> {
         let token = self.token(identity).await?;
         if identity.file {
             let uid = self.uid(task);
             // As in Nomad, the file is world-readable if the user exists only in the image. The
             // directory restricts access.
             let mode = if uid.is_some() { 0o600 } else { 0o644 };
-            self.write(&identity::file(identity), &token, Access { mode, uid, gid: None })?;
+            self.write(
+                &identity::file(identity),
+                &token,
+                FilePermissions { mode, uid, gid: None },
+            )?;
         }
         Ok(token)
     }
@@ -209,22 +234,24 @@ impl Workload {
     async fn token(&self, identity: &WorkloadIdentity) -> Result<String, PrepareError> {
         let is_fresh =
             |token: &String| identity::renewal(token).is_none_or(|due| due > context::now());
-        if let Some(token) = self.kept(identity).filter(is_fresh) {
+        if let Some(token) = self.stored_token(identity).filter(is_fresh) {
             return Ok(token);
         }
-        let question = Question::Identity { by: self.asker(), name: identity.name.clone() };
-        let what = || format!("identity `{}`", identity.name);
-        let told = self.site.learn(question, 0).await.map_err(|error| refused(what(), error))?;
-        let (_, Told::Identity(token)) = told else { return Err(unexpected(what())) };
-        let (place, own) = (self.private(identity), Access { mode: 0o600, uid: None, gid: None });
-        let failed = |source| PrepareError::Write { path: place.path.clone(), source };
-        sink::write(&place, token.as_bytes(), own).map_err(failed)?;
+        let query = WatchQuery::Identity { by: self.task_identity(), name: identity.name.clone() };
+        let subject = || format!("identity `{}`", identity.name);
+        let result =
+            self.client.learn(query, 0).await.map_err(|error| refused(subject(), error))?;
+        let (_, WatchResult::Identity(token)) = result else { return Err(unexpected(subject())) };
+        let (task_ref, task_sandbox) =
+            (self.private_path(identity), FilePermissions { mode: 0o600, uid: None, gid: None });
+        let failed = |source| PrepareError::Write { path: task_ref.path.clone(), source };
+        sink::write(&task_ref, token.as_bytes(), task_sandbox).map_err(failed)?;
         Ok(token)
     }
 
     /// Reads the most recent token, which may be from the previous agent.
-    fn kept(&self, identity: &WorkloadIdentity) -> Option<String> {
-        let bytes = sink::read(&self.private(identity)).ok()?;
+    fn stored_token(&self, identity: &WorkloadIdentity) -> Option<String> {
+        let bytes = sink::read(&self.private_path(identity)).ok()?;
         String::from_utf8(bytes).ok()
     }
 
@@ -233,15 +260,15 @@ impl Workload {
         &self,
         task: &Task,
         secret: &Secret,
-        tell: &impl Fn(Happening),
+        notify: &impl Fn(TaskEventKind),
     ) -> Result<Variable, PrepareError> {
-        let what = || format!("secret `{}`", secret.name);
-        let question = Question::Variable { by: self.asker(), key: secret.variable.clone() };
-        let (mut after, mut told_last) = (0, String::new());
+        let subject = || format!("secret `{}`", secret.name);
+        let query = WatchQuery::Variable { by: self.task_identity(), key: secret.variable.clone() };
+        let (mut after, mut last_message) = (0, String::new());
         loop {
-            let told = self.site.learn(question.clone(), after).await;
-            let (index, told) = told.map_err(|error| refused(what(), error))?;
-            let Told::Variable(found) = told else { return Err(unexpected(what())) };
+            let result = self.client.learn(query.clone(), after).await;
+            let (index, result) = result.map_err(|error| refused(subject(), error))?;
+            let WatchResult::Variable(found) = result else { return Err(unexpected(subject())) };
             let message = match found {
                 None => format!("Missing: variable {}", secret.variable),
                 Some(variable) => match secret::missing(task, secret, &variable.items) {
@@ -249,9 +276,9 @@ impl Workload {
                     Some(key) => format!("Missing: item `{key}` of variable {}", secret.variable),
                 },
             };
-            if message != told_last {
-                told_last.clone_from(&message);
-                tell(Happening::Source { source: "Secret", message });
+            if message != last_message {
+                last_message.clone_from(&message);
+                notify(TaskEventKind::Source { source: "Secret", message });
             }
             after = index;
         }
@@ -268,7 +295,7 @@ impl Workload {
             socket::listen(&self.dir().task(&self.task)).map_err(|error| error.to_string());
         let handed = opened.and_then(|listener| {
             let opened = TaskSocket { listener, stop: stop.clone() };
-            self.site.sockets.try_send(opened).map_err(|error| error.to_string())
+            self.client.sockets.try_send(opened).map_err(|error| error.to_string())
         });
         match handed {
             Ok(()) => *socket = Some(stop.drop_guard()),
@@ -277,72 +304,77 @@ impl Workload {
         }
     }
 
-    fn asker(&self) -> Asker {
-        Asker { alloc: self.alloc.id.clone(), task: self.task.clone(), is_from_job: true }
+    fn task_identity(&self) -> TaskIdentity {
+        TaskIdentity { alloc: self.alloc.id.clone(), task: self.task.clone(), is_from_job: true }
     }
 
     fn dir(&self) -> AllocDir {
-        AllocDir::new(&self.site.settings.alloc_dir, &self.alloc.id)
+        AllocDir::new(&self.client.settings.alloc_dir, &self.alloc.id)
     }
 
-    fn place(&self, path: &str) -> paths::Place {
+    fn task_ref(&self, path: &str) -> paths::ConfinedPath {
         let base = self.dir().task(&self.task);
-        paths::Place { base, path: path.trim_start_matches('/').into() }
+        paths::ConfinedPath { base, path: path.trim_start_matches('/').into() }
     }
 
-    fn private(&self, identity: &WorkloadIdentity) -> paths::Place {
-        let base = self.site.private_dir(&self.alloc.id).task(&self.task);
-        paths::Place { base, path: kept_at(identity).into() }
+    fn private_path(&self, identity: &WorkloadIdentity) -> paths::ConfinedPath {
+        let base = self.client.private_dir(&self.alloc.id).task(&self.task);
+        paths::ConfinedPath { base, path: token_file_name(identity).into() }
     }
 
-    fn write(&self, path: &str, text: &str, access: Access) -> Result<(), PrepareError> {
+    fn write(
+        &self,
+        path: &str,
+        text: &str,
+        permissions: FilePermissions,
+    ) -> Result<(), PrepareError> {
         let failed = |source| PrepareError::Write { path: path.into(), source };
-        sink::write(&self.place(path), text.as_bytes(), access).map_err(failed)
+        sink::write(&self.task_ref(path), text.as_bytes(), permissions).map_err(failed)
     }
 
     /// Returns the UID of the task's user, if it can be resolved on the host.
     fn uid(&self, task: &Task) -> Option<u32> {
-        let driver = self.site.drivers.get(&task.driver).ok()?;
+        let driver = self.client.drivers.get(&task.driver).ok()?;
         match driver.isolation() {
             Isolation::None | Isolation::Chroot => stead_driver::uid(&task.user),
             Isolation::Image => task.user.split(':').next()?.parse().ok(),
         }
     }
 
-    fn warn(&self, what: &str, why: &str) {
-        tracing::warn!(alloc = %self.alloc.id, task = %self.task, why, "{what}");
+    fn warn(&self, subject: &str, cause: &str) {
+        tracing::warn!(alloc = %self.alloc.id, task = %self.task, cause, "{subject}");
     }
 }
 
 /// Returns the file name of a token in the agent's private directory.
-fn kept_at(identity: &WorkloadIdentity) -> String {
+fn token_file_name(identity: &WorkloadIdentity) -> String {
     format!("nomad_{}.jwt", identity.name)
 }
 
-fn refused(what: String, source: UpstreamError) -> PrepareError {
-    PrepareError::Refused { what, source }
+fn refused(subject: String, source: UpstreamError) -> PrepareError {
+    PrepareError::Refused { what: subject, source }
 }
 
-fn unexpected(what: String) -> PrepareError {
+fn unexpected(subject: String) -> PrepareError {
     let reason = "the servers returned a result of the wrong type".to_owned();
-    refused(what, UpstreamError { kind: error::Kind::Internal, reason })
+    refused(subject, UpstreamError { kind: error::ErrorKind::Internal, reason })
 }
 
 /// Applies the identity's `change_mode` after a renewal.
-async fn tell(identity: &WorkloadIdentity, orders: &mpsc::WeakSender<Order>) {
+async fn notify(identity: &WorkloadIdentity, commands: &mpsc::WeakSender<TaskCommand>) {
     let (reply, _) = oneshot::channel();
-    let order = match (identity.change_mode.as_str(), signal::number(&identity.change_signal)) {
+    let command = match (identity.change_mode.as_str(), signal::number(&identity.change_signal)) {
         ("restart", _) => {
             let reason = format!("Identity[{}]: new token", identity.name);
-            Order::Restart { reason, counted_as: Ending::Asked, reply }
+            TaskCommand::Restart { reason, counted_as: ExitReason::Asked, reply }
         }
         ("signal", Some(number)) => {
-            Order::Signal { name: identity.change_signal.clone(), number, reply }
+            TaskCommand::Signal { name: identity.change_signal.clone(), number, reply }
         }
         _ => return,
     };
     // The task runner may have exited.
-    if let Some(orders) = orders.upgrade() {
-        drop(orders.send(order).await);
+    if let Some(commands) = commands.upgrade() {
+        drop(commands.send(command).await);
     }
 }

@@ -27,8 +27,8 @@ pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
                 "secret `{name}`: unsupported provider `{provider}`: expected `nomad`"
             ));
         }
-        let given = text(&block["Config"]["namespace"]);
-        let namespace = if given.is_empty() { namespace } else { &given };
+        let configured = text(&block["Config"]["namespace"]);
+        let namespace = if configured.is_empty() { namespace } else { &configured };
         Ok(Secret { name, variable: VariableKey::new(namespace, text(&block["Path"])) })
     };
     task.secrets.iter().map(secret).collect()
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_a_variable_by_another_name() {
+    fn secret_references_resolve_to_variable_items() {
         let task = |secret: Value| Task { secrets: vec![secret], ..Task::default() };
         let block =
             json!({ "Name": "db", "Provider": "nomad", "Path": "nomad/jobs/a", "Config": null });

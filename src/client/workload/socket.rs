@@ -13,22 +13,22 @@ pub use stead_sys::task_socket::TaskSocket;
 use tokio::net::UnixListener;
 
 /// File name in the task's secrets directory.
-const NAME: &str = "api.sock";
+const SOCKET_NAME: &str = "api.sock";
 
 /// Binds the socket in the secrets directory under `task_dir`, replacing any stale one.
 pub(super) fn listen(task_dir: &Path) -> io::Result<UnixListener> {
     let base = open(task_dir, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
     let dir = open_beneath(&base, Path::new("secrets"), OFlag::O_DIRECTORY, Mode::empty())?;
-    match unlinkat(&dir, NAME, UnlinkatFlags::NoRemoveDir) {
+    match unlinkat(&dir, SOCKET_NAME, UnlinkatFlags::NoRemoveDir) {
         Ok(()) | Err(nix::errno::Errno::ENOENT) => {}
         Err(errno) => return Err(errno.into()),
     }
-    let listener = listen_in(&dir, NAME)?;
+    let listener = listen_in(&dir, SOCKET_NAME)?;
     listener.set_nonblocking(true)?;
     // The task may already have replaced the file. Open it first, and change the mode only if it is
     // a socket.
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
-    let socket = open_beneath(&dir, Path::new(NAME), flags, Mode::empty())?;
+    let socket = open_beneath(&dir, Path::new(SOCKET_NAME), flags, Mode::empty())?;
     let path = format!("/proc/self/fd/{}", socket.as_raw_fd());
     if !std::fs::metadata(&path)?.file_type().is_socket() {
         return Err(io::Error::other("the socket was replaced by another file"));
@@ -43,14 +43,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn anybody_in_the_task_can_connect_also_after_a_new_agent_came() {
+    async fn socket_is_world_writable_and_replaces_a_stale_one() {
         let dir = tempfile::tempdir().unwrap();
         // Longer than `sun_path` allows.
         let task = dir.path().join("t".repeat(120));
         std::fs::create_dir_all(task.join("secrets")).unwrap();
         drop(listen(&task).unwrap());
         let listener = listen(&task).unwrap();
-        let path = task.join("secrets").join(NAME);
+        let path = task.join("secrets").join(SOCKET_NAME);
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o666);
         let short = dir.path().join("s");
         std::os::unix::fs::symlink(path, &short).unwrap();

@@ -13,12 +13,12 @@ use stead_raft::Member;
 
 /// A server's description of itself and the peers it knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Introduction {
+pub(crate) struct PeerHello {
     pub id: u64,
     /// Random per-process ID. Empty on older servers.
     #[serde(default)]
     pub process: String,
-    pub standing: Standing,
+    pub standing: BootstrapState,
     /// Whether the server is fenced. Its vote then does not count towards any quorum.
     #[serde(default)]
     pub is_outcast: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Introduction {
 
 /// A server's bootstrap mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum BootstrapState {
     /// Waiting to bootstrap a cluster of `expect` servers.
     Waits { expect: u64 },
     /// Waiting to be added to an existing cluster.
@@ -41,7 +41,7 @@ pub(crate) enum Standing {
 
 /// The servers discovered so far.
 #[derive(Debug, Clone)]
-pub(in crate::cluster) struct Circle {
+pub(in crate::cluster) struct DiscoveredPeers {
     own: u64,
     expect: u64,
     known: BTreeMap<u64, Member>,
@@ -49,14 +49,14 @@ pub(in crate::cluster) struct Circle {
 
 /// A server's next bootstrap step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cluster) enum Verdict {
+pub(in crate::cluster) enum BootstrapDecision {
     /// Bootstrap a cluster with these members.
-    Found(BTreeMap<u64, Member>),
+    Bootstrap(BTreeMap<u64, Member>),
     /// Wait, for the given reason.
     Wait(String),
 }
 
-impl Circle {
+impl DiscoveredPeers {
     pub(in crate::cluster) fn new(own: u64, member: Member, expect: u64) -> Self {
         Self { own, expect, known: BTreeMap::from([(own, member)]) }
     }
@@ -67,8 +67,8 @@ impl Circle {
 
     /// Merges the peers that another server knows. A server that returns without its data has a new
     /// ID at the same address.
-    pub(in crate::cluster) fn meet(&mut self, other: &Introduction) {
-        if other.standing == Standing::KeepsNothing {
+    pub(in crate::cluster) fn merge(&mut self, other: &PeerHello) {
+        if other.standing == BootstrapState::KeepsNothing {
             return;
         }
         if let Some(itself) = other.known.get(&other.id) {
@@ -90,37 +90,39 @@ impl Circle {
 
     /// Decides on the next step from the responses of all known peers. With `expect` = 0 it never
     /// bootstraps.
-    pub(in crate::cluster) fn verdict(&self, answers: &[Introduction]) -> Verdict {
+    pub(in crate::cluster) fn decide(&self, hellos: &[PeerHello]) -> BootstrapDecision {
         let name = |id: u64| self.known.get(&id).map_or("?", |member| member.name.as_str());
-        for other in answers {
-            let told = name(other.id);
+        for other in hellos {
+            let peer = name(other.id);
             match other.standing {
-                Standing::Waits { .. } | Standing::Joins if self.expect == 0 => {}
-                Standing::Waits { expect } if expect == self.expect => {}
-                Standing::Joins => {
-                    return Verdict::Wait(format!(
-                        "`server.bootstrap_expect` is {} here, but server `{told}` is waiting \
+                BootstrapState::Waits { .. } | BootstrapState::Joins if self.expect == 0 => {}
+                BootstrapState::Waits { expect } if expect == self.expect => {}
+                BootstrapState::Joins => {
+                    return BootstrapDecision::Wait(format!(
+                        "`server.bootstrap_expect` is {} here, but server `{peer}` is waiting \
                          to join an existing cluster",
                         self.expect
                     ));
                 }
-                Standing::Waits { expect } => {
-                    return Verdict::Wait(format!(
-                        "`server.bootstrap_expect` is {} here and {expect} on server `{told}`",
+                BootstrapState::Waits { expect } => {
+                    return BootstrapDecision::Wait(format!(
+                        "`server.bootstrap_expect` is {} here and {expect} on server `{peer}`",
                         self.expect
                     ));
                 }
-                Standing::Belongs if other.known.contains_key(&self.own) => {
-                    return Verdict::Wait(format!("server `{told}` already lists this server as a member"));
+                BootstrapState::Belongs if other.known.contains_key(&self.own) => {
+                    return BootstrapDecision::Wait(format!(
+                        "server `{peer}` already lists this server as a member"
+                    ));
                 }
-                Standing::Belongs => {
-                    return Verdict::Wait(format!(
-                        "server `{told}` is already in a cluster, whose leader has not added \
+                BootstrapState::Belongs => {
+                    return BootstrapDecision::Wait(format!(
+                        "server `{peer}` is already in a cluster, whose leader has not added \
                          this server yet"
                     ));
                 }
-                Standing::KeepsNothing => {
-                    return Verdict::Wait(
+                BootstrapState::KeepsNothing => {
+                    return BootstrapDecision::Wait(
                         "a server started with -dev has no persistent state and cannot be \
                          part of a cluster"
                             .to_owned(),
@@ -131,37 +133,41 @@ impl Circle {
         if self.expect == 0 {
             let text = "no contacted server is in a cluster; hint: to bootstrap one, set the number of \
              servers on each, such as `bootstrap_expect = 3`";
-            return Verdict::Wait(text.to_owned());
+            return BootstrapDecision::Wait(text.to_owned());
         }
         let count = self.known.len() as u64;
         if count != self.expect {
             let names: Vec<&str> = self.known.values().map(|member| member.name.as_str()).collect();
             let names = names.join(", ");
-            return Verdict::Wait(format!("discovered {count} of {} servers: {names}", self.expect));
+            return BootstrapDecision::Wait(format!(
+                "discovered {count} of {} servers: {names}",
+                self.expect
+            ));
         }
         let mut names = BTreeSet::new();
-        if let Some(twice) = self.known.values().find(|member| !names.insert(&member.name)) {
-            return Verdict::Wait(format!(
+        if let Some(duplicate) = self.known.values().find(|member| !names.insert(&member.name)) {
+            return BootstrapDecision::Wait(format!(
                 "two servers are named `{}`; hint: give each a unique `name` in its configuration",
-                twice.name
+                duplicate.name
             ));
         }
         let ids: BTreeSet<&u64> = self.known.keys().collect();
         let agrees = |id: &u64| {
-            let answer = answers.iter().find(|answer| answer.id == *id);
-            answer.is_some_and(|answer| answer.known.keys().collect::<BTreeSet<_>>() == ids)
+            let hello = hellos.iter().find(|hello| hello.id == *id);
+            hello.is_some_and(|hello| hello.known.keys().collect::<BTreeSet<_>>() == ids)
         };
-        if let Some(silent) = self.known.keys().find(|id| **id != self.own && !agrees(id)) {
-            return Verdict::Wait(format!(
+        if let Some(lagging) = self.known.keys().find(|id| **id != self.own && !agrees(id)) {
+            return BootstrapDecision::Wait(format!(
                 "server `{}` has not discovered all peers yet",
-                name(*silent)
+                name(*lagging)
             ));
         }
         match self.known.first_key_value() {
-            Some((first, _)) if *first != self.own => {
-                Verdict::Wait(format!("waiting for server `{}` to bootstrap the cluster", name(*first)))
-            }
-            _ => Verdict::Found(self.known.clone()),
+            Some((first, _)) if *first != self.own => BootstrapDecision::Wait(format!(
+                "waiting for server `{}` to bootstrap the cluster",
+                name(*first)
+            )),
+            _ => BootstrapDecision::Bootstrap(self.known.clone()),
         }
     }
 }
@@ -177,130 +183,144 @@ mod tests {
         Member { name, address, ..Member::default() }
     }
 
-    fn circle(id: u64) -> Circle {
-        Circle::new(id, member(id), 3)
+    fn discovered(id: u64) -> DiscoveredPeers {
+        DiscoveredPeers::new(id, member(id), 3)
     }
 
-    fn introduction(circle: &Circle) -> Introduction {
-        let standing = Standing::Waits { expect: circle.expect };
+    fn hello_from(discovered: &DiscoveredPeers) -> PeerHello {
+        let standing = BootstrapState::Waits { expect: discovered.expect };
         let process = String::new();
-        Introduction {
-            id: circle.own,
+        PeerHello {
+            id: discovered.own,
             process,
             standing,
             is_outcast: false,
-            known: circle.known.clone(),
+            known: discovered.known.clone(),
         }
     }
 
     #[test]
-    fn one_of_three_founds_once_all_know_all() {
-        let mut three = [circle(7), circle(2), circle(5)];
+    fn lowest_id_bootstraps_once_all_peers_agree() {
+        let mut three = [discovered(7), discovered(2), discovered(5)];
         // Each server starts with only the second one's address.
         for other in [0, 2] {
-            let (told, asked) = (introduction(&three[other]), introduction(&three[1]));
-            three[1].meet(&told);
-            three[other].meet(&asked);
+            let (peer, reply) = (hello_from(&three[other]), hello_from(&three[1]));
+            three[1].merge(&peer);
+            three[other].merge(&reply);
         }
-        let answers: Vec<_> = three.iter().map(introduction).collect();
-        let early = three[1].verdict(&[answers[0].clone(), answers[2].clone()]);
-        assert_eq!(early, Verdict::Wait("server `s7` has not discovered all peers yet".to_owned()));
-        three[0].meet(&answers[1]);
-        let answers: Vec<_> = three.iter().map(introduction).collect();
+        let hellos: Vec<_> = three.iter().map(hello_from).collect();
+        let early = three[1].decide(&[hellos[0].clone(), hellos[2].clone()]);
+        assert_eq!(
+            early,
+            BootstrapDecision::Wait("server `s7` has not discovered all peers yet".to_owned())
+        );
+        three[0].merge(&hellos[1]);
+        let hellos: Vec<_> = three.iter().map(hello_from).collect();
         let of_others = |own: usize| -> Vec<_> {
-            let others = answers.iter().enumerate().filter(|(place, _)| *place != own);
-            others.map(|(_, answer)| answer.clone()).collect()
+            let others = hellos.iter().enumerate().filter(|(place, _)| *place != own);
+            others.map(|(_, hello)| hello.clone()).collect()
         };
-        assert!(matches!(three[1].verdict(&of_others(1)), Verdict::Found(all) if all.len() == 3));
-        let waits = Verdict::Wait("waiting for server `s2` to bootstrap the cluster".to_owned());
-        assert_eq!(three[0].verdict(&of_others(0)), waits);
+        assert!(
+            matches!(three[1].decide(&of_others(1)), BootstrapDecision::Bootstrap(all) if all.len() == 3)
+        );
+        let waits =
+            BootstrapDecision::Wait("waiting for server `s2` to bootstrap the cluster".to_owned());
+        assert_eq!(three[0].decide(&of_others(0)), waits);
     }
 
     #[test]
-    fn whoever_belongs_elsewhere_or_keeps_nothing_is_no_founder() {
-        let mut own = circle(1);
-        for (standing, said) in [
-            (Standing::Belongs, "is already in a cluster"),
-            (Standing::KeepsNothing, "-dev has no persistent state"),
-            (Standing::Waits { expect: 5 }, "is 3 here and 5 on server `s2`"),
+    fn cluster_members_and_dev_servers_block_bootstrap() {
+        let mut own = discovered(1);
+        for (standing, expected) in [
+            (BootstrapState::Belongs, "is already in a cluster"),
+            (BootstrapState::KeepsNothing, "-dev has no persistent state"),
+            (BootstrapState::Waits { expect: 5 }, "is 3 here and 5 on server `s2`"),
         ] {
             let known = BTreeMap::from([(2, member(2))]);
             let other =
-                Introduction { id: 2, process: String::new(), standing, is_outcast: false, known };
-            own.meet(&other);
-            let Verdict::Wait(why) = own.verdict(&[other]) else { panic!("{standing:?}") };
-            assert!(why.contains(said), "{why}");
+                PeerHello { id: 2, process: String::new(), standing, is_outcast: false, known };
+            own.merge(&other);
+            let BootstrapDecision::Wait(reason) = own.decide(&[other]) else {
+                panic!("{standing:?}")
+            };
+            assert!(reason.contains(expected), "{reason}");
         }
-        let old = introduction(&own);
-        own.meet(&introduction(&Circle::new(9, member(2), 3)));
-        own.meet(&old);
-        assert_eq!(own.known.keys().collect::<Vec<_>>(), [&1, &9], "server 9 replaces server 2, which lost its data");
+        let old = hello_from(&own);
+        own.merge(&hello_from(&DiscoveredPeers::new(9, member(2), 3)));
+        own.merge(&old);
+        assert_eq!(
+            own.known.keys().collect::<Vec<_>>(),
+            [&1, &9],
+            "server 9 replaces server 2, which lost its data"
+        );
     }
 
     #[test]
-    fn who_joins_founds_nothing_and_waits_until_it_is_known() {
-        let own = Circle::new(1, member(1), 0);
+    fn joining_server_waits_and_never_bootstraps() {
+        let own = DiscoveredPeers::new(1, member(1), 0);
         let other = |standing, ids: &[u64]| {
             let known = ids.iter().map(|id| (*id, member(*id))).collect();
-            Introduction { id: 2, process: String::new(), standing, is_outcast: false, known }
+            PeerHello { id: 2, process: String::new(), standing, is_outcast: false, known }
         };
-        for (answers, said) in [
+        for (hellos, expected) in [
             (vec![], "no contacted server is in a cluster"),
-            (vec![other(Standing::Joins, &[2])], "no contacted server is in a cluster"),
-            (vec![other(Standing::Belongs, &[2])], "has not added this server yet"),
-            (vec![other(Standing::Belongs, &[1, 2])], "server `?` already lists this server"),
+            (vec![other(BootstrapState::Joins, &[2])], "no contacted server is in a cluster"),
+            (vec![other(BootstrapState::Belongs, &[2])], "has not added this server yet"),
+            (vec![other(BootstrapState::Belongs, &[1, 2])], "server `?` already lists this server"),
         ] {
-            let Verdict::Wait(why) = own.verdict(&answers) else { panic!("{answers:?}") };
-            assert!(why.contains(said), "{why}");
+            let BootstrapDecision::Wait(reason) = own.decide(&hellos) else { panic!("{hellos:?}") };
+            assert!(reason.contains(expected), "{reason}");
         }
-        let founds = circle(3).verdict(&[other(Standing::Joins, &[2])]);
-        assert!(matches!(founds, Verdict::Wait(why) if why.contains("is waiting to join")));
+        let decision = discovered(3).decide(&[other(BootstrapState::Joins, &[2])]);
+        assert!(
+            matches!(decision, BootstrapDecision::Wait(reason) if reason.contains("is waiting to join"))
+        );
     }
 
     proptest! {
         /// Five servers that each expect three never bootstrap overlapping clusters, in any
         /// discovery order.
         #[test]
-        fn no_server_is_in_two_clusters(meetings in proptest::collection::vec((0usize..5, 0usize..5), 0..40)) {
-            let mut servers: Vec<Circle> = (1..=5).map(circle).collect();
-            let mut founded: Vec<BTreeSet<u64>> = Vec::new();
-            for (a, b) in meetings {
-                let (told, asked) = (introduction(&servers[a]), introduction(&servers[b]));
-                servers[b].meet(&told);
-                servers[a].meet(&asked);
+        fn no_server_is_in_two_clusters(exchanges in proptest::collection::vec((0usize..5, 0usize..5), 0..40)) {
+            let mut servers: Vec<DiscoveredPeers> = (1..=5).map(discovered).collect();
+            let mut bootstrapped: Vec<BTreeSet<u64>> = Vec::new();
+            for (a, b) in exchanges {
+                let (peer, reply) = (hello_from(&servers[a]), hello_from(&servers[b]));
+                servers[b].merge(&peer);
+                servers[a].merge(&reply);
                 let others = servers[a].known.keys().filter(|id| **id != servers[a].own);
-                let answers: Vec<_> =
-                    others.map(|id| introduction(&servers[usize::try_from(*id).unwrap() - 1])).collect();
-                if let Verdict::Found(all) = servers[a].verdict(&answers) {
+                let hellos: Vec<_> =
+                    others.map(|id| hello_from(&servers[usize::try_from(*id).unwrap() - 1])).collect();
+                if let BootstrapDecision::Bootstrap(all) = servers[a].decide(&hellos) {
                     let all: BTreeSet<u64> = all.into_keys().collect();
-                    prop_assert!(founded.iter().all(|known| *known == all || known.is_disjoint(&all)));
-                    founded.push(all);
+                    prop_assert!(bootstrapped.iter().all(|known| *known == all || known.is_disjoint(&all)));
+                    bootstrapped.push(all);
                 }
             }
         }
     }
 
     #[test]
-    fn a_server_that_was_given_another_name_is_called_so() {
-        let mut circle = Circle::new(1, member(1), 2);
-        let say = |name: &str| {
+    fn renamed_server_replaces_its_old_record() {
+        let mut discovered = DiscoveredPeers::new(1, member(1), 2);
+        let hello_named = |name: &str| {
             let itself = Member { name: name.to_owned(), ..member(2) };
             let (process, known) = (String::new(), [(2, itself)].into());
-            Introduction {
+            PeerHello {
                 id: 2,
                 process,
-                standing: Standing::Waits { expect: 2 },
+                standing: BootstrapState::Waits { expect: 2 },
                 is_outcast: false,
                 known,
             }
         };
-        circle.meet(&say(&member(1).name));
-        let verdict = circle.verdict(&[]);
+        discovered.merge(&hello_named(&member(1).name));
+        let decide = discovered.decide(&[]);
         assert!(
-            matches!(&verdict, Verdict::Wait(why) if why.contains("a unique `name`")),
-            "{verdict:?}"
+            matches!(&decide, BootstrapDecision::Wait(reason) if reason.contains("a unique `name`")),
+            "{decide:?}"
         );
-        circle.meet(&say("other"));
-        assert_eq!(circle.known()[&2].name, "other");
+        discovered.merge(&hello_named("other"));
+        assert_eq!(discovered.known()[&2].name, "other");
     }
 }

@@ -9,79 +9,81 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use stead_http::middleware::forward::Grown;
+use stead_http::middleware::forward::ResizeProgress;
 use stead_http::node_api::NodeApiError;
-use stead_raft::resize::{self, Seat, Step};
+use stead_raft::resize::{self, ServerStatus, Step};
 use stead_raft::{Member, MemberChange, MemberStatus, Role};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
-use super::bootstrap::{Founding, Look};
-use super::server_health::trouble;
+use super::bootstrap::{Bootstrapper, HealthReport};
+use super::server_health::problem;
 use crate::cluster::RpcError;
 
 /// Delay between probes while waiting.
-const AGAIN: Duration = Duration::from_millis(500);
+const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Changes the number of voters to `to`. Streams each reason for waiting, then the result.
-pub(in crate::cluster) fn tell(
-    founding: Founding,
+pub(in crate::cluster) fn resize(
+    bootstrapper: Bootstrapper,
     to: usize,
-) -> BoxStream<'static, Result<Grown, NodeApiError>> {
-    let growing = Growing { founding, to, told: String::new(), is_over: false };
-    let told = stream::unfold(growing, |mut growing| async move {
-        if growing.is_over {
+) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>> {
+    let resizer = Resizer { bootstrapper, to, progress_text: String::new(), is_done: false };
+    let progress_text = stream::unfold(resizer, |mut resizer| async move {
+        if resizer.is_done {
             return None;
         }
-        let news = growing.news().await;
-        growing.is_over |= news.is_err();
-        Some((news, growing))
+        let next_progress = resizer.next_progress().await;
+        resizer.is_done |= next_progress.is_err();
+        Some((next_progress, resizer))
     });
-    told.boxed()
+    progress_text.boxed()
 }
 
 /// A server's health report and clock offset. `None` for the leader itself.
-type Looked = Result<Option<(Look, i64)>, RpcError>;
+type ProbeResult = Result<Option<(HealthReport, i64)>, RpcError>;
 
-struct Growing {
-    founding: Founding,
+struct Resizer {
+    bootstrapper: Bootstrapper,
     to: usize,
-    told: String,
-    is_over: bool,
+    progress_text: String,
+    is_done: bool,
 }
 
-impl Growing {
-    async fn news(&mut self) -> Result<Grown, NodeApiError> {
+impl Resizer {
+    async fn next_progress(&mut self) -> Result<ResizeProgress, NodeApiError> {
         loop {
-            let raft = self.founding.raft();
+            let raft = self.bootstrapper.raft();
             if !raft.leadership().borrow().is_leader() {
-                return Err(away("leadership changed; hint: run the command again to resume"));
+                return Err(unavailable(
+                    "leadership changed; hint: run the command again to resume",
+                ));
             }
-            let (seats, is_changing) = (self.seats().await, raft.is_changing());
-            match resize::next(&seats, is_changing, self.to) {
-                Step::Refuse(text) => return Err(NodeApiError { kind: Kind::Invalid, text }),
+            let (statuses, is_changing) = (self.statuses().await, raft.is_changing());
+            match resize::next(&statuses, is_changing, self.to) {
+                Step::Refuse(text) => return Err(NodeApiError { kind: ErrorKind::Invalid, text }),
                 Step::Change(voters) => self.change(voters).await?,
                 Step::Done => {
-                    self.is_over = true;
-                    self.forget_replaced().await;
-                    let voters = seats.iter().filter(|seat| seat.is_voter);
-                    let names: Vec<&str> = voters.map(|seat| seat.name.as_str()).collect();
+                    self.is_done = true;
+                    self.remove_replaced().await;
+                    let voters = statuses.iter().filter(|server| server.is_voter);
+                    let names: Vec<&str> = voters.map(|server| server.name.as_str()).collect();
                     let noun = if names.len() == 1 { "voter" } else { "voters" };
                     let text = format!("{} {noun}: {}", names.len(), names.join(", "));
-                    return Ok(Grown::Done(text));
+                    return Ok(ResizeProgress::Done(text));
                 }
-                Step::Wait(why) if why != self.told => {
-                    self.told.clone_from(&why);
-                    return Ok(Grown::Waits(why));
+                Step::Wait(reason) if reason != self.progress_text => {
+                    self.progress_text.clone_from(&reason);
+                    return Ok(ResizeProgress::Waits(reason));
                 }
-                Step::Wait(_) => tokio::time::sleep(AGAIN).await,
+                Step::Wait(_) => tokio::time::sleep(RESIZE_POLL_INTERVAL).await,
             }
         }
     }
 
     async fn change(&self, voters: BTreeSet<u64>) -> Result<(), NodeApiError> {
-        let done = self.founding.raft().change_members(MemberChange::Voters(voters)).await;
+        let done = self.bootstrapper.raft().change_members(MemberChange::Voters(voters)).await;
         done.map_err(|error| {
-            away(&format!(
+            unavailable(&format!(
                 "the change may still take effect, and running the command again resumes it: \
                  {error}"
             ))
@@ -91,48 +93,51 @@ impl Growing {
     /// Removes learners that share an address with a voter. They are old identities of servers that
     /// lost their disks. Call this only when all voters are healthy, because otherwise the voter
     /// may be the stale one.
-    async fn forget_replaced(&self) {
-        let members = self.founding.raft().members();
+    async fn remove_replaced(&self) {
+        let members = self.bootstrapper.raft().members();
         let (voters, learners): (Vec<_>, Vec<_>) =
-            members.iter().partition(|one| one.role == Role::Voter);
-        let is_old = |one: &&&MemberStatus| {
-            voters.iter().any(|voter| voter.member.address == one.member.address)
+            members.iter().partition(|status| status.role == Role::Voter);
+        let is_old = |status: &&&MemberStatus| {
+            voters.iter().any(|voter| voter.member.address == status.member.address)
         };
-        let old: BTreeSet<u64> = learners.iter().filter(is_old).map(|one| one.id).collect();
+        let old: BTreeSet<u64> = learners.iter().filter(is_old).map(|status| status.id).collect();
         if old.is_empty() {
             return;
         }
-        if let Err(error) = self.founding.raft().change_members(MemberChange::Remove(old)).await {
+        if let Err(error) = self.bootstrapper.raft().change_members(MemberChange::Remove(old)).await
+        {
             // Harmless: the stale entry just stays in the list.
             tracing::info!(%error, "failed to remove the old identity of a server that lost its disk");
         }
     }
 
     /// Probes every member.
-    async fn seats(&self) -> Vec<Seat> {
-        let raft = self.founding.raft();
+    async fn statuses(&self) -> Vec<ServerStatus> {
+        let raft = self.bootstrapper.raft();
         let members = raft.members();
         let all: BTreeMap<u64, Member> =
             members.iter().map(|status| (status.id, status.member.clone())).collect();
-        let looks = members.iter().map(|status| async {
+        let probes = members.iter().map(|status| async {
             if status.is_leader {
                 Ok(None)
             } else {
-                self.founding.look_at(status.id, &status.member, &all).await.map(Some)
+                self.bootstrapper.probe_with_peers(status.id, &status.member, &all).await.map(Some)
             }
         });
-        let looks = futures::future::join_all(looks).await;
+        let probes = futures::future::join_all(probes).await;
         // A server that the leader cannot reach either does not count against the others.
-        let seen = members.iter().zip(&looks).filter(|(_, look)| look.is_ok());
-        let seen: BTreeSet<u64> = seen.map(|(status, _)| status.id).collect();
+        let reachable = members.iter().zip(&probes).filter(|(_, report)| report.is_ok());
+        let reachable: BTreeSet<u64> = reachable.map(|(status, _)| status.id).collect();
         let (progress, last) = (raft.progress(), raft.stats().last_log_index);
-        let seat = |(status, look): (&MemberStatus, Looked)| {
-            let fault = match look {
-                Ok(look) => look.and_then(|(look, ahead)| fault(&look, ahead, &seen)),
+        let server = |(status, report): (&MemberStatus, ProbeResult)| {
+            let fault = match report {
+                Ok(report) => {
+                    report.and_then(|(report, offset_ns)| fault(&report, offset_ns, &reachable))
+                }
                 Err(error) => Some(error.reason),
             };
             let progress = progress.get(&status.id).copied().unwrap_or_default();
-            Seat {
+            ServerStatus {
                 id: status.id,
                 name: status.member.name.clone(),
                 is_voter: status.role == Role::Voter,
@@ -142,26 +147,29 @@ impl Growing {
                 fault,
             }
         };
-        members.iter().zip(looks).map(seat).collect()
+        members.iter().zip(probes).map(server).collect()
     }
 }
 
 /// Returns the reason why a server should not vote, given its report and clock offset.
-fn fault(look: &Look, ahead: i64, seen: &BTreeSet<u64>) -> Option<String> {
+fn fault(report: &HealthReport, offset_ns: i64, reachable: &BTreeSet<u64>) -> Option<String> {
     let own = env!("CARGO_PKG_VERSION");
-    if look.version != own {
+    if report.version != own {
         let text = "hint: upgrade all servers to the same version first";
-        return Some(format!("it runs version {} but the leader runs {own}; {text}", look.version));
+        return Some(format!(
+            "it runs version {} but the leader runs {own}; {text}",
+            report.version
+        ));
     }
     let unreached = || {
-        let (_, reason) = look.unreached.iter().find(|(id, _)| seen.contains(id))?;
+        let (_, reason) = report.unreached.iter().find(|(id, _)| reachable.contains(id))?;
         Some(format!("it cannot reach all peers: {reason}"))
     };
-    trouble(look, ahead).map(|trouble| trouble.to_string()).or_else(unreached)
+    problem(report, offset_ns).map(|trouble| trouble.to_string()).or_else(unreached)
 }
 
-fn away(text: &str) -> NodeApiError {
-    NodeApiError { kind: Kind::Unavailable, text: text.to_owned() }
+fn unavailable(text: &str) -> NodeApiError {
+    NodeApiError { kind: ErrorKind::Unavailable, text: text.to_owned() }
 }
 
 #[cfg(test)]
@@ -169,16 +177,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_not_vote_is_told_why() {
+    fn unfit_voters_are_reported_with_a_reason() {
         const SECOND: i64 = 1_000_000_000;
-        let well = Look { version: env!("CARGO_PKG_VERSION").to_owned(), ..Look::default() };
-        let seen = BTreeSet::from([1, 2]);
-        let fault = |look: &Look, ahead| fault(look, ahead, &seen).unwrap_or_default();
-        assert_eq!(fault(&well, SECOND), "");
-        assert!(fault(&well, 3 * SECOND).starts_with("its clock is 3.0 s ahead of"));
-        let old = Look { version: "0.0.1".to_owned(), ..well.clone() };
+        let healthy = HealthReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..HealthReport::default()
+        };
+        let reachable = BTreeSet::from([1, 2]);
+        let fault = |report: &HealthReport, offset_ns| {
+            fault(report, offset_ns, &reachable).unwrap_or_default()
+        };
+        assert_eq!(fault(&healthy, SECOND), "");
+        assert!(fault(&healthy, 3 * SECOND).starts_with("its clock is 3.0 s ahead of"));
+        let old = HealthReport { version: "0.0.1".to_owned(), ..healthy.clone() };
         assert!(fault(&old, 0).starts_with("it runs version 0.0.1"));
-        let cut_off = |id| Look { unreached: [(id, "no route".to_owned())].into(), ..well.clone() };
+        let cut_off = |id| HealthReport {
+            unreached: [(id, "no route".to_owned())].into(),
+            ..healthy.clone()
+        };
         assert_eq!(fault(&cut_off(2), 0), "it cannot reach all peers: no route");
         assert_eq!(fault(&cut_off(3), 0), "", "server 3 is unreachable for the leader too");
     }

@@ -9,32 +9,37 @@ use std::time::Duration;
 use futures::future::join_all;
 use stead_raft::{Leadership, MemberStatus};
 use stead_server::Server;
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 
-use super::bootstrap::{Founding, Look};
+use super::bootstrap::{Bootstrapper, HealthReport};
 
-const EVERY: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum clock difference to the leader. Certificates, node heartbeat TTLs and periodic jobs
 /// depend on the clock.
-const SKEW: Duration = Duration::from_secs(2);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 /// A problem of a server that is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cluster) enum Trouble {
+pub(in crate::cluster) enum HealthProblem {
     /// The data disk is full or rejects writes.
-    Full,
+    DiskFull,
     /// The clock is ahead of the leader's by this many nanoseconds (negative if behind).
-    Clock(i64),
+    ClockSkew(i64),
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for HealthProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Full => f.write_str("its data disk is full or rejects writes; hint: free disk space or repair the disk"),
-            Self::Clock(ahead) => {
-                let way = if *ahead > 0 { "ahead of" } else { "behind" };
-                let seconds = Duration::from_nanos(ahead.unsigned_abs()).as_secs_f64();
-                write!(f, "its clock is {seconds:.1} s {way} the leader's; hint: check that NTP is running")
+            Self::DiskFull => f.write_str(
+                "its data disk is full or rejects writes; hint: free disk space or repair the disk",
+            ),
+            Self::ClockSkew(offset_ns) => {
+                let direction = if *offset_ns > 0 { "ahead of" } else { "behind" };
+                let seconds = Duration::from_nanos(offset_ns.unsigned_abs()).as_secs_f64();
+                write!(
+                    f,
+                    "its clock is {seconds:.1} s {direction} the leader's; hint: check that NTP is running"
+                )
             }
         }
     }
@@ -42,74 +47,75 @@ impl fmt::Display for Trouble {
 
 /// Returns the problem of a server, given its report and its clock offset from the leader in
 /// nanoseconds.
-pub(in crate::cluster) fn trouble(look: &Look, ahead: i64) -> Option<Trouble> {
-    if look.is_full {
-        return Some(Trouble::Full);
+pub(in crate::cluster) fn problem(report: &HealthReport, offset_ns: i64) -> Option<HealthProblem> {
+    if report.is_full {
+        return Some(HealthProblem::DiskFull);
     }
-    (Duration::from_nanos(ahead.unsigned_abs()) > SKEW).then_some(Trouble::Clock(ahead))
+    (Duration::from_nanos(offset_ns.unsigned_abs()) > MAX_CLOCK_SKEW)
+        .then_some(HealthProblem::ClockSkew(offset_ns))
 }
 
 /// Current problems by server ID. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Conditions(Arc<Mutex<BTreeMap<u64, Trouble>>>);
+pub(crate) struct PeerHealth(Arc<Mutex<BTreeMap<u64, HealthProblem>>>);
 
-impl Conditions {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Trouble>> {
+impl PeerHealth {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, HealthProblem>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns `None` for a healthy server.
-    pub(in crate::cluster) fn of(&self, id: u64) -> Option<Trouble> {
+    pub(in crate::cluster) fn get(&self, id: u64) -> Option<HealthProblem> {
         self.lock().get(&id).copied()
     }
 
-    fn note(&self, server: &MemberStatus, trouble: Option<Trouble>) {
+    fn record(&self, server: &MemberStatus, problem: Option<HealthProblem>) {
         let mut known = self.lock();
         let name = &server.member.name;
-        match (known.remove(&server.id), trouble) {
-            (None, Some(trouble)) => {
-                tracing::warn!(server = name, "{trouble}");
+        match (known.remove(&server.id), problem) {
+            (None, Some(problem)) => {
+                tracing::warn!(server = name, "{problem}");
             }
             (Some(_), None) => {
                 tracing::info!(server = name, "server is healthy again");
             }
             (Some(_), Some(_)) | (None, None) => {}
         }
-        known.extend(trouble.map(|trouble| (server.id, trouble)));
+        known.extend(problem.map(|problem| (server.id, problem)));
     }
 
     /// Clears peer health after leadership is lost. The new leader probes the peers itself.
-    fn forget(&self) {
+    fn clear(&self) {
         self.lock().clear();
     }
 }
 
 /// Probes the peers while this server leads. If its own disk is full, which would block all writes,
 /// it transfers leadership to a peer with free space.
-pub(crate) async fn watch(founding: Founding, server: Server, stop: Stop) {
+pub(crate) async fn watch(bootstrapper: Bootstrapper, server: Server, stop: CancellationToken) {
     let raft = server.raft();
     let (mut leadership, mut members) = (raft.leadership(), raft.follow_members());
     let mut was_full = false;
     loop {
-        let conditions = founding.conditions();
+        let health = bootstrapper.health();
         if !leadership.borrow().is_leader() {
-            conditions.forget();
+            health.clear();
         }
         let turn = async {
             // A single server has no peer to probe or to transfer leadership to.
             members.wait_for(|members| members.len() > 1).await.ok()?;
             leadership.wait_for(Leadership::is_leader).await.ok()?;
-            look_around(&founding).await;
-            let trouble = raft.disk_trouble();
-            if let Some(trouble) = trouble.as_ref().filter(|_| !was_full) {
-                tracing::warn!("transferring leadership: {trouble}");
+            probe_peers(&bootstrapper).await;
+            let problem = raft.disk_trouble();
+            if let Some(problem) = problem.as_ref().filter(|_| !was_full) {
+                tracing::warn!("transferring leadership: {problem}");
             }
-            let is_full = trouble.is_some();
+            let is_full = problem.is_some();
             was_full = is_full;
             if is_full {
-                server.retire(|id| conditions.of(id) != Some(Trouble::Full)).await;
+                server.retire(|id| health.get(id) != Some(HealthProblem::DiskFull)).await;
             }
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
             Some(())
         };
         // Cancelled only on shutdown.
@@ -119,15 +125,15 @@ pub(crate) async fn watch(founding: Founding, server: Server, stop: Stop) {
     }
 }
 
-async fn look_around(founding: &Founding) {
-    let (raft, conditions) = (founding.raft(), founding.conditions());
+async fn probe_peers(bootstrapper: &Bootstrapper) {
+    let (raft, health) = (bootstrapper.raft(), bootstrapper.health());
     let members = raft.members();
-    let others = members.iter().filter(|one| one.id != raft.id());
-    let looks = others.map(|one| async move { (one, founding.glance(&one.member).await) });
-    for (one, looked) in join_all(looks).await {
+    let others = members.iter().filter(|peer| peer.id != raft.id());
+    let probes = others.map(|peer| async move { (peer, bootstrapper.probe(&peer.member).await) });
+    for (peer, result) in join_all(probes).await {
         // Unreachable peers are reported through Raft's last contact instead.
-        if let Ok((look, ahead)) = looked {
-            conditions.note(one, trouble(&look, ahead));
+        if let Ok((report, offset_ns)) = result {
+            health.record(peer, problem(&report, offset_ns));
         }
     }
 }
@@ -137,14 +143,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_and_a_wrong_clock_are_troubles() {
+    fn full_disk_and_clock_skew_are_problems() {
         const SECOND: i64 = 1_000_000_000;
-        let told = |look: Look, ahead| {
-            trouble(&look, ahead).map(|trouble| trouble.to_string()).unwrap_or_default()
+        let describe = |report: HealthReport, offset_ns| {
+            problem(&report, offset_ns).map(|problem| problem.to_string()).unwrap_or_default()
         };
-        assert_eq!(told(Look::default(), SECOND), "");
-        assert!(told(Look::default(), 3 * SECOND).starts_with("its clock is 3.0 s ahead of"));
-        assert!(told(Look::default(), -3 * SECOND).starts_with("its clock is 3.0 s behind"));
-        assert!(told(Look { is_full: true, ..Look::default() }, 0).contains("full"));
+        assert_eq!(describe(HealthReport::default(), SECOND), "");
+        assert!(
+            describe(HealthReport::default(), 3 * SECOND)
+                .starts_with("its clock is 3.0 s ahead of")
+        );
+        assert!(
+            describe(HealthReport::default(), -3 * SECOND).starts_with("its clock is 3.0 s behind")
+        );
+        assert!(
+            describe(HealthReport { is_full: true, ..HealthReport::default() }, 0).contains("full")
+        );
     }
 }

@@ -31,14 +31,14 @@ use super::tls::Role;
 use crate::agent::config::TlsFiles;
 
 /// File name of the CA's private key, which only servers have.
-const KEY: &str = "ca-key.pem";
+const CA_KEY_FILE: &str = "ca-key.pem";
 
 /// Validity of an agent certificate. `CertRenewer` renews it well before expiry.
-const LASTING: Duration = Duration::from_hours(24 * 365);
+const CERT_VALIDITY: Duration = Duration::from_hours(24 * 365);
 
 /// Failure to load the CA, sign a certificate or verify a join token.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AuthorityError {
+pub(crate) enum CaError {
     /// A file could not be read or written.
     #[error("failed to access certificate file `{}`", .0.display())]
     File(PathBuf, #[source] io::Error),
@@ -46,18 +46,20 @@ pub(crate) enum AuthorityError {
     #[error("failed to generate or parse a certificate")]
     Certificate(#[from] rcgen::Error),
     /// The join token is malformed, expired or from another cluster.
-    #[error("the join token {0}; hint: create a new one with `stead operator join-token` on a server")]
+    #[error(
+        "the join token {0}; hint: create a new one with `stead operator join-token` on a server"
+    )]
     Token(&'static str),
 }
 
 /// The CA certificate and its signing key.
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
     key: String,
 }
 
-impl std::fmt::Debug for Authority {
+impl std::fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Authority")
     }
@@ -85,39 +87,38 @@ fn params() -> Result<CertificateParams, rcgen::Error> {
     Ok(params)
 }
 
-fn write(path: &Path, text: &str) -> Result<(), AuthorityError> {
+fn write(path: &Path, text: &str) -> Result<(), CaError> {
     write_atomic(path, text.as_bytes(), 0o600)
-        .map_err(|error| AuthorityError::File(path.to_owned(), error))
+        .map_err(|error| CaError::File(path.to_owned(), error))
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Loads the CA stored next to `files`. Returns `None` if this agent does not hold the CA key.
-    pub(crate) fn open(files: &TlsFiles) -> Result<Option<Self>, AuthorityError> {
-        let path = files.ca.with_file_name(KEY);
+    pub(crate) fn open(files: &TlsFiles) -> Result<Option<Self>, CaError> {
+        let path = files.ca.with_file_name(CA_KEY_FILE);
         let read = |path: &Path| {
-            std::fs::read_to_string(path)
-                .map_err(|error| AuthorityError::File(path.to_owned(), error))
+            std::fs::read_to_string(path).map_err(|error| CaError::File(path.to_owned(), error))
         };
         if !files.is_own || !path.exists() {
             return Ok(None);
         }
-        Ok(Some(Self::of(read(&files.ca)?, read(&path)?)?))
+        Ok(Some(Self::from_pem(read(&files.ca)?, read(&path)?)?))
     }
 
-    fn of(certificate: String, key: String) -> Result<Self, AuthorityError> {
+    fn from_pem(certificate: String, key: String) -> Result<Self, CaError> {
         let issuer = Issuer::new(params()?, KeyPair::from_pem(&key)?);
         Ok(Self { issuer, certificate, key })
     }
 
     /// Creates a new CA and issues this server's certificate.
-    pub(crate) fn found(files: &TlsFiles, region: &str) -> Result<(), AuthorityError> {
+    pub(crate) fn create(files: &TlsFiles, region: &str) -> Result<(), CaError> {
         let key = KeyPair::generate()?;
         let certificate = params()?.self_signed(&key)?.pem();
-        let authority = Self::of(certificate, key.serialize_pem())?;
+        let authority = Self::from_pem(certificate, key.serialize_pem())?;
         let own = KeyPair::generate()?;
         let signed = authority.sign(own.der_bytes(), Role::Server, region)?;
         let all = (authority.certificate.as_str(), signed.as_str(), own.serialize_pem());
-        keep(files, all, Some(&authority.key))
+        store(files, all, Some(&authority.key))
     }
 
     /// Issues a certificate for `public_key`. Returns it in PEM, followed by the CA certificate.
@@ -126,7 +127,7 @@ impl Authority {
         public_key: &[u8],
         role: Role,
         region: &str,
-    ) -> Result<String, AuthorityError> {
+    ) -> Result<String, CaError> {
         let name = format!("{}.{region}.nomad", name(role));
         let mut params = CertificateParams::new(vec![name.clone()])?;
         params.distinguished_name.push(DnType::CommonName, name);
@@ -136,7 +137,7 @@ impl Authority {
         // Valid from the epoch, because hosts without a hardware clock boot in 1970.
         let now = Duration::from_nanos(clock::unix_nanos().unsigned_abs());
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);
-        params.not_after = params.not_before + now + LASTING;
+        params.not_after = params.not_before + now + CERT_VALIDITY;
         let signed: Certificate = params.signed_by(&PublicKey(public_key), &self.issuer)?;
         Ok(format!("{}{}", signed.pem(), self.certificate))
     }
@@ -150,10 +151,10 @@ impl Authority {
         &self.key
     }
 
-    fn hash(&self) -> Result<[u8; 32], AuthorityError> {
+    fn hash(&self) -> Result<[u8; 32], CaError> {
         let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes());
-        let spoilt = |_| AuthorityError::Certificate(rcgen::Error::CouldNotParseCertificate);
-        certificate.map(|certificate| hash_of(&certificate)).map_err(spoilt)
+        let unparsable = |_| CaError::Certificate(rcgen::Error::CouldNotParseCertificate);
+        certificate.map(|certificate| fingerprint(&certificate)).map_err(unparsable)
     }
 
     fn mac(&self, signed: &[u8]) -> Hmac<Sha256> {
@@ -167,7 +168,7 @@ impl Authority {
         &self,
         role: Role,
         until: Timestamp,
-    ) -> Result<String, AuthorityError> {
+    ) -> Result<String, CaError> {
         let hash = self.hash()?;
         let signed =
             [&hash[..], &until.0.to_be_bytes(), &[u8::from(role == Role::Server)]].concat();
@@ -176,22 +177,18 @@ impl Authority {
     }
 
     /// Verifies a join token and returns the role it grants.
-    pub(in crate::cluster) fn check(
-        &self,
-        token: &str,
-        now: Timestamp,
-    ) -> Result<Role, AuthorityError> {
+    pub(in crate::cluster) fn check(&self, token: &str, now: Timestamp) -> Result<Role, CaError> {
         let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).unwrap_or_default();
         let (signed, mac) = bytes
             .split_at_checked(41)
             .filter(|(_, mac)| mac.len() == 32)
-            .ok_or(AuthorityError::Token("is malformed"))?;
+            .ok_or(CaError::Token("is malformed"))?;
         self.mac(signed)
             .verify_slice(mac)
-            .map_err(|_| AuthorityError::Token("was issued by another cluster"))?;
+            .map_err(|_| CaError::Token("was issued by another cluster"))?;
         let until = signed[32..40].iter().fold(0, |number, byte| number << 8 | i64::from(*byte));
         if now.0 >= until {
-            return Err(AuthorityError::Token("has expired"));
+            return Err(CaError::Token("has expired"));
         }
         Ok(if signed[40] == 1 { Role::Server } else { Role::Client })
     }
@@ -205,39 +202,39 @@ pub(in crate::cluster) fn name(role: Role) -> &'static str {
     }
 }
 
-pub(in crate::cluster) fn hash_of(certificate: &CertificateDer<'_>) -> [u8; 32] {
+pub(in crate::cluster) fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     Sha256::digest(certificate).into()
 }
 
 /// Returns the CA hash in a join token, or `None` if the token is malformed.
-pub(crate) fn named_by(token: &str) -> Option<[u8; 32]> {
+pub(crate) fn token_ca_hash(token: &str) -> Option<[u8; 32]> {
     let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).ok()?;
     bytes.get(..32)?.try_into().ok()
 }
 
 /// Returns whether the token was issued by a different CA than the one in `files`.
-pub(crate) fn names_another(token: &str, files: &TlsFiles) -> bool {
-    let known = CertificateDer::from_pem_file(&files.ca).ok().map(|known| hash_of(&known));
-    known.is_some() && named_by(token).is_some_and(|named| Some(named) != known)
+pub(crate) fn is_from_another_ca(token: &str, files: &TlsFiles) -> bool {
+    let known = CertificateDer::from_pem_file(&files.ca).ok().map(|known| fingerprint(&known));
+    known.is_some() && token_ca_hash(token).is_some_and(|hash| Some(hash) != known)
 }
 
 /// Stores the CA certificate and the agent's certificate and key. The agent's certificate is
 /// removed first and written last, so its presence means that the set is complete.
-pub(in crate::cluster) fn keep(
+pub(in crate::cluster) fn store(
     files: &TlsFiles,
     (authority, own, key): (&str, &str, String),
     authority_key: Option<&str>,
-) -> Result<(), AuthorityError> {
+) -> Result<(), CaError> {
     let dir = files.ca.parent().unwrap_or_else(|| Path::new("/"));
-    std::fs::create_dir_all(dir).map_err(|error| AuthorityError::File(dir.to_owned(), error))?;
+    std::fs::create_dir_all(dir).map_err(|error| CaError::File(dir.to_owned(), error))?;
     match std::fs::remove_file(&files.cert) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(AuthorityError::File(files.cert.clone(), error));
+            return Err(CaError::File(files.cert.clone(), error));
         }
         Ok(()) | Err(_) => {}
     }
     if let Some(authority_key) = authority_key {
-        write(&files.ca.with_file_name(KEY), authority_key)?;
+        write(&files.ca.with_file_name(CA_KEY_FILE), authority_key)?;
     }
     write(&files.ca, authority)?;
     write(&files.key, &key)?;
@@ -245,7 +242,7 @@ pub(in crate::cluster) fn keep(
 }
 
 /// Replaces the agent's certificate with a renewed one for the same key.
-pub(in crate::cluster) fn renew(files: &TlsFiles, own: &str) -> Result<(), AuthorityError> {
+pub(in crate::cluster) fn store_renewed(files: &TlsFiles, own: &str) -> Result<(), CaError> {
     write(&files.cert, own)
 }
 
@@ -253,23 +250,23 @@ pub(in crate::cluster) fn renew(files: &TlsFiles, own: &str) -> Result<(), Autho
 mod tests {
     use super::*;
 
-    fn authority(dir: &Path) -> Authority {
+    fn authority(dir: &Path) -> CertificateAuthority {
         let files = TlsFiles::own(dir);
-        Authority::found(&files, "global").unwrap();
-        Authority::open(&files).unwrap().unwrap()
+        CertificateAuthority::create(&files, "global").unwrap();
+        CertificateAuthority::open(&files).unwrap().unwrap()
     }
 
     #[test]
-    fn a_token_is_good_for_its_role_and_time_in_its_cluster_only() {
+    fn join_token_is_bound_to_role_expiry_and_cluster() {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let [own, other] = [&dirs[0], &dirs[1]].map(|dir| authority(dir.path()));
         for role in [Role::Server, Role::Client] {
             let token = own.token(role, Timestamp(1_000)).unwrap();
-            assert_eq!(named_by(&token), Some(own.hash().unwrap()));
+            assert_eq!(token_ca_hash(&token), Some(own.hash().unwrap()));
             assert_eq!(own.check(&token, Timestamp(999)).unwrap(), role);
-            let said = |refused: Result<Role, AuthorityError>| refused.unwrap_err().to_string();
-            assert!(said(own.check(&token, Timestamp(1_000))).contains("has expired"));
-            assert!(said(other.check(&token, Timestamp(1))).contains("another cluster"));
+            let message = |result: Result<Role, CaError>| result.unwrap_err().to_string();
+            assert!(message(own.check(&token, Timestamp(1_000))).contains("has expired"));
+            assert!(message(other.check(&token, Timestamp(1))).contains("another cluster"));
             let mut bytes = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap();
             for at in 0..bytes.len() {
                 bytes[at] ^= 1;

@@ -22,23 +22,23 @@ use rustls::{
 use serde::{Deserialize, Serialize};
 use stead_model::Timestamp;
 use stead_sys::clock;
-use stead_sys::error::{self, Kind};
-use stead_sys::tasks::Tasks;
+use stead_sys::error::{self, ErrorKind};
+use stead_sys::tasks::TaskSet;
 use tokio_rustls::TlsConnector;
 
-use super::ca::{self, Authority};
+use super::ca::{self, CertificateAuthority};
 use super::tls::Role;
 use crate::agent::config::TlsFiles;
-use crate::cluster::rpc::connection::{DIAL, connect, within};
-use crate::cluster::{FORWARD, Refusal, RpcError, whole};
+use crate::cluster::rpc::connection::{DIAL_TIMEOUT, connect, with_timeout};
+use crate::cluster::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
 
-pub(in crate::cluster) const JOIN: &str = "/join";
+pub(in crate::cluster) const ENROLL_PATH: &str = "/join";
 /// Size limit of the request and the response.
-pub(in crate::cluster) const LONGEST: usize = 64 * 1024;
+pub(in crate::cluster) const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// Request for a first certificate.
 #[derive(Serialize, Deserialize)]
-struct Ask {
+struct EnrollRequest {
     token: String,
     /// DER, encoded in Base64.
     public_key: String,
@@ -48,7 +48,7 @@ struct Ask {
 
 /// The issued certificate and the CA certificate, in PEM.
 #[derive(Serialize, Deserialize)]
-struct Given {
+struct EnrollResponse {
     authority: String,
     certificate: String,
     /// Sent only to servers, which also sign certificates.
@@ -56,144 +56,149 @@ struct Given {
 }
 
 /// Handles an `EnrollRequest`.
-pub(in crate::cluster) fn answer(
-    authority: Option<&Authority>,
+pub(in crate::cluster) fn handle(
+    authority: Option<&CertificateAuthority>,
     body: &[u8],
 ) -> Result<Vec<u8>, RpcError> {
-    let refused = |kind, reason: String| RpcError::new(kind, reason);
-    let authority = authority.ok_or_else(signs_nothing)?;
-    let ask: Ask =
-        serde_json::from_slice(body).map_err(|e| refused(Kind::Invalid, e.to_string()))?;
+    let rpc_error = |kind, reason: String| RpcError::new(kind, reason);
+    let authority = authority.ok_or_else(no_ca_error)?;
+    let request: EnrollRequest =
+        serde_json::from_slice(body).map_err(|e| rpc_error(ErrorKind::Invalid, e.to_string()))?;
     let now = Timestamp(clock::unix_nanos());
-    let denied = |error: ca::AuthorityError| refused(Kind::Denied, error::chain(&error));
-    let role = authority.check(&ask.token, now).map_err(denied)?;
-    if ask.is_server && role != Role::Server {
+    let denied = |error: ca::CaError| rpc_error(ErrorKind::Denied, error::chain(&error));
+    let role = authority.check(&request.token, now).map_err(denied)?;
+    if request.is_server && role != Role::Server {
         let text = "the join token is for clients only; hint: create a server token with `stead operator \
          join-token`, without -client";
-        return Err(refused(Kind::Denied, text.to_owned()));
+        return Err(rpc_error(ErrorKind::Denied, text.to_owned()));
     }
-    let role = if ask.is_server { Role::Server } else { Role::Client };
-    let public_key = STANDARD.decode(&ask.public_key).unwrap_or_default();
-    let certificate = authority.sign(&public_key, role, &ask.region).map_err(denied)?;
+    let role = if request.is_server { Role::Server } else { Role::Client };
+    let public_key = STANDARD.decode(&request.public_key).unwrap_or_default();
+    let certificate = authority.sign(&public_key, role, &request.region).map_err(denied)?;
     tracing::info!(role = ca::name(role), "issued a certificate to a joining agent");
-    let given = Given {
+    let response = EnrollResponse {
         authority: authority.certificate().to_owned(),
         certificate,
-        authority_key: ask.is_server.then(|| authority.key().to_owned()),
+        authority_key: request.is_server.then(|| authority.key().to_owned()),
     };
-    serde_json::to_vec(&given).map_err(|e| refused(Kind::Internal, e.to_string()))
+    serde_json::to_vec(&response).map_err(|e| rpc_error(ErrorKind::Internal, e.to_string()))
 }
 
-pub(in crate::cluster) fn signs_nothing() -> RpcError {
+pub(in crate::cluster) fn no_ca_error() -> RpcError {
     let text = "this server uses operator-supplied certificates and cannot issue new ones";
-    RpcError::new(Kind::Invalid, text)
+    RpcError::new(ErrorKind::Invalid, text)
 }
 
 /// Obtains a certificate from the server at `address` and stores it in `files`.
-pub(crate) async fn join(
+pub(crate) async fn enroll(
     files: &TlsFiles,
     (address, token): (&str, &str),
     (is_server, region): (bool, &str),
-    tasks: &Tasks,
+    tasks: &TaskSet,
 ) -> Result<(), RpcError> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
-        RpcError::new(Kind::Internal, error::chain(error))
+        RpcError::new(ErrorKind::Internal, error::chain(error))
     };
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
-    let ask = Ask {
+    let request = EnrollRequest {
         token: token.to_owned(),
         public_key: STANDARD.encode(key.der_bytes()),
         is_server,
         region: region.to_owned(),
     };
-    let question = serde_json::to_vec(&ask).map_err(|error| failed(&error))?;
-    let answer = send(address, token, region, question, tasks).await?;
-    let given: Given = serde_json::from_slice(&answer).map_err(|error| failed(&error))?;
-    let all = (given.authority.as_str(), given.certificate.as_str(), key.serialize_pem());
-    ca::keep(files, all, given.authority_key.as_deref()).map_err(|error| failed(&error))
+    let payload = serde_json::to_vec(&request).map_err(|error| failed(&error))?;
+    let handle = send(address, token, region, payload, tasks).await?;
+    let response: EnrollResponse =
+        serde_json::from_slice(&handle).map_err(|error| failed(&error))?;
+    let all = (response.authority.as_str(), response.certificate.as_str(), key.serialize_pem());
+    ca::store(files, all, response.authority_key.as_deref()).map_err(|error| failed(&error))
 }
 
 async fn send(
     address: &str,
     token: &str,
     region: &str,
-    question: Vec<u8>,
-    tasks: &Tasks,
+    payload: Vec<u8>,
+    tasks: &TaskSet,
 ) -> Result<Vec<u8>, RpcError> {
-    let other = format!("server at {address}");
-    let away = |error: &dyn std::fmt::Display| RpcError::away(format!("{other}: {error}"));
-    let wrong = |text: &str| RpcError::new(Kind::Invalid, text);
-    let authority = ca::named_by(token).ok_or_else(|| wrong("the join token is malformed"))?;
+    let remote = format!("server at {address}");
+    let unavailable =
+        |error: &dyn std::fmt::Display| RpcError::unavailable(format!("{remote}: {error}"));
+    let invalid = |text: &str| RpcError::new(ErrorKind::Invalid, text);
+    let authority =
+        ca::token_ca_hash(token).ok_or_else(|| invalid("the join token is malformed"))?;
     let name = ServerName::try_from(format!("server.{region}.nomad"));
-    let name = name.map_err(|_| wrong("the region is not valid in a host name"))?;
-    let secured = connector(authority)?.connect(name, connect(address).await?);
-    let secured = within(&other, DIAL, secured).await?.map_err(|error| {
+    let name = name.map_err(|_| invalid("the region is not valid in a host name"))?;
+    let tls_stream = connector(authority)?.connect(name, connect(address).await?);
+    let tls_stream = with_timeout(&remote, DIAL_TIMEOUT, tls_stream).await?.map_err(|error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         if matches!(cause, Some(Error::InvalidCertificate(_))) {
             // The server is reachable but does not have the pinned CA, so retrying is pointless.
-            RpcError::new(Kind::Denied, format!("{other}: {error}"))
+            RpcError::new(ErrorKind::Denied, format!("{remote}: {error}"))
         } else {
-            away(&error)
+            unavailable(&error)
         }
     })?;
-    let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(secured)).await;
-    let (mut sender, connection) = shaken.map_err(|error| away(&error))?;
+    let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(tls_stream)).await;
+    let (mut sender, connection) = connected.map_err(|error| unavailable(&error))?;
     tasks.spawn("join", async move {
         // Connection errors reach the caller through the pending request.
         drop(connection.await);
     });
-    let request = Request::post(format!("https://agent{JOIN}")).body(whole(question));
-    let request = request.map_err(|error| away(&error))?;
-    let answered = async {
-        let response = sender.send_request(request).await.map_err(|error| away(&error))?;
-        let is_answer = response.status().is_success();
-        let body = Limited::new(response.into_body(), LONGEST).collect().await;
-        let body = body.map_err(|error| away(&error))?.to_bytes().to_vec();
-        if is_answer {
+    let request = Request::post(format!("https://agent{ENROLL_PATH}")).body(full_body(payload));
+    let request = request.map_err(|error| unavailable(&error))?;
+    let exchange = async {
+        let response = sender.send_request(request).await.map_err(|error| unavailable(&error))?;
+        let is_success = response.status().is_success();
+        let body = Limited::new(response.into_body(), MAX_MESSAGE_BYTES).collect().await;
+        let body = body.map_err(|error| unavailable(&error))?.to_bytes().to_vec();
+        if is_success {
             return Ok(body);
         }
-        let refusal = serde_json::from_slice::<Refusal>(&body).map_err(|error| away(&error))?;
-        Err(refusal.into())
+        let error_body =
+            serde_json::from_slice::<ErrorBody>(&body).map_err(|error| unavailable(&error))?;
+        Err(error_body.into())
     };
-    within(&other, DIAL, answered).await?
+    with_timeout(&remote, DIAL_TIMEOUT, exchange).await?
 }
 
 fn connector(authority: [u8; 32]) -> Result<TlsConnector, RpcError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Arc::new(Named { authority, provider: Arc::clone(&provider) });
+    let verifier = Arc::new(PinnedCaVerifier { authority, provider: Arc::clone(&provider) });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(RpcError::away)?;
+        .map_err(RpcError::unavailable)?;
     let mut config =
         config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-    config.alpn_protocols = vec![FORWARD.to_vec()];
+    config.alpn_protocols = vec![ALPN_FORWARD.to_vec()];
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
 /// Trusts servers whose certificate chain contains the CA with this hash.
 #[derive(Debug)]
-struct Named {
+struct PinnedCaVerifier {
     authority: [u8; 32],
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Named {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let unknown = || Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let authority = others.iter().find(|one| ca::hash_of(one) == self.authority);
+        let authority =
+            intermediates.iter().find(|certificate| ca::fingerprint(certificate) == self.authority);
         let mut roots = RootCertStore::empty();
         roots.add(authority.ok_or_else(unknown)?.clone().into_owned())?;
         let provider = Arc::clone(&self.provider);
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
         let verifier = verifier.build().map_err(|error| Error::General(error.to_string()))?;
-        verifier.verify_server_cert(own, others, name, ocsp, now)
+        verifier.verify_server_cert(end_entity, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(

@@ -10,26 +10,26 @@ use stead_sys::error;
 use super::tls::TlsError;
 
 /// Modification time of each file.
-type Changed = Vec<Option<SystemTime>>;
+type ModTimes = Vec<Option<SystemTime>>;
 
 /// A value built from certificate files and rebuilt when they change.
-pub(crate) struct Renewed<T> {
+pub(crate) struct Reloading<T> {
     paths: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
     /// Held while the files are read, so that only one connection reloads them.
-    known: Mutex<Known<T>>,
+    loaded: Mutex<Loaded<T>>,
 }
 
-struct Known<T> {
+struct Loaded<T> {
     /// The current value, and the modification times of the files it was built from.
-    made: T,
-    of: Changed,
+    value: T,
+    times: ModTimes,
     /// Modification times of the last files that failed to load. They are retried, but logged only
     /// once.
-    refused: Option<Changed>,
+    failed_times: Option<ModTimes>,
 }
 
-impl<T: Clone> Renewed<T> {
+impl<T: Clone> Reloading<T> {
     /// Builds the value with `read`. The first load must succeed. A later failure is logged and
     /// keeps the previous value.
     pub(crate) fn open<'a>(
@@ -37,39 +37,40 @@ impl<T: Clone> Renewed<T> {
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let paths: Vec<PathBuf> = paths.into_iter().cloned().collect();
-        let known = Mutex::new(Known { of: changed(&paths), made: read()?, refused: None });
-        Ok(Self { paths, read: Box::new(read), known })
+        let loaded =
+            Mutex::new(Loaded { times: mod_times(&paths), value: read()?, failed_times: None });
+        Ok(Self { paths, read: Box::new(read), loaded })
     }
 
     /// Returns the current value, reloading it first if a file changed. Costs one `stat` per file.
-    pub(crate) fn newest(&self) -> T {
-        let changed = changed(&self.paths);
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.of != changed {
+    pub(crate) fn current(&self) -> T {
+        let mod_times = mod_times(&self.paths);
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if loaded.times != mod_times {
             match (self.read)() {
-                Ok(renewed) => {
+                Ok(reloaded) => {
                     tracing::info!(files = ?self.paths, "reloaded the TLS certificate");
-                    (known.made, known.of) = (renewed, changed);
+                    (loaded.value, loaded.times) = (reloaded, mod_times);
                 }
-                Err(_) if known.refused.as_ref() == Some(&changed) => {}
+                Err(_) if loaded.failed_times.as_ref() == Some(&mod_times) => {}
                 // The other files may not be written or readable yet.
                 Err(error) => {
-                    known.refused = Some(changed);
+                    loaded.failed_times = Some(mod_times);
                     tracing::warn!(error = %error::chain(&error), "failed to reload the TLS certificate; keeping the previous one");
                 }
             }
         }
-        known.made.clone()
+        loaded.value.clone()
     }
 }
 
-impl<T> fmt::Debug for Renewed<T> {
+impl<T> fmt::Debug for Reloading<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Renewed").field(&self.paths).finish()
     }
 }
 
-fn changed(paths: &[PathBuf]) -> Changed {
+fn mod_times(paths: &[PathBuf]) -> ModTimes {
     let modified = |path: &Path| std::fs::metadata(path).and_then(|found| found.modified()).ok();
     paths.iter().map(|path| modified(path)).collect()
 }
@@ -80,18 +81,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_certificate_is_taken_and_a_broken_one_is_not() {
+    fn new_certificate_is_loaded_and_invalid_one_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
         let open = || {
             let files = (cert.clone(), key.clone());
-            Renewed::open([&cert, &key], move || certified_key(&files.0, &files.1))
+            Reloading::open([&cert, &key], move || certified_key(&files.0, &files.1))
         };
         let write = |name: &str| {
-            let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-            std::fs::write(&cert, made.cert.pem()).unwrap();
-            std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
-            made.cert.der().clone()
+            let value = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+            std::fs::write(&cert, value.cert.pem()).unwrap();
+            std::fs::write(&key, value.signing_key.serialize_pem()).unwrap();
+            value.cert.der().clone()
         };
         let age = |secs| {
             let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(secs);
@@ -99,19 +100,19 @@ mod tests {
         };
         let first = write("a.example");
         age(1);
-        let renewed = open().unwrap();
-        assert_eq!(renewed.newest().cert[0], first);
+        let reloaded = open().unwrap();
+        assert_eq!(reloaded.current().cert[0], first);
         let second = write("b.example");
         age(2);
-        assert_eq!(renewed.newest().cert[0], second);
+        assert_eq!(reloaded.current().cert[0], second);
         std::fs::write(&cert, "half a").unwrap();
         age(3);
-        assert_eq!(renewed.newest().cert[0], second);
+        assert_eq!(reloaded.current().cert[0], second);
         assert!(open().unwrap_err().to_string().contains("cert.pem"));
         let third = write("c.example");
-        let key_age = renewed.known.lock().unwrap().refused.as_ref().unwrap()[1].unwrap();
+        let key_age = reloaded.loaded.lock().unwrap().failed_times.as_ref().unwrap()[1].unwrap();
         std::fs::File::open(&key).unwrap().set_modified(key_age).unwrap();
         age(3);
-        assert_eq!(renewed.newest().cert[0], third, "a failed load is retried");
+        assert_eq!(reloaded.current().cert[0], third, "a failed load is retried");
     }
 }

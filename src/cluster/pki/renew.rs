@@ -11,79 +11,81 @@ use base64::engine::general_purpose::STANDARD;
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde::{Deserialize, Serialize};
 use stead_sys::clock;
-use stead_sys::error::{self, Kind};
-use stead_sys::tasks::Stop;
+use stead_sys::error::{self, ErrorKind};
+use stead_sys::tasks::CancellationToken;
 use x509_parser::parse_x509_certificate;
 
-use super::ca::{self, Authority, AuthorityError};
+use super::ca::{self, CaError, CertificateAuthority};
 use super::enroll;
 use super::tls::{Role, certificates};
 use crate::agent::config::TlsFiles;
 use crate::cluster::RpcError;
-use crate::cluster::rpc::server_picker::Way;
+use crate::cluster::rpc::server_picker::ServerPicker;
 
-pub(in crate::cluster) const RENEW: &str = "/renew";
+pub(in crate::cluster) const RENEW_PATH: &str = "/renew";
 /// Remaining validity at which a certificate is renewed. An agent that was off for months can still
 /// connect.
-const AHEAD: Duration = Duration::from_hours(24 * 240);
+const RENEW_BEFORE_EXPIRY: Duration = Duration::from_hours(24 * 240);
 /// Longest interval between expiry checks.
-const LOOK: Duration = Duration::from_hours(24);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_hours(24);
 /// First interval between expiry checks. Short, because the certificate may have been issued before
 /// the clock was set.
-const FIRST_LOOK: Duration = Duration::from_mins(1);
+const INITIAL_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// Delay after a failed renewal.
-const AGAIN: Duration = Duration::from_hours(1);
+const RENEW_RETRY_INTERVAL: Duration = Duration::from_hours(1);
 /// Timeout of the renewal RPC.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RPC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Request for a new certificate for an existing key.
 #[derive(Serialize, Deserialize)]
-struct Ask {
+struct RenewRequest {
     /// DER, encoded in Base64.
     public_key: String,
     region: String,
 }
 
 /// Handles a `RenewRequest`. The new certificate has the caller's current role.
-pub(in crate::cluster) fn answer(
-    authority: Option<&Authority>,
+pub(in crate::cluster) fn handle(
+    authority: Option<&CertificateAuthority>,
     role: Role,
     body: &[u8],
 ) -> Result<Vec<u8>, RpcError> {
-    let refused = |kind, error: &dyn std::fmt::Display| RpcError::new(kind, error.to_string());
-    let authority = authority.ok_or_else(enroll::signs_nothing)?;
-    let ask: Ask = serde_json::from_slice(body).map_err(|e| refused(Kind::Invalid, &e))?;
-    let key = STANDARD.decode(&ask.public_key).map_err(|e| refused(Kind::Invalid, &e))?;
-    let signed = authority.sign(&key, role, &ask.region);
-    let signed = signed.map_err(|error| refused(Kind::Denied, &error::chain(&error)))?;
-    serde_json::to_vec(&signed).map_err(|e| refused(Kind::Internal, &e))
+    let rpc_error = |kind, error: &dyn std::fmt::Display| RpcError::new(kind, error.to_string());
+    let authority = authority.ok_or_else(enroll::no_ca_error)?;
+    let request: RenewRequest =
+        serde_json::from_slice(body).map_err(|e| rpc_error(ErrorKind::Invalid, &e))?;
+    let key =
+        STANDARD.decode(&request.public_key).map_err(|e| rpc_error(ErrorKind::Invalid, &e))?;
+    let signed = authority.sign(&key, role, &request.region);
+    let signed = signed.map_err(|error| rpc_error(ErrorKind::Denied, &error::chain(&error)))?;
+    serde_json::to_vec(&signed).map_err(|e| rpc_error(ErrorKind::Internal, &e))
 }
 
 /// Issuer of the renewed certificate.
 #[derive(Debug)]
 pub(crate) enum Signer {
     /// This agent, which is a server.
-    Own(Arc<Authority>),
+    Local(Arc<CertificateAuthority>),
     /// A remote server.
-    Server(Box<Way>),
+    Server(Box<ServerPicker>),
 }
 
 /// Renews this agent's certificate.
 #[derive(Debug)]
-pub(crate) struct Renewing {
+pub(crate) struct CertRenewer {
     pub files: TlsFiles,
     pub region: String,
     pub signer: Signer,
 }
 
-impl Renewing {
+impl CertRenewer {
     /// Checks the expiry until `stop`, doubling the interval up to one day.
-    pub(crate) async fn run(self, stop: Stop) {
-        let mut look = FIRST_LOOK;
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut interval = INITIAL_CHECK_INTERVAL;
         loop {
-            let is_good = valid_for(&self.files.cert) > AHEAD;
-            let pause = if is_good { look } else { self.renew().await.min(look) };
-            look = (look * 2).min(LOOK);
+            let is_fresh = valid_for(&self.files.cert) > RENEW_BEFORE_EXPIRY;
+            let pause = if is_fresh { interval } else { self.renew().await.min(interval) };
+            interval = (interval * 2).min(MAX_CHECK_INTERVAL);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -95,10 +97,10 @@ impl Renewing {
     /// Renews the certificate and returns the delay until the next check.
     async fn renew(&self) -> Duration {
         let cert = self.files.cert.display();
-        match self.signed().await.and_then(|signed| Ok(ca::renew(&self.files, &signed)?)) {
+        match self.signed().await.and_then(|signed| Ok(ca::store_renewed(&self.files, &signed)?)) {
             Ok(()) => {
                 tracing::info!(%cert, "renewed this agent's certificate");
-                LOOK
+                MAX_CHECK_INTERVAL
             }
             Err(error) if valid_for(&self.files.cert).is_zero() => {
                 tracing::error!(
@@ -106,36 +108,39 @@ impl Renewing {
                     "this agent's certificate has expired; hint: run `stead operator \
                      join-token` on a server, then start this agent once with `-join-token`"
                 );
-                AGAIN
+                RENEW_RETRY_INTERVAL
             }
             Err(error) => {
                 tracing::warn!(%cert, %error, "failed to renew this agent's certificate");
-                AGAIN
+                RENEW_RETRY_INTERVAL
             }
         }
     }
 
     async fn signed(&self) -> Result<String, RpcError> {
         let key = std::fs::read_to_string(&self.files.key).map_err(|error| {
-            RpcError::new(Kind::Internal, format!("failed to read `{}`: {error}", self.files.key.display()))
+            RpcError::new(
+                ErrorKind::Internal,
+                format!("failed to read `{}`: {error}", self.files.key.display()),
+            )
         })?;
-        let key = KeyPair::from_pem(&key).map_err(AuthorityError::from)?;
+        let key = KeyPair::from_pem(&key).map_err(CaError::from)?;
         match &self.signer {
-            Signer::Own(authority) => {
+            Signer::Local(authority) => {
                 Ok(authority.sign(key.der_bytes(), Role::Server, &self.region)?)
             }
-            Signer::Server(way) => {
+            Signer::Server(picker) => {
                 let public_key = STANDARD.encode(key.der_bytes());
-                let ask = Ask { public_key, region: self.region.clone() };
-                way.line().await?.ask(RENEW, &ask, PATIENCE).await
+                let request = RenewRequest { public_key, region: self.region.clone() };
+                picker.conn().await?.call(RENEW_PATH, &request, RPC_TIMEOUT).await
             }
         }
     }
 }
 
-impl From<AuthorityError> for RpcError {
-    fn from(error: AuthorityError) -> Self {
-        Self::new(Kind::Internal, error::chain(&error))
+impl From<CaError> for RpcError {
+    fn from(error: CaError) -> Self {
+        Self::new(ErrorKind::Internal, error::chain(&error))
     }
 }
 
@@ -148,8 +153,8 @@ pub(crate) fn valid_for(cert: &Path) -> Duration {
 /// certificate.
 pub(crate) fn time_left(cert: &Path) -> Option<Duration> {
     let chain = certificates(cert).ok()?;
-    let (_, own) = parse_x509_certificate(chain.first()?).ok()?;
-    let end = own.validity().not_after.timestamp().saturating_mul(1_000_000_000);
+    let (_, leaf) = parse_x509_certificate(chain.first()?).ok()?;
+    let end = leaf.validity().not_after.timestamp().saturating_mul(1_000_000_000);
     Some(Duration::from_nanos(u64::try_from(end.saturating_sub(clock::unix_nanos())).unwrap_or(0)))
 }
 
@@ -158,12 +163,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_certificate_that_ends_soon_is_renewed_for_the_same_key() {
+    async fn renewal_reuses_the_key_and_changes_the_serial() {
         let dir = tempfile::tempdir().unwrap();
         let files = TlsFiles::own(dir.path());
-        Authority::found(&files, "global").unwrap();
-        let authority = Arc::new(Authority::open(&files).unwrap().unwrap());
-        assert!(valid_for(&files.cert) > AHEAD);
+        CertificateAuthority::create(&files, "global").unwrap();
+        let authority = Arc::new(CertificateAuthority::open(&files).unwrap().unwrap());
+        assert!(valid_for(&files.cert) > RENEW_BEFORE_EXPIRY);
 
         let serial = || {
             let chain = certificates(&files.cert).unwrap();
@@ -174,10 +179,10 @@ mod tests {
         std::fs::write(&files.cert, "spoilt").unwrap();
         assert!(valid_for(&files.cert).is_zero());
         assert_eq!(time_left(&files.cert), None);
-        let signer = Signer::Own(authority);
-        let renewing = Renewing { files: files.clone(), region: "global".to_owned(), signer };
-        assert_eq!(renewing.renew().await, LOOK);
-        assert!(valid_for(&files.cert) > AHEAD);
+        let signer = Signer::Local(authority);
+        let renewer = CertRenewer { files: files.clone(), region: "global".to_owned(), signer };
+        assert_eq!(renewer.renew().await, MAX_CHECK_INTERVAL);
+        assert!(valid_for(&files.cert) > RENEW_BEFORE_EXPIRY);
         assert_eq!(std::fs::read(&files.key).unwrap(), secret);
         assert_ne!(serial(), first);
         super::super::tls::Tls::load(&files, "global", true).unwrap();

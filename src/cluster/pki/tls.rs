@@ -14,12 +14,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::reload::Renewed;
+use super::reload::Reloading;
 use crate::agent::config::TlsFiles;
-use crate::cluster::{FORWARD, REVERSE, RpcError};
+use crate::cluster::{ALPN_FORWARD, ALPN_REVERSE, RpcError};
 
 /// Failure to load the TLS configuration.
 #[derive(Debug, thiserror::Error)]
@@ -80,22 +80,22 @@ pub(in crate::cluster) enum Role {
 /// This agent's TLS configuration for RPC.
 #[derive(Clone)]
 pub(crate) struct Tls {
-    sides: Arc<Renewed<Sides>>,
-    names: Names,
+    configs: Arc<Reloading<TlsConfigs>>,
+    names: RoleNames,
     files: Arc<TlsFiles>,
 }
 
 /// Acceptor and connectors built from one version of the files.
 #[derive(Clone)]
-struct Sides {
+struct TlsConfigs {
     acceptor: TlsAcceptor,
     forward: TlsConnector,
     reverse: TlsConnector,
 }
 
-impl Sides {
+impl TlsConfigs {
     fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        let roots = Arc::new(authorities(&files.ca)?);
+        let roots = Arc::new(load_ca_roots(&files.ca)?);
         let own = Arc::new(SingleCertAndKey::from(certified_key(&files.cert, &files.key)?));
         let unusable = |source| TlsError::Certificate {
             cert: files.cert.clone(),
@@ -113,15 +113,15 @@ impl Sides {
             .map_err(unusable)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::<SingleCertAndKey>::clone(&own));
-        acceptor.alpn_protocols = vec![FORWARD.to_vec(), REVERSE.to_vec()];
+        acceptor.alpn_protocols = vec![ALPN_FORWARD.to_vec(), ALPN_REVERSE.to_vec()];
         let mut forward = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .with_root_certificates(roots)
             .with_client_cert_resolver(own);
-        forward.alpn_protocols = vec![FORWARD.to_vec()];
+        forward.alpn_protocols = vec![ALPN_FORWARD.to_vec()];
         let mut reverse = forward.clone();
-        reverse.alpn_protocols = vec![REVERSE.to_vec()];
+        reverse.alpn_protocols = vec![ALPN_REVERSE.to_vec()];
         Ok(Self {
             acceptor: Arc::new(acceptor).into(),
             forward: Arc::new(forward).into(),
@@ -132,13 +132,13 @@ impl Sides {
 
 /// Certificate names of a region.
 #[derive(Debug, Clone)]
-struct Names {
+struct RoleNames {
     server: ServerName<'static>,
     client: ServerName<'static>,
 }
 
-impl Names {
-    fn of(region: &str) -> Result<Self, TlsError> {
+impl RoleNames {
+    fn for_region(region: &str) -> Result<Self, TlsError> {
         let name = |role: &str| {
             ServerName::try_from(format!("{role}.{region}.nomad"))
                 .map_err(|_| TlsError::Region(region.to_owned()))
@@ -154,30 +154,30 @@ impl Names {
         }
         match verify_server_name(&parsed, &self.client) {
             Ok(()) => Ok(Role::Client),
-            Err(rustls::Error::InvalidCertificate(error)) => Err(valid_for(&error)),
+            Err(rustls::Error::InvalidCertificate(error)) => Err(describe_names(&error)),
             Err(error) => Err(error.to_string()),
         }
     }
 }
 
 /// Describes a certificate name mismatch.
-fn valid_for(error: &CertificateError) -> String {
+fn describe_names(error: &CertificateError) -> String {
     match error {
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
             "the certificate has no subject alternative name (the common name is ignored)"
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { presented, .. } => {
-            let names: Vec<_> = presented.iter().map(|name| bare(name)).collect();
+            let names: Vec<_> = presented.iter().map(|name| display_name(name)).collect();
             format!("the certificate is for {}", names.join(", "))
         }
-        other => other.to_string(),
+        remote => remote.to_string(),
     }
 }
 
 /// Unwraps rustls's `DnsName("x")` to `x`. The name is untrusted, so it is truncated and control
 /// characters are replaced.
-fn bare(name: &str) -> String {
+fn display_name(name: &str) -> String {
     let inner = name.split_once("(\"").and_then(|(_, rest)| rest.strip_suffix("\")"));
     let shown =
         inner.unwrap_or(name).chars().take(253).map(|c| if c.is_control() { '?' } else { c });
@@ -194,32 +194,32 @@ impl Tls {
     /// Loads the files and checks that the certificate matches the agent's region and role.
     pub(crate) fn load(files: &TlsFiles, region: &str, is_server: bool) -> Result<Self, TlsError> {
         let own = certificates(&files.cert)?;
-        check_own(&Names::of(region)?, &own, files, region, is_server)?;
+        check_role(&RoleNames::for_region(region)?, &own, files, region, is_server)?;
         Self::unchecked(files, region)
     }
 
     /// Loads the files without checking the certificate's names.
     pub(in crate::cluster) fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
-        let names = Names::of(region)?;
+        let names = RoleNames::for_region(region)?;
         let files = Arc::new(files.clone());
         let read = Arc::clone(&files);
-        let sides =
-            Renewed::open([&files.ca, &files.cert, &files.key], move || Sides::read(&read))?;
-        Ok(Self { sides: Arc::new(sides), names, files })
+        let configs =
+            Reloading::open([&files.ca, &files.cert, &files.key], move || TlsConfigs::read(&read))?;
+        Ok(Self { configs: Arc::new(configs), names, files })
     }
 
     pub(in crate::cluster) fn acceptor(&self) -> TlsAcceptor {
-        self.sides.newest().acceptor
+        self.configs.current().acceptor
     }
 
     /// Returns the connector for outbound calls.
     pub(in crate::cluster) fn forward(&self) -> TlsConnector {
-        self.sides.newest().forward
+        self.configs.current().forward
     }
 
     /// Returns the connector for reverse connections.
     pub(in crate::cluster) fn reverse(&self) -> TlsConnector {
-        self.sides.newest().reverse
+        self.configs.current().reverse
     }
 
     /// Returns the name in every server certificate.
@@ -239,14 +239,19 @@ impl Tls {
         role.map_err(|names| {
             let (server, client) = (self.names.server.to_str(), self.names.client.to_str());
             let reason = format!("{names}; expected `{client}` or `{server}`");
-            RpcError::new(Kind::Denied, reason)
+            RpcError::new(ErrorKind::Denied, reason)
         })
     }
 
     /// Explains a failed handshake with `remote`.
-    pub(in crate::cluster) fn failed(&self, other: &str, error: &std::io::Error) -> RpcError {
+    pub(in crate::cluster) fn handshake_error(
+        &self,
+        remote: &str,
+        error: &std::io::Error,
+    ) -> RpcError {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-        let denied = |text: String| RpcError::new(Kind::Denied, format!("{other}: TLS: {text}"));
+        let denied =
+            |text: String| RpcError::new(ErrorKind::Denied, format!("{remote}: TLS: {text}"));
         match cause {
             Some(rustls::Error::InvalidCertificate(
                 // A different CA with the same subject name shows up as a bad signature.
@@ -259,7 +264,7 @@ impl Tls {
                 error @ CertificateError::NotValidForNameContext { .. },
             )) => denied(format!(
                 "{}; expected `{}` for a server in this region",
-                valid_for(error),
+                describe_names(error),
                 self.names.server.to_str()
             )),
             Some(rustls::Error::InvalidCertificate(error)) => {
@@ -268,35 +273,35 @@ impl Tls {
             Some(rustls::Error::NoCertificatesPresented) => {
                 denied("it presented no certificate".to_owned())
             }
-            Some(rustls::Error::AlertReceived(_)) => self.ended(other, &error.to_string()),
+            Some(rustls::Error::AlertReceived(_)) => self.close_error(remote, &error.to_string()),
             Some(rustls::Error::InvalidMessage(_)) => denied(
                 "the remote end does not use TLS; expected the RPC port (4647) of an agent \
                  with `tls { rpc = true }`"
                     .to_owned(),
             ),
-            Some(_) | None => RpcError::away(format!("{other}: TLS: {error}")),
+            Some(_) | None => RpcError::unavailable(format!("{remote}: TLS: {error}")),
         }
     }
 
     /// Explains why a connection to `remote` closed. TLS 1.3 rejects a client certificate only
     /// after the client has finished the handshake, and HTTP/2 preserves only the alert's text.
-    pub(in crate::cluster) fn ended(&self, other: &str, text: &str) -> RpcError {
+    pub(in crate::cluster) fn close_error(&self, remote: &str, text: &str) -> RpcError {
         if !text.contains("received fatal alert") {
-            return RpcError::away(format!("{other}: {text}"));
+            return RpcError::unavailable(format!("{remote}: {text}"));
         }
         let (cert, authority) = (self.files.cert.display(), self.files.ca.display());
         let reason = format!(
-            "{other}: it rejected this agent's certificate, `{cert}`: {text}; hint: all \
+            "{remote}: it rejected this agent's certificate, `{cert}`: {text}; hint: all \
              agents need certificates from the same CA, and this agent's CA is `{authority}`"
         );
-        RpcError::new(Kind::Denied, reason)
+        RpcError::new(ErrorKind::Denied, reason)
     }
 }
 
 /// Rejects at startup a certificate that peers would reject, so that the error appears on the
 /// misconfigured agent.
-fn check_own(
-    names: &Names,
+fn check_role(
+    names: &RoleNames,
     chain: &[CertificateDer<'static>],
     files: &TlsFiles,
     region: &str,
@@ -327,7 +332,7 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, Tls
 }
 
 /// Loads all CA certificates in a file. There are two during a CA rotation.
-pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+pub(crate) fn load_ca_roots(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
         roots.add(certificate).map_err(|error| TlsError::Authority(path.to_owned(), error))?;
@@ -338,10 +343,11 @@ pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
 pub(in crate::cluster) fn certificates(
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let failed = |source| TlsError::File { path: path.to_owned(), what: "certificates", source };
+    let handshake_error =
+        |source| TlsError::File { path: path.to_owned(), what: "certificates", source };
     let found = CertificateDer::pem_file_iter(path)
-        .map_err(failed)?
+        .map_err(handshake_error)?
         .collect::<Result<Vec<_>, _>>()
-        .map_err(failed)?;
+        .map_err(handshake_error)?;
     if found.is_empty() { Err(TlsError::Empty(path.to_owned())) } else { Ok(found) }
 }

@@ -15,54 +15,54 @@ use nix::sys::socket::{setsockopt, sockopt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stead_sys::clock;
-use stead_sys::error::{self, Kind};
-use stead_sys::tasks::Tasks;
+use stead_sys::error::{self, ErrorKind};
+use stead_sys::tasks::TaskSet;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::cluster::pki::tls::Tls;
-use crate::cluster::{Body, Refusal, RpcError, whole};
+use crate::cluster::{Body, ErrorBody, RpcError, full_body};
 
 /// Interval between HTTP/2 pings on an idle connection.
-pub(in crate::cluster) const ALIVE_EVERY: Duration = Duration::from_secs(10);
+pub(in crate::cluster) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time the remote end has to acknowledge a ping.
-pub(in crate::cluster) const ALIVE_WITHIN: Duration = Duration::from_secs(10);
+pub(in crate::cluster) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time sent data may stay unacknowledged before the connection closes (`TCP_USER_TIMEOUT`,
 /// tcp(7)). The kernel's default is about 15 minutes.
-const UNHEARD: Duration = Duration::from_secs(4);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout of each step of connecting: TCP, TLS and HTTP/2.
-pub(in crate::cluster) const DIAL: Duration = Duration::from_secs(5);
+pub(in crate::cluster) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before starting another concurrent TCP connect. The kernel retransmits a SYN only after 1,
 /// 3 and 7 seconds, and a partition may heal much sooner.
-const ANEW: Duration = Duration::from_millis(500);
+const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(500);
 /// Size limit of a buffered response from a server. The largest is a node's allocations, each with
 /// its job.
-const LONGEST_OF_SERVER: usize = 256 * 1024 * 1024;
+const MAX_SERVER_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 /// HTTP/2 flow-control window of one stream.
 pub(in crate::cluster) const STREAM_WINDOW: u32 = 1024 * 1024;
 /// HTTP/2 flow-control window of the connection. It is the maximum, so that a stalled reader cannot
 /// block other streams.
-pub(in crate::cluster) const LINE_WINDOW: u32 = i32::MAX as u32;
+pub(in crate::cluster) const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 /// Time to wait for the connection's close reason after a call fails.
-const NOTICED: Duration = Duration::from_millis(200);
+const CLOSE_REASON_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// An HTTP/2 connection for sending RPCs. Cheap to clone; clones share the connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
+pub(crate) struct RpcConnection {
     sender: SendRequest<Body>,
     /// Name of the remote end, for errors.
-    other: Arc<str>,
+    remote: Arc<str>,
     /// Size limit of a buffered response.
-    longest: usize,
-    made: Instant,
+    max_bytes: usize,
+    established: Instant,
     /// Close reason, or `None` while the connection is open.
-    ended: watch::Receiver<Option<RpcError>>,
+    close_reason: watch::Receiver<Option<RpcError>>,
 }
 
 /// A request that received no response.
 #[derive(Debug)]
-pub(in crate::cluster) struct Lost {
+pub(in crate::cluster) struct CallError {
     pub error: RpcError,
     /// Whether the request was sent. If so, the remote end may have processed it.
     pub was_sent: bool,
@@ -70,98 +70,108 @@ pub(in crate::cluster) struct Lost {
 
 /// The remote end of a connection.
 #[derive(Debug, Clone)]
-pub(in crate::cluster) struct Other {
+pub(in crate::cluster) struct RemoteEnd {
     /// Name for errors, such as `server at 10.0.0.1:4647`.
     pub name: String,
     /// Size limit of a buffered response.
-    pub longest: usize,
+    pub max_bytes: usize,
 }
 
-impl Line {
+impl RpcConnection {
     /// Connects to a server.
     pub(in crate::cluster) async fn dial(
         address: &str,
         tls: &Tls,
-        tasks: &Tasks,
+        tasks: &TaskSet,
     ) -> Result<Self, RpcError> {
-        let other = format!("server at {address}");
+        let remote = format!("server at {address}");
         let stream = connect(address).await?;
-        let secured = tls.forward().connect(tls.server_name(), stream);
-        let secured = within(&other, DIAL, secured).await?;
-        let secured = secured.map_err(|error| tls.failed(&other, &error))?;
-        let other = Other { name: other, longest: LONGEST_OF_SERVER };
-        Self::over(secured, other, tls, tasks).await
+        let tls_stream = tls.forward().connect(tls.server_name(), stream);
+        let tls_stream = with_timeout(&remote, DIAL_TIMEOUT, tls_stream).await?;
+        let tls_stream = tls_stream.map_err(|error| tls.handshake_error(&remote, &error))?;
+        let remote = RemoteEnd { name: remote, max_bytes: MAX_SERVER_RESPONSE_BYTES };
+        Self::from_stream(tls_stream, remote, tls, tasks).await
     }
 
     /// Starts an HTTP/2 client on an established stream.
-    pub(in crate::cluster) async fn over(
+    pub(in crate::cluster) async fn from_stream(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        Other { name: other, longest }: Other,
+        RemoteEnd { name: remote, max_bytes }: RemoteEnd,
         tls: &Tls,
-        tasks: &Tasks,
+        tasks: &TaskSet,
     ) -> Result<Self, RpcError> {
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .keep_alive_interval(ALIVE_EVERY)
-            .keep_alive_timeout(ALIVE_WITHIN)
+            .keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(LINE_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .handshake(TokioIo::new(stream));
-        let shaken = within(&other, DIAL, handshake).await?;
-        let (sender, connection) = shaken.map_err(|error| broken(&other, &error))?;
-        let (tell, ended) = watch::channel(None);
-        let (stop, tls, name) = (tasks.stop_token(), tls.clone(), other.clone());
+        let connected = with_timeout(&remote, DIAL_TIMEOUT, handshake).await?;
+        let (sender, connection) = connected.map_err(|error| transport_error(&remote, &error))?;
+        let (close_tx, close_reason) = watch::channel(None);
+        let (stop, tls, name) = (tasks.stop_token(), tls.clone(), remote.clone());
         tasks.spawn("line", async move {
-            let why = tokio::select! {
+            let reason = tokio::select! {
                 biased;
-                () = stop.cancelled() => RpcError::away(format!("{name}: this agent is shutting down")),
+                () = stop.cancelled() => RpcError::unavailable(format!("{name}: this agent is shutting down")),
                 // Cancelled only on shutdown.
-                ended = connection => match ended {
-                    Ok(()) => RpcError::away(format!("{name}: connection closed by the remote end")),
-                    Err(error) => tls.ended(&name, &error::chain(&error)),
+                close_reason = connection => match close_reason {
+                    Ok(()) => RpcError::unavailable(format!("{name}: connection closed by the remote end")),
+                    Err(error) => tls.close_error(&name, &error::chain(&error)),
                 },
             };
-            tell.send_replace(Some(why));
+            close_tx.send_replace(Some(reason));
         });
-        Ok(Self { sender, other: other.into(), longest, made: clock::monotonic(), ended })
+        Ok(Self {
+            sender,
+            remote: remote.into(),
+            max_bytes,
+            established: clock::monotonic(),
+            close_reason,
+        })
     }
 
     /// Renames the remote end once it has identified itself.
-    pub(in crate::cluster) fn called(self, name: String) -> Self {
-        Self { other: name.into(), ..self }
+    pub(in crate::cluster) fn with_name(self, name: String) -> Self {
+        Self { remote: name.into(), ..self }
     }
 
     /// Returns when the connection was established.
-    pub(in crate::cluster) fn made(&self) -> Instant {
-        self.made
+    pub(in crate::cluster) fn established(&self) -> Instant {
+        self.established
     }
 
     pub(in crate::cluster) fn is_closed(&self) -> bool {
-        self.sender.is_closed() || self.ended.borrow().is_some()
+        self.sender.is_closed() || self.close_reason.borrow().is_some()
     }
 
     /// Waits until the connection closes and returns the reason.
     pub(in crate::cluster) async fn closed(&self) -> RpcError {
-        let mut ended = self.ended.clone();
-        let ended = ended.wait_for(Option::is_some).await;
-        let why = ended.ok().and_then(|why| why.clone());
-        why.unwrap_or_else(|| RpcError::away(format!("{}: connection closed", self.other)))
+        let mut close_reason = self.close_reason.clone();
+        let close_reason = close_reason.wait_for(Option::is_some).await;
+        let reason = close_reason.ok().and_then(|reason| reason.clone());
+        reason
+            .unwrap_or_else(|| RpcError::unavailable(format!("{}: connection closed", self.remote)))
     }
 
     /// Sends a JSON request and decodes the buffered JSON response.
-    pub(in crate::cluster) async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
+    pub(in crate::cluster) async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         path: &str,
-        question: &Q,
-        patience: Duration,
+        request: &Q,
+        timeout: Duration,
     ) -> Result<A, RpcError> {
-        let wrong = |what: &str, error: &serde_json::Error| {
-            RpcError::new(Kind::Internal, format!("{}: `{path}`: invalid {what}: {error}", self.other))
+        let json_error = |label: &str, error: &serde_json::Error| {
+            RpcError::new(
+                ErrorKind::Internal,
+                format!("{}: `{path}`: invalid {label}: {error}", self.remote),
+            )
         };
-        let text = serde_json::to_vec(question).map_err(|error| wrong("question", &error))?;
-        let bytes = self.send(path, whole(text), patience).await?;
-        serde_json::from_slice(&bytes).map_err(|error| wrong("answer", &error))
+        let text = serde_json::to_vec(request).map_err(|error| json_error("question", &error))?;
+        let bytes = self.send(path, full_body(text), timeout).await?;
+        serde_json::from_slice(&bytes).map_err(|error| json_error("answer", &error))
     }
 
     /// Sends a raw body and buffers the response.
@@ -169,38 +179,38 @@ impl Line {
         &self,
         path: &str,
         body: Body,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, RpcError> {
-        let answered = async {
-            let response = self.call(path, body).await?;
-            let is_answer = response.status().is_success();
-            let bytes = collect(response.into_body(), self.longest).await;
-            let bytes = bytes.map_err(|error| self.named(&error))?;
-            if is_answer {
+        let exchange = async {
+            let response = self.post(path, body).await?;
+            let is_success = response.status().is_success();
+            let bytes = collect(response.into_body(), self.max_bytes).await;
+            let bytes = bytes.map_err(|error| self.with_remote_name(&error))?;
+            if is_success {
                 return Ok(bytes);
             }
-            let refusal: Result<Refusal, _> = serde_json::from_slice(&bytes);
-            Err(self.named(&match refusal {
-                Ok(refusal) => refusal.into(),
-                Err(_) => RpcError::away(format!("`{path}`: rejected without a reason")),
+            let error_body: Result<ErrorBody, _> = serde_json::from_slice(&bytes);
+            Err(self.with_remote_name(&match error_body {
+                Ok(error_body) => error_body.into(),
+                Err(_) => RpcError::unavailable(format!("`{path}`: rejected without a reason")),
             }))
         };
-        within(&format!("{}: `{path}`", self.other), patience, answered).await?
+        with_timeout(&format!("{}: `{path}`", self.remote), timeout, exchange).await?
     }
 
-    async fn call(&self, path: &str, body: Body) -> Result<Response<Incoming>, RpcError> {
+    async fn post(&self, path: &str, body: Body) -> Result<Response<Incoming>, RpcError> {
         let request = Request::builder().method(Method::POST).uri(format!("https://agent{path}"));
         let request = request.body(body).map_err(|error| {
-            RpcError::new(Kind::Internal, format!("{}: `{path}`: {error}", self.other))
+            RpcError::new(ErrorKind::Internal, format!("{}: `{path}`: {error}", self.remote))
         })?;
-        self.pass(request).await.map_err(|lost| lost.error)
+        self.send_request(request).await.map_err(|failure| failure.error)
     }
 
     /// Sends a request unchanged and returns the streaming response.
-    pub(in crate::cluster) async fn pass(
+    pub(in crate::cluster) async fn send_request(
         &self,
         request: Request<Body>,
-    ) -> Result<Response<Incoming>, Lost> {
+    ) -> Result<Response<Incoming>, CallError> {
         let mut sender = self.sender.clone();
         let sent = async {
             sender.ready().await?;
@@ -211,79 +221,84 @@ impl Line {
             Err(error) => {
                 // hyper reports a request that was never sent as cancelled.
                 let was_sent = !error.is_canceled();
-                Err(Lost { error: self.failed(&error).await, was_sent })
+                Err(CallError { error: self.call_failure(&error).await, was_sent })
             }
         }
     }
 
     /// Returns whether both handles refer to the same connection.
-    pub(in crate::cluster) fn is(&self, other: &Self) -> bool {
-        self.ended.same_channel(&other.ended)
+    pub(in crate::cluster) fn same_connection(&self, remote: &Self) -> bool {
+        self.close_reason.same_channel(&remote.close_reason)
     }
 
     /// Returns the error of a failed call. Prefers the connection's close reason, which is more
     /// specific.
-    async fn failed(&self, error: &hyper::Error) -> RpcError {
-        let why = tokio::time::timeout(NOTICED, self.closed()).await;
-        why.unwrap_or_else(|_| broken(&self.other, error))
+    async fn call_failure(&self, error: &hyper::Error) -> RpcError {
+        let reason = tokio::time::timeout(CLOSE_REASON_TIMEOUT, self.closed()).await;
+        reason.unwrap_or_else(|_| transport_error(&self.remote, error))
     }
 
     /// Prefixes the error with the name of the remote end.
-    fn named(&self, error: &RpcError) -> RpcError {
-        RpcError::new(error.kind, format!("{}: {}", self.other, error.reason))
+    fn with_remote_name(&self, error: &RpcError) -> RpcError {
+        RpcError::new(error.kind, format!("{}: {}", self.remote, error.reason))
     }
 }
 
-fn broken(other: &str, error: &hyper::Error) -> RpcError {
-    RpcError::away(format!("{other}: {}", error::chain(error)))
+fn transport_error(remote: &str, error: &hyper::Error) -> RpcError {
+    RpcError::unavailable(format!("{remote}: {}", error::chain(error)))
 }
 
 /// Buffers a body of at most `max_bytes`.
-pub(in crate::cluster) async fn collect(body: Incoming, longest: usize) -> Result<Bytes, RpcError> {
-    let limited = http_body_util::Limited::new(body, longest);
+pub(in crate::cluster) async fn collect(
+    body: Incoming,
+    max_bytes: usize,
+) -> Result<Bytes, RpcError> {
+    let limited = http_body_util::Limited::new(body, max_bytes);
     let collected = limited.collect().await;
     collected.map(http_body_util::Collected::to_bytes).map_err(|error| {
         if error.is::<http_body_util::LengthLimitError>() {
-            let reason = format!("message exceeds the limit of {longest} bytes");
-            return RpcError::new(Kind::Invalid, reason);
+            let reason = format!("message exceeds the limit of {max_bytes} bytes");
+            return RpcError::new(ErrorKind::Invalid, reason);
         }
-        RpcError::away(error::chain(&*error))
+        RpcError::unavailable(error::chain(&*error))
     })
 }
 
 /// Opens a TCP connection to `host:port`.
 pub(in crate::cluster) async fn connect(address: &str) -> Result<TcpStream, RpcError> {
-    let other = format!("server at {address}");
-    let stream = within(&other, DIAL, first_of_several(address)).await?;
-    let stream = stream.map_err(|error| RpcError::away(format!("{other}: failed to connect: {error}")))?;
+    let remote = format!("server at {address}");
+    let stream = with_timeout(&remote, DIAL_TIMEOUT, connect_staggered(address)).await?;
+    let stream = stream
+        .map_err(|error| RpcError::unavailable(format!("{remote}: failed to connect: {error}")))?;
     // Disable Nagle's algorithm for small calls. A failure only adds latency.
     stream.set_nodelay(true).unwrap_or_default();
     // A failure here also only adds latency.
-    let unheard = u32::try_from(UNHEARD.as_millis()).unwrap_or_default();
-    setsockopt(&stream, sockopt::TcpUserTimeout, &unheard).unwrap_or_default();
+    let user_timeout_ms = u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or_default();
+    setsockopt(&stream, sockopt::TcpUserTimeout, &user_timeout_ms).unwrap_or_default();
     Ok(stream)
 }
 
 /// Starts staggered connection attempts and returns the result of the first to finish.
-async fn first_of_several(address: &str) -> std::io::Result<TcpStream> {
+async fn connect_staggered(address: &str) -> std::io::Result<TcpStream> {
     // Resolve only once: each lookup on an unresponsive resolver blocks a thread.
     let found: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
     let mut attempts = FuturesUnordered::new();
     loop {
         attempts.push(TcpStream::connect(&*found));
-        if let Ok(Some(first)) = tokio::time::timeout(ANEW, attempts.next()).await {
+        if let Ok(Some(first)) = tokio::time::timeout(CONNECT_ATTEMPT_DELAY, attempts.next()).await
+        {
             return first;
         }
     }
 }
 
 /// Fails with an error that names the operation if `future` does not complete within `timeout`.
-pub(in crate::cluster) async fn within<T>(
-    what: &str,
-    patience: Duration,
+pub(in crate::cluster) async fn with_timeout<T>(
+    label: &str,
+    timeout: Duration,
     future: impl Future<Output = T>,
 ) -> Result<T, RpcError> {
-    tokio::time::timeout(patience, future)
+    tokio::time::timeout(timeout, future)
         .await
-        .map_err(|_| RpcError::away(format!("{what}: timed out after {patience:?}")))
+        .map_err(|_| RpcError::unavailable(format!("{label}: timed out after {timeout:?}")))
 }

@@ -12,32 +12,34 @@ use http::header::{self, HeaderMap, HeaderName};
 use http::uri::{Authority, Scheme};
 use http_body_util::{BodyExt as _, Collected, Limited};
 use hyper::{Request, Response, StatusCode, Uri};
-use stead_http::middleware::forward::{Grown, NO_LEADER, Unanswered, Whom, changes_nothing};
+use stead_http::middleware::forward::{
+    Destination, ForwardError, NO_LEADER, ResizeProgress, is_idempotent,
+};
 use stead_http::node_api::NodeApiError;
-use stead_http::{Lasting, Station};
+use stead_http::{AuthExpiry, Hop};
 use stead_model::{Node, NodeStatus, Timestamp};
-use stead_sys::error::Kind;
-use stead_sys::tasks::Tasks;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::TaskSet;
 
-use super::connection::{Line, Lost};
-use super::node_conns::Nodes;
+use super::connection::{CallError, RpcConnection};
+use super::node_conns::NodeConnections;
 use super::server_addresses::ServerAddresses;
-use super::server_picker::Way;
-use super::websocket_proxy::Socket;
+use super::server_picker::ServerPicker;
+use super::websocket_proxy::PendingUpgrade;
 use crate::cluster::RpcError;
-use crate::cluster::membership::bootstrap::Founding;
+use crate::cluster::membership::bootstrap::Bootstrapper;
 use crate::cluster::membership::resize;
 use crate::cluster::pki::tls::Role;
 
 /// Time a deposed leader has to report the outcome of a write.
-const LAST_WORD: Duration = Duration::from_millis(500);
+const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(500);
 /// Dial timeout for a request during an outage, in case a server has just recovered.
-const GLANCE: Duration = Duration::from_millis(400);
+const OUTAGE_DIAL_TIMEOUT: Duration = Duration::from_millis(400);
 /// Size limit of a rejection message.
-const LONGEST_REFUSAL: usize = 64 * 1024;
+const MAX_REJECTION_BYTES: usize = 64 * 1024;
 
 /// Hop-by-hop headers, which must not be forwarded (RFC 9110, section 7.6.1).
-const OF_THE_CONNECTION: [HeaderName; 6] = [
+const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
     header::HOST,
     header::CONNECTION,
     header::UPGRADE,
@@ -48,40 +50,40 @@ const OF_THE_CONNECTION: [HeaderName; 6] = [
 
 /// Implements request forwarding and cluster operations for the HTTP API.
 #[derive(Debug)]
-pub(crate) struct Others {
+pub(crate) struct RpcForwarder {
     /// Route to the servers.
-    pub way: Way,
+    pub picker: ServerPicker,
     /// Reverse connections to this server.
-    pub nodes: Nodes,
+    pub nodes: NodeConnections,
     /// `None` on a client-only agent.
-    pub founding: Option<Founding>,
+    pub bootstrapper: Option<Bootstrapper>,
     /// Known server addresses, used on a client-only agent.
     pub servers: ServerAddresses,
-    pub tasks: Tasks,
+    pub tasks: TaskSet,
 }
 
-impl stead_http::Others for Others {
+impl stead_http::Forwarder for RpcForwarder {
     fn ask(
         &self,
-        whom: Whom,
+        destination: Destination,
         request: Request<stead_http::Body>,
-    ) -> BoxFuture<'_, Result<Response<stead_http::Body>, Unanswered>> {
-        match whom {
-            Whom::Servers => self.ask_servers(request).boxed(),
-            Whom::Node(node) => self.ask_node(node, request).boxed(),
+    ) -> BoxFuture<'_, Result<Response<stead_http::Body>, ForwardError>> {
+        match destination {
+            Destination::Servers => self.forward_to_servers(request).boxed(),
+            Destination::Node(node) => self.forward_to_node(node, request).boxed(),
         }
     }
 
-    fn grow(&self, to: usize) -> BoxStream<'static, Result<Grown, NodeApiError>> {
-        match &self.founding {
-            Some(founding) => resize::tell(founding.clone(), to),
+    fn grow(&self, to: usize) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>> {
+        match &self.bootstrapper {
+            Some(bootstrapper) => resize::resize(bootstrapper.clone(), to),
             None => stream::empty().boxed(),
         }
     }
 
     fn token(&self, is_server: bool, until: Timestamp) -> Result<(String, String), NodeApiError> {
         let role = if is_server { Role::Server } else { Role::Client };
-        as_server(self.founding.as_ref(), |founding| founding.token(role, until))
+        as_server(self.bootstrapper.as_ref(), |bootstrapper| bootstrapper.token(role, until))
     }
 
     fn have_acl(&self) -> bool {
@@ -89,156 +91,159 @@ impl stead_http::Others for Others {
     }
 
     fn servers(&self) -> Option<Vec<String>> {
-        self.founding.is_none().then(|| self.servers.all())
+        self.bootstrapper.is_none().then(|| self.servers.all())
     }
 
     fn trouble(&self, server: &str) -> Option<String> {
-        self.founding
+        self.bootstrapper
             .as_ref()?
-            .conditions()
-            .of(server.parse().ok()?)
+            .health()
+            .get(server.parse().ok()?)
             .map(|trouble| trouble.to_string())
     }
 
     fn recover(&self) -> Result<(), NodeApiError> {
-        as_server(self.founding.as_ref(), Founding::recover)
+        as_server(self.bootstrapper.as_ref(), Bootstrapper::recover)
     }
 
     fn join(&self, addresses: Vec<String>) -> Result<(), NodeApiError> {
-        as_server(self.founding.as_ref(), |founding| founding.look_for(addresses))
+        as_server(self.bootstrapper.as_ref(), |bootstrapper| bootstrapper.add_seeds(addresses))
     }
 
     fn turn_to(&self, addresses: Vec<String>) -> Result<(), NodeApiError> {
-        if self.founding.is_some() {
+        if self.bootstrapper.is_some() {
             let text = "this agent is a server and discovers its peers automatically".to_owned();
-            return Err(NodeApiError { kind: Kind::Invalid, text });
+            return Err(NodeApiError { kind: ErrorKind::Invalid, text });
         }
-        self.servers.learn(addresses.clone());
+        self.servers.update(addresses.clone());
         if self.servers.all().iter().any(|known| addresses.contains(known)) {
             return Ok(());
         }
         let text = "none of the addresses can refer to another host".to_owned();
-        Err(NodeApiError { kind: Kind::Invalid, text })
+        Err(NodeApiError { kind: ErrorKind::Invalid, text })
     }
 }
 
-impl Others {
-    async fn ask_servers(
+impl RpcForwarder {
+    async fn forward_to_servers(
         &self,
         request: Request<stead_http::Body>,
-    ) -> Result<Response<stead_http::Body>, Unanswered> {
-        let (line, moved, replaced) = loop {
-            let (mut moved, replaced) = (self.way.moved(), self.way.replaced());
-            let line = self.line().await?;
+    ) -> Result<Response<stead_http::Body>, ForwardError> {
+        let (conn, moved, replaced) = loop {
+            let (mut moved, replaced) =
+                (self.picker.leadership_changed(), self.picker.leader_replaced());
+            let conn = self.conn().await?;
             // If the leader changed while connecting, reconnect. The connection may already be to
             // the new leader, and must not be discarded by the stale signal.
             if (&mut moved).now_or_never().is_none() {
-                break (line, moved, replaced);
+                break (conn, moved, replaced);
             }
         };
-        let station = match &self.way {
-            Way::Any(_) => Station::Server,
-            Way::Leader(_) => Station::Leader,
+        let hop = match &self.picker {
+            ServerPicker::Any(_) => Hop::Server,
+            ServerPicker::LeaderPicker(_) => Hop::Leader,
         };
-        let is_read = changes_nothing(&request);
-        let left = || {
-            let error = RpcError::away("leadership changed");
-            Lost { error, was_sent: true }
+        let is_read = is_idempotent(&request);
+        let leader_changed = || {
+            let error = RpcError::unavailable("leadership changed");
+            CallError { error, was_sent: true }
         };
-        let answered = tokio::select! {
+        let result = tokio::select! {
             biased;
-            answered = self.pass(&line, station, request) => answered,
+            result = self.send(&conn, hop, request) => result,
             // The old leader may never respond, and a read is safe to cancel.
-            () = moved, if is_read => Err(left()),
+            () = moved, if is_read => Err(leader_changed()),
             // The old leader may still report the outcome of the write. After the grace period, the
             // outcome is reported as unknown.
-            () = async { replaced.await; tokio::time::sleep(LAST_WORD).await }, if !is_read => Err(left()),
+            () = async { replaced.await; tokio::time::sleep(DEPOSED_LEADER_GRACE).await }, if !is_read => Err(leader_changed()),
         };
         let mut is_lost = false;
-        let (error, was_sent) = match answered {
+        let (error, was_sent) = match result {
             Ok(response) if response.status() != StatusCode::MISDIRECTED_REQUEST => {
                 return Ok(response);
             }
-            Ok(refused) => {
-                is_lost = stead_http::says_lost(&refused);
-                let refused = Limited::new(refused.into_body(), LONGEST_REFUSAL);
-                let reason = refused.collect().await.map(Collected::to_bytes);
+            Ok(rejection) => {
+                is_lost = stead_http::is_quorum_lost(&rejection);
+                let rejection = Limited::new(rejection.into_body(), MAX_REJECTION_BYTES);
+                let reason = rejection.collect().await.map(Collected::to_bytes);
                 let reason = String::from_utf8_lossy(&reason.unwrap_or_default()).into_owned();
-                (RpcError::away(reason), false)
+                (RpcError::unavailable(reason), false)
             }
-            Err(Lost { error, was_sent }) => (error, was_sent),
+            Err(CallError { error, was_sent }) => (error, was_sent),
         };
-        self.way.leave(&line).await;
+        self.picker.discard(&conn).await;
         if was_sent && !is_read {
             let text = format!(
                 "{error}: the answer did not come; hint: check whether the request took \
                  effect before retrying"
             );
-            return Err(Unanswered { text, was_sent, is_lost });
+            return Err(ForwardError { text, was_sent, is_lost });
         }
         let text = no_leader(&error);
-        Err(Unanswered { text, was_sent, is_lost })
+        Err(ForwardError { text, was_sent, is_lost })
     }
 
-    async fn line(&self) -> Result<Line, Unanswered> {
-        let outage = self.servers.outage.lasting();
+    async fn conn(&self) -> Result<RpcConnection, ForwardError> {
+        let outage = self.servers.outage.prolonged();
         let is_lost = outage.is_some();
-        let line = match outage {
-            Some(why) => tokio::time::timeout(GLANCE, self.way.line()).await.unwrap_or(Err(why)),
-            None => self.way.line().await,
+        let conn = match outage {
+            Some(why) => tokio::time::timeout(OUTAGE_DIAL_TIMEOUT, self.picker.conn())
+                .await
+                .unwrap_or(Err(why)),
+            None => self.picker.conn().await,
         };
-        line.map_err(|error| Unanswered { is_lost, ..Unanswered::unsent(no_leader(&error)) })
+        conn.map_err(|error| ForwardError { is_lost, ..ForwardError::unsent(no_leader(&error)) })
     }
 
-    async fn ask_node(
+    async fn forward_to_node(
         &self,
         node: Arc<Node>,
         request: Request<stead_http::Body>,
-    ) -> Result<Response<stead_http::Body>, Unanswered> {
-        let Some(line) = self.nodes.line(&node) else {
-            return Err(Unanswered::unsent(no_path(&node)));
+    ) -> Result<Response<stead_http::Body>, ForwardError> {
+        let Some(conn) = self.nodes.conn(&node) else {
+            return Err(ForwardError::unsent(no_path(&node)));
         };
-        let passed = self.pass(&line, Station::Node, request).await;
-        passed.map_err(|Lost { error, was_sent }| Unanswered {
+        let result = self.send(&conn, Hop::Node, request).await;
+        result.map_err(|CallError { error, was_sent }| ForwardError {
             was_sent,
-            ..Unanswered::unsent(error.reason)
+            ..ForwardError::unsent(error.reason)
         })
     }
 
-    async fn pass(
+    async fn send(
         &self,
-        line: &Line,
-        station: Station,
+        conn: &RpcConnection,
+        hop: Hop,
         request: Request<stead_http::Body>,
-    ) -> Result<Response<stead_http::Body>, Lost> {
-        let lasting = request.extensions().get::<Lasting>().cloned();
-        let (mut request, socket) = Socket::of(request);
-        *request.uri_mut() = meant_for(station, request.uri());
+    ) -> Result<Response<stead_http::Body>, CallError> {
+        let auth_expiry = request.extensions().get::<AuthExpiry>().cloned();
+        let (mut request, upgrade) = PendingUpgrade::take_from(request);
+        *request.uri_mut() = uri_for_hop(hop, request.uri());
         *request.version_mut() = hyper::Version::HTTP_2;
-        without_connection(request.headers_mut());
+        strip_hop_by_hop(request.headers_mut());
         let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
-        let response = line.pass(request).await?;
-        Ok(match socket {
-            Some(socket) if response.status() == StatusCode::OK => {
-                socket.join(response, lasting, &self.tasks)
+        let response = conn.send_request(request).await?;
+        Ok(match upgrade {
+            Some(upgrade) if response.status() == StatusCode::OK => {
+                upgrade.proxy(response, auth_expiry, &self.tasks)
             }
             Some(_) | None => response.map(stead_http::Body::new),
         })
     }
 }
 
-fn without_connection(headers: &mut HeaderMap) {
-    for name in OF_THE_CONNECTION {
+fn strip_hop_by_hop(headers: &mut HeaderMap) {
+    for name in HOP_BY_HOP_HEADERS {
         headers.remove(name);
     }
 }
 
 /// Name of each hop in a request's authority.
-const STATIONS: [(Station, &str); 3] =
-    [(Station::Server, "server"), (Station::Leader, "leader"), (Station::Node, "node")];
+const HOP_NAMES: [(Hop, &str); 3] =
+    [(Hop::Server, "server"), (Hop::Leader, "leader"), (Hop::Node, "node")];
 
-fn meant_for(station: Station, uri: &Uri) -> Uri {
-    let name = STATIONS.iter().find(|(known, _)| *known == station).map_or("server", |s| s.1);
+fn uri_for_hop(hop: Hop, uri: &Uri) -> Uri {
+    let name = HOP_NAMES.iter().find(|(known, _)| *known == hop).map_or("server", |s| s.1);
     let mut parts = uri.clone().into_parts();
     parts.scheme = Some(Scheme::HTTPS);
     parts.authority = Some(Authority::from_static(name));
@@ -247,9 +252,9 @@ fn meant_for(station: Station, uri: &Uri) -> Uri {
 }
 
 /// Returns the hop named in the request's authority.
-pub(in crate::cluster) fn station(uri: &Uri) -> Station {
-    let named = STATIONS.iter().find(|(_, name)| uri.host() == Some(*name));
-    named.map_or(Station::Server, |(station, _)| *station)
+pub(in crate::cluster) fn hop(uri: &Uri) -> Hop {
+    let named = HOP_NAMES.iter().find(|(_, name)| uri.host() == Some(*name));
+    named.map_or(Hop::Server, |(hop, _)| *hop)
 }
 
 /// Nomad's clients match on this prefix.
@@ -266,16 +271,21 @@ fn no_path(node: &Node) -> String {
             "its agent has just stopped, or connects only to other servers; hint: add this \
              server to its `client.servers`"
         }
-        NodeStatus::Down | NodeStatus::Disconnected => "it has missed its heartbeats; hint: check that its agent is running",
+        NodeStatus::Down | NodeStatus::Disconnected => {
+            "it has missed its heartbeats; hint: check that its agent is running"
+        }
     };
     format!("No path to node {short} ({}) from this server: {hint}", node.name)
 }
 
 /// Runs an operation that requires a server.
 fn as_server<T>(
-    founding: Option<&Founding>,
-    work: impl FnOnce(&Founding) -> Result<T, RpcError>,
+    bootstrapper: Option<&Bootstrapper>,
+    work: impl FnOnce(&Bootstrapper) -> Result<T, RpcError>,
 ) -> Result<T, NodeApiError> {
-    let founding = founding.ok_or_else(|| RpcError::new(Kind::Invalid, "this agent is not a server"));
-    founding.and_then(work).map_err(|error| NodeApiError { kind: error.kind, text: error.reason })
+    let bootstrapper =
+        bootstrapper.ok_or_else(|| RpcError::new(ErrorKind::Invalid, "this agent is not a server"));
+    bootstrapper
+        .and_then(work)
+        .map_err(|error| NodeApiError { kind: error.kind, text: error.reason })
 }

@@ -5,62 +5,62 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use stead_model::Node;
 
-use super::connection::Line;
-use super::node_endpoint::{Proof, Who};
+use super::connection::RpcConnection;
+use super::node_endpoint::{NodeCredentials, ReverseHello};
 
 /// The newest connection for each set of credentials.
-type Lines = HashMap<Proof, Entry>;
+type Connections = HashMap<NodeCredentials, Entry>;
 
 #[derive(Debug)]
 struct Entry {
-    number: u64,
+    generation: u64,
     process: String,
-    line: Line,
+    conn: RpcConnection,
 }
 
 /// Reverse connections by node. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Nodes {
+pub(crate) struct NodeConnections {
     /// Keyed by ID and secret. A node that connects before it registers is unauthenticated, and is
     /// found only if its secret matches the registration. Never held across an await.
-    lines: Arc<Mutex<Lines>>,
+    connections: Arc<Mutex<Connections>>,
 }
 
-impl Nodes {
-    fn lock(&self) -> MutexGuard<'_, Lines> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+impl NodeConnections {
+    fn lock(&self) -> MutexGuard<'_, Connections> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a connection and returns its generation.
-    pub(in crate::cluster) fn add(&self, who: Who, line: Line) -> u64 {
-        let Who { proof, process } = who;
-        let mut lines = self.lock();
-        let number = lines.get(&proof).map_or(1, |entry| entry.number + 1);
-        lines.insert(proof, Entry { number, process, line });
-        number
+    pub(in crate::cluster) fn add(&self, hello: ReverseHello, conn: RpcConnection) -> u64 {
+        let ReverseHello { proof: credentials, process } = hello;
+        let mut connections = self.lock();
+        let generation = connections.get(&credentials).map_or(1, |entry| entry.generation + 1);
+        connections.insert(credentials, Entry { generation, process, conn });
+        generation
     }
 
     /// Returns the open connection of another process with the same credentials.
-    pub(in crate::cluster) fn twin(&self, who: &Who) -> Option<Line> {
-        let lines = self.lock();
-        let entry = lines.get(&who.proof).filter(|entry| !entry.line.is_closed())?;
-        let is_other = entry.process != who.process;
-        let are_known = !entry.process.is_empty() && !who.process.is_empty();
-        (is_other && are_known).then(|| entry.line.clone())
+    pub(in crate::cluster) fn other_process(&self, hello: &ReverseHello) -> Option<RpcConnection> {
+        let connections = self.lock();
+        let entry = connections.get(&hello.proof).filter(|entry| !entry.conn.is_closed())?;
+        let is_other = entry.process != hello.process;
+        let are_known = !entry.process.is_empty() && !hello.process.is_empty();
+        (is_other && are_known).then(|| entry.conn.clone())
     }
 
     /// Removes a connection, unless a newer one has replaced it.
-    pub(in crate::cluster) fn remove(&self, proof: &Proof, number: u64) {
-        let mut lines = self.lock();
-        if lines.get(proof).is_some_and(|newest| newest.number == number) {
-            lines.remove(proof);
+    pub(in crate::cluster) fn remove(&self, credentials: &NodeCredentials, generation: u64) {
+        let mut connections = self.lock();
+        if connections.get(credentials).is_some_and(|newest| newest.generation == generation) {
+            connections.remove(credentials);
         }
     }
 
     /// Returns the open connection that has the node's registered credentials.
-    pub(in crate::cluster) fn line(&self, node: &Node) -> Option<Line> {
-        let proof = Proof { node: node.id.clone(), secret: node.secret_id.clone() };
-        let line = self.lock().get(&proof).map(|entry| entry.line.clone());
-        line.filter(|line| !line.is_closed())
+    pub(in crate::cluster) fn conn(&self, node: &Node) -> Option<RpcConnection> {
+        let credentials = NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() };
+        let conn = self.lock().get(&credentials).map(|entry| entry.conn.clone());
+        conn.filter(|conn| !conn.is_closed())
     }
 }

@@ -3,35 +3,35 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stead_client::upstream::Question;
+use stead_client::upstream::WatchQuery;
 use stead_model::{Allocation, Index, Node, NodeId};
-use stead_server::{NodeAllocs, NodeLease, Reign, SeenAllocs, Server, ServerError};
-use stead_sys::error::{self, Kind};
+use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
+use stead_sys::error::{self, ErrorKind};
 
 use crate::cluster::RpcError;
-use crate::cluster::rpc::watch_endpoint::learn;
+use crate::cluster::rpc::watch_endpoint::watch;
 
 /// Size limit of a registration. A typical node needs a few tens of kilobytes.
-const LONGEST_NODE: usize = 256 * 1024;
+const MAX_REGISTRATION_BYTES: usize = 256 * 1024;
 
 /// Registers or updates a node.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct Register {
+pub(in crate::cluster) struct RegisterRequest {
     pub node: Node,
 }
 
 /// A node's ID and secret.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Proof {
+pub(crate) struct NodeCredentials {
     pub node: NodeId,
     pub secret: String,
 }
 
 /// Identifies the node that opened a reverse connection.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::cluster) struct Who {
+pub(in crate::cluster) struct ReverseHello {
     #[serde(flatten)]
-    pub proof: Proof,
+    pub proof: NodeCredentials,
     /// Random per-process ID. Empty on older nodes.
     #[serde(default)]
     pub process: String,
@@ -39,14 +39,14 @@ pub(in crate::cluster) struct Who {
 
 /// Response to a registration or heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct Leased {
+pub(in crate::cluster) struct HeartbeatResponse {
     pub ttl_ms: u64,
     /// Absent on older servers.
     #[serde(default)]
     pub has_neighbours: bool,
     /// The leader's term and first index. All zero if unknown.
     #[serde(default)]
-    pub reign: Reign,
+    pub reign: LeaderEpoch,
     /// RPC addresses of the cluster's servers.
     #[serde(default)]
     pub servers: Vec<String>,
@@ -57,140 +57,154 @@ pub(in crate::cluster) struct Leased {
 
 /// Blocking query for the node's allocations.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct AskDesired {
-    pub proof: Proof,
+pub(in crate::cluster) struct GetAllocsRequest {
+    pub proof: NodeCredentials,
     pub after: Index,
-    pub seen: SeenAllocs,
+    pub seen: AllocCursor,
 }
 
 /// All allocations assigned to the node.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct IsDesired {
+pub(in crate::cluster) struct GetAllocsResponse {
     pub index: Index,
     #[serde(default)]
     pub cluster: String,
     pub allocs: Vec<Allocation>,
-    pub seen: SeenAllocs,
+    pub seen: AllocCursor,
     #[serde(default)]
     pub term: u64,
 }
 
 /// Blocking query for a service, variable or identity that a task reads.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct AskLearn {
-    pub proof: Proof,
-    pub question: Question,
+pub(in crate::cluster) struct WatchRequest {
+    pub proof: NodeCredentials,
+    pub question: WatchQuery,
     pub after: Index,
 }
 
 /// Allocation status updates.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct Update {
-    pub proof: Proof,
+pub(in crate::cluster) struct UpdateAllocsRequest {
+    pub proof: NodeCredentials,
     pub allocs: Vec<Allocation>,
 }
 
-fn refused(error: &ServerError) -> RpcError {
+fn rpc_error(error: &ServerError) -> RpcError {
     RpcError::new(error.kind(), error::chain(error))
 }
 
-fn parsed<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcError> {
-    serde_json::from_slice(body).map_err(|error| RpcError::new(Kind::Invalid, error.to_string()))
+fn decode<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcError> {
+    serde_json::from_slice(body)
+        .map_err(|error| RpcError::new(ErrorKind::Invalid, error.to_string()))
 }
 
-fn text<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
-    let text = serde_json::to_vec(value);
-    text.map(Bytes::from).map_err(|error| RpcError::new(Kind::Internal, error.to_string()))
+fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
+    let encode = serde_json::to_vec(value);
+    encode.map(Bytes::from).map_err(|error| RpcError::new(ErrorKind::Internal, error.to_string()))
 }
 
 /// Handles the RPC at `/node/{method}`.
-pub(in crate::cluster) async fn answer(
+pub(in crate::cluster) async fn handle(
     server: &Server,
-    what: &str,
+    method: &str,
     body: &Bytes,
 ) -> Result<Bytes, RpcError> {
-    match what {
+    match method {
         "register" => {
-            if body.len() > LONGEST_NODE {
-                let reason =
-                    format!("node registration exceeds the limit of {LONGEST_NODE} bytes: got {}", body.len());
-                return Err(RpcError::new(Kind::Invalid, reason));
+            if body.len() > MAX_REGISTRATION_BYTES {
+                let reason = format!(
+                    "node registration exceeds the limit of {MAX_REGISTRATION_BYTES} bytes: got {}",
+                    body.len()
+                );
+                return Err(RpcError::new(ErrorKind::Invalid, reason));
             }
-            let Register { node } = parsed(body)?;
+            let RegisterRequest { node } = decode(body)?;
             if uuid::Uuid::try_parse(node.id.as_str()).is_err() {
-                return Err(RpcError::new(Kind::Invalid, "invalid node ID: expected a UUID"));
+                return Err(RpcError::new(ErrorKind::Invalid, "invalid node ID: expected a UUID"));
             }
-            check(server, &Proof { node: node.id.clone(), secret: node.secret_id.clone() })?;
-            let lease = server.register_node(node).await.map_err(|error| refused(&error))?;
-            text(&leased(&lease, server))
+            authenticate_if_registered(
+                server,
+                &NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() },
+            )?;
+            let lease = server.register_node(node).await.map_err(|error| rpc_error(&error))?;
+            encode(&heartbeat_response(&lease, server))
         }
         "heartbeat" => {
-            let proof: Proof = parsed(body)?;
-            known(server, &proof)?;
-            let lease = server.heartbeat(&proof.node).await.map_err(|error| refused(&error))?;
-            text(&leased(&lease, server))
+            let credentials: NodeCredentials = decode(body)?;
+            authenticate(server, &credentials)?;
+            let lease =
+                server.heartbeat(&credentials.node).await.map_err(|error| rpc_error(&error))?;
+            encode(&heartbeat_response(&lease, server))
         }
         "desired" => {
-            let AskDesired { proof, after, seen } = parsed(body)?;
-            known(server, &proof)?;
+            let GetAllocsRequest { proof: credentials, after, seen } = decode(body)?;
+            authenticate(server, &credentials)?;
             let NodeAllocs { index, cluster, allocs, seen, term } =
-                server.node_allocs(&proof.node, after, seen).await;
+                server.node_allocs(&credentials.node, after, seen).await;
             let allocs = allocs.iter().map(|alloc| Allocation::clone(alloc)).collect();
-            text(&IsDesired { index, cluster, allocs, seen, term })
+            encode(&GetAllocsResponse { index, cluster, allocs, seen, term })
         }
         "learn" => {
-            let AskLearn { proof, question, after } = parsed(body)?;
-            known(server, &proof)?;
-            let learned = learn(server, &proof.node, &question, after).await;
-            text(&learned.map_err(|error| refused(&error))?)
+            let WatchRequest { proof: credentials, question, after } = decode(body)?;
+            authenticate(server, &credentials)?;
+            let result = watch(server, &credentials.node, &question, after).await;
+            encode(&result.map_err(|error| rpc_error(&error))?)
         }
         "update" => {
-            let Update { proof, allocs } = parsed(body)?;
-            known(server, &proof)?;
+            let UpdateAllocsRequest { proof: credentials, allocs } = decode(body)?;
+            authenticate(server, &credentials)?;
             let state = server.state();
-            let is_own = |told: &Allocation| {
-                state.alloc(&told.id).is_none_or(|alloc| alloc.node_id == proof.node)
+            let is_own = |update: &Allocation| {
+                state.alloc(&update.id).is_none_or(|alloc| alloc.node_id == credentials.node)
             };
             if !allocs.iter().all(is_own) {
-                let reason = format!("node {}: cannot update allocations of other nodes", proof.node);
-                return Err(RpcError::new(Kind::Denied, reason));
+                let reason =
+                    format!("node {}: cannot update allocations of other nodes", credentials.node);
+                return Err(RpcError::new(ErrorKind::Denied, reason));
             }
-            server.update_allocs(allocs).await.map_err(|error| refused(&error))?;
-            text(&())
+            server.update_allocs(allocs).await.map_err(|error| rpc_error(&error))?;
+            encode(&())
         }
-        _ => Err(RpcError::new(Kind::NotFound, format!("unknown RPC `{what}`"))),
+        _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
 }
 
-fn leased(lease: &NodeLease, server: &Server) -> Leased {
+fn heartbeat_response(lease: &NodeLease, server: &Server) -> HeartbeatResponse {
     let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);
     let members = server.raft().members().into_iter();
     let servers = members.map(|status| status.member.address).collect();
     let (has_neighbours, has_acl) = (lease.has_neighbours, server.has_acl());
-    Leased { ttl_ms, has_neighbours, reign: lease.reign, servers, has_acl }
+    HeartbeatResponse { ttl_ms, has_neighbours, reign: lease.reign, servers, has_acl }
 }
 
 /// Checks the node's secret against the one it first registered with. An unregistered node passes
 /// with any non-empty secret.
-pub(in crate::cluster) fn check(server: &Server, proof: &Proof) -> Result<(), RpcError> {
-    match known(server, proof) {
-        Err(error) if error.kind == Kind::NotFound && !proof.secret.is_empty() => Ok(()),
+pub(in crate::cluster) fn authenticate_if_registered(
+    server: &Server,
+    credentials: &NodeCredentials,
+) -> Result<(), RpcError> {
+    match authenticate(server, credentials) {
+        Err(error) if error.kind == ErrorKind::NotFound && !credentials.secret.is_empty() => Ok(()),
         checked => checked,
     }
 }
 
 /// Checks the secret of a registered node. `NotFound` makes the node register again.
-fn known(server: &Server, Proof { node, secret }: &Proof) -> Result<(), RpcError> {
+fn authenticate(
+    server: &Server,
+    NodeCredentials { node, secret }: &NodeCredentials,
+) -> Result<(), RpcError> {
     let state = server.state();
-    let Some(known) = state.node(node) else {
-        return Err(RpcError::new(Kind::NotFound, "node not found"));
+    let Some(authenticate) = state.node(node) else {
+        return Err(RpcError::new(ErrorKind::NotFound, "node not found"));
     };
-    if secret.is_empty() || known.secret_id != *secret {
+    if secret.is_empty() || authenticate.secret_id != *secret {
         let reason = format!(
             "node {node}: secret does not match its registration; hint: if its data was \
              restored or copied, start it with an empty `client.state_dir`"
         );
-        return Err(RpcError::new(Kind::Denied, reason));
+        return Err(RpcError::new(ErrorKind::Denied, reason));
     }
     Ok(())
 }

@@ -8,145 +8,158 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
 use stead_raft::{RpcKind, Transport, TransportError};
 use stead_sys::clock;
-use stead_sys::error::Kind;
-use stead_sys::tasks::Tasks;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::watch;
 
-use super::connection::{Line, within};
+use super::connection::{RpcConnection, with_timeout};
 use crate::cluster::pki::tls::Tls;
-use crate::cluster::{RpcError, whole};
+use crate::cluster::{RpcError, full_body};
 
 /// Result of a dial, or `None` while it is in progress.
-type Dialled = watch::Receiver<Option<Result<Line, RpcError>>>;
+type DialResult = watch::Receiver<Option<Result<RpcConnection, RpcError>>>;
 
 /// Connections to other servers, by address. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Peers {
+pub(crate) struct PeerPool {
     tls: Tls,
-    tasks: Tasks,
+    tasks: TaskSet,
     /// Never held across an await.
-    lines: Arc<Mutex<HashMap<String, Dialled>>>,
+    connections: Arc<Mutex<HashMap<String, DialResult>>>,
     /// Last self-reported address of each server, by ID. Never held across an await.
-    seen: Arc<Mutex<HashMap<u64, String>>>,
+    reported_address: Arc<Mutex<HashMap<u64, String>>>,
     /// Stall state of each address. Never held across an await.
-    silent: Arc<Mutex<HashMap<String, Silence>>>,
+    stalls: Arc<Mutex<HashMap<String, StallDetector>>>,
 }
 
 /// Time without a Raft response after which the connections to a server count as dead.
-const CUT: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Detects dead connections to a server. TCP backs off exponentially during a partition and stays
 /// slow after it heals, so dialing again is faster.
 #[derive(Debug, Clone, Copy, Default)]
-struct Silence {
+struct StallDetector {
     /// Start of the first unanswered call. Reset by any response.
     since: Option<Instant>,
     /// Connections established up to this time are discarded.
-    cut: Option<Instant>,
+    stalled_at: Option<Instant>,
 }
 
-impl Silence {
+impl StallDetector {
     /// Records an unanswered call, given when it started and when its connection was established.
-    fn unheard(&mut self, (begun, made): (Instant, Instant), now: Instant) {
-        let since = (*self.since.get_or_insert(begun)).max(made);
-        if now.saturating_duration_since(since) >= CUT {
-            self.cut = self.cut.max(Some(since));
+    fn record_timeout(&mut self, (started, established): (Instant, Instant), now: Instant) {
+        let since = (*self.since.get_or_insert(started)).max(established);
+        if now.saturating_duration_since(since) >= STALL_TIMEOUT {
+            self.stalled_at = self.stalled_at.max(Some(since));
         }
     }
 
-    fn is_cut(&self, made: Instant) -> bool {
-        self.cut.is_some_and(|cut| made <= cut)
+    fn is_stalled(&self, established: Instant) -> bool {
+        self.stalled_at.is_some_and(|stalled_at| established <= stalled_at)
     }
 }
 
-impl Peers {
-    pub(crate) fn new(tls: Tls, tasks: Tasks) -> Self {
-        Self { tls, tasks, lines: Arc::default(), seen: Arc::default(), silent: Arc::default() }
+impl PeerPool {
+    pub(crate) fn new(tls: Tls, tasks: TaskSet) -> Self {
+        Self {
+            tls,
+            tasks,
+            connections: Arc::default(),
+            reported_address: Arc::default(),
+            stalls: Arc::default(),
+        }
     }
 
     /// Returns a pool with separate connections, so that Raft traffic does not queue behind API
     /// responses.
-    pub(crate) fn apart(&self) -> Self {
-        Self { lines: Arc::default(), ..self.clone() }
+    pub(crate) fn with_separate_connections(&self) -> Self {
+        Self { connections: Arc::default(), ..self.clone() }
     }
 
     /// Records a server's self-reported address.
-    pub(in crate::cluster) fn note(&self, id: u64, address: &str) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.insert(id, address.to_owned());
+    pub(in crate::cluster) fn record_address(&self, id: u64, address: &str) {
+        let mut reported_address =
+            self.reported_address.lock().unwrap_or_else(PoisonError::into_inner);
+        reported_address.insert(id, address.to_owned());
     }
 
     /// Drops an unreachable self-reported address. The one in the Raft membership may be newer.
-    fn forget(&self, id: u64, address: &str) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.get(&id).is_some_and(|known| known == address) {
-            seen.remove(&id);
+    fn forget_address(&self, id: u64, address: &str) {
+        let mut reported_address =
+            self.reported_address.lock().unwrap_or_else(PoisonError::into_inner);
+        if reported_address.get(&id).is_some_and(|known| known == address) {
+            reported_address.remove(&id);
         }
     }
 
-    fn seen(&self, id: u64) -> Option<String> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+    fn reported_address(&self, id: u64) -> Option<String> {
+        self.reported_address.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 
     /// Returns a connection to the server at `address`.
-    pub(in crate::cluster) async fn line(&self, address: &str) -> Result<Line, RpcError> {
-        let mut dialled = self.dialled(address);
-        let done = dialled.wait_for(Option::is_some).await;
-        let line = done.ok().and_then(|line| line.clone());
-        line.unwrap_or_else(|| Err(RpcError::away("this agent is shutting down")))
+    pub(in crate::cluster) async fn conn(&self, address: &str) -> Result<RpcConnection, RpcError> {
+        let mut dial = self.dial(address);
+        let done = dial.wait_for(Option::is_some).await;
+        let conn = done.ok().and_then(|conn| conn.clone());
+        conn.unwrap_or_else(|| Err(RpcError::unavailable("this agent is shutting down")))
     }
 
     /// Records whether a Raft call received a response.
-    fn note_answer(&self, address: &str, (begun, line): (Instant, &Line), is_heard: bool) {
-        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_heard {
-            if let Some(silence) = silent.get_mut(address) {
-                silence.since = None;
+    fn record_response(
+        &self,
+        address: &str,
+        (started, conn): (Instant, &RpcConnection),
+        responded: bool,
+    ) {
+        let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        if responded {
+            if let Some(stall) = stalls.get_mut(address) {
+                stall.since = None;
             }
         } else {
-            let silence = silent.entry(address.to_owned()).or_default();
-            silence.unheard((begun, line.made()), clock::monotonic());
+            let stall = stalls.entry(address.to_owned()).or_default();
+            stall.record_timeout((started, conn.established()), clock::monotonic());
         }
     }
 
-    fn is_cut(&self, address: &str, line: &Line) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
-        silent.get(address).is_some_and(|silence| silence.is_cut(line.made()))
+    fn is_stalled(&self, address: &str, conn: &RpcConnection) -> bool {
+        let stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        stalls.get(address).is_some_and(|stall| stall.is_stalled(conn.established()))
     }
 
     /// Returns the existing connection or the dial in progress. The dial runs in its own task: a
     /// call may time out long before a distant server connects, and cancelling the dial with it
     /// would starve all calls.
-    fn dialled(&self, address: &str) -> Dialled {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(dialled) = lines.get(address) {
-            let is_over = match &*dialled.borrow() {
-                None => dialled.has_changed().is_err(),
-                Some(Ok(line)) => line.is_closed() || self.is_cut(address, line),
+    fn dial(&self, address: &str) -> DialResult {
+        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(dial) = connections.get(address) {
+            let is_dead = match &*dial.borrow() {
+                None => dial.has_changed().is_err(),
+                Some(Ok(conn)) => conn.is_closed() || self.is_stalled(address, conn),
                 Some(Err(_)) => true,
             };
-            if !is_over {
-                return dialled.clone();
+            if !is_dead {
+                return dial.clone();
             }
         }
-        let (tell, dialled) = watch::channel(None);
-        lines.insert(address.to_owned(), dialled.clone());
+        let (result_tx, dial) = watch::channel(None);
+        connections.insert(address.to_owned(), dial.clone());
         let (peers, address, stop) = (self.clone(), address.to_owned(), self.tasks.stop_token());
         self.tasks.spawn("dial", async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
                 // Cancelled only on shutdown.
-                line = Line::dial(&address, &peers.tls, &peers.tasks) => {
-                    tell.send_replace(Some(line));
+                conn = RpcConnection::dial(&address, &peers.tls, &peers.tasks) => {
+                    result_tx.send_replace(Some(conn));
                 }
             }
         });
-        dialled
+        dial
     }
 }
 
-impl Transport for Peers {
+impl Transport for PeerPool {
     fn call(
         &self,
         target: u64,
@@ -155,31 +168,32 @@ impl Transport for Peers {
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let address = self.seen(target).unwrap_or_else(|| address.to_owned());
+        let address = self.reported_address(target).unwrap_or_else(|| address.to_owned());
         let peers = self.clone();
         async move {
             let path = format!("/raft/{}", kind.as_str());
-            let begun = clock::monotonic();
-            let line = within(&format!("server at {address}"), timeout, peers.line(&address)).await;
-            let called = match line.flatten() {
-                Ok(line) => {
-                    let left = timeout.saturating_sub(begun.elapsed());
-                    let called = line.send(&path, whole(body), left).await;
-                    let is_heard =
-                        !matches!(&called, Err(error) if error.kind == Kind::Unavailable);
-                    peers.note_answer(&address, (begun, &line), is_heard);
-                    called
+            let started = clock::monotonic();
+            let conn =
+                with_timeout(&format!("server at {address}"), timeout, peers.conn(&address)).await;
+            let result = match conn.flatten() {
+                Ok(conn) => {
+                    let remaining = timeout.saturating_sub(started.elapsed());
+                    let result = conn.send(&path, full_body(body), remaining).await;
+                    let responded =
+                        !matches!(&result, Err(error) if error.kind == ErrorKind::Unavailable);
+                    peers.record_response(&address, (started, &conn), responded);
+                    result
                 }
                 Err(error) => Err(error),
             };
-            let reason = match called {
-                Ok(answer) => return Ok(answer),
-                Err(RpcError { kind: Kind::Unavailable, reason }) => reason,
+            let reason = match result {
+                Ok(response) => return Ok(response),
+                Err(RpcError { kind: ErrorKind::Unavailable, reason }) => reason,
                 Err(RpcError { reason, .. }) => {
                     return Err(TransportError::Refused { target, address, reason });
                 }
             };
-            peers.forget(target, &address);
+            peers.forget_address(target, &address);
             Err(TransportError::Unreachable { target, address, reason })
         }
         .boxed()
@@ -191,22 +205,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_are_cut_when_nothing_is_answered_for_long() {
+    fn connections_stall_after_a_second_without_responses() {
         let begin = clock::monotonic();
         let at = |ms| begin + Duration::from_millis(ms);
-        let mut silence = Silence::default();
+        let mut stall = StallDetector::default();
         for late in [100, 200, 900] {
-            silence.unheard((at(late), at(0)), at(late + 100));
-            assert!(!silence.is_cut(at(0)), "{late}");
+            stall.record_timeout((at(late), at(0)), at(late + 100));
+            assert!(!stall.is_stalled(at(0)), "{late}");
         }
-        silence.unheard((at(1000), at(0)), at(1100));
-        assert!(silence.is_cut(at(0)) && !silence.is_cut(at(1101)));
+        stall.record_timeout((at(1000), at(0)), at(1100));
+        assert!(stall.is_stalled(at(0)) && !stall.is_stalled(at(1101)));
         // The next connection gets the full timeout, regardless of calls on the old one.
-        silence.unheard((at(1200), at(1101)), at(1300));
-        silence.unheard((at(50), at(0)), at(2000));
-        assert!(!silence.is_cut(at(1101)));
-        silence.since = None;
-        silence.unheard((at(9000), at(1101)), at(9100));
-        assert!(!silence.is_cut(at(1101)), "an idle or responsive connection is not stalled");
+        stall.record_timeout((at(1200), at(1101)), at(1300));
+        stall.record_timeout((at(50), at(0)), at(2000));
+        assert!(!stall.is_stalled(at(1101)));
+        stall.since = None;
+        stall.record_timeout((at(9000), at(1101)), at(9100));
+        assert!(!stall.is_stalled(at(1101)), "an idle or responsive connection is not stalled");
     }
 }

@@ -3,34 +3,35 @@
 
 use std::time::Duration;
 
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
 
 use crate::cluster::RpcError;
 
 /// Maximum wait for the first decision. The server may be unreachable or too old to send one.
-const FIRST: Duration = Duration::from_secs(1);
+const FIRST_DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The latest decision of any server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Welcome(watch::Sender<Option<Result<(), String>>>);
+pub(crate) struct RegistrationStatus(watch::Sender<Option<Result<(), String>>>);
 
-impl Welcome {
+impl RegistrationStatus {
     pub(crate) fn new() -> Self {
         Self(watch::Sender::new(None))
     }
 
     /// Records an acceptance, or a rejection with its reason. Returns whether the status changed.
-    pub(in crate::cluster) fn hear(&self, word: Result<(), String>) -> bool {
-        self.0.send_if_modified(|last| last.replace(word.clone()) != Some(word))
+    pub(in crate::cluster) fn record(&self, decision: Result<(), String>) -> bool {
+        self.0.send_if_modified(|last| last.replace(decision.clone()) != Some(decision))
     }
 
     /// Fails if the latest decision is a rejection.
     pub(in crate::cluster) async fn check(&self) -> Result<(), RpcError> {
-        let mut words = self.0.subscribe();
-        let first = words.wait_for(Option::is_some);
-        let word = tokio::time::timeout(FIRST, first).await.ok().and_then(Result::ok);
-        let word = word.and_then(|word| word.clone());
-        word.unwrap_or(Ok(())).map_err(|reason| RpcError::new(Kind::Conflict, reason))
+        let mut decisions = self.0.subscribe();
+        let first = decisions.wait_for(Option::is_some);
+        let decision =
+            tokio::time::timeout(FIRST_DECISION_TIMEOUT, first).await.ok().and_then(Result::ok);
+        let decision = decision.and_then(|decision| decision.clone());
+        decision.unwrap_or(Ok(())).map_err(|reason| RpcError::new(ErrorKind::Conflict, reason))
     }
 }

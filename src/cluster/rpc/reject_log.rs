@@ -6,32 +6,32 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// Time during which an identical warning is suppressed.
-const QUIET: Duration = Duration::from_mins(1);
+const SUPPRESS_INTERVAL: Duration = Duration::from_mins(1);
 /// Distinct warnings per interval. Untrusted peers can produce any number of them.
-const MOST: usize = 64;
+const MAX_WARNINGS: usize = 64;
 
 /// Recently logged rejections.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Refusals {
-    told: BTreeMap<(IpAddr, String), Duration>,
+pub(in crate::cluster) struct RejectLogLimiter {
+    logged: BTreeMap<(IpAddr, String), Duration>,
 }
 
-impl Refusals {
+impl RejectLogLimiter {
     /// Returns whether to log that `peer` was rejected for `reason`. `now` comes from a monotonic
     /// clock.
-    pub(in crate::cluster) fn is_news(
+    pub(in crate::cluster) fn should_log(
         &mut self,
         peer: IpAddr,
         reason: &str,
         now: Duration,
     ) -> bool {
-        self.told.retain(|_, at| now.saturating_sub(*at) < QUIET);
-        let refusal = (peer, reason.to_owned());
-        let is_news = self.told.len() < MOST && !self.told.contains_key(&refusal);
-        if is_news {
-            self.told.insert(refusal, now);
+        self.logged.retain(|_, at| now.saturating_sub(*at) < SUPPRESS_INTERVAL);
+        let rejection = (peer, reason.to_owned());
+        let should_log = self.logged.len() < MAX_WARNINGS && !self.logged.contains_key(&rejection);
+        if should_log {
+            self.logged.insert(rejection, now);
         }
-        is_news
+        should_log
     }
 }
 
@@ -40,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_told_once_a_minute_and_a_flood_not_at_all() {
+    fn repeats_are_logged_once_a_minute_and_floods_are_capped() {
         let (peer, at) = (|last| IpAddr::from([10, 0, 0, last]), Duration::from_secs);
-        let mut refusals = Refusals::default();
-        assert!(refusals.is_news(peer(1), "unknown", at(0)));
-        assert!(refusals.is_news(peer(1), "ended", at(1)));
-        assert!(!refusals.is_news(peer(1), "unknown", at(59)));
-        assert!(refusals.is_news(peer(1), "unknown", at(60)));
-        let told = (0..=255).filter(|last| refusals.is_news(peer(*last), "unknown", at(200)));
-        assert_eq!(told.count(), MOST);
+        let mut limiter = RejectLogLimiter::default();
+        assert!(limiter.should_log(peer(1), "unknown", at(0)));
+        assert!(limiter.should_log(peer(1), "ended", at(1)));
+        assert!(!limiter.should_log(peer(1), "unknown", at(59)));
+        assert!(limiter.should_log(peer(1), "unknown", at(60)));
+        let logged = (0..=255).filter(|last| limiter.should_log(peer(*last), "unknown", at(200)));
+        assert_eq!(logged.count(), MAX_WARNINGS);
     }
 }

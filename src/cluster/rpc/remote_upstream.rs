@@ -7,115 +7,118 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stead_client::upstream::{Question, Told};
-use stead_client::{Desired, Lease, Upstream, UpstreamError};
+use stead_client::upstream::{WatchQuery, WatchResult};
+use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_model::{Allocation, Index, Node, NodeId};
-use stead_server::{Reign, SeenAllocs};
-use stead_sys::error::Kind;
+use stead_server::{AllocCursor, LeaderEpoch};
+use stead_sys::error::ErrorKind;
 
-use super::node_endpoint::{AskDesired, AskLearn, IsDesired, Leased, Proof, Register, Update};
-use super::registration_status::Welcome;
-use super::server_picker::Way;
+use super::node_endpoint::{
+    GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials, RegisterRequest,
+    UpdateAllocsRequest, WatchRequest,
+};
+use super::registration_status::RegistrationStatus;
+use super::server_picker::ServerPicker;
 use crate::cluster::RpcError;
 
 /// Timeout of an ordinary RPC.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RPC_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a blocking query. It exceeds the server's maximum wait.
-const LONG_PATIENCE: Duration = Duration::from_secs(330);
+const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 
 /// Connection from a client to remote servers.
 #[derive(Debug)]
-pub(crate) struct Servers {
-    way: Way,
+pub(crate) struct RemoteUpstream {
+    picker: ServerPicker,
     /// The node's secret, set at registration. Never held across an await.
     secret: Mutex<String>,
     /// Cursor of the last response. Never held across an await.
-    seen: Mutex<SeenAllocs>,
+    cursor: Mutex<AllocCursor>,
     /// Blocks calls while the servers report a duplicate node ID.
-    welcome: Option<Welcome>,
+    registration: Option<RegistrationStatus>,
 }
 
-impl Servers {
-    pub(crate) fn new(way: Way) -> Self {
-        Self { way, secret: Mutex::default(), seen: Mutex::default(), welcome: None }
+impl RemoteUpstream {
+    pub(crate) fn new(picker: ServerPicker) -> Self {
+        Self { picker, secret: Mutex::default(), cursor: Mutex::default(), registration: None }
     }
 
     /// Makes calls fail while the servers report that another machine has this node's ID.
-    pub(crate) fn heeding(self, welcome: Welcome) -> Self {
-        Self { welcome: Some(welcome), ..self }
+    pub(crate) fn with_registration(self, registration: RegistrationStatus) -> Self {
+        Self { registration: Some(registration), ..self }
     }
 
     /// Stores the node's secret for later calls.
-    pub(crate) fn know(&self, node: &Node) {
+    pub(crate) fn set_secret(&self, node: &Node) {
         self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&node.secret_id);
     }
 
-    async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
+    async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         path: &str,
-        question: &Q,
-        patience: Duration,
+        request: &Q,
+        timeout: Duration,
     ) -> Result<A, UpstreamError> {
-        if let Some(welcome) = &self.welcome {
-            welcome.check().await?;
+        if let Some(registration) = &self.registration {
+            registration.check().await?;
         }
-        let line = self.way.line().await?;
-        let answer = line.ask(path, question, patience).await;
-        if answer.as_ref().is_err_and(|error: &RpcError| error.kind == Kind::Unavailable) {
+        let conn = self.picker.conn().await?;
+        let response = conn.call(path, request, timeout).await;
+        if response.as_ref().is_err_and(|error: &RpcError| error.kind == ErrorKind::Unavailable) {
             // Fail over to another server.
-            self.way.leave(&line).await;
+            self.picker.discard(&conn).await;
         }
-        Ok(answer?)
+        Ok(response?)
     }
 
     /// Sends a registration or a heartbeat.
     async fn lease<Q: Serialize + Sync>(
         &self,
         path: &str,
-        question: &Q,
+        request: &Q,
     ) -> Result<Lease, UpstreamError> {
-        let Leased { ttl_ms, has_neighbours, reign, servers, has_acl } =
-            self.ask(path, question, PATIENCE).await?;
-        self.way.learn(servers, has_acl);
-        let Reign { term, since } = reign;
+        let HeartbeatResponse { ttl_ms, has_neighbours, reign, servers, has_acl } =
+            self.call(path, request, RPC_TIMEOUT).await?;
+        self.picker.on_heartbeat(servers, has_acl);
+        let LeaderEpoch { term, since } = reign;
         Ok(Lease { ttl: Duration::from_millis(ttl_ms), has_neighbours, term, since })
     }
 
-    fn proof(&self, node: &NodeId) -> Proof {
+    fn credentials(&self, node: &NodeId) -> NodeCredentials {
         let secret = self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Proof { node: node.clone(), secret }
+        NodeCredentials { node: node.clone(), secret }
     }
 }
 
-impl Upstream for Servers {
+impl Upstream for RemoteUpstream {
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
         async move {
-            self.know(&node);
-            let question = Register { node: Node::clone(&node) };
-            self.lease("/node/register", &question).await
+            self.set_secret(&node);
+            let request = RegisterRequest { node: Node::clone(&node) };
+            self.lease("/node/register", &request).await
         }
         .boxed()
     }
 
     fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
-        let proof = self.proof(node);
-        async move { self.lease("/node/heartbeat", &proof).await }.boxed()
+        let credentials = self.credentials(node);
+        async move { self.lease("/node/heartbeat", &credentials).await }.boxed()
     }
 
     fn desired(
         &self,
         node: &NodeId,
         after: Index,
-    ) -> BoxFuture<'_, Result<Desired, UpstreamError>> {
-        let proof = self.proof(node);
+    ) -> BoxFuture<'_, Result<DesiredAllocs, UpstreamError>> {
+        let credentials = self.credentials(node);
         async move {
-            let seen = *self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-            let question = AskDesired { proof, after, seen };
-            let IsDesired { index, cluster, allocs, seen, term } =
-                self.ask("/node/desired", &question, LONG_PATIENCE).await?;
-            *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = seen;
+            let cursor = *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
+            let request = GetAllocsRequest { proof: credentials, after, seen: cursor };
+            let GetAllocsResponse { index, cluster, allocs, seen: cursor, term } =
+                self.call("/node/desired", &request, BLOCKING_QUERY_TIMEOUT).await?;
+            *self.cursor.lock().unwrap_or_else(PoisonError::into_inner) = cursor;
             let allocs = allocs.into_iter().map(Arc::new).collect();
-            Ok(Desired { index, cluster, allocs, term, epoch: 0 })
+            Ok(DesiredAllocs { index, cluster, allocs, term, epoch: 0 })
         }
         .boxed()
     }
@@ -123,11 +126,11 @@ impl Upstream for Servers {
     fn learn(
         &self,
         node: &NodeId,
-        question: Question,
+        request: WatchQuery,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, Told), UpstreamError>> {
-        let question = AskLearn { proof: self.proof(node), question, after };
-        async move { self.ask("/node/learn", &question, LONG_PATIENCE).await }.boxed()
+    ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
+        let request = WatchRequest { proof: self.credentials(node), question: request, after };
+        async move { self.call("/node/learn", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn update(
@@ -135,7 +138,15 @@ impl Upstream for Servers {
         node: &NodeId,
         allocs: Vec<Allocation>,
     ) -> BoxFuture<'_, Result<(), UpstreamError>> {
-        let proof = self.proof(node);
-        async move { self.ask("/node/update", &Update { proof, allocs }, PATIENCE).await }.boxed()
+        let credentials = self.credentials(node);
+        async move {
+            self.call(
+                "/node/update",
+                &UpdateAllocsRequest { proof: credentials, allocs },
+                RPC_TIMEOUT,
+            )
+            .await
+        }
+        .boxed()
     }
 }

@@ -10,83 +10,84 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use stead_http::{Router, Station};
+use stead_http::{Hop, Router};
 use stead_raft::RpcKind;
 use stead_server::Server;
 use stead_sys::clock;
-use stead_sys::error::Kind;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 
 use super::connection::{
-    ALIVE_EVERY, ALIVE_WITHIN, LINE_WINDOW, Line, Other, STREAM_WINDOW, collect, within,
+    CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RemoteEnd, RpcConnection,
+    STREAM_WINDOW, collect, with_timeout,
 };
 use super::forward;
-use super::node_conns::Nodes;
-use super::node_endpoint::{self, Who};
-use super::reject_log::Refusals;
-use super::server_picker::Leader;
-use crate::cluster::membership::bootstrap::{FOUNDING, Founding};
-use crate::cluster::pki::enroll::{self, JOIN};
-use crate::cluster::pki::renew::{self, RENEW};
+use super::node_conns::NodeConnections;
+use super::node_endpoint::{self, ReverseHello};
+use super::reject_log::RejectLogLimiter;
+use super::server_picker::LeaderPicker;
+use crate::cluster::membership::bootstrap::{Bootstrapper, MEMBERSHIP_PREFIX};
+use crate::cluster::pki::enroll::{self, ENROLL_PATH};
+use crate::cluster::pki::renew::{self, RENEW_PATH};
 use crate::cluster::pki::tls::{Role, Tls};
-use crate::cluster::{Body, REVERSE, Refusal, RpcError, message, whole};
+use crate::cluster::{ALPN_REVERSE, Body, ErrorBody, RpcError, full_body, rpc_response};
 
 /// Time a peer has to complete the handshake and identify itself.
-const INTRODUCTION: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent handshakes. Further connections wait in the listen backlog.
-const INTRODUCTIONS: usize = 512;
+const MAX_PENDING_HANDSHAKES: usize = 512;
 /// Time to receive a complete request body.
-const ARRIVAL: Duration = Duration::from_mins(1);
+const REQUEST_BODY_TIMEOUT: Duration = Duration::from_mins(1);
 /// Path prefix of forwarded HTTP API requests.
-const API: &str = "/v1/";
+const API_PREFIX: &str = "/v1/";
 /// Timeout of a call forwarded to the leader. It exceeds the five minutes that a blocking query may
 /// take.
-const PASSED_ON: Duration = Duration::from_secs(330);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(330);
 /// Concurrent requests per node connection. A node makes few calls itself, but may forward many API
 /// requests.
-const AT_ONCE_OF_NODE: u32 = 1024;
+const MAX_NODE_STREAMS: u32 = 1024;
 /// Concurrent requests per server connection. A follower forwards one blocking query for each of
 /// its nodes.
-const AT_ONCE_OF_SERVER: u32 = 100_000;
+const MAX_SERVER_STREAMS: u32 = 100_000;
 /// Size limit of a node's `ReverseHello`.
-const LONGEST_PROOF: usize = 64 * 1024;
+const MAX_HELLO_BYTES: usize = 64 * 1024;
 /// Size limit of a request from a node.
-const LONGEST_OF_NODE: usize = 16 * 1024 * 1024;
+const MAX_NODE_REQUEST_BYTES: usize = 16 * 1024 * 1024;
 /// Size limit of a request from a server, which may contain many log entries.
-const LONGEST_OF_SERVER: usize = 256 * 1024 * 1024;
+const MAX_SERVER_REQUEST_BYTES: usize = 256 * 1024 * 1024;
 
 /// A server's RPC endpoint. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub(crate) struct Port {
+pub(crate) struct RpcServer {
     pub server: Server,
     pub tls: Tls,
     /// Reverse connections from nodes.
-    pub nodes: Nodes,
+    pub nodes: NodeConnections,
     /// Route to the leader while this server is a follower.
-    pub leader: Leader,
-    pub founding: Founding,
+    pub leader: LeaderPicker,
+    pub bootstrapper: Bootstrapper,
     /// Handles forwarded API requests.
     pub routes: Router,
-    pub tasks: Tasks,
+    pub tasks: TaskSet,
 }
 
 /// API route that creates join tokens.
-const JOIN_TOKEN: &str = "/v1/operator/join-token";
+const JOIN_TOKEN_PATH: &str = "/v1/operator/join-token";
 
 /// Accepts connections until `stop` is cancelled.
-pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
-    let introductions = Arc::new(Semaphore::new(INTRODUCTIONS));
-    let refusals = Arc::new(Mutex::new(Refusals::default()));
+pub(crate) async fn serve(rpc_server: RpcServer, listener: TcpListener, stop: CancellationToken) {
+    let handshakes = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
+    let reject_log = Arc::new(Mutex::new(RejectLogLimiter::default()));
     loop {
         let accepted = async {
-            let place = Arc::clone(&introductions).acquire_owned().await;
-            (place, listener.accept().await)
+            let permit = Arc::clone(&handshakes).acquire_owned().await;
+            (permit, listener.accept().await)
         };
-        let (place, accepted) = tokio::select! {
+        let (permit, accepted) = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancel-safe: a pending connection stays in the listen backlog.
@@ -97,28 +98,28 @@ pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let (port, stop) = (port.clone(), port.tasks.stop_token());
-        let (tasks, refusals) = (port.tasks.clone(), Arc::clone(&refusals));
+        let (rpc_server, stop) = (rpc_server.clone(), rpc_server.tasks.stop_token());
+        let (tasks, reject_log) = (rpc_server.tasks.clone(), Arc::clone(&reject_log));
         tasks.spawn("rpc connection", async move {
-            let taken = async {
-                let introduced = port.introduce(stream).await;
-                drop(place);
-                let (stream, role) = introduced?;
-                Box::pin(port.take(stream, role)).await
+            let served = async {
+                let handshake = rpc_server.handshake(stream).await;
+                drop(permit);
+                let (stream, role) = handshake?;
+                Box::pin(rpc_server.serve_connection(stream, role)).await
             };
             let ended = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 // Cancelled only on shutdown.
-                ended = taken => ended,
+                ended = served => ended,
             };
-            let is_news = |error: &RpcError| {
-                let mut refusals = refusals.lock().unwrap_or_else(PoisonError::into_inner);
-                refusals.is_news(peer.ip(), &error.reason, clock::uptime())
+            let should_log = |error: &RpcError| {
+                let mut reject_log = reject_log.lock().unwrap_or_else(PoisonError::into_inner);
+                reject_log.should_log(peer.ip(), &error.reason, clock::uptime())
             };
             match ended {
                 // Warn, because the operator is probably looking for the reason.
-                Err(error) if error.kind == Kind::Denied && is_news(&error) => {
+                Err(error) if error.kind == ErrorKind::Denied && should_log(&error) => {
                     tracing::warn!(%peer, %error, "rpc connection rejected");
                 }
                 Ok(()) | Err(_) => tracing::debug!(%peer, ?ended, "rpc connection closed"),
@@ -127,84 +128,88 @@ pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
     }
 }
 
-impl Port {
+impl RpcServer {
     /// Performs the TLS handshake and determines the peer's role. A certificate from the cluster's
     /// CA without a role still connects, so that the peer receives the error.
-    async fn introduce(
+    async fn handshake(
         &self,
         stream: TcpStream,
     ) -> Result<(TlsStream<TcpStream>, Result<Role, RpcError>), RpcError> {
         // Disable Nagle's algorithm for small calls. A failure only adds latency.
         stream.set_nodelay(true).unwrap_or_default();
         let accepted = self.tls.acceptor().accept(stream);
-        let secured = within("TLS", INTRODUCTION, accepted).await?;
-        let secured = secured.map_err(|error| self.tls.failed("connecting peer", &error))?;
-        let certificates = secured.get_ref().1.peer_certificates();
+        let tls_stream = with_timeout("TLS", HANDSHAKE_TIMEOUT, accepted).await?;
+        let tls_stream =
+            tls_stream.map_err(|error| self.tls.handshake_error("connecting peer", &error))?;
+        let certificates = tls_stream.get_ref().1.peer_certificates();
         let role = self.tls.role(certificates.and_then(<[_]>::first));
-        Ok((secured, role))
+        Ok((tls_stream, role))
     }
 
-    async fn take(
+    async fn serve_connection(
         &self,
         stream: TlsStream<TcpStream>,
         role: Result<Role, RpcError>,
     ) -> Result<(), RpcError> {
-        if stream.get_ref().1.alpn_protocol() == Some(REVERSE) {
-            return self.take_node(stream, role).await;
+        if stream.get_ref().1.alpn_protocol() == Some(ALPN_REVERSE) {
+            return self.accept_reverse(stream, role).await;
         }
-        let refused = role.clone().map(drop);
-        let is_nobody = stream.get_ref().1.peer_certificates().is_none();
-        let answering = self.answer_all(stream, role);
-        if refused.is_err() {
+        let rejection = role.clone().map(drop);
+        let is_anonymous = stream.get_ref().1.peer_certificates().is_none();
+        let serving = self.serve_requests(stream, role);
+        if rejection.is_err() {
             // Serve the peer just long enough to deliver the error or its first certificate.
-            let answered = tokio::time::timeout(ARRIVAL, answering).await.unwrap_or(Ok(()));
-            return if is_nobody { answered } else { answered.and(refused) };
+            let result =
+                tokio::time::timeout(REQUEST_BODY_TIMEOUT, serving).await.unwrap_or(Ok(()));
+            return if is_anonymous { result } else { result.and(rejection) };
         }
-        answering.await
+        serving.await
     }
 
     /// Accepts a node's reverse connection and keeps it registered until it closes.
-    async fn take_node(
+    async fn accept_reverse(
         &self,
         stream: TlsStream<TcpStream>,
         role: Result<Role, RpcError>,
     ) -> Result<(), RpcError> {
-        let other = Other { name: "node".to_owned(), longest: LONGEST_PROOF };
-        let line = Line::over(stream, other, &self.tls, &self.tasks).await?;
-        let proven = async {
+        let other = RemoteEnd { name: "node".to_owned(), max_bytes: MAX_HELLO_BYTES };
+        let conn = RpcConnection::from_stream(stream, other, &self.tls, &self.tasks).await?;
+        let authenticated = async {
             role?;
-            let who: Who = line.ask("/who", &(), INTRODUCTION).await?;
-            node_endpoint::check(&self.server, &who.proof)?;
-            self.check_alone(&who).await?;
-            Ok(who)
+            let hello: ReverseHello = conn.call("/who", &(), HANDSHAKE_TIMEOUT).await?;
+            node_endpoint::authenticate_if_registered(&self.server, &hello.proof)?;
+            self.reject_clone(&hello).await?;
+            Ok(hello)
         };
-        let who: Who = match proven.await {
-            Ok(who) => who,
+        let hello: ReverseHello = match authenticated.await {
+            Ok(hello) => hello,
             Err(error) => {
                 // Best effort: lets the node log the reason.
-                line.ask("/refused", &Refusal::from(&error), INTRODUCTION).await.unwrap_or(());
+                conn.call("/refused", &ErrorBody::from(&error), HANDSHAKE_TIMEOUT)
+                    .await
+                    .unwrap_or(());
                 return Err(error);
             }
         };
-        let proof = who.proof.clone();
-        let line = line.called(format!("node {}", proof.node.short()));
-        let number = self.nodes.add(who, line.clone());
-        line.ask("/welcome", &(), INTRODUCTION).await.unwrap_or(());
-        tracing::debug!(node = %proof.node, "reverse connection established");
-        let ended = line.closed().await;
-        self.nodes.remove(&proof, number);
+        let credentials = hello.proof.clone();
+        let conn = conn.with_name(format!("node {}", credentials.node.short()));
+        let generation = self.nodes.add(hello, conn.clone());
+        conn.call("/welcome", &(), HANDSHAKE_TIMEOUT).await.unwrap_or(());
+        tracing::debug!(node = %credentials.node, "reverse connection established");
+        let ended = conn.closed().await;
+        self.nodes.remove(&credentials, generation);
         Err(ended)
     }
 
     /// Rejects a node while another process with the same identity responds. One of the two
     /// machines is then a clone.
-    async fn check_alone(&self, who: &Who) -> Result<(), RpcError> {
-        let Some(twin) = self.nodes.twin(who) else { return Ok(()) };
+    async fn reject_clone(&self, hello: &ReverseHello) -> Result<(), RpcError> {
+        let Some(existing) = self.nodes.other_process(hello) else { return Ok(()) };
         // A killed agent no longer responds, even if its connection still looks open.
-        if twin.ask::<_, Who>("/who", &(), INTRODUCTION).await.is_err() {
+        if existing.call::<_, ReverseHello>("/who", &(), HANDSHAKE_TIMEOUT).await.is_err() {
             return Ok(());
         }
-        let id = &who.proof.node;
+        let id = &hello.proof.node;
         let state = self.server.state();
         let other = state.node(id).map(|node| format!(" ({} at {})", node.name, node.http_addr));
         let reason = format!(
@@ -213,131 +218,144 @@ impl Port {
              and start it with an empty `client.state_dir`",
             other.unwrap_or_default()
         );
-        Err(RpcError::new(Kind::Conflict, reason))
+        Err(RpcError::new(ErrorKind::Conflict, reason))
     }
 
-    async fn answer_all(
+    async fn serve_requests(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         role: Result<Role, RpcError>,
     ) -> Result<(), RpcError> {
-        let at_once = match role {
-            Ok(Role::Server) => AT_ONCE_OF_SERVER,
-            Ok(Role::Client) | Err(_) => AT_ONCE_OF_NODE,
+        let max_streams = match role {
+            Ok(Role::Server) => MAX_SERVER_STREAMS,
+            Ok(Role::Client) | Err(_) => MAX_NODE_STREAMS,
         };
         let service = service_fn(|request: Request<Incoming>| {
-            let (port, role) = (self.clone(), role.clone());
+            let (rpc_server, role) = (self.clone(), role.clone());
             async move {
-                Ok::<_, Infallible>(if request.uri().path().starts_with(API) {
-                    port.answer_api(request, role).await
+                Ok::<_, Infallible>(if request.uri().path().starts_with(API_PREFIX) {
+                    rpc_server.handle_api(request, role).await
                 } else {
-                    let answered = async {
-                        if request.uri().path() == JOIN {
-                            return port.sign(request).await;
+                    let result = async {
+                        if request.uri().path() == ENROLL_PATH {
+                            return rpc_server.handle_enroll(request).await;
                         }
-                        port.answer(request, role?).await
+                        rpc_server.handle_rpc(request, role?).await
                     };
-                    let answered = answered.await;
-                    answered
-                        .map_or_else(|error| refusal(&error), |bytes| Response::new(whole(bytes)))
+                    let result = result.await;
+                    result.map_or_else(
+                        |error| error_response(&error),
+                        |bytes| Response::new(full_body(bytes)),
+                    )
                 })
             }
         });
         http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .keep_alive_interval(ALIVE_EVERY)
-            .keep_alive_timeout(ALIVE_WITHIN)
-            .max_concurrent_streams(at_once)
+            .keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .max_concurrent_streams(max_streams)
             .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(LINE_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .enable_connect_protocol()
             .serve_connection(TokioIo::new(stream), service)
             .await
-            .map_err(RpcError::away)
+            .map_err(RpcError::unavailable)
     }
 
     /// Handles enrollment, the only call allowed without a client certificate.
-    async fn sign(&self, request: Request<Incoming>) -> Result<Bytes, RpcError> {
-        let body = collect(request.into_body(), enroll::LONGEST);
-        let body = within(JOIN, INTRODUCTION, body).await??;
-        enroll::answer(self.founding.authority(), &body).map(Bytes::from)
+    async fn handle_enroll(&self, request: Request<Incoming>) -> Result<Bytes, RpcError> {
+        let body = collect(request.into_body(), enroll::MAX_MESSAGE_BYTES);
+        let body = with_timeout(ENROLL_PATH, HANDSHAKE_TIMEOUT, body).await??;
+        enroll::handle(self.bootstrapper.authority(), &body).map(Bytes::from)
     }
 
-    async fn answer(&self, request: Request<Incoming>, role: Role) -> Result<Bytes, RpcError> {
+    async fn handle_rpc(&self, request: Request<Incoming>, role: Role) -> Result<Bytes, RpcError> {
         let path = request.uri().path().to_owned();
-        let longest = match role {
-            Role::Server => LONGEST_OF_SERVER,
-            Role::Client => LONGEST_OF_NODE,
+        let max_bytes = match role {
+            Role::Server => MAX_SERVER_REQUEST_BYTES,
+            Role::Client => MAX_NODE_REQUEST_BYTES,
         };
-        let body = within(&path, ARRIVAL, collect(request.into_body(), longest)).await??;
-        if let Some(what) = path.strip_prefix("/node/") {
-            return match self.leader.line().await? {
+        let body =
+            with_timeout(&path, REQUEST_BODY_TIMEOUT, collect(request.into_body(), max_bytes))
+                .await??;
+        if let Some(method) = path.strip_prefix("/node/") {
+            return match self.leader.conn().await? {
                 Some(leader) => {
-                    leader.send(&format!("/passed-on/{what}"), whole(body), PASSED_ON).await
+                    leader
+                        .send(&format!("/passed-on/{method}"), full_body(body), FORWARD_TIMEOUT)
+                        .await
                 }
-                None => node_endpoint::answer(&self.server, what, &body).await,
+                None => node_endpoint::handle(&self.server, method, &body).await,
             };
         }
-        if path == RENEW {
-            return renew::answer(self.founding.authority(), role, &body).map(Bytes::from);
+        if path == RENEW_PATH {
+            return renew::handle(self.bootstrapper.authority(), role, &body).map(Bytes::from);
         }
         if role != Role::Server {
-            let reason =
-                format!("`{path}` requires a server certificate, but the caller has a client certificate");
-            return Err(RpcError::new(Kind::Denied, reason));
+            let reason = format!(
+                "`{path}` requires a server certificate, but the caller has a client certificate"
+            );
+            return Err(RpcError::new(ErrorKind::Denied, reason));
         }
-        if let Some(what) = path.strip_prefix("/passed-on/") {
+        if let Some(method) = path.strip_prefix("/passed-on/") {
             // Never forward twice: two servers that each consider the other the leader would loop.
             if !self.server.raft().leadership().borrow().is_leader() {
-                return Err(RpcError::away("the server is no longer the leader"));
+                return Err(RpcError::unavailable("the server is no longer the leader"));
             }
-            return node_endpoint::answer(&self.server, what, &body).await;
+            return node_endpoint::handle(&self.server, method, &body).await;
         }
-        if path.starts_with(FOUNDING) {
-            return self.founding.answer(&path, &body).await;
+        if path.starts_with(MEMBERSHIP_PREFIX) {
+            return self.bootstrapper.handle(&path, &body).await;
         }
         if let Some(kind) = path.strip_prefix("/raft/").and_then(RpcKind::named) {
-            let answered = self.server.raft().handle_rpc(kind, &body).await;
-            return answered.map_err(|error| RpcError::new(Kind::Conflict, error.to_string()));
+            let result = self.server.raft().handle_rpc(kind, &body).await;
+            return result.map_err(|error| RpcError::new(ErrorKind::Conflict, error.to_string()));
         }
-        Err(RpcError::new(Kind::NotFound, format!("unknown RPC `{path}`; this server may be older than the caller")))
+        Err(RpcError::new(
+            ErrorKind::NotFound,
+            format!("unknown RPC `{path}`; this server may be older than the caller"),
+        ))
     }
 
     /// Serves an API request forwarded by another agent. A request rejected here had no effect.
-    async fn answer_api(
+    async fn handle_api(
         &self,
         request: Request<Incoming>,
         role: Result<Role, RpcError>,
     ) -> Response<Body> {
         // Node requests are trusted only on the reverse connection, where a server has authorized
         // them. Requests on this listener are not authorized yet.
-        let station = forward::station(request.uri()).min(Station::Leader);
-        let refused = match role {
+        let hop = forward::hop(request.uri()).min(Hop::Leader);
+        let rejection = match role {
             Err(error) => error.reason,
-            Ok(_) if station == Station::Leader && !self.server.is_followed() => {
+            Ok(_) if hop == Hop::Leader && !self.server.is_followed() => {
                 "the server is no longer the leader".to_owned()
             }
             // Without ACLs, a node could otherwise create a server token and obtain the CA key.
-            Ok(Role::Client) if !self.server.has_acl() && request.uri().path() == JOIN_TOKEN => {
-                let mut denied = Response::new(whole("Permission denied: run this on a server"));
+            Ok(Role::Client)
+                if !self.server.has_acl() && request.uri().path() == JOIN_TOKEN_PATH =>
+            {
+                let mut denied =
+                    Response::new(full_body("Permission denied: run this on a server"));
                 *denied.status_mut() = StatusCode::FORBIDDEN;
                 return denied;
             }
             Ok(_) => {
                 let request = request.map(stead_http::Body::new);
-                return message(stead_http::answer(&self.routes, request, station).await);
+                return rpc_response(stead_http::answer(&self.routes, request, hop).await);
             }
         };
-        let mut response = Response::new(whole(refused));
+        let mut response = Response::new(full_body(rejection));
         *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
         response
     }
 }
 
 /// Encodes an error as a response.
-pub(in crate::cluster) fn refusal(error: &RpcError) -> Response<Body> {
-    let text = serde_json::to_vec(&Refusal::from(error)).unwrap_or_default();
-    let mut response = Response::new(whole(text));
+pub(in crate::cluster) fn error_response(error: &RpcError) -> Response<Body> {
+    let text = serde_json::to_vec(&ErrorBody::from(error)).unwrap_or_default();
+    let mut response = Response::new(full_body(text));
     *response.status_mut() = StatusCode::BAD_REQUEST;
     response
 }

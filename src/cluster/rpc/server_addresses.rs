@@ -12,25 +12,25 @@ use serde::{Deserialize, Serialize};
 use stead_sys::fs::write_atomic;
 use tokio::sync::watch;
 
-use super::unreachable_since::Outage;
+use super::unreachable_since::UnreachableSince;
 
 /// Maximum number of advertised addresses, far above any real cluster size.
-const MOST: usize = 64;
+const MAX_SERVERS: usize = 64;
 
 /// Known server addresses. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct ServerAddresses {
     configured: Arc<[String]>,
-    told: watch::Sender<Vec<String>>,
+    advertised: watch::Sender<Vec<String>>,
     /// Whether the servers enforce ACLs.
     have_acl: Arc<AtomicBool>,
     file: Option<Arc<Path>>,
-    pub(in crate::cluster) outage: Outage,
+    pub(in crate::cluster) outage: UnreachableSince,
 }
 
 /// Contents of `servers.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Kept {
+struct StoredServerList {
     /// The configured addresses at the time of writing. If they have changed, the node may belong
     /// to another cluster.
     configured: Vec<String>,
@@ -44,24 +44,24 @@ impl ServerAddresses {
     pub(crate) fn new(configured: Vec<String>, file: Option<PathBuf>) -> Self {
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
         // An unreadable file is harmless: the servers advertise their addresses again.
-        let kept: Kept = serde_json::from_slice(&text).unwrap_or_default();
-        let told = if configured.is_empty() {
+        let stored: StoredServerList = serde_json::from_slice(&text).unwrap_or_default();
+        let advertised = if configured.is_empty() {
             // The addresses were given only once, on the command line.
-            kept.configured.into_iter().chain(kept.told).collect()
-        } else if kept.configured == configured {
-            kept.told
+            stored.configured.into_iter().chain(stored.told).collect()
+        } else if stored.configured == configured {
+            stored.told
         } else {
             Vec::new()
         };
-        let told = watch::channel(told).0;
+        let advertised = watch::channel(advertised).0;
         // Changing the addresses must not disable ACLs. The new servers report their own mode.
-        let have_acl = Arc::new(AtomicBool::new(kept.have_acl));
+        let have_acl = Arc::new(AtomicBool::new(stored.have_acl));
         Self {
             configured: configured.into(),
-            told,
+            advertised,
             have_acl,
             file: file.map(Into::into),
-            outage: Outage::default(),
+            outage: UnreachableSince::default(),
         }
     }
 
@@ -70,21 +70,21 @@ impl ServerAddresses {
         self.have_acl.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_acl(&self, have_acl: bool) {
+    pub(crate) fn set_acl(&self, have_acl: bool) {
         if self.have_acl.swap(have_acl, Ordering::Relaxed) != have_acl {
-            self.keep();
+            self.persist();
         }
     }
 
     /// Returns the advertised addresses.
-    pub(crate) fn told(&self) -> Vec<String> {
-        self.told.borrow().clone()
+    pub(crate) fn advertised(&self) -> Vec<String> {
+        self.advertised.borrow().clone()
     }
 
     /// Returns all addresses, the configured ones first.
     pub(crate) fn all(&self) -> Vec<String> {
         let mut all = self.configured.to_vec();
-        for address in self.told.borrow().iter() {
+        for address in self.advertised.borrow().iter() {
             if !all.contains(address) {
                 all.push(address.clone());
             }
@@ -93,43 +93,43 @@ impl ServerAddresses {
     }
 
     /// Records the addresses that a server advertised.
-    pub(in crate::cluster) fn learn(&self, mut told: Vec<String>) {
-        let is_here = |address: &String| {
+    pub(in crate::cluster) fn update(&self, mut advertised: Vec<String>) {
+        let is_loopback = |address: &String| {
             let address = address.parse::<std::net::SocketAddr>();
             address.is_ok_and(|address| address.ip().is_loopback())
         };
-        if !self.configured.iter().any(is_here) {
+        if !self.configured.iter().any(is_loopback) {
             // A loopback address is usable only on the server's own host.
-            told.retain(|address| !is_here(address));
+            advertised.retain(|address| !is_loopback(address));
         }
-        told.truncate(MOST);
+        advertised.truncate(MAX_SERVERS);
         // Older servers advertise no addresses.
-        if !told.is_empty() {
-            self.set(told);
+        if !advertised.is_empty() {
+            self.set(advertised);
         }
     }
 
     /// Replaces the advertised addresses.
-    pub(in crate::cluster) fn set(&self, told: Vec<String>) {
-        if *self.told.borrow() != told {
-            self.told.send_replace(told);
-            self.keep();
+    pub(in crate::cluster) fn set(&self, advertised: Vec<String>) {
+        if *self.advertised.borrow() != advertised {
+            self.advertised.send_replace(advertised);
+            self.persist();
         }
     }
 
-    fn keep(&self) {
+    fn persist(&self) {
         let Some(file) = &self.file else { return };
-        let (configured, told) = (self.configured.to_vec(), self.told());
-        let kept = Kept { configured, told, have_acl: self.have_acl() };
-        let text = serde_json::to_vec(&kept).unwrap_or_default();
+        let (configured, advertised) = (self.configured.to_vec(), self.advertised());
+        let stored = StoredServerList { configured, told: advertised, have_acl: self.have_acl() };
+        let text = serde_json::to_vec(&stored).unwrap_or_default();
         if let Err(error) = write_atomic(file, &text, 0o600) {
             tracing::warn!(file = %file.display(), %error, "failed to store the server addresses");
         }
     }
 
     /// Subscribes to changes of the advertised addresses.
-    pub(crate) fn follow(&self) -> watch::Receiver<Vec<String>> {
-        self.told.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<String>> {
+        self.advertised.subscribe()
     }
 }
 
@@ -137,7 +137,7 @@ impl ServerAddresses {
 mod tests {
     use super::*;
 
-    fn texts(addresses: &[&str]) -> Vec<String> {
+    fn strings(addresses: &[&str]) -> Vec<String> {
         addresses.iter().map(ToString::to_string).collect()
     }
 
@@ -145,13 +145,13 @@ mod tests {
     fn a_node_that_joined_one_server_knows_all_of_them_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("servers.json");
-        let begin = |joined: &str| ServerAddresses::new(texts(&[joined]), Some(file.clone()));
+        let open = |joined: &str| ServerAddresses::new(strings(&[joined]), Some(file.clone()));
         let all = ["10.0.0.1:4647", "10.0.0.2:4647", "10.0.0.3:4647"];
-        begin(all[0]).learn(texts(&[all[2], all[0], "127.0.0.1:4647", all[1]]));
-        begin(all[0]).learn(Vec::new());
-        begin(all[0]).note_acl(true);
-        assert!(begin(all[0]).have_acl() && begin("10.9.9.9:4647").have_acl());
-        assert_eq!(begin(all[0]).all(), texts(&[all[0], all[2], all[1]]));
-        assert_eq!(begin("10.9.9.9:4647").all(), texts(&["10.9.9.9:4647"]), "another cluster");
+        open(all[0]).update(strings(&[all[2], all[0], "127.0.0.1:4647", all[1]]));
+        open(all[0]).update(Vec::new());
+        open(all[0]).set_acl(true);
+        assert!(open(all[0]).have_acl() && open("10.9.9.9:4647").have_acl());
+        assert_eq!(open(all[0]).all(), strings(&[all[0], all[2], all[1]]));
+        assert_eq!(open("10.9.9.9:4647").all(), strings(&["10.9.9.9:4647"]), "another cluster");
     }
 }

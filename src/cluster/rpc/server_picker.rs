@@ -10,66 +10,66 @@ use futures::stream::FuturesUnordered;
 use stead_http::middleware::forward::NO_LEADER;
 use stead_raft::{Leadership, RaftHandle};
 use stead_sys::clock;
-use stead_sys::error::Kind;
-use stead_sys::tasks::Tasks;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::Mutex;
 
-use super::connection::Line;
-use super::peers::Peers;
+use super::connection::RpcConnection;
+use super::peers::PeerPool;
 use super::server_addresses::ServerAddresses;
 use crate::cluster::RpcError;
 use crate::cluster::pki::tls::Tls;
 
 /// Delay before also dialing the next server. A host that is powered off sends no reset.
-const BESIDE: Duration = Duration::from_millis(300);
+const NEXT_SERVER_DELAY: Duration = Duration::from_millis(300);
 
 /// Strategy for choosing a server.
 #[derive(Debug)]
-pub(crate) enum Way {
+pub(crate) enum ServerPicker {
     /// The first known server that responds.
-    Any(AnyServer),
+    Any(FailoverPicker),
     /// The current leader.
-    Leader(Leader),
+    LeaderPicker(LeaderPicker),
 }
 
-impl Way {
+impl ServerPicker {
     /// Returns a connection to the chosen server.
-    pub(in crate::cluster) async fn line(&self) -> Result<Line, RpcError> {
+    pub(in crate::cluster) async fn conn(&self) -> Result<RpcConnection, RpcError> {
         match self {
-            Self::Any(any) => any.line().await,
-            Self::Leader(leader) => {
-                let line = leader.line().await?;
+            Self::Any(any) => any.conn().await,
+            Self::LeaderPicker(leader) => {
+                let conn = leader.conn().await?;
                 // This server is the leader but cannot serve the call: it was just elected, or has
                 // lost its quorum.
-                line.ok_or_else(|| RpcError::away(leader.raft.quorum()))
+                conn.ok_or_else(|| RpcError::unavailable(leader.raft.quorum()))
             }
         }
     }
 
     /// Records the server addresses and ACL mode from a heartbeat response.
-    pub(in crate::cluster) fn learn(&self, servers: Vec<String>, has_acl: bool) {
+    pub(in crate::cluster) fn on_heartbeat(&self, servers: Vec<String>, has_acl: bool) {
         match self {
             Self::Any(any) => {
-                any.servers.note_acl(has_acl);
-                any.servers.learn(servers);
+                any.servers.set_acl(has_acl);
+                any.servers.update(servers);
             }
             // A server has the Raft membership.
-            Self::Leader(_) => {}
+            Self::LeaderPicker(_) => {}
         }
     }
 
     /// Discards a connection after a failed call, so that the next call tries another server.
-    pub(in crate::cluster) async fn leave(&self, line: &Line) {
+    pub(in crate::cluster) async fn discard(&self, conn: &RpcConnection) {
         if let Self::Any(any) = self {
-            any.leave(line).await;
+            any.discard(conn).await;
         }
     }
 
     /// Completes on the next leadership change of any kind.
-    pub(in crate::cluster) fn moved(&self) -> BoxFuture<'static, ()> {
+    pub(in crate::cluster) fn leadership_changed(&self) -> BoxFuture<'static, ()> {
         match self {
             Self::Any(_) => pending().boxed(),
-            Self::Leader(leader) => {
+            Self::LeaderPicker(leader) => {
                 let mut leadership = leader.raft.leadership();
                 leadership.mark_unchanged();
                 async move {
@@ -83,16 +83,16 @@ impl Way {
     }
 
     /// Completes when a different server is known to be the leader.
-    pub(in crate::cluster) fn replaced(&self) -> BoxFuture<'static, ()> {
-        let Self::Leader(leader) = self else { return pending().boxed() };
+    pub(in crate::cluster) fn leader_replaced(&self) -> BoxFuture<'static, ()> {
+        let Self::LeaderPicker(leader) = self else { return pending().boxed() };
         let (mut leadership, own) = (leader.raft.leadership(), leader.raft.id());
-        let who = move |leadership: &Leadership| match leadership {
+        let leader_id = move |leadership: &Leadership| match leadership {
             Leadership::Leader { .. } => Some(own),
             Leadership::Follower { leader } => leader.as_ref().map(|leader| leader.id),
         };
-        let before = who(&leadership.borrow());
+        let before = leader_id(&leadership.borrow());
         async move {
-            let is_new = |now: &Leadership| who(now).is_some_and(|now| Some(now) != before);
+            let is_new = |now: &Leadership| leader_id(now).is_some_and(|now| Some(now) != before);
             if leadership.wait_for(is_new).await.is_err() {
                 pending::<()>().await;
             }
@@ -103,20 +103,20 @@ impl Way {
 
 /// Connects a server to the current leader. Cheap to clone; clones share connections.
 #[derive(Debug, Clone)]
-pub(crate) struct Leader {
+pub(crate) struct LeaderPicker {
     raft: RaftHandle,
-    lines: Peers,
+    peers: PeerPool,
 }
 
-impl Leader {
+impl LeaderPicker {
     /// `peers` must be separate from Raft's pool, so that Raft traffic does not queue behind API
     /// responses.
-    pub(crate) fn new(raft: RaftHandle, lines: Peers) -> Self {
-        Self { raft, lines }
+    pub(crate) fn new(raft: RaftHandle, peers: PeerPool) -> Self {
+        Self { raft, peers }
     }
 
     /// Returns a connection to the leader, or `None` if this server is the leader.
-    pub(in crate::cluster) async fn line(&self) -> Result<Option<Line>, RpcError> {
+    pub(in crate::cluster) async fn conn(&self) -> Result<Option<RpcConnection>, RpcError> {
         let mut leadership = self.raft.leadership();
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -124,12 +124,12 @@ impl Leader {
                 Leadership::Leader { .. } => return Ok(None),
                 Leadership::Follower { leader: Some(leader) } => leader,
                 Leadership::Follower { leader: None } => {
-                    return Err(RpcError::new(Kind::Unavailable, NO_LEADER));
+                    return Err(RpcError::new(ErrorKind::Unavailable, NO_LEADER));
                 }
             };
             tokio::select! {
                 biased;
-                line = self.lines.line(&leader.member.address) => return line.map(Some),
+                conn = self.peers.conn(&leader.member.address) => return conn.map(Some),
                 // Dialing a partitioned leader can take longer than electing a new one.
                 Ok(()) = leadership.changed() => {}
             }
@@ -139,10 +139,10 @@ impl Leader {
 
 /// Connects to the first server that responds.
 #[derive(Debug)]
-pub(crate) struct AnyServer {
+pub(crate) struct FailoverPicker {
     servers: ServerAddresses,
     tls: Tls,
-    tasks: Tasks,
+    tasks: TaskSet,
     /// Held while dialing, so that concurrent callers share one dial.
     current: Mutex<Current>,
 }
@@ -151,69 +151,70 @@ pub(crate) struct AnyServer {
 #[derive(Debug, Default)]
 struct Current {
     /// Position in the address list. Without a connection, the next server to dial.
-    place: usize,
-    line: Option<Line>,
+    position: usize,
+    conn: Option<RpcConnection>,
 }
 
-impl AnyServer {
-    pub(crate) fn new(servers: ServerAddresses, tls: Tls, tasks: Tasks) -> Self {
+impl FailoverPicker {
+    pub(crate) fn new(servers: ServerAddresses, tls: Tls, tasks: TaskSet) -> Self {
         Self { servers, tls, tasks, current: Mutex::default() }
     }
 
-    async fn line(&self) -> Result<Line, RpcError> {
+    async fn conn(&self) -> Result<RpcConnection, RpcError> {
         let mut current = self.current.lock().await;
-        if let Some(line) = current.line.as_ref().filter(|line| !line.is_closed()) {
-            return Ok(line.clone());
+        if let Some(conn) = current.conn.as_ref().filter(|conn| !conn.is_closed()) {
+            return Ok(conn.clone());
         }
-        let began = clock::monotonic();
-        let dialled = self.dial(current.place).await;
-        self.servers.outage.note(began, dialled.as_ref().err());
-        let (place, line) = dialled?;
-        *current = Current { place, line: Some(line.clone()) };
-        Ok(line)
+        let started = clock::monotonic();
+        let dialing = self.dial(current.position).await;
+        self.servers.outage.record(started, dialing.as_ref().err());
+        let (position, conn) = dialing?;
+        *current = Current { position, conn: Some(conn.clone()) };
+        Ok(conn)
     }
 
     /// Dials the servers with staggered starts, beginning at position `first`. Returns the first
     /// connection and its position.
-    async fn dial(&self, first: usize) -> Result<(usize, Line), RpcError> {
+    async fn dial(&self, first: usize) -> Result<(usize, RpcConnection), RpcError> {
         let mut failures: Vec<RpcError> = Vec::new();
         let addresses = self.servers.all();
-        let mut places = (0..addresses.len()).map(|turn| (first + turn) % addresses.len());
-        let dial = |place: usize| {
-            let dialled = Line::dial(&addresses[place], &self.tls, &self.tasks);
-            dialled.map(move |line| (place, line))
+        let mut positions = (0..addresses.len()).map(|turn| (first + turn) % addresses.len());
+        let dial = |position: usize| {
+            let dialing = RpcConnection::dial(&addresses[position], &self.tls, &self.tasks);
+            dialing.map(move |conn| (position, conn))
         };
-        let mut dialled: FuturesUnordered<_> = places.next().map(dial).into_iter().collect();
+        let mut dialing: FuturesUnordered<_> = positions.next().map(dial).into_iter().collect();
         loop {
-            let answered = tokio::select! {
+            let finished = tokio::select! {
                 biased;
-                answered = dialled.next() => answered,
-                () = tokio::time::sleep(BESIDE), if places.len() > 0 => {
-                    dialled.extend(places.next().map(dial));
+                finished = dialing.next() => finished,
+                () = tokio::time::sleep(NEXT_SERVER_DELAY), if positions.len() > 0 => {
+                    dialing.extend(positions.next().map(dial));
                     continue;
                 }
             };
-            match answered {
-                Some((place, Ok(line))) => return Ok((place, line)),
+            match finished {
+                Some((position, Ok(conn))) => return Ok((position, conn)),
                 Some((_, Err(error))) => {
                     failures.push(error);
-                    dialled.extend(places.next().map(dial));
+                    dialing.extend(positions.next().map(dial));
                 }
                 None => break,
             }
         }
-        let kind = failures.first().map_or(Kind::Unavailable, |first| first.kind);
-        let kind = if failures.iter().all(|e| e.kind == kind) { kind } else { Kind::Unavailable };
+        let kind = failures.first().map_or(ErrorKind::Unavailable, |first| first.kind);
+        let kind =
+            if failures.iter().all(|e| e.kind == kind) { kind } else { ErrorKind::Unavailable };
         let reasons: Vec<_> = failures.into_iter().map(|error| error.reason).collect();
         Err(RpcError::new(kind, reasons.join("; ")))
     }
 
     /// Discards `conn` only if it is still current. A late failure must not close a newer
     /// connection.
-    async fn leave(&self, line: &Line) {
+    async fn discard(&self, conn: &RpcConnection) {
         let mut current = self.current.lock().await;
-        if current.line.as_ref().is_some_and(|used| used.is(line)) {
-            *current = Current { place: current.place + 1, line: None };
+        if current.conn.as_ref().is_some_and(|used| used.same_connection(conn)) {
+            *current = Current { position: current.position + 1, conn: None };
         }
     }
 }

@@ -4,29 +4,29 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use stead_http::middleware::forward::HOLD;
+use stead_http::middleware::forward::RPC_HOLD_TIMEOUT;
 
 use crate::cluster::RpcError;
 
 /// Start of the current outage. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub(in crate::cluster) struct Outage {
+pub(in crate::cluster) struct UnreachableSince {
     /// Start of the first failed attempt, and the error of the last. Never held across an await.
     failures: Arc<Mutex<Option<(Instant, RpcError)>>>,
 }
 
-impl Outage {
+impl UnreachableSince {
     /// Records the outcome of a connection attempt. A success ends the outage.
-    pub(in crate::cluster) fn note(&self, began: Instant, failure: Option<&RpcError>) {
+    pub(in crate::cluster) fn record(&self, started: Instant, failure: Option<&RpcError>) {
         let mut failures = self.failures();
-        let since = failures.as_ref().map_or(began, |(since, _)| *since);
-        *failures = failure.map(|why| (since, why.clone()));
+        let since = failures.as_ref().map_or(started, |(since, _)| *since);
+        *failures = failure.map(|error| (since, error.clone()));
     }
 
     /// Returns the last error once the outage has lasted longer than a request waits for a server.
-    pub(in crate::cluster) fn lasting(&self) -> Option<RpcError> {
-        let (since, why) = self.failures().clone()?;
-        (since.elapsed() >= HOLD).then_some(why)
+    pub(in crate::cluster) fn prolonged(&self) -> Option<RpcError> {
+        let (since, error) = self.failures().clone()?;
+        (since.elapsed() >= RPC_HOLD_TIMEOUT).then_some(error)
     }
 
     fn failures(&self) -> MutexGuard<'_, Option<(Instant, RpcError)>> {

@@ -4,83 +4,91 @@
 use std::time::Duration;
 
 use stead_client::discovery::catalog;
-use stead_client::upstream::{Asker, Question, Told};
+use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_model::{Index, NodeId, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
 
 /// Maximum time a query blocks.
-const WAIT: Duration = Duration::from_mins(5);
+const MAX_WAIT: Duration = Duration::from_mins(5);
 
 /// Blocks until the result's index exceeds `after` or `MAX_WAIT` elapses. `node` is the calling
 /// node.
-pub(crate) async fn learn(
+pub(crate) async fn watch(
     server: &Server,
     node: &NodeId,
-    question: &Question,
+    query: &WatchQuery,
     after: Index,
-) -> Result<(Index, Told), ServerError> {
-    match question {
-        Question::Service(key) => {
-            let look = |state: &State| {
-                Ok(Told::Service(catalog::instances(state.allocs_by_service(key), &key.name)))
+) -> Result<(Index, WatchResult), ServerError> {
+    match query {
+        WatchQuery::Service(key) => {
+            let read = |state: &State| {
+                Ok(WatchResult::Service(catalog::instances(
+                    state.allocs_by_service(key),
+                    &key.name,
+                )))
             };
-            news(server, (Topic::Service(key.clone()), Table::Services), after, look).await
+            block_on_topic(server, (Topic::Service(key.clone()), Table::Services), after, read)
+                .await
         }
-        Question::Services { namespace } => {
-            let look = |state: &State| {
+        WatchQuery::Services { namespace } => {
+            let read = |state: &State| {
                 let here = state.services().filter(|(key, _)| *key.namespace == **namespace);
-                Ok(Told::Services(catalog::names(here.map(|(_, alloc)| alloc))))
+                Ok(WatchResult::Services(catalog::names(here.map(|(_, alloc)| alloc))))
             };
-            news(server, (Topic::Table(Table::Services), Table::Services), after, look).await
+            block_on_topic(server, (Topic::Table(Table::Services), Table::Services), after, read)
+                .await
         }
-        Question::Variable { by, key } => {
-            asker(server, node, by)?.check_read(key)?;
-            let look = |state: &State| {
-                let opened = state.variable(key).map(|sealed| server.open_variable(state, sealed));
-                let shown = |open: Variable| Variable { metadata: shown(&open.metadata), ..open };
-                Ok(Told::Variable(opened.transpose()?.map(shown)))
+        WatchQuery::Variable { by, key } => {
+            caller(server, node, by)?.check_read(key)?;
+            let read = |state: &State| {
+                let decrypted =
+                    state.variable(key).map(|encrypted| server.open_variable(state, encrypted));
+                let without_lock =
+                    |open: Variable| Variable { metadata: without_lock(&open.metadata), ..open };
+                Ok(WatchResult::Variable(decrypted.transpose()?.map(without_lock)))
             };
             let row = Topic::Row(RowKey::Variable(key.clone()));
-            news(server, (row, Table::Variables), after, look).await
+            block_on_topic(server, (row, Table::Variables), after, read).await
         }
-        Question::Variables { by, namespace, prefix } => {
-            let asker = asker(server, node, by)?;
-            let is_told = |found: &&VariableMetadata| {
+        WatchQuery::Variables { by, namespace, prefix } => {
+            let caller = caller(server, node, by)?;
+            let is_visible = |found: &&VariableMetadata| {
                 (namespace == "*" || *found.key.namespace == **namespace)
                     && found.key.path.starts_with(prefix.as_str())
-                    && asker.may_read(&found.key)
+                    && caller.may_read(&found.key)
             };
-            let look = |state: &State| {
+            let read = |state: &State| {
                 let found = state.variables().map(|found| &found.metadata);
-                Ok(Told::Variables(found.filter(is_told).map(shown).collect()))
+                Ok(WatchResult::Variables(found.filter(is_visible).map(without_lock).collect()))
             };
-            news(server, (Topic::Table(Table::Variables), Table::Variables), after, look).await
+            block_on_topic(server, (Topic::Table(Table::Variables), Table::Variables), after, read)
+                .await
         }
         // Tokens are signed on demand, so this query never blocks.
-        Question::Identity { by, name } => {
-            let token = server.sign_identity(&asker(server, node, by)?, name).await?;
-            Ok((after.max(1), Told::Identity(token)))
+        WatchQuery::Identity { by, name } => {
+            let token = server.sign_identity(&caller(server, node, by)?, name).await?;
+            Ok((after.max(1), WatchResult::Identity(token)))
         }
     }
 }
 
 /// Blocks until `topic` changes past `after`, then evaluates `read` on the state.
-async fn news(
+async fn block_on_topic(
     server: &Server,
     (topic, table): (Topic, Table),
     after: Index,
-    look: impl Fn(&State) -> Result<Told, ServerError>,
-) -> Result<(Index, Told), ServerError> {
+    read: impl Fn(&State) -> Result<WatchResult, ServerError>,
+) -> Result<(Index, WatchResult), ServerError> {
     // A table that was never written has index 0. Report 1, so that a first query (`after` = 0)
     // returns immediately.
-    let look = |state: &State| (state.table_index(table).max(1), look(state));
-    let (_, index, told) = server.watch().block(&[topic], after, WAIT, look).await;
-    Ok((index.max(1), told?))
+    let read = |state: &State| (state.table_index(table).max(1), read(state));
+    let (_, index, result) = server.watch().block(&[topic], after, MAX_WAIT, read).await;
+    Ok((index.max(1), result?))
 }
 
 /// Resolves the calling task and checks that it runs on `node`.
-fn asker(server: &Server, node: &NodeId, by: &Asker) -> Result<Workload, ServerError> {
+fn caller(server: &Server, node: &NodeId, by: &TaskIdentity) -> Result<Workload, ServerError> {
     let workload = if by.is_from_job {
         server.workload_of_job(&by.alloc, &by.task)?
     } else {
@@ -94,6 +102,6 @@ fn asker(server: &Server, node: &NodeId, by: &Asker) -> Result<Workload, ServerE
 }
 
 /// Strips the lock, because the lock ID grants write access to the variable.
-fn shown(metadata: &VariableMetadata) -> VariableMetadata {
+fn without_lock(metadata: &VariableMetadata) -> VariableMetadata {
     VariableMetadata { lock: None, ..metadata.clone() }
 }

@@ -10,33 +10,35 @@ use hyper::upgrade::{OnUpgrade, on};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use sha1::Digest as _;
-use stead_http::{Body, Lasting};
-use stead_sys::tasks::Tasks;
+use stead_http::{AuthExpiry, Body};
+use stead_sys::tasks::TaskSet;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// RFC 6455, section 1.3.
-const SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Size of the copy buffer.
-const PIECE: usize = 16 * 1024;
+const BUFFER_BYTES: usize = 16 * 1024;
 
 /// The caller's side of a WebSocket that is not upgraded yet.
-pub(in crate::cluster) struct Socket {
+pub(in crate::cluster) struct PendingUpgrade {
     upgrade: OnUpgrade,
     /// Value of `Sec-WebSocket-Accept`. `None` for a CONNECT.
     accept: Option<HeaderValue>,
 }
 
-impl Socket {
+impl PendingUpgrade {
     /// Converts a WebSocket request to an extended CONNECT and takes its upgrade. Other requests
     /// are returned unchanged.
-    pub(in crate::cluster) fn of(mut request: Request<Body>) -> (Request<Body>, Option<Self>) {
+    pub(in crate::cluster) fn take_from(
+        mut request: Request<Body>,
+    ) -> (Request<Body>, Option<Self>) {
         let upgrades = request.headers().get(header::UPGRADE).is_some_and(|to| to == "websocket");
-        let is_old = request.version() <= Version::HTTP_11;
-        if !(upgrades && is_old) && request.method() != Method::CONNECT {
+        let is_http1 = request.version() <= Version::HTTP_11;
+        if !(upgrades && is_http1) && request.method() != Method::CONNECT {
             return (request, None);
         }
-        let key = request.headers_mut().remove(header::SEC_WEBSOCKET_KEY).filter(|_| is_old);
+        let key = request.headers_mut().remove(header::SEC_WEBSOCKET_KEY).filter(|_| is_http1);
         let socket = Self { accept: key.map(|key| accept(&key)), upgrade: on(&mut request) };
         *request.method_mut() = Method::CONNECT;
         request.extensions_mut().insert(Protocol::from_static("websocket"));
@@ -45,68 +47,68 @@ impl Socket {
 
     /// Proxies between the caller and the socket that `response` opened, until the caller's access
     /// is revoked. Returns the response for the caller.
-    pub(in crate::cluster) fn join<B>(
+    pub(in crate::cluster) fn proxy<B>(
         self,
         mut response: Response<B>,
-        lasting: Option<Lasting>,
-        tasks: &Tasks,
+        auth_expiry: Option<AuthExpiry>,
+        tasks: &TaskSet,
     ) -> Response<Body> {
         let (ours, theirs, stop) = (self.upgrade, on(&mut response), tasks.stop_token());
         tasks.spawn("socket", async move {
-            let joined = async {
+            let proxied = async {
                 // The caller's upgrade completes only after the response is sent.
                 let (ours, theirs) = futures::try_join!(ours, theirs).ok()?;
-                pass(TokioIo::new(ours), TokioIo::new(theirs)).await;
+                copy_both(TokioIo::new(ours), TokioIo::new(theirs)).await;
                 Some(())
             };
-            let over = async {
-                match lasting {
-                    Some(lasting) => lasting.over().await,
+            let revoked = async {
+                match auth_expiry {
+                    Some(auth_expiry) => auth_expiry.over().await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                _ended = joined => {}
-                () = over => {}
+                _ended = proxied => {}
+                () = revoked => {}
             }
         });
-        let mut answer = response.map(|_| Body::empty());
+        let mut upgraded = response.map(|_| Body::empty());
         if let Some(accept) = self.accept {
-            *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-            *answer.version_mut() = Version::HTTP_11;
-            let headers = answer.headers_mut();
+            *upgraded.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+            *upgraded.version_mut() = Version::HTTP_11;
+            let headers = upgraded.headers_mut();
             headers.remove(header::CONTENT_LENGTH);
             headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
             headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
         }
-        answer
+        upgraded
     }
 }
 
 /// Copies in both directions until `theirs` closes. An exited command rejects further input while
 /// its exit status is still in transit.
-async fn pass(ours: impl AsyncRead + AsyncWrite, theirs: impl AsyncRead + AsyncWrite) {
+async fn copy_both(ours: impl AsyncRead + AsyncWrite, theirs: impl AsyncRead + AsyncWrite) {
     let (mut from_ours, mut to_ours) = tokio::io::split(ours);
     let (mut from_theirs, mut to_theirs) = tokio::io::split(theirs);
-    let asked = async {
-        carry(&mut from_ours, &mut to_theirs).await;
+    let upload = async {
+        copy(&mut from_ours, &mut to_theirs).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
-        () = carry(&mut from_theirs, &mut to_ours) => {}
-        () = asked => {}
+        () = copy(&mut from_theirs, &mut to_ours) => {}
+        () = upload => {}
     }
 }
 
 /// Copies until EOF or an error, then shuts down the writer.
-async fn carry(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) {
-    let mut piece = vec![0; PIECE];
-    while let Ok(length @ 1..) = from.read(&mut piece).await {
-        if to.write_all(&piece[..length]).await.is_err() || to.flush().await.is_err() {
+async fn copy(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    while let Ok(length @ 1..) = from.read(&mut buffer).await {
+        if to.write_all(&buffer[..length]).await.is_err() || to.flush().await.is_err() {
             return;
         }
     }
@@ -116,7 +118,7 @@ async fn carry(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + 
 
 /// Computes `Sec-WebSocket-Accept`.
 fn accept(key: &HeaderValue) -> HeaderValue {
-    let hash = sha1::Sha1::new().chain_update(key).chain_update(SALT).finalize();
+    let hash = sha1::Sha1::new().chain_update(key).chain_update(WEBSOCKET_GUID).finalize();
     let text = base64::engine::general_purpose::STANDARD.encode(hash);
     HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
@@ -126,33 +128,33 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_words_of_who_listens_no_more_are_heard() {
-        let (mut asker, ours) = tokio::io::duplex(64);
+    async fn output_is_delivered_after_the_command_stops_reading() {
+        let (mut caller, ours) = tokio::io::duplex(64);
         let (theirs, mut command) = tokio::io::duplex(64);
         command.write_all(b"exited").await.unwrap();
         drop(command);
-        asker.write_all(b"more").await.unwrap();
-        pass(ours, theirs).await;
-        let mut heard = String::new();
-        asker.read_to_string(&mut heard).await.unwrap();
-        assert_eq!(heard, "exited");
+        caller.write_all(b"more").await.unwrap();
+        copy_both(ours, theirs).await;
+        let mut received = String::new();
+        caller.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "exited");
     }
 
     #[tokio::test]
-    async fn who_went_away_is_missed() {
-        let (asker, ours) = tokio::io::duplex(64);
+    async fn caller_disconnect_closes_the_command_input() {
+        let (caller, ours) = tokio::io::duplex(64);
         let (theirs, mut command) = tokio::io::duplex(64);
-        drop(asker);
+        drop(caller);
         let listens = async {
-            let mut heard = Vec::new();
-            command.read_to_end(&mut heard).await.unwrap();
+            let mut received = Vec::new();
+            command.read_to_end(&mut received).await.unwrap();
             drop(command);
         };
-        tokio::join!(pass(ours, theirs), listens);
+        tokio::join!(copy_both(ours, theirs), listens);
     }
 
     #[test]
-    fn an_upgrade_is_accepted_as_the_standard_says() {
+    fn accept_key_matches_rfc_6455() {
         let key = HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ==");
         assert_eq!(accept(&key), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }

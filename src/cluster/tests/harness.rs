@@ -9,55 +9,55 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, StreamExt as _};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
-use stead_http::image_api::Images;
+use stead_http::image_api::ImageApi;
 use stead_http::node_api::{
-    AllocRequest, ExecRequest, ExecSession, LocalResult, NodeApiError, NodeRequest, Piece, Pieces,
-    ReadRequest,
+    AllocRequest, ExecRequest, ExecSession, FileChunk, FileStream, NodeApiError, NodeApiResult,
+    NodeRequest, ReadRequest,
 };
-use stead_http::{Context, Local};
+use stead_http::{Context, NodeApi};
 use stead_model::gauge::Gauge;
 use stead_model::{AllocId, Node, NodeId};
 use stead_raft::{Member, RaftConfig};
 use stead_server::{Server, ServerConfig};
-use stead_sys::error::Kind;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 use super::super::RpcError;
-use super::super::membership::bootstrap::{Founding, Secrets, Ways};
-use super::super::membership::bootstrap_expect::Standing;
+use super::super::membership::bootstrap::{Bootstrapper, ClusterKeys, PeerDiscovery};
+use super::super::membership::bootstrap_expect::BootstrapState;
 use super::super::pki::tls::Tls;
-use super::super::rpc::connection::Line;
-use super::super::rpc::forward::Others;
-use super::super::rpc::node_conns::Nodes;
-use super::super::rpc::node_endpoint::{Leased, Proof, Register};
-use super::super::rpc::peers::Peers;
-use super::super::rpc::server::{self, Port};
+use super::super::rpc::connection::RpcConnection;
+use super::super::rpc::forward::RpcForwarder;
+use super::super::rpc::node_conns::NodeConnections;
+use super::super::rpc::node_endpoint::{HeartbeatResponse, NodeCredentials, RegisterRequest};
+use super::super::rpc::peers::PeerPool;
+use super::super::rpc::server::{self, RpcServer};
 use super::super::rpc::server_addresses::ServerAddresses;
-use super::super::rpc::server_picker::{Leader, Way};
-use crate::agent::config::{Machine, Options, TlsFiles, settle};
-use crate::agent::self_info::AgentFacts;
+use super::super::rpc::server_picker::{LeaderPicker, ServerPicker};
+use crate::agent::config::{HostFacts, Options, TlsFiles, resolve};
+use crate::agent::self_info::AgentInfo;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A leader and its RPC listener.
-pub(super) struct World {
+pub(super) struct Harness {
     pub(super) server: Server,
-    pub(super) nodes: Nodes,
-    pub(super) tasks: Tasks,
+    pub(super) nodes: NodeConnections,
+    pub(super) tasks: TaskSet,
     pub(super) address: String,
-    pub(super) authority: Authority,
+    pub(super) authority: TestCa,
 }
 
 /// Issues certificates and owns their files.
-pub(super) struct Authority {
+pub(super) struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
     dir: TempDir,
 }
 
-impl Authority {
+impl TestCa {
     pub(super) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -98,38 +98,44 @@ impl Authority {
 }
 
 /// Builds an RPC server with the HTTP API behind it.
-pub(super) fn port(server: &Server, member: &Member, tls: Tls, nodes: Nodes, tasks: Tasks) -> Port {
+pub(super) fn rpc_server(
+    server: &Server,
+    member: &Member,
+    tls: Tls,
+    nodes: NodeConnections,
+    tasks: TaskSet,
+) -> RpcServer {
     let raft = server.raft();
-    let leader = || Leader::new(raft.clone(), Peers::new(tls.clone(), tasks.clone()));
-    let (way, tasks_of_others) = (Way::Leader(leader()), tasks.clone());
-    let others = Others {
-        way,
+    let leader = || LeaderPicker::new(raft.clone(), PeerPool::new(tls.clone(), tasks.clone()));
+    let (picker, tasks_of_others) = (ServerPicker::LeaderPicker(leader()), tasks.clone());
+    let others = RpcForwarder {
+        picker,
         nodes: nodes.clone(),
-        founding: None,
+        bootstrapper: None,
         servers: ServerAddresses::new(Vec::new(), None),
         tasks: tasks_of_others,
     };
     let routes = routes(Some(server), None, Some(Arc::new(others)));
     let (keyring, directory) = (server.keyring().clone(), "/nowhere".into());
-    let secrets = Secrets { keyring, authority: None, directory };
-    let lines = Peers::new(tls.clone(), tasks.clone());
-    let founding = Founding::new(
+    let secrets = ClusterKeys { keyring, authority: None, directory };
+    let peers = PeerPool::new(tls.clone(), tasks.clone());
+    let bootstrapper = Bootstrapper::new(
         raft.clone(),
         member.clone(),
-        Standing::Belongs,
-        (secrets, Ways { lines, companions: ServerAddresses::new(Vec::new(), None) }),
+        BootstrapState::Belongs,
+        (secrets, PeerDiscovery { peers, peer_addresses: ServerAddresses::new(Vec::new(), None) }),
     );
     let (server, leader) = (server.clone(), leader());
-    Port { server, tls, nodes, leader, founding, routes, tasks }
+    RpcServer { server, tls, nodes, leader, bootstrapper, routes, tasks }
 }
 
 /// Builds an agent's HTTP router.
 pub(super) fn routes(
     server: Option<&Server>,
-    local: Option<Arc<dyn Local>>,
-    others: Option<Arc<dyn stead_http::Others>>,
+    local: Option<Arc<dyn NodeApi>>,
+    others: Option<Arc<dyn stead_http::Forwarder>>,
 ) -> stead_http::Router {
-    let machine = Machine {
+    let machine = HostFacts {
         hostname: "box".to_owned(),
         temporary: "/tmp".into(),
         environment: BTreeMap::new(),
@@ -137,75 +143,84 @@ pub(super) fn routes(
         addresses: LazyCell::new(Vec::new),
         knows_servers: |_| false,
     };
-    let config = settle(&[], &Options::default(), &machine).unwrap();
+    let config = resolve(&[], &Options::default(), &machine).unwrap();
     stead_http::router(Context {
         server: server.cloned(),
         watch: server.map(|server| server.watch().clone()),
         local,
         others,
-        facts: Arc::new(AgentFacts::new(config, server, None)),
+        facts: Arc::new(AgentInfo::new(config, server, None)),
         acl: None,
     })
 }
 
-impl World {
+impl Harness {
     pub(super) async fn new() -> Self {
-        let stop = Stop::new();
+        let stop = CancellationToken::new();
         let raft = stead_raft::open(RaftConfig::in_memory()).await.unwrap();
         let server = Server::start(raft, ServerConfig::default(), &stop);
-        assert!(server.wait_until_leading(PATIENCE).await);
+        assert!(server.wait_until_leading(TIMEOUT).await);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (tasks, nodes) = (Tasks::new("test", &stop), Nodes::default());
-        let world = Self { server, nodes, tasks, address, authority: Authority::new() };
-        let tls = world.tls("server.global.nomad");
-        let port =
-            port(&world.server, &Member::default(), tls, world.nodes.clone(), world.tasks.clone());
-        world.tasks.spawn("rpc", server::serve(port, listener, world.tasks.stop_token()));
-        world
+        let (tasks, nodes) = (TaskSet::new("test", &stop), NodeConnections::default());
+        let harness = Self { server, nodes, tasks, address, authority: TestCa::new() };
+        let tls = harness.tls("server.global.nomad");
+        let rpc_server = rpc_server(
+            &harness.server,
+            &Member::default(),
+            tls,
+            harness.nodes.clone(),
+            harness.tasks.clone(),
+        );
+        harness.tasks.spawn("rpc", server::serve(rpc_server, listener, harness.tasks.stop_token()));
+        harness
     }
 
     pub(super) fn tls(&self, name: &str) -> Tls {
         self.authority.tls(name)
     }
 
-    pub(super) async fn dial(&self, name: &str) -> Line {
-        Line::dial(&self.address, &self.tls(name), &self.tasks).await.unwrap()
+    pub(super) async fn dial(&self, name: &str) -> RpcConnection {
+        RpcConnection::dial(&self.address, &self.tls(name), &self.tasks).await.unwrap()
     }
 
-    pub(super) async fn register(&self, line: &Line, node: &Proof) -> Result<(), RpcError> {
+    pub(super) async fn register(
+        &self,
+        conn: &RpcConnection,
+        node: &NodeCredentials,
+    ) -> Result<(), RpcError> {
         let node = Node {
             id: node.node.clone(),
             secret_id: node.secret.clone(),
             name: "a".to_owned(),
             ..Node::default()
         };
-        let leased: Result<Leased, _> =
-            line.ask("/node/register", &Register { node }, PATIENCE).await;
+        let leased: Result<HeartbeatResponse, _> =
+            conn.call("/node/register", &RegisterRequest { node }, TIMEOUT).await;
         leased.map(drop)
     }
 
-    pub(super) async fn end(self) {
-        self.server.shutdown(PATIENCE).await;
-        assert!(self.tasks.shutdown(PATIENCE).await, "all tasks stop on shutdown");
+    pub(super) async fn shutdown(self) {
+        self.server.shutdown(TIMEOUT).await;
+        assert!(self.tasks.shutdown(TIMEOUT).await, "all tasks stop on shutdown");
     }
 }
 
-pub(super) fn proof(number: u8, secret: &str) -> Proof {
+pub(super) fn credentials(number: u8, secret: &str) -> NodeCredentials {
     let node = format!("00000000-0000-0000-0000-0000000000{number:02}");
-    Proof { node: node.as_str().into(), secret: secret.to_owned() }
+    NodeCredentials { node: node.as_str().into(), secret: secret.to_owned() }
 }
 
 /// A node API with canned responses.
 #[derive(Debug)]
 pub(super) struct FakeNode;
 
-fn not_found<T>() -> LocalResult<T> {
+fn not_found<T>() -> NodeApiResult<T> {
     let text = "Unknown allocation \"none\"".to_owned();
-    Err(NodeApiError { kind: Kind::NotFound, text })
+    Err(NodeApiError { kind: ErrorKind::NotFound, text })
 }
 
-impl Local for FakeNode {
+impl NodeApi for FakeNode {
     fn is(&self, _: &NodeId) -> bool {
         true
     }
@@ -214,7 +229,7 @@ impl Local for FakeNode {
         true
     }
 
-    fn alloc(&self, _: AllocId, request: AllocRequest) -> BoxFuture<'_, LocalResult<Value>> {
+    fn alloc(&self, _: AllocId, request: AllocRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
         std::future::ready(match request {
             AllocRequest::Ls { path } => Ok(json!([{ "Name": path, "Size": 7 }])),
             AllocRequest::Stats { task } => Ok(json!(task)),
@@ -223,44 +238,44 @@ impl Local for FakeNode {
         .boxed()
     }
 
-    fn node(&self, _: NodeRequest) -> BoxFuture<'_, LocalResult<Value>> {
+    fn node(&self, _: NodeRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
         std::future::ready(Ok(json!("well"))).boxed()
     }
 
-    fn read(&self, _: AllocId, _: ReadRequest) -> BoxFuture<'_, LocalResult<Pieces>> {
+    fn read(&self, _: AllocId, _: ReadRequest) -> BoxFuture<'_, NodeApiResult<FileStream>> {
         // A followed file that yields one chunk and then blocks.
-        let piece = Piece { file: "f".to_owned(), data: "one".into(), ..Piece::default() };
+        let piece = FileChunk { file: "f".to_owned(), data: "one".into(), ..FileChunk::default() };
         let pieces = stream::iter([Ok(piece)]).chain(stream::pending()).boxed();
         std::future::ready(Ok(pieces)).boxed()
     }
 
-    fn exec(&self, _: AllocId, _: ExecRequest) -> BoxFuture<'_, LocalResult<ExecSession>> {
+    fn exec(&self, _: AllocId, _: ExecRequest) -> BoxFuture<'_, NodeApiResult<ExecSession>> {
         std::future::ready(not_found()).boxed()
     }
 
-    fn gauges(&self) -> BoxFuture<'_, LocalResult<Vec<Gauge>>> {
+    fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>> {
         std::future::ready(not_found()).boxed()
     }
 
-    fn images(&self) -> LocalResult<&dyn Images> {
+    fn images(&self) -> NodeApiResult<&dyn ImageApi> {
         not_found()
     }
 }
 
 /// Waits for the node's reverse connection.
-pub(super) async fn connected(world: &World, node: &Node) -> Line {
+pub(super) async fn connected(harness: &Harness, node: &Node) -> RpcConnection {
     let found = async {
         loop {
-            if let Some(line) = world.nodes.line(node) {
-                return line;
+            if let Some(conn) = harness.nodes.conn(node) {
+                return conn;
             }
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, found).await.unwrap()
+    tokio::time::timeout(TIMEOUT, found).await.unwrap()
 }
 
 /// Returns the router of a fake node.
-pub(super) fn fake() -> stead_http::Router {
+pub(super) fn fake_node_routes() -> stead_http::Router {
     routes(None, Some(Arc::new(FakeNode)), None)
 }

@@ -8,46 +8,46 @@ use stead_client::Upstream as _;
 use stead_model::{Node, NodeStatus};
 use stead_raft::{Bootstrap, Leadership, Member, RaftConfig, Storage, Timing};
 use stead_server::{Server, ServerConfig};
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::TcpListener;
 
-use super::super::rpc::node_conns::Nodes;
-use super::super::rpc::peers::Peers;
-use super::super::rpc::remote_upstream::Servers;
+use super::super::rpc::node_conns::NodeConnections;
+use super::super::rpc::peers::PeerPool;
+use super::super::rpc::remote_upstream::RemoteUpstream;
 use super::super::rpc::server;
 use super::super::rpc::server_addresses::ServerAddresses;
-use super::super::rpc::server_picker::{AnyServer, Way};
-use super::harness::{Authority, PATIENCE, port, proof};
+use super::super::rpc::server_picker::{FailoverPicker, ServerPicker};
+use super::harness::{TIMEOUT, TestCa, credentials, rpc_server};
 
-struct Three {
-    authority: Authority,
-    servers: Vec<One>,
+struct TestCluster {
+    authority: TestCa,
+    servers: Vec<TestServer>,
     /// Holds the Raft logs. An in-memory log cannot be replicated.
     _dir: tempfile::TempDir,
 }
 
-struct One {
+struct TestServer {
     server: Server,
     member: Member,
-    tasks: Tasks,
+    tasks: TaskSet,
 }
 
-impl Three {
+impl TestCluster {
     async fn new() -> Self {
-        let (authority, dir) = (Authority::new(), tempfile::tempdir().unwrap());
+        let (authority, dir) = (TestCa::new(), tempfile::tempdir().unwrap());
         let mut servers = Vec::new();
         for number in 1..=3 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            let (stop, tls) = (Stop::new(), authority.tls("server.global.nomad"));
-            let tasks = Tasks::new("test", &stop);
+            let (stop, tls) = (CancellationToken::new(), authority.tls("server.global.nomad"));
+            let tasks = TaskSet::new("test", &stop);
             let member = Member { name: format!("server-{number}"), address, ..Member::default() };
             let config = RaftConfig {
                 storage: Storage::Directory(dir.path().join(&member.name)),
                 member: member.clone(),
                 bootstrap: Bootstrap::Wait,
                 timing: Timing { propose_ms: 5_000, ..Timing::default() },
-                transport: Arc::new(Peers::new(tls.clone(), tasks.clone())),
+                transport: Arc::new(PeerPool::new(tls.clone(), tasks.clone())),
                 ..RaftConfig::in_memory()
             };
             let server = Server::start(
@@ -55,9 +55,9 @@ impl Three {
                 ServerConfig::default(),
                 &stop,
             );
-            let port = port(&server, &member, tls, Nodes::default(), tasks.clone());
+            let port = rpc_server(&server, &member, tls, NodeConnections::default(), tasks.clone());
             tasks.spawn("rpc", server::serve(port, listener, tasks.stop_token()));
-            servers.push(One { server, member, tasks });
+            servers.push(TestServer { server, member, tasks });
         }
         let members: BTreeMap<_, _> =
             servers.iter().map(|one| (one.server.raft().id(), one.member.clone())).collect();
@@ -69,7 +69,7 @@ impl Three {
     async fn leader(&self) -> usize {
         let agreed = async {
             loop {
-                let seen = |one: &One| one.server.raft().leadership().borrow().clone();
+                let seen = |one: &TestServer| one.server.raft().leadership().borrow().clone();
                 let leader = self.servers.iter().position(|one| seen(one).is_leader());
                 let known = self
                     .servers
@@ -83,71 +83,77 @@ impl Three {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, agreed).await.unwrap()
+        tokio::time::timeout(TIMEOUT, agreed).await.unwrap()
     }
 }
 
 /// Registers a node that knows only the servers at `addresses`.
-async fn node(three: &Three, addresses: Vec<String>, number: u8, tasks: &Tasks) -> Servers {
-    let tls = three.authority.tls("client.global.nomad");
+async fn node(
+    cluster: &TestCluster,
+    addresses: Vec<String>,
+    number: u8,
+    tasks: &TaskSet,
+) -> RemoteUpstream {
+    let tls = cluster.authority.tls("client.global.nomad");
     let servers = ServerAddresses::new(addresses, None);
-    let node = Servers::new(Way::Any(AnyServer::new(servers, tls, tasks.clone())));
-    let own = proof(number, "own");
-    let told = Node { id: own.node, secret_id: own.secret, ..Node::default() };
-    node.register(Arc::new(told)).await.unwrap();
+    let node =
+        RemoteUpstream::new(ServerPicker::Any(FailoverPicker::new(servers, tls, tasks.clone())));
+    let own = credentials(number, "own");
+    let registration = Node { id: own.node, secret_id: own.secret, ..Node::default() };
+    node.register(Arc::new(registration)).await.unwrap();
     node
 }
 
-impl One {
-    async fn end(&self) {
-        assert!(self.tasks.shutdown(PATIENCE).await);
-        self.server.shutdown(PATIENCE).await;
+impl TestServer {
+    async fn shutdown(&self) {
+        assert!(self.tasks.shutdown(TIMEOUT).await);
+        self.server.shutdown(TIMEOUT).await;
         self.server.raft().shutdown().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_agree_over_their_ports_and_a_node_outlives_the_leader() {
-    let mut three = Three::new().await;
-    let leader = three.leader().await;
+async fn three_servers_replicate_and_a_node_survives_leader_loss() {
+    let mut cluster = TestCluster::new().await;
+    let leader = cluster.leader().await;
     let mut addresses: Vec<_> =
-        three.servers.iter().map(|one| one.member.address.clone()).collect();
+        cluster.servers.iter().map(|one| one.member.address.clone()).collect();
     // Start with a follower, which forwards the node's calls.
     addresses.rotate_left(leader + 1);
-    let tasks = Tasks::new("node", &Stop::new());
-    let node = node(&three, addresses, 1, &tasks).await;
-    let own = proof(1, "own");
+    let tasks = TaskSet::new("node", &CancellationToken::new());
+    let node = node(&cluster, addresses, 1, &tasks).await;
+    let own = credentials(1, "own");
     node.heartbeat(&own.node).await.unwrap();
     let desired = node.desired(&own.node, 0).await.unwrap();
     assert!(desired.allocs.is_empty() && desired.index > 0);
 
-    let gone = three.servers.remove(leader);
-    gone.end().await;
-    let leader = three.leader().await;
-    let heard = async {
+    let gone = cluster.servers.remove(leader);
+    gone.shutdown().await;
+    let leader = cluster.leader().await;
+    let heartbeat = async {
         while node.heartbeat(&own.node).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, heard).await.unwrap();
-    let state = three.servers[leader].server.state();
+    tokio::time::timeout(TIMEOUT, heartbeat).await.unwrap();
+    let state = cluster.servers[leader].server.state();
     assert_eq!(state.node(&own.node).unwrap().status, NodeStatus::Ready);
-    assert!(tasks.shutdown(PATIENCE).await);
-    for one in &three.servers {
-        one.end().await;
+    assert!(tasks.shutdown(TIMEOUT).await);
+    for one in &cluster.servers {
+        one.shutdown().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_passes_on_what_many_nodes_ask_at_once() {
-    let three = Three::new().await;
-    let leader = three.leader().await;
-    let follower = vec![three.servers[(leader + 1) % 3].member.address.clone()];
-    let tasks = Tasks::new("nodes", &Stop::new());
+async fn follower_forwards_many_concurrent_node_calls() {
+    let cluster = TestCluster::new().await;
+    let leader = cluster.leader().await;
+    let follower = vec![cluster.servers[(leader + 1) % 3].member.address.clone()];
+    let tasks = TaskSet::new("nodes", &CancellationToken::new());
     // The follower forwards the calls of all these nodes over one connection.
-    let nodes = (1..=90).map(|number| node(&three, follower.clone(), number, &tasks));
+    let nodes = (1..=90).map(|number| node(&cluster, follower.clone(), number, &tasks));
     let nodes = futures::future::join_all(nodes).await;
-    let ids: Vec<_> = (1..=90).map(|number| proof(number, "own").node).collect();
+    let ids: Vec<_> = (1..=90).map(|number| credentials(number, "own").node).collect();
     let mut waiting = futures::stream::FuturesUnordered::new();
     for (node, id) in nodes.iter().zip(&ids) {
         waiting.push(async move {
@@ -167,8 +173,8 @@ async fn a_follower_passes_on_what_many_nodes_ask_at_once() {
         early = futures::StreamExt::next(&mut waiting) => panic!("a blocking query returned without a change: {early:?}"),
     }
     drop(waiting);
-    assert!(tasks.shutdown(PATIENCE).await);
-    for one in &three.servers {
-        one.end().await;
+    assert!(tasks.shutdown(TIMEOUT).await);
+    for one in &cluster.servers {
+        one.shutdown().await;
     }
 }

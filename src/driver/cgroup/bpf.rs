@@ -88,9 +88,9 @@ mod tests {
     use super::super::devices::{STANDARD, program};
     use super::*;
 
-    struct Temporary(PathBuf);
+    struct TempCgroup(PathBuf);
 
-    impl Drop for Temporary {
+    impl Drop for TempCgroup {
         fn drop(&mut self) {
             drop(super::super::remove_tree(&self.0));
         }
@@ -110,7 +110,7 @@ mod tests {
             );
             return;
         };
-        let cgroup = Temporary(root.join(format!("stead-unit-bpf-{}", std::process::id())));
+        let cgroup = TempCgroup(root.join(format!("stead-unit-bpf-{}", std::process::id())));
         fs::create_dir(&cgroup.0).unwrap();
         attach(File::open(&cgroup.0).unwrap().as_fd(), &program(&STANDARD)).unwrap();
         let script = "echo $$ > $0/cgroup.procs && echo x > /dev/null && head -c 1 /dev/zero > /dev/null \

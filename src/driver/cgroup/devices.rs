@@ -195,7 +195,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_program_decides_as_the_rules_do(
+        fn program_matches_the_rules(
             rules in proptest::collection::vec(rule(), 0..6),
             char in any::<bool>(), access in 1..8, major in 0_u32..5, minor in 0_u32..5,
         ) {

@@ -7,24 +7,24 @@ use nix::sys::signal::{Signal, kill as send};
 use nix::unistd::Pid;
 
 use super::limits::Version;
-use super::{Cgroup, pause, write_value};
+use super::{Cgroup, sleep_ms, write_value};
 
 /// Backoff between polls. The last value repeats. Most processes are gone after the first delay.
-const WAITS: [u16; 5] = [1, 1, 2, 5, 10];
+const POLL_BACKOFF_MS: [u16; 5] = [1, 1, 2, 5, 10];
 /// Gives the processes about five seconds to disappear.
-const ROUNDS: usize = 500;
+const MAX_ATTEMPTS: usize = 500;
 
 /// Kills all processes and waits until none remain.
 pub(super) fn kill(cgroup: &Cgroup) -> io::Result<()> {
-    for round in 0..ROUNDS {
+    for attempt in 0..MAX_ATTEMPTS {
         if cgroup.pids().is_empty() {
             return Ok(());
         }
-        strike(cgroup)?;
+        kill_once(cgroup)?;
         if cgroup.pids().is_empty() {
             return Ok(());
         }
-        pause(WAITS.get(round).copied().unwrap_or(10));
+        sleep_ms(POLL_BACKOFF_MS.get(attempt).copied().unwrap_or(10));
     }
     // A zombie stays listed until its parent reaps it, but it is no longer running.
     if cgroup.pids().into_iter().all(is_zombie) {
@@ -36,7 +36,7 @@ pub(super) fn kill(cgroup: &Cgroup) -> io::Result<()> {
     ))
 }
 
-fn strike(cgroup: &Cgroup) -> io::Result<()> {
+fn kill_once(cgroup: &Cgroup) -> io::Result<()> {
     match cgroup.version() {
         Version::V2 => {
             let Some(dir) = cgroup.dir("cgroup") else { return Ok(()) };

@@ -29,7 +29,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub(crate) fn of(resources: &Resources) -> Self {
+    pub(crate) fn from_resources(resources: &Resources) -> Self {
         Self {
             cpu_shares: resources.cpu_shares,
             cpu_quota: None,
@@ -60,37 +60,37 @@ pub(super) fn settings(version: Version, limits: &Limits) -> Vec<Setting> {
     }
 }
 
-fn must(controller: &'static str, file: &'static str, value: impl Display) -> Setting {
+fn required(controller: &'static str, file: &'static str, value: impl Display) -> Setting {
     Setting { controller, file, value: format!("{value}"), required: true }
 }
 
-fn may(controller: &'static str, file: &'static str, value: impl Display) -> Setting {
+fn optional(controller: &'static str, file: &'static str, value: impl Display) -> Setting {
     Setting { controller, file, value: format!("{value}"), required: false }
 }
 
 fn v1(limits: &Limits) -> Vec<Setting> {
     let mut settings = Vec::new();
     if limits.cpu_shares > 0 {
-        settings.push(must("cpu", "cpu.shares", limits.cpu_shares.clamp(2, 262_144)));
+        settings.push(required("cpu", "cpu.shares", limits.cpu_shares.clamp(2, 262_144)));
     }
     if let Some((quota, period)) = limits.cpu_quota {
-        settings.push(must("cpu", "cpu.cfs_period_us", period));
-        settings.push(must("cpu", "cpu.cfs_quota_us", quota));
+        settings.push(required("cpu", "cpu.cfs_period_us", period));
+        settings.push(required("cpu", "cpu.cfs_quota_us", quota));
     }
     if let Some(cores) = &limits.cores {
-        settings.push(must("cpuset", "cpuset.cpus", cores));
+        settings.push(required("cpuset", "cpuset.cpus", cores));
     }
     if let Some(memory) = limits.memory {
-        settings.push(must("memory", "memory.limit_in_bytes", memory));
+        settings.push(required("memory", "memory.limit_in_bytes", memory));
         // Limits memory plus swap. The file is missing if swap accounting is off.
-        settings.push(may("memory", "memory.memsw.limit_in_bytes", memory));
-        settings.push(may("memory", "memory.swappiness", 0));
+        settings.push(optional("memory", "memory.memsw.limit_in_bytes", memory));
+        settings.push(optional("memory", "memory.swappiness", 0));
     }
     if let Some(reservation) = limits.reservation {
-        settings.push(may("memory", "memory.soft_limit_in_bytes", reservation));
+        settings.push(optional("memory", "memory.soft_limit_in_bytes", reservation));
     }
     if let Some(pids) = limits.pids {
-        settings.push(must("pids", "pids.max", pids));
+        settings.push(required("pids", "pids.max", pids));
     }
     settings
 }
@@ -98,23 +98,23 @@ fn v1(limits: &Limits) -> Vec<Setting> {
 fn v2(limits: &Limits) -> Vec<Setting> {
     let mut settings = Vec::new();
     if limits.cpu_shares > 0 {
-        settings.push(must("cpu", "cpu.weight", weight(limits.cpu_shares)));
+        settings.push(required("cpu", "cpu.weight", weight(limits.cpu_shares)));
     }
     if let Some((quota, period)) = limits.cpu_quota {
-        settings.push(must("cpu", "cpu.max", format!("{quota} {period}")));
+        settings.push(required("cpu", "cpu.max", format!("{quota} {period}")));
     }
     if let Some(cores) = &limits.cores {
-        settings.push(must("cpuset", "cpuset.cpus", cores));
+        settings.push(required("cpuset", "cpuset.cpus", cores));
     }
     if let Some(memory) = limits.memory {
-        settings.push(must("memory", "memory.max", memory));
-        settings.push(may("memory", "memory.swap.max", 0));
+        settings.push(required("memory", "memory.max", memory));
+        settings.push(optional("memory", "memory.swap.max", 0));
     }
     if let Some(reservation) = limits.reservation {
-        settings.push(may("memory", "memory.low", reservation));
+        settings.push(optional("memory", "memory.low", reservation));
     }
     if let Some(pids) = limits.pids {
-        settings.push(must("pids", "pids.max", pids));
+        settings.push(required("pids", "pids.max", pids));
     }
     settings
 }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_limits_bind_on_both_versions() {
+    fn same_limits_apply_on_both_versions() {
         let one = settings(Version::V1, &limits());
         assert_eq!(value(&one, "cpu.shares").as_deref(), Some("1000"));
         assert_eq!(value(&one, "cpu.cfs_quota_us").as_deref(), Some("50000"));

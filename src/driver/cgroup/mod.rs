@@ -27,7 +27,7 @@ use self::limits::{Limits, Setting, Version};
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "cpuset", "freezer", "memory", "pids"];
 
 /// The v2 mount point on a unified host, and the parent of the v1 mount points otherwise.
-const USUAL: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Mount points of the cgroup filesystems.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,20 +40,20 @@ pub(crate) enum Layout {
 impl Layout {
     pub(crate) fn detect() -> io::Result<Self> {
         // Cached, because the layout does not change and mountinfo grows with every container.
-        static FOUND: OnceLock<Layout> = OnceLock::new();
-        if let Some(found) = FOUND.get() {
+        static LAYOUT: OnceLock<Layout> = OnceLock::new();
+        if let Some(found) = LAYOUT.get() {
             return Ok(found.clone());
         }
         // The same test as libcontainer's. It avoids reading mountinfo, which every shim would
         // repeat.
-        if statfs(USUAL).is_ok_and(|found| found.filesystem_type() == CGROUP2_SUPER_MAGIC) {
-            return Ok(FOUND.get_or_init(|| Self::V2(USUAL.into())).clone());
+        if statfs(CGROUP_ROOT).is_ok_and(|found| found.filesystem_type() == CGROUP2_SUPER_MAGIC) {
+            return Ok(LAYOUT.get_or_init(|| Self::V2(CGROUP_ROOT.into())).clone());
         }
         let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
         let found = Self::parse(&mountinfo).ok_or_else(|| {
             io::Error::other("no cgroup filesystem is mounted under /sys/fs/cgroup")
         })?;
-        Ok(FOUND.get_or_init(|| found).clone())
+        Ok(LAYOUT.get_or_init(|| found).clone())
     }
 
     /// Parses proc(5) mountinfo. A host with any v1 controller counts as v1.
@@ -118,7 +118,7 @@ pub(crate) struct Cgroup {
 }
 
 impl Cgroup {
-    pub(crate) fn of(parent: &str, alloc_id: &str, task: &str) -> io::Result<Self> {
+    pub(crate) fn new(parent: &str, alloc_id: &str, task: &str) -> io::Result<Self> {
         Ok(Self { layout: Layout::detect()?, path: path_of(parent, alloc_id, task) })
     }
 
@@ -155,7 +155,9 @@ impl Cgroup {
             let Some(dir) = self.dir(setting.controller) else { continue };
             let written = write_value(&dir.join(setting.file), &setting.value);
             match written {
-                Err(source) if setting.required => return Err(refused(&dir, &setting, &source)),
+                Err(source) if setting.required => {
+                    return Err(setting_error(&dir, &setting, &source));
+                }
                 Ok(()) | Err(_) => {}
             }
         }
@@ -164,7 +166,7 @@ impl Cgroup {
 
     /// Restricts device access to `rules`. Does nothing on v1, where libcontainer applies
     /// equivalent rules. Fails on a v2 kernel without `CGROUP_BPF`.
-    pub(crate) fn guard_devices(&self, rules: &[devices::Rule]) -> io::Result<()> {
+    pub(crate) fn restrict_devices(&self, rules: &[devices::Rule]) -> io::Result<()> {
         match &self.layout {
             Layout::V1(_) => Ok(()),
             Layout::V2(mount) => {
@@ -176,7 +178,7 @@ impl Cgroup {
 
     /// Opens the membership file of each hierarchy. A single-threaded process joins by writing `0`
     /// to each.
-    pub(crate) fn entrances(&self) -> io::Result<Vec<File>> {
+    pub(crate) fn open_join_files(&self) -> io::Result<Vec<File>> {
         let file = match self.version() {
             // Moving only the calling thread avoids the RCU grace period that moving a whole
             // process waits for.
@@ -222,7 +224,7 @@ impl Cgroup {
         let mut dirs = self.dirs();
         if let Layout::V1(_) = self.layout {
             // Try every mounted hierarchy. Missing directories are skipped.
-            for entry in fs::read_dir(USUAL)?.flatten() {
+            for entry in fs::read_dir(CGROUP_ROOT)?.flatten() {
                 dirs.push(entry.path().join(&self.path));
             }
         }
@@ -238,38 +240,38 @@ impl Cgroup {
 /// The first migration after an idle period waits 6 to 20 ms for an RCU grace period, and those
 /// shortly after it do not (`cgroup_threadgroup_rwsem`, kernel/rcu/sync.c). This function absorbs
 /// that wait by moving the caller into the cgroup it is already in.
-pub(crate) fn expect_moves() {
+pub(crate) fn warm_up_migration() {
     let Ok(layout) = Layout::detect() else { return };
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let place = match &layout {
-        Layout::V2(mount) => place_in(&own, "").map(|path| mount.join(path)),
+    let cgroup_dir = match &layout {
+        Layout::V2(mount) => cgroup_path_in(&own, "").map(|path| mount.join(path)),
         Layout::V1(mounts) => mounts.iter().find_map(|(controllers, mount)| {
-            Some(mount.join(place_in(&own, controllers.first()?)?))
+            Some(mount.join(cgroup_path_in(&own, controllers.first()?)?))
         }),
     };
-    if let Some(place) = place {
+    if let Some(cgroup_dir) = cgroup_dir {
         // The write fails if the cgroup has children with controllers, but only after the wait.
-        drop(write_value(&place.join("cgroup.procs"), "0"));
+        drop(write_value(&cgroup_dir.join("cgroup.procs"), "0"));
     }
 }
 
 /// Finds the cgroup path for `controller` in the contents of `/proc/<pid>/cgroup`. Pass an empty
 /// controller for v2.
-fn place_in<'a>(lines: &'a str, controller: &str) -> Option<&'a str> {
+fn cgroup_path_in<'a>(lines: &'a str, controller: &str) -> Option<&'a str> {
     lines.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         controllers.split(',').any(|name| name == controller).then(|| path.trim_start_matches('/'))
     })
 }
 
-fn refused(dir: &Path, setting: &Setting, source: &io::Error) -> io::Error {
+fn setting_error(dir: &Path, setting: &Setting, source: &io::Error) -> io::Error {
     let Setting { controller, file, value, .. } = setting;
-    let what = if source.kind() == io::ErrorKind::NotFound {
+    let message = if source.kind() == io::ErrorKind::NotFound {
         format!("the {controller} controller is not available in {}", dir.display())
     } else {
         format!("failed to set {file} to {value}: {source}")
     };
-    io::Error::new(source.kind(), what)
+    io::Error::new(source.kind(), message)
 }
 
 /// Returns `<parent>/<alloc id>.<task>`. Bytes that are unsafe in a path are escaped as `%xx`.
@@ -285,7 +287,7 @@ fn path_of(parent: &str, alloc_id: &str, task: &str) -> PathBuf {
 }
 
 /// Kills and removes all cgroups of an allocation under `parent`.
-pub(crate) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
+pub(crate) fn kill_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
     let layout = Layout::detect()?;
     let parent = Path::new(parent.trim_matches('/'));
     let start = format!("{alloc_id}.");
@@ -302,7 +304,11 @@ pub(crate) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
 
 /// Sets the cpuset of `tasks` (allocation ID and task name) to all cores except `reserved`, or to
 /// all cores if none would remain.
-pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) -> io::Result<()> {
+pub(crate) fn exclude_cores(
+    parent: &str,
+    reserved: &[u16],
+    tasks: &[(String, String)],
+) -> io::Result<()> {
     let layout = Layout::detect()?;
     let Some(mount) = layout.mount_of("cpuset") else { return Ok(()) };
     let all = match layout.version() {
@@ -316,16 +322,16 @@ pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) 
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    let left: Vec<u16> = all.iter().copied().filter(|core| !taken.contains(core)).collect();
-    let left = cpuset::list(if left.is_empty() { &all } else { &left });
+    let remaining: Vec<u16> = all.iter().copied().filter(|core| !reserved.contains(core)).collect();
+    let remaining = cpuset::list(if remaining.is_empty() { &all } else { &remaining });
     let mut result = Ok(());
     for (alloc_id, task) in tasks {
         let file = mount.join(path_of(parent, alloc_id, task)).join("cpuset.cpus");
         let set = || {
             let now = fs::read_to_string(&file)?;
             // On v2, an empty file means all of the parent's cores.
-            let is_free = now.trim().is_empty() && taken.is_empty();
-            if now.trim() == left || is_free { Ok(()) } else { write_value(&file, &left) }
+            let is_free = now.trim().is_empty() && reserved.is_empty();
+            if now.trim() == remaining || is_free { Ok(()) } else { write_value(&file, &remaining) }
         };
         match set() {
             // The task has not started yet or has just exited.
@@ -350,17 +356,18 @@ pub(crate) fn remove_parent(parent: &str) {
     let root = Path::new("/sys/fs/cgroup");
     let mounts = || fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
     for _ in 0..100 {
-        let places = mounts().chain([root.to_path_buf()]).map(|mount| mount.join(parent));
-        let left: Vec<PathBuf> =
-            places.filter(|place| fs::remove_dir(place).is_err() && place.is_dir()).collect();
+        let candidates = mounts().chain([root.to_path_buf()]).map(|mount| mount.join(parent));
+        let remaining: Vec<PathBuf> = candidates
+            .filter(|cgroup_dir| fs::remove_dir(cgroup_dir).is_err() && cgroup_dir.is_dir())
+            .collect();
         let mut pids = Vec::new();
-        for place in &left {
-            collect_pids(place, &mut pids);
+        for cgroup_dir in &remaining {
+            collect_pids(cgroup_dir, &mut pids);
         }
-        if left.is_empty() || !pids.is_empty() {
+        if remaining.is_empty() || !pids.is_empty() {
             return;
         }
-        pause(10);
+        sleep_ms(10);
     }
 }
 
@@ -376,10 +383,10 @@ fn delegate(mount: &Path, path: &Path) -> io::Result<()> {
         let available = fs::read_to_string(dir.join("cgroup.controllers"))?;
         let control = dir.join("cgroup.subtree_control");
         // Skip redundant writes, because each one takes the global cgroup lock.
-        let passed = fs::read_to_string(&control)?;
+        let enabled = fs::read_to_string(&control)?;
         for controller in available.split_whitespace() {
             let is_wanted = ["cpu", "cpuset", "memory", "pids", "io"].contains(&controller);
-            if is_wanted && passed.split_whitespace().all(|one| one != controller) {
+            if is_wanted && enabled.split_whitespace().all(|one| one != controller) {
                 // Enable one at a time, so that one failing controller does not block the others.
                 drop(write_value(&control, &format!("+{controller}")));
             }
@@ -432,14 +439,14 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
             Err(error) if error.raw_os_error() != Some(libc::EBUSY) || attempt == 199 => {
                 return Err(error);
             }
-            Err(_) => pause(10),
+            Err(_) => sleep_ms(10),
         }
     }
     Ok(())
 }
 
 /// Sleeps. v1 has no event for a cgroup becoming empty, so callers poll.
-fn pause(millis: u16) {
+fn sleep_ms(millis: u16) {
     let _ = poll(&mut [], PollTimeout::from(millis));
 }
 
@@ -471,15 +478,15 @@ mod tests {
     }
 
     #[test]
-    fn a_process_finds_its_place() {
+    fn own_cgroup_path_is_parsed() {
         let lines = "5:cpu,cpuacct:/a\n4:name=systemd:/b\n0::/system.slice/stead.service\n";
-        assert_eq!(place_in(lines, "cpuacct"), Some("a"));
-        assert_eq!(place_in(lines, ""), Some("system.slice/stead.service"));
-        assert_eq!(place_in(lines, "memory"), None);
+        assert_eq!(cgroup_path_in(lines, "cpuacct"), Some("a"));
+        assert_eq!(cgroup_path_in(lines, ""), Some("system.slice/stead.service"));
+        assert_eq!(cgroup_path_in(lines, "memory"), None);
     }
 
     #[test]
-    fn a_task_name_cannot_leave_its_parent() {
+    fn task_name_cannot_escape_the_parent_cgroup() {
         assert_eq!(
             path_of("/stead.slice", "1f", "../../x y"),
             Path::new("stead.slice/1f...%2f..%2fx%20y")

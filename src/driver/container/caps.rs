@@ -68,7 +68,7 @@ const ALL: [&str; 41] = [
 
 /// A task's requested changes to the default capability set.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wish<'a> {
+pub(super) struct CapabilityRequest<'a> {
     pub driver: &'static str,
     pub add: &'a [String],
     pub drop: &'a [String],
@@ -93,34 +93,34 @@ fn canonical(driver: &'static str, key: &str, name: &str) -> Result<String, Driv
 }
 
 /// Returns the task's capabilities in numeric order.
-pub(super) fn resolve(wish: Wish<'_>) -> Result<Vec<String>, DriverError> {
+pub(super) fn resolve(request: CapabilityRequest<'_>) -> Result<Vec<String>, DriverError> {
     let names = |key: &str, list: &[String]| -> Result<Vec<String>, DriverError> {
-        list.iter().map(|name| canonical(wish.driver, key, name)).collect()
+        list.iter().map(|name| canonical(request.driver, key, name)).collect()
     };
-    let (add, drop) = (names("cap_add", wish.add)?, names("cap_drop", wish.drop)?);
-    let allowed = names("allow_caps", wish.allowed)?;
-    let may = |cap: &str| {
+    let (add, drop) = (names("cap_add", request.add)?, names("cap_drop", request.drop)?);
+    let allowed = names("allow_caps", request.allowed)?;
+    let is_allowed = |cap: &str| {
         allowed.iter().any(|name| name == "ALL" || name == cap)
             || (allowed.is_empty() && DEFAULT.contains(&cap))
     };
     for cap in &add {
-        let wanted: &[&str] = if cap == "ALL" { &ALL } else { &[cap.as_str()] };
-        if let Some(denied) = wanted.iter().find(|cap| !may(cap)) {
+        let requested: &[&str] = if cap == "ALL" { &ALL } else { &[cap.as_str()] };
+        if let Some(denied) = requested.iter().find(|cap| !is_allowed(cap)) {
             return Err(DriverError::NotAllowed {
-                driver: wish.driver,
+                driver: request.driver,
                 what: format!("cap_add {denied}"),
                 setting: "allow_caps",
             });
         }
     }
     let has = |list: &[String], cap: &str| list.iter().any(|name| name == "ALL" || name == cap);
-    let kept = |cap: &str| {
-        let by_default = DEFAULT.contains(&cap) && (allowed.is_empty() || may(cap));
+    let is_granted = |cap: &str| {
+        let by_default = DEFAULT.contains(&cap) && (allowed.is_empty() || is_allowed(cap));
         // `cap_add` overrides `cap_drop = ["all"]`, but not a drop by name.
         let added = has(&add, cap) && !drop.iter().any(|name| name == cap);
         added || (by_default && !has(&drop, cap))
     };
-    Ok(ALL.iter().filter(|cap| kept(cap)).map(|cap| (*cap).to_owned()).collect())
+    Ok(ALL.iter().filter(|cap| is_granted(cap)).map(|cap| (*cap).to_owned()).collect())
 }
 
 /// Returns whether `capabilities` is the full set.
@@ -129,14 +129,14 @@ pub(super) fn is_all(capabilities: &[String]) -> bool {
 }
 
 /// Parses the bounding set from `/proc/<pid>/status`, as one bit per capability.
-pub(super) fn bounds(status: &str) -> u64 {
+pub(super) fn bounding_set(status: &str) -> u64 {
     let mask = status.lines().find_map(|line| line.strip_prefix("CapBnd:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX)
 }
 
 /// Returns whether the bounding set contains the capability.
-pub(super) fn has(bounds: u64, name: &str) -> bool {
-    ALL.iter().position(|cap| *cap == name).is_some_and(|number| bounds >> number & 1 == 1)
+pub(super) fn has(bounding_set: u64, name: &str) -> bool {
+    ALL.iter().position(|cap| *cap == name).is_some_and(|number| bounding_set >> number & 1 == 1)
 }
 
 /// Returns the full set, for privileged containers.
@@ -151,7 +151,7 @@ mod tests {
     fn resolved(add: &[&str], drop: &[&str], allowed: &[&str]) -> Result<Vec<String>, DriverError> {
         let own = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect::<Vec<_>>();
         let (add, drop, allowed) = (own(add), own(drop), own(allowed));
-        resolve(Wish { driver: "docker", add: &add, drop: &drop, allowed: &allowed })
+        resolve(CapabilityRequest { driver: "docker", add: &add, drop: &drop, allowed: &allowed })
     }
 
     #[test]
@@ -167,13 +167,13 @@ mod tests {
 
     #[test]
     fn a_bounding_set_is_read() {
-        let bounds = bounds("Name:\tx\nCapBnd:\t0000000000000003\nSeccomp:\t0\n");
-        assert!(has(bounds, "CAP_CHOWN") && has(bounds, "CAP_DAC_OVERRIDE"));
-        assert!(!has(bounds, "CAP_SYS_RESOURCE") && !has(bounds, "nonsense"));
+        let bounding_set = bounding_set("Name:\tx\nCapBnd:\t0000000000000003\nSeccomp:\t0\n");
+        assert!(has(bounding_set, "CAP_CHOWN") && has(bounding_set, "CAP_DAC_OVERRIDE"));
+        assert!(!has(bounding_set, "CAP_SYS_RESOURCE") && !has(bounding_set, "nonsense"));
     }
 
     #[test]
-    fn what_is_not_allowed_cannot_be_added() {
+    fn disallowed_capability_cannot_be_added() {
         let error = resolved(&["sys_admin"], &[], &[]).unwrap_err().to_string();
         assert_eq!(
             error,
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn dropping_all_leaves_what_was_added() {
+    fn dropping_all_keeps_added_capabilities() {
         assert_eq!(resolved(&["chown"], &["all"], &[]).unwrap(), ["CAP_CHOWN"]);
         assert_eq!(resolved(&[], &["ALL"], &[]).unwrap(), Vec::<String>::new());
         assert!(!resolved(&[], &["CAP_MKNOD"], &[]).unwrap().contains(&"CAP_MKNOD".into()));

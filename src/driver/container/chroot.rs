@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::caps::{self, Wish};
-use super::plan::{ContainerPlan, Root, Trait};
+use super::caps::{self, CapabilityRequest};
+use super::plan::{ContainerFlag, ContainerPlan, Root};
 use crate::config::{Keys, Schema};
-use crate::plan::{Plan, Work};
+use crate::plan::{Plan, PlanKind};
 use crate::{DriverError, Settings};
 
 const DRIVER: &str = "exec";
@@ -30,33 +30,38 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     if work_dir.as_ref().is_some_and(|dir| !dir.starts_with('/')) {
         return Err(keys.invalid("work_dir", "must be an absolute path"));
     }
-    let mut traits = BTreeSet::new();
-    for (key, switch) in [("pid_mode", Trait::HostPid), ("ipc_mode", Trait::HostIpc)] {
+    let mut flags = BTreeSet::new();
+    for (key, flag) in [("pid_mode", ContainerFlag::HostPid), ("ipc_mode", ContainerFlag::HostIpc)]
+    {
         match keys.text(key)?.as_deref() {
             None | Some("" | "private") => {}
             // Nomad leaves this to the job, but through `/proc` the task could read other tasks'
             // files and secrets.
-            Some("host") if settings.allow_privileged => drop(traits.insert(switch)),
+            Some("host") if settings.allow_privileged => drop(flags.insert(flag)),
             Some("host") => {
                 let (what, setting) = (format!("{key} = \"host\""), "allow_privileged");
                 return Err(DriverError::NotAllowed { driver: DRIVER, what, setting });
             }
             Some(other) => {
-                return Err(keys.invalid(key, format!("invalid value `{other}`: expected `private` or `host`")));
+                return Err(keys.invalid(
+                    key,
+                    format!("invalid value `{other}`: expected `private` or `host`"),
+                ));
             }
         }
     }
-    let (add, drop) = (keys.texts("cap_add")?, keys.texts("cap_drop")?);
-    let wish = Wish { driver: DRIVER, add: &add, drop: &drop, allowed: &settings.allow_caps };
+    let (add, drop) = (keys.strings("cap_add")?, keys.strings("cap_drop")?);
+    let request =
+        CapabilityRequest { driver: DRIVER, add: &add, drop: &drop, allowed: &settings.allow_caps };
     let container = ContainerPlan {
         command: Some(keys.required("command")?),
-        args: keys.texts("args")?,
+        args: keys.strings("args")?,
         work_dir,
-        traits,
-        capabilities: caps::resolve(wish)?,
-        ..ContainerPlan::bare(Root::Host)
+        traits: flags,
+        capabilities: caps::resolve(request)?,
+        ..ContainerPlan::with_root(Root::Host)
     };
-    Ok(Plan::of(Work::Container(Box::new(container))))
+    Ok(Plan::new(PlanKind::Container(Box::new(container))))
 }
 
 #[cfg(test)]
@@ -67,13 +72,18 @@ mod tests {
 
     #[test]
     fn a_command_is_required_and_the_keys_are_checked() {
-        let open = Settings { allow_privileged: true, ..Settings::default() };
+        let permissive = Settings { allow_privileged: true, ..Settings::default() };
         let host = json!({"command": "/bin/date", "args": ["-u"], "pid_mode": "host"});
-        assert!(plan(host.as_object().unwrap(), &open).is_ok());
-        let of = |config: &Value| plan(config.as_object().unwrap(), &Settings::default());
-        assert!(of(&host).unwrap_err().to_string().contains("`allow_privileged`"));
-        assert!(of(&json!({})).unwrap_err().to_string().contains("missing required config key `command`"));
-        assert!(of(&json!({"command": "x", "image": "y"})).is_err());
-        assert!(of(&json!({"command": "x", "pid_mode": "task:y"})).is_err());
+        assert!(plan(host.as_object().unwrap(), &permissive).is_ok());
+        let plan_default = |config: &Value| plan(config.as_object().unwrap(), &Settings::default());
+        assert!(plan_default(&host).unwrap_err().to_string().contains("`allow_privileged`"));
+        assert!(
+            plan_default(&json!({}))
+                .unwrap_err()
+                .to_string()
+                .contains("missing required config key `command`")
+        );
+        assert!(plan_default(&json!({"command": "x", "image": "y"})).is_err());
+        assert!(plan_default(&json!({"command": "x", "pid_mode": "task:y"})).is_err());
     }
 }

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::caps::{self, Wish};
+use super::caps::{self, CapabilityRequest};
 use super::etc::HOST_GATEWAY;
 use super::mounts::{self, HostPaths};
-use super::plan::{Bounds, ContainerPlan, Dns, Network, Root, Trait, Ulimit};
+use super::plan::{ContainerFlag, ContainerPlan, Dns, ExtraLimits, Network, Root, Ulimit};
 use crate::config::{Keys, Schema};
 use crate::context::Device;
-use crate::plan::{ImageNeed, NetworkNeed, Plan, RegistryAuth, Work};
+use crate::plan::{ImageRequirement, NetworkRequirement, Plan, PlanKind, RegistryAuth};
 use crate::{DriverError, Settings};
 
 const DRIVER: &str = "docker";
 
-const NETWORK: &str = "addresses belong to the group; use the `network` block";
+const USE_NETWORK_BLOCK: &str = "addresses belong to the group; use the `network` block";
 
 const SCHEMA: Schema = Schema {
     driver: DRIVER,
@@ -74,24 +74,21 @@ const SCHEMA: Schema = Schema {
         "userns_mode",
     ],
     unsupported: &[
-        ("advertise_ipv6_address", NETWORK),
+        ("advertise_ipv6_address", USE_NETWORK_BLOCK),
         ("cgroupns", "containers always have their own cgroup namespace"),
-        (
-            "depends_on",
-            "run prerequisites as tasks with `lifecycle { hook = \"prestart\" }`",
-        ),
+        ("depends_on", "run prerequisites as tasks with `lifecycle { hook = \"prestart\" }`"),
         ("env_file", "use a `template` with `env = true` in the task"),
         ("environment", "use `env { … }` in the task"),
         ("healthcheck", "use `service { … check { … } }`"),
-        ("ipv4_address", NETWORK),
-        ("ipv6_address", NETWORK),
+        ("ipv4_address", USE_NETWORK_BLOCK),
+        ("ipv6_address", USE_NETWORK_BLOCK),
         ("links", "tasks find each other through services; use the `service` block"),
         ("memory", "use `resources { memory = 256 }` in the task"),
-        ("networks", NETWORK),
+        ("networks", USE_NETWORK_BLOCK),
         ("restart", "use the `restart` block of the group or task"),
         ("isolation", "it applies only to Windows"),
         ("load", "use `stead image load`, or set `image = \"docker-archive:/path\"`"),
-        ("mac_address", NETWORK),
+        ("mac_address", USE_NETWORK_BLOCK),
         ("network_aliases", "tasks find each other through services; use the `service` block"),
         ("storage_opt", "the size of a container's writable layer cannot be limited"),
         ("volume_driver", "Docker volumes are not available; mount a host path instead"),
@@ -111,13 +108,14 @@ const HEALTHCHECKS: Schema = Schema { driver: DRIVER, known: &["disable"], unsup
 pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     keys.blocks("healthchecks", &HEALTHCHECKS)?;
-    keys.natural("container_exists_attempts")?;
+    keys.unsigned("container_exists_attempts")?;
     if let Some(runtime) = keys.text("runtime")?.filter(|name| !name.is_empty() && name != "runc") {
-        return Err(
-            keys.invalid("runtime", format!("runtime `{runtime}` is not available: only the built-in runtime is supported"))
-        );
+        return Err(keys.invalid(
+            "runtime",
+            format!("runtime `{runtime}` is not available: only the built-in runtime is supported"),
+        ));
     }
-    let entrypoint = keys.texts("entrypoint")?;
+    let entrypoint = keys.strings("entrypoint")?;
     let container = ContainerPlan {
         root: Root::Image,
         entrypoint: match entrypoint.as_slice() {
@@ -127,46 +125,46 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
             _ => Some(entrypoint),
         },
         command: keys.text("command")?.filter(|command| !command.is_empty()),
-        args: keys.texts("args")?,
+        args: keys.strings("args")?,
         work_dir: absolute(&keys, "work_dir")?,
         hostname: keys.text("hostname")?.filter(|name| !name.is_empty()),
         network: network(&keys)?,
-        traits: traits(&keys, settings)?,
+        traits: flags(&keys, settings)?,
         capabilities: capabilities(&keys, settings)?,
-        bounds: bounds(&keys, settings)?,
+        bounds: extra_limits(&keys, settings)?,
         mounts: mounts::planned(
             &keys,
             if settings.volumes { HostPaths::Allowed } else { HostPaths::Refused },
         )?,
         devices: devices(&keys)?,
-        group_add: keys.texts("group_add")?,
+        group_add: keys.strings("group_add")?,
         extra_hosts: extra_hosts(&keys)?,
         dns: Dns {
-            servers: keys.texts("dns_servers")?,
-            search: keys.texts("dns_search_domains")?,
-            options: keys.texts("dns_options")?,
+            servers: keys.strings("dns_servers")?,
+            search: keys.strings("dns_search_domains")?,
+            options: keys.strings("dns_options")?,
         },
         sysctl: sysctl(&keys)?,
-        labels: keys.pairs("labels")?,
+        labels: keys.string_map("labels")?,
     };
     Ok(Plan {
         image: Some(image(&keys)?),
         network: match container.network {
-            Network::Group => NetworkNeed::Own,
-            Network::Host => NetworkNeed::Host,
-            Network::Nothing => NetworkNeed::Nothing,
+            Network::Group => NetworkRequirement::Own,
+            Network::Host => NetworkRequirement::Host,
+            Network::Nothing => NetworkRequirement::Nothing,
         },
         // The target ports of `port_map` are resolved when ports are assigned.
         ports: keys
-            .texts("ports")?
+            .strings("ports")?
             .into_iter()
-            .chain(keys.pairs("port_map")?.into_keys())
+            .chain(keys.string_map("port_map")?.into_keys())
             .collect(),
-        work: Work::Container(Box::new(container)),
+        work: PlanKind::Container(Box::new(container)),
     })
 }
 
-fn image(keys: &Keys<'_>) -> Result<ImageNeed, DriverError> {
+fn image(keys: &Keys<'_>) -> Result<ImageRequirement, DriverError> {
     let mut auth = None;
     for block in keys.blocks("auth", &AUTH)? {
         let username = block.text("username")?.unwrap_or_default();
@@ -178,7 +176,7 @@ fn image(keys: &Keys<'_>) -> Result<ImageNeed, DriverError> {
             });
         }
     }
-    Ok(ImageNeed {
+    Ok(ImageRequirement {
         reference: keys.required("image")?,
         auth,
         auth_soft_fail: keys.flag("auth_soft_fail")?,
@@ -201,78 +199,89 @@ fn network(keys: &Keys<'_>) -> Result<Network, DriverError> {
         None | Some("" | "default" | "bridge") => Ok(Network::Group),
         Some("host") => Ok(Network::Host),
         Some("none") => Ok(Network::Nothing),
-        Some(other) => {
-            Err(keys.invalid("network_mode", format!("invalid value `{other}`: expected `bridge`, `host` or `none`")))
-        }
+        Some(other) => Err(keys.invalid(
+            "network_mode",
+            format!("invalid value `{other}`: expected `bridge`, `host` or `none`"),
+        )),
     }
 }
 
-fn traits(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<Trait>, DriverError> {
-    let mut traits = BTreeSet::new();
-    for (key, switch) in [
-        ("privileged", Trait::Privileged),
-        ("readonly_rootfs", Trait::ReadonlyRootfs),
-        ("tty", Trait::Tty),
-        ("interactive", Trait::Interactive),
-        ("init", Trait::Init),
-        ("cpu_hard_limit", Trait::CpuHardLimit),
+fn flags(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<ContainerFlag>, DriverError> {
+    let mut flags = BTreeSet::new();
+    for (key, flag) in [
+        ("privileged", ContainerFlag::Privileged),
+        ("readonly_rootfs", ContainerFlag::ReadonlyRootfs),
+        ("tty", ContainerFlag::Tty),
+        ("interactive", ContainerFlag::Interactive),
+        ("init", ContainerFlag::Init),
+        ("cpu_hard_limit", ContainerFlag::CpuHardLimit),
     ] {
         if keys.flag(key)? {
-            traits.insert(switch);
+            flags.insert(flag);
         }
     }
-    let namespaces =
-        [("pid_mode", Trait::HostPid), ("ipc_mode", Trait::HostIpc), ("uts_mode", Trait::HostUts)];
-    for (key, switch) in namespaces {
+    let namespaces = [
+        ("pid_mode", ContainerFlag::HostPid),
+        ("ipc_mode", ContainerFlag::HostIpc),
+        ("uts_mode", ContainerFlag::HostUts),
+    ];
+    for (key, flag) in namespaces {
         match keys.text(key)?.as_deref() {
             None | Some("" | "private" | "shareable") => {}
-            Some("host") => drop(traits.insert(switch)),
+            Some("host") => drop(flags.insert(flag)),
             Some(other) => {
-                return Err(keys.invalid(key, format!("invalid value `{other}`: expected `private` or `host`")));
+                return Err(keys.invalid(
+                    key,
+                    format!("invalid value `{other}`: expected `private` or `host`"),
+                ));
             }
         }
     }
-    let options = keys.texts("security_opt")?;
+    let options = keys.strings("security_opt")?;
     for option in &options {
-        traits.extend(security_option(keys, option)?);
+        flags.extend(security_option(keys, option)?);
     }
     // `no_new_privileges` disables the file capabilities of an image's binaries. Tasks rely on
     // those when they add capabilities, or use the host network, where binding low ports needs a
     // capability.
-    let counts = !keys.texts("cap_add")?.is_empty() || network(keys)? == Network::Host;
-    if counts && !options.iter().any(|option| option.starts_with("no-new-privileges")) {
-        traits.insert(Trait::NewPrivileges);
+    let needs_file_caps = !keys.strings("cap_add")?.is_empty() || network(keys)? == Network::Host;
+    if needs_file_caps && !options.iter().any(|option| option.starts_with("no-new-privileges")) {
+        flags.insert(ContainerFlag::NewPrivileges);
     }
     if let Some(mode) =
         keys.text("userns_mode")?.filter(|mode| !matches!(mode.as_str(), "" | "host"))
     {
-        return Err(keys.invalid("userns_mode", format!("invalid value `{mode}`: only `host` is supported")));
+        return Err(keys
+            .invalid("userns_mode", format!("invalid value `{mode}`: only `host` is supported")));
     }
     // Each of these exposes the host, regardless of capabilities.
-    let asked = traits.iter().find_map(|switch| match switch {
-        Trait::Privileged => Some("privileged"),
-        Trait::HostPid => Some("pid_mode = \"host\""),
-        Trait::HostIpc => Some("ipc_mode = \"host\""),
-        Trait::HostUts => Some("uts_mode = \"host\""),
-        Trait::Unconfined => Some("security_opt = [\"seccomp=unconfined\"]"),
-        Trait::ReadonlyRootfs | Trait::NewPrivileges | Trait::Tty => None,
-        Trait::Interactive | Trait::Init | Trait::CpuHardLimit | Trait::RawDevices => None,
+    let privileged_option = flags.iter().find_map(|flag| match flag {
+        ContainerFlag::Privileged => Some("privileged"),
+        ContainerFlag::HostPid => Some("pid_mode = \"host\""),
+        ContainerFlag::HostIpc => Some("ipc_mode = \"host\""),
+        ContainerFlag::HostUts => Some("uts_mode = \"host\""),
+        ContainerFlag::Unconfined => Some("security_opt = [\"seccomp=unconfined\"]"),
+        ContainerFlag::ReadonlyRootfs | ContainerFlag::NewPrivileges | ContainerFlag::Tty => None,
+        ContainerFlag::Interactive
+        | ContainerFlag::Init
+        | ContainerFlag::CpuHardLimit
+        | ContainerFlag::RawDevices => None,
     });
     if settings.allow_privileged {
-        traits.insert(Trait::RawDevices);
-    } else if let Some(what) = asked {
+        flags.insert(ContainerFlag::RawDevices);
+    } else if let Some(what) = privileged_option {
         let (what, setting) = (what.to_owned(), "allow_privileged");
         return Err(DriverError::NotAllowed { driver: DRIVER, what, setting });
     }
-    Ok(traits)
+    Ok(flags)
 }
 
-fn security_option(keys: &Keys<'_>, option: &str) -> Result<Option<Trait>, DriverError> {
+fn security_option(keys: &Keys<'_>, option: &str) -> Result<Option<ContainerFlag>, DriverError> {
     let (name, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
     match (name, value) {
         ("no-new-privileges", "" | "true") => Ok(None),
-        ("no-new-privileges", "false") => Ok(Some(Trait::NewPrivileges)),
-        ("seccomp", "unconfined") => Ok(Some(Trait::Unconfined)),
+        ("no-new-privileges", "false") => Ok(Some(ContainerFlag::NewPrivileges)),
+        ("seccomp", "unconfined") => Ok(Some(ContainerFlag::Unconfined)),
         ("seccomp", "builtin" | "default") => Ok(None),
         // No SELinux or AppArmor profile is applied, so there is nothing to disable.
         ("label", "disable") | ("apparmor", "unconfined") => Ok(None),
@@ -284,19 +293,26 @@ fn capabilities(keys: &Keys<'_>, settings: &Settings) -> Result<Vec<String>, Dri
     if keys.flag("privileged")? && settings.allow_privileged {
         return Ok(caps::all());
     }
-    let (add, drop) = (keys.texts("cap_add")?, keys.texts("cap_drop")?);
-    caps::resolve(Wish { driver: DRIVER, add: &add, drop: &drop, allowed: &settings.allow_caps })
+    let (add, drop) = (keys.strings("cap_add")?, keys.strings("cap_drop")?);
+    caps::resolve(CapabilityRequest {
+        driver: DRIVER,
+        add: &add,
+        drop: &drop,
+        allowed: &settings.allow_caps,
+    })
 }
 
-fn bounds(keys: &Keys<'_>, settings: &Settings) -> Result<Bounds, DriverError> {
+fn extra_limits(keys: &Keys<'_>, settings: &Settings) -> Result<ExtraLimits, DriverError> {
     const DEFAULT_PIDS: u64 = 4096;
     let ceiling = settings.pids_limit.unwrap_or(DEFAULT_PIDS);
     let pids = match keys.integer("pids_limit")? {
         None | Some(0) => ceiling,
         // As in Docker, -1 means unlimited.
         Some(-1) if settings.pids_limit.is_none() => u64::MAX,
-        Some(wanted) => match u64::try_from(wanted) {
-            Ok(wanted) if settings.pids_limit.is_none_or(|ceiling| wanted <= ceiling) => wanted,
+        Some(requested) => match u64::try_from(requested) {
+            Ok(requested) if settings.pids_limit.is_none_or(|ceiling| requested <= ceiling) => {
+                requested
+            }
             _ => return Err(keys.invalid("pids_limit", format!("must be at most {ceiling}"))),
         },
     };
@@ -304,12 +320,12 @@ fn bounds(keys: &Keys<'_>, settings: &Settings) -> Result<Bounds, DriverError> {
     if oom_score_adj.is_some_and(|score| !(0..=1000).contains(&score)) {
         return Err(keys.invalid("oom_score_adj", "must be between 0 and 1000"));
     }
-    Ok(Bounds {
+    Ok(ExtraLimits {
         pids: (pids != u64::MAX).then_some(pids),
-        memory: keys.natural("memory_hard_limit")?.filter(|mb| *mb > 0).map(|mb| mb << 20),
-        cpu_period: keys.natural("cpu_cfs_period")?.filter(|period| *period > 0),
+        memory: keys.unsigned("memory_hard_limit")?.filter(|mb| *mb > 0).map(|mb| mb << 20),
+        cpu_period: keys.unsigned("cpu_cfs_period")?.filter(|period| *period > 0),
         cores: keys.text("cpuset_cpus")?.filter(|cores| !cores.is_empty()),
-        shm_size: keys.natural("shm_size")?.filter(|size| *size > 0),
+        shm_size: keys.unsigned("shm_size")?.filter(|size| *size > 0),
         oom_score_adj,
         ulimits: ulimits(keys)?,
     })
@@ -345,12 +361,18 @@ fn ulimits(keys: &Keys<'_>) -> Result<Vec<Ulimit>, DriverError> {
         let known = NAMES.contains(&name) && soft <= hard;
         known.then(|| Ulimit { name: format!("RLIMIT_{}", name.to_ascii_uppercase()), soft, hard })
     };
-    keys.pairs("ulimit")?
+    keys.string_map("ulimit")?
         .iter()
         .map(|(name, text)| {
-            parse(name, text)
-                .ok_or_else(|| keys.invalid("ulimit", format!("invalid limit `{name} = {text}`: expected a known resource name and \
-                 `soft:hard` or one number")))
+            parse(name, text).ok_or_else(|| {
+                keys.invalid(
+                    "ulimit",
+                    format!(
+                        "invalid limit `{name} = {text}`: expected a known resource name and \
+                 `soft:hard` or one number"
+                    ),
+                )
+            })
         })
         .collect()
 }
@@ -380,7 +402,7 @@ fn devices(keys: &Keys<'_>) -> Result<Vec<Device>, DriverError> {
 
 /// Parses `name:address` or `name=address`. The address can be `host-gateway`.
 fn extra_hosts(keys: &Keys<'_>) -> Result<Vec<(String, String)>, DriverError> {
-    keys.texts("extra_hosts")?
+    keys.strings("extra_hosts")?
         .iter()
         .map(|entry| {
             let (name, address) = entry.split_once([':', '=']).unwrap_or((entry, ""));
@@ -389,7 +411,10 @@ fn extra_hosts(keys: &Keys<'_>) -> Result<Vec<(String, String)>, DriverError> {
                 && !name.contains(char::is_whitespace)
                 && (address == HOST_GATEWAY || address.parse::<std::net::IpAddr>().is_ok());
             valid.then(|| (name.to_owned(), address.to_owned())).ok_or_else(|| {
-                keys.invalid("extra_hosts", format!("invalid entry `{entry}`: expected `name:address`"))
+                keys.invalid(
+                    "extra_hosts",
+                    format!("invalid entry `{entry}`: expected `name:address`"),
+                )
             })
         })
         .collect()
@@ -397,16 +422,20 @@ fn extra_hosts(keys: &Keys<'_>) -> Result<Vec<(String, String)>, DriverError> {
 
 /// Accepts only sysctls that are namespaced.
 fn sysctl(keys: &Keys<'_>) -> Result<BTreeMap<String, String>, DriverError> {
-    let own = |name: &str| {
+    let is_namespaced = |name: &str| {
         ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg"]
             .iter()
             .any(|start| name.starts_with(start))
             || name == "kernel.sem"
     };
-    let pairs = keys.pairs("sysctl")?;
-    match pairs.keys().find(|name| !own(name) || name.contains('/') || name.contains("..")) {
+    let pairs = keys.string_map("sysctl")?;
+    match pairs
+        .keys()
+        .find(|name| !is_namespaced(name) || name.contains('/') || name.contains(".."))
+    {
         Some(name) => {
-            Err(keys.invalid("sysctl", format!("`{name}` is not namespaced and would change the host")))
+            Err(keys
+                .invalid("sysctl", format!("`{name}` is not namespaced and would change the host")))
         }
         None => Ok(pairs),
     }

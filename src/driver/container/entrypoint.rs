@@ -15,8 +15,8 @@ use nix::unistd::{execv, execvp};
 
 /// Shell exit code for a command that exists but cannot be executed (POSIX, "Exit Status for
 /// Commands").
-const CANNOT_RUN: i32 = 126;
-const ELF: &[u8] = b"\x7fELF";
+const EXIT_CANNOT_EXECUTE: i32 = 126;
+const ELF_MAGIC: &[u8] = b"\x7fELF";
 
 /// Returns the file that execvp(3) would run. Called before the start, while an error can still
 /// reach the agent.
@@ -26,12 +26,12 @@ pub(super) fn find(spec: &Spec) -> Result<PathBuf, String> {
     let path = env.into_iter().flatten().find_map(|entry| entry.strip_prefix("PATH="));
     let is_path = program.contains('/');
     // execvp(3) has the same default.
-    let places = if is_path { "" } else { path.unwrap_or("/bin:/usr/bin") }.split(':');
+    let dirs = if is_path { "" } else { path.unwrap_or("/bin:/usr/bin") }.split(':');
     let files: Vec<_> =
-        places.map(|dir| Path::new(dir).join(program)).filter(|file| file.is_file()).collect();
-    let may_run =
+        dirs.map(|dir| Path::new(dir).join(program)).filter(|file| file.is_file()).collect();
+    let is_executable =
         |file: &&PathBuf| file.metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0);
-    match files.iter().find(may_run) {
+    match files.iter().find(is_executable) {
         Some(file) => Ok(file.clone()),
         None if !files.is_empty() => Err(format!("`{program}` is not executable")),
         None if program.contains(' ') => {
@@ -45,10 +45,10 @@ pub(super) fn find(spec: &Spec) -> Result<PathBuf, String> {
 /// Executes the program. On failure, writes the reason to stderr, the only channel left, and exits.
 #[expect(unsafe_code, reason = "_exit(2) has no safe wrapper")]
 pub(super) fn run(spec: &Spec) -> ! {
-    let why = find(spec).map_or_else(|why| why, |file| execute(&file, args(spec)));
-    drop(writeln!(std::io::stderr(), "stead: {why}"));
+    let reason = find(spec).map_or_else(|reason| reason, |file| execute(&file, args(spec)));
+    drop(writeln!(std::io::stderr(), "stead: {reason}"));
     // SAFETY: exits without running the destructors of the runtime, which is no longer in use.
-    unsafe { libc::_exit(CANNOT_RUN) }
+    unsafe { libc::_exit(EXIT_CANNOT_EXECUTE) }
 }
 
 fn args(spec: &Spec) -> &[String] {
@@ -68,7 +68,7 @@ fn execute(file: &Path, args: &[String]) -> String {
     drop(File::open(file).and_then(|file| file.take(256).read_to_end(&mut head)));
     // execvp(3) continues the PATH search and runs a script without `#!` through the shell. Skip it
     // for ELF files, which it would also pass to the shell.
-    if errno == Errno::EACCES || (errno == Errno::ENOEXEC && !head.starts_with(ELF)) {
+    if errno == Errno::EACCES || (errno == Errno::ENOEXEC && !head.starts_with(ELF_MAGIC)) {
         Err(errno) = execvp(&args[0], &args);
     }
     format!("failed to execute `{}`: {}", file.display(), explain(errno, &head))
@@ -84,7 +84,7 @@ fn explain(errno: Errno, head: &[u8]) -> String {
             "interpreter not found because the script has Windows (CRLF) line endings".to_owned()
         }
         (Errno::ENOENT, Some(name)) => format!("interpreter `{name}` not found in the container"),
-        (Errno::ENOENT, None) if head.starts_with(ELF) => {
+        (Errno::ENOENT, None) if head.starts_with(ELF_MAGIC) => {
             "dynamic loader not found in the container; the binary may be built for another C \
              library"
                 .to_owned()

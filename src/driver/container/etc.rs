@@ -51,9 +51,9 @@ pub(super) fn resolv_conf(base: &str, dns: &Dns) -> String {
             let _ = writeln!(text, "{line}");
         }
     }
-    for (word, own) in [("search", &dns.search), ("options", &dns.options)] {
-        if !own.is_empty() {
-            let _ = writeln!(text, "{word} {}", own.join(" "));
+    for (word, overrides) in [("search", &dns.search), ("options", &dns.options)] {
+        if !overrides.is_empty() {
+            let _ = writeln!(text, "{word} {}", overrides.join(" "));
             continue;
         }
         for line in base.lines().filter(|line| line.split_whitespace().next() == Some(word)) {
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn extra_hosts_come_after_the_groups() {
-        let mut plan = ContainerPlan::bare(Root::Image);
+        let mut plan = ContainerPlan::with_root(Root::Image);
         plan.extra_hosts =
             vec![("db".into(), "10.0.0.5".into()), ("box".into(), HOST_GATEWAY.into())];
         let gateway = Some("172.26.64.1".parse().unwrap());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_jobs_dns_replaces_only_what_it_says() {
+    fn job_dns_overrides_only_the_fields_it_sets() {
         let base = "nameserver 1.1.1.1\nsearch lan\n";
         assert_eq!(resolv_conf(base, &Dns::default()), base);
         let dns = Dns { search: vec!["a".into(), "b".into()], ..Dns::default() };
@@ -99,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn a_container_without_a_name_has_its_allocations() {
-        let plan = ContainerPlan::bare(Root::Image);
+    fn hostname_defaults_to_the_alloc_id() {
+        let plan = ContainerPlan::with_root(Root::Image);
         assert_eq!(hostname(&plan, None, "5f3c1a2e-0000-4000-8000-1"), "5f3c1a2e0000");
         assert_eq!(hostname(&plan, Some("web"), "5f"), "web");
     }

@@ -13,7 +13,7 @@ use nix::unistd::{ForkResult, Pid, fork};
 use super::entrypoint;
 
 #[derive(Clone, Default)]
-pub(super) struct Last {
+pub(super) struct ContainerExecutor {
     /// Stays as PID 1 and runs the program as a child.
     pub init: bool,
     /// Seccomp filter to load, if libcontainer has not applied one.
@@ -22,7 +22,7 @@ pub(super) struct Last {
     pub size: Option<(u16, u16)>,
 }
 
-impl Executor for Last {
+impl Executor for ContainerExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         if let Some((columns, rows)) = self.size {
             set_size(columns, rows);
@@ -49,8 +49,9 @@ fn set_size(columns: u16, rows: u16) {
 
 #[expect(unsafe_code, reason = "fork(2)")]
 fn init(spec: &Spec) -> Result<(), ExecutorError> {
-    let failed =
-        |errno: Errno| ExecutorError::Other(format!("failed to start the container's init: {errno}"));
+    let failed = |errno: Errno| {
+        ExecutorError::Other(format!("failed to start the container's init: {errno}"))
+    };
     let mut before = SigSet::empty();
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::all()), Some(&mut before))
         .map_err(failed)?;
@@ -62,12 +63,12 @@ fn init(spec: &Spec) -> Result<(), ExecutorError> {
             entrypoint::run(spec)
         }
         ForkResult::Parent { child } => {
-            rename();
+            set_process_title();
             // A long-lived init must not hold the runtime's descriptors.
             //
             // SAFETY: nothing in this process uses a descriptor above 2 from here on.
             unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
-            let code = serve(child);
+            let code = supervise(child);
             // SAFETY: exits without running the destructors of the runtime, which is no longer in
             // use.
             unsafe { libc::_exit(code) }
@@ -78,15 +79,15 @@ fn init(spec: &Spec) -> Result<(), ExecutorError> {
 /// Sets the process name and command line to `init`. The original arguments would reveal host
 /// paths.
 #[expect(unsafe_code, reason = "a process can change its command line only by overwriting it")]
-fn rename() {
+fn set_process_title() {
     // A failure is only cosmetic.
     let _ = nix::sys::prctl::set_name(c"init");
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after = stat.rsplit_once(") ").map_or("", |(_, after)| after);
     // `arg_start` and `arg_end` are fields 48 and 49 in proc_pid_stat(5). Field 3 is the first
     // after the name.
-    let mut places = after.split(' ').skip(45).filter_map(|field| field.parse::<usize>().ok());
-    let (Some(start), Some(end)) = (places.next(), places.next()) else { return };
+    let mut addresses = after.split(' ').skip(45).filter_map(|field| field.parse::<usize>().ok());
+    let (Some(start), Some(end)) = (addresses.next(), addresses.next()) else { return };
     if end <= start {
         return;
     }
@@ -95,11 +96,11 @@ fn rename() {
     // other thread exists to read them.
     let arguments = unsafe { std::slice::from_raw_parts_mut(arguments, end - start) };
     arguments.fill(0);
-    arguments.iter_mut().zip(b"init").for_each(|(place, letter)| *place = *letter);
+    arguments.iter_mut().zip(b"init").for_each(|(byte, letter)| *byte = *letter);
 }
 
 /// Forwards signals to the program and reaps orphans until the program exits.
-fn serve(program: Pid) -> i32 {
+fn supervise(program: Pid) -> i32 {
     loop {
         match next_signal() {
             Some(libc::SIGCHLD) => {
@@ -107,7 +108,7 @@ fn serve(program: Pid) -> i32 {
                     return code;
                 }
             }
-            Some(signal) => pass_on(program, signal),
+            Some(signal) => forward_signal(program, signal),
             None => {}
         }
     }
@@ -122,16 +123,13 @@ fn next_signal() -> Option<i32> {
 }
 
 #[expect(unsafe_code, reason = "nix does not support real-time signals")]
-fn pass_on(program: Pid, signal: i32) {
+fn forward_signal(program: Pid, signal: i32) {
     // SAFETY: takes only integers. The result is ignored because the program may have exited.
     unsafe { libc::kill(program.as_raw(), signal) };
 }
 
 /// Reaps all zombie children. Returns the program's shell-style exit code if it has exited.
-#[expect(
-    unsafe_code,
-    reason = "nix's waitpid reaps the child and then fails on real-time signals"
-)]
+#[expect(unsafe_code, reason = "nix's waitpid reaps the child and then fails on real-time signals")]
 fn reap(program: Pid) -> Option<i32> {
     loop {
         let mut status = 0;

@@ -42,9 +42,9 @@ use super::cgroup::Layout;
 
 /// Fingerprints the host requirements that `container` and `exec` share.
 pub(crate) fn fingerprint(name: &str) -> Fingerprint {
-    let missing = missing();
+    let unmet_requirement = unmet_requirement();
     let mut attributes = BTreeMap::new();
-    if missing.is_none() {
+    if unmet_requirement.is_none() {
         attributes.insert(format!("driver.{name}"), "1".to_owned());
         if name == "docker" {
             attributes
@@ -53,14 +53,14 @@ pub(crate) fn fingerprint(name: &str) -> Fingerprint {
     }
     Fingerprint {
         attributes,
-        detected: missing.is_none(),
-        healthy: missing.is_none(),
-        description: missing.unwrap_or_else(|| "Healthy".to_owned()),
+        detected: unmet_requirement.is_none(),
+        healthy: unmet_requirement.is_none(),
+        description: unmet_requirement.unwrap_or_else(|| "Healthy".to_owned()),
     }
 }
 
 /// Returns the first unmet requirement for running containers.
-fn missing() -> Option<String> {
+fn unmet_requirement() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
         return Some("the agent is not running as root".to_owned());
     }
@@ -71,7 +71,7 @@ fn missing() -> Option<String> {
     }
     let release = nix::sys::utsname::uname().ok().map(|name| name.release().to_owned());
     if release
-        .and_then(|release| version_of(release.to_str()?))
+        .and_then(|release| kernel_version(release.to_str()?))
         .is_none_or(|version| version < (5, 12))
     {
         return Some("containers need Linux 5.12 or newer".to_owned());
@@ -83,7 +83,7 @@ fn missing() -> Option<String> {
 }
 
 /// Parses the major and minor version of a kernel release.
-fn version_of(release: &str) -> Option<(u32, u32)> {
+fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
@@ -92,8 +92,8 @@ fn version_of(release: &str) -> Option<(u32, u32)> {
 mod tests {
     #[test]
     fn releases_compare_by_number() {
-        assert_eq!(super::version_of("6.1.0-9-amd64"), Some((6, 1)));
-        assert_eq!(super::version_of("5.9-rc1"), Some((5, 9)));
-        assert_eq!(super::version_of("x"), None);
+        assert_eq!(super::kernel_version("6.1.0-9-amd64"), Some((6, 1)));
+        assert_eq!(super::kernel_version("5.9-rc1"), Some((5, 9)));
+        assert_eq!(super::kernel_version("x"), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::plan::{Missing, PlannedMount, Reach, Source};
+use super::plan::{MissingSourcePolicy, MountPropagation, PlannedMount, Source};
 use crate::DriverError;
 use crate::config::{Keys, Schema};
 
@@ -16,7 +16,7 @@ const MOUNT: Schema = Schema {
 const BIND: Schema = Schema { driver: DRIVER, known: &["propagation"], unsupported: &[] };
 const TMPFS: Schema = Schema { driver: DRIVER, known: &["size", "mode"], unsupported: &[] };
 
-const SHARED: &str = "shared propagation is not supported; mount on the host and use `rslave` to propagate it into \
+const SHARED_UNSUPPORTED: &str = "shared propagation is not supported; mount on the host and use `rslave` to propagate it into \
  the container";
 
 /// Returns all mounts in a config. `host_paths` controls whether sources outside the allocation are
@@ -26,12 +26,12 @@ pub(super) fn planned(
     host_paths: HostPaths,
 ) -> Result<Vec<PlannedMount>, DriverError> {
     let mut mounts = Vec::new();
-    for volume in keys.texts("volumes")? {
-        mounts.push(volume_of(keys, &volume, host_paths)?);
+    for volume in keys.strings("volumes")? {
+        mounts.push(parse_volume(keys, &volume, host_paths)?);
     }
     for key in ["mount", "mounts"] {
         for block in keys.blocks(key, &MOUNT)? {
-            mounts.push(mount_of(&block, host_paths)?);
+            mounts.push(parse_mount(&block, host_paths)?);
         }
     }
     Ok(mounts)
@@ -45,18 +45,24 @@ pub(super) enum HostPaths {
 }
 
 /// Parses `source:target[:option,…]`.
-fn volume_of(keys: &Keys<'_>, volume: &str, host: HostPaths) -> Result<PlannedMount, DriverError> {
-    let bad = |why: &str| keys.invalid("volumes", format!("`{volume}`: {why}"));
+fn parse_volume(
+    keys: &Keys<'_>,
+    volume: &str,
+    host: HostPaths,
+) -> Result<PlannedMount, DriverError> {
+    let invalid = |reason: &str| keys.invalid("volumes", format!("`{volume}`: {reason}"));
     let mut parts = volume.splitn(3, ':');
     let (Some(source), Some(target)) = (parts.next(), parts.next()) else {
-        return Err(bad("must be source:target[:ro]"));
+        return Err(invalid("must be source:target[:ro]"));
     };
     let mut mount = PlannedMount {
-        source: source_of(source, host).map_err(|why| why.into_error(keys, "volumes", source))?,
-        target: target_of(target).ok_or_else(|| bad("the target must be an absolute path"))?,
+        source: parse_source(source, host)
+            .map_err(|reason| reason.into_error(keys, "volumes", source))?,
+        target: parse_target(target)
+            .ok_or_else(|| invalid("the target must be an absolute path"))?,
         read_only: false,
-        reach: Reach::Alone,
-        missing: Missing::Made,
+        reach: MountPropagation::Alone,
+        missing: MissingSourcePolicy::Made,
     };
     for option in parts.next().unwrap_or_default().split(',').filter(|option| !option.is_empty()) {
         match option {
@@ -64,42 +70,43 @@ fn volume_of(keys: &Keys<'_>, volume: &str, host: HostPaths) -> Result<PlannedMo
             // These apply only to SELinux labels, Docker volumes or Docker Desktop, so they have no
             // effect here.
             "rw" | "z" | "Z" | "nocopy" | "delegated" | "cached" | "consistent" => {}
-            other => mount.reach = reach_of(other).map_err(bad)?,
+            other => mount.reach = parse_propagation(other).map_err(invalid)?,
         }
     }
     Ok(mount)
 }
 
-fn mount_of(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, DriverError> {
+fn parse_mount(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, DriverError> {
     let target = block.required("target")?;
     let target =
-        target_of(&target).ok_or_else(|| block.invalid("target", "must be an absolute path"))?;
+        parse_target(&target).ok_or_else(|| block.invalid("target", "must be an absolute path"))?;
     let read_only = block.flag("readonly")?;
     let mut mount = PlannedMount {
         source: Source::Tmpfs { size: None, mode: None },
         target,
         read_only,
-        reach: Reach::Alone,
-        missing: Missing::Refused,
+        reach: MountPropagation::Alone,
+        missing: MissingSourcePolicy::Refused,
     };
     // In Nomad, a mount without a type is a Docker volume.
     match block.text("type")?.as_deref() {
         Some("bind") => {
             let source = block.required("source")?;
-            mount.source =
-                source_of(&source, host).map_err(|why| why.into_error(block, "source", &source))?;
+            mount.source = parse_source(&source, host)
+                .map_err(|reason| reason.into_error(block, "source", &source))?;
             for options in block.blocks("bind_options", &BIND)? {
                 let named = options.text("propagation")?.unwrap_or_default();
                 mount.reach = match named.as_str() {
-                    "" => Reach::Alone,
-                    name => reach_of(name).map_err(|why| options.invalid("propagation", why))?,
+                    "" => MountPropagation::Alone,
+                    name => parse_propagation(name)
+                        .map_err(|reason| options.invalid("propagation", reason))?,
                 };
             }
         }
         Some("tmpfs") => {
             for options in block.blocks("tmpfs_options", &TMPFS)? {
-                let mode = options.natural("mode")?.and_then(|mode| u32::try_from(mode).ok());
-                mount.source = Source::Tmpfs { size: options.natural("size")?, mode };
+                let mode = options.unsigned("mode")?.and_then(|mode| u32::try_from(mode).ok());
+                mount.source = Source::Tmpfs { size: options.unsigned("size")?, mode };
             }
         }
         Some("volume") | None => {
@@ -111,25 +118,26 @@ fn mount_of(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, DriverErr
             });
         }
         Some(other) => {
-            return Err(block.invalid("type", format!("invalid value `{other}`: expected `bind` or `tmpfs`")));
+            return Err(block
+                .invalid("type", format!("invalid value `{other}`: expected `bind` or `tmpfs`")));
         }
     }
     Ok(mount)
 }
 
 /// Parses a propagation mode. See `mount_namespaces(7)`.
-fn reach_of(propagation: &str) -> Result<Reach, &'static str> {
+fn parse_propagation(propagation: &str) -> Result<MountPropagation, &'static str> {
     match propagation {
-        "private" | "rprivate" => Ok(Reach::Alone),
-        "slave" | "rslave" => Ok(Reach::Follows),
-        "shared" | "rshared" => Err(SHARED),
+        "private" | "rprivate" => Ok(MountPropagation::Alone),
+        "slave" | "rslave" => Ok(MountPropagation::Follows),
+        "shared" | "rshared" => Err(SHARED_UNSUPPORTED),
         _ => Err("invalid mount option: expected `ro`, `rw`, `rprivate` or `rslave`"),
     }
 }
 
 enum Refused {
     NotAllowed,
-    LeadsOut,
+    Escapes,
 }
 
 impl Refused {
@@ -140,14 +148,16 @@ impl Refused {
                 what: format!("mount of host path {source}"),
                 setting: "volumes { enabled = true }",
             },
-            Self::LeadsOut => keys.invalid(key, format!("`{source}` escapes the allocation directory")),
+            Self::Escapes => {
+                keys.invalid(key, format!("`{source}` escapes the allocation directory"))
+            }
         }
     }
 }
 
 /// As in Nomad, a relative source is resolved from the task directory and can reach the shared
 /// `../alloc` directory.
-fn source_of(text: &str, host: HostPaths) -> Result<Source, Refused> {
+fn parse_source(text: &str, host: HostPaths) -> Result<Source, Refused> {
     let path = Path::new(text);
     if path.is_absolute() {
         return match host {
@@ -168,12 +178,12 @@ fn source_of(text: &str, host: HostPaths) -> Result<Source, Refused> {
     match (above, clean.strip_prefix("alloc")) {
         (0, _) => Ok(Source::Task(clean)),
         (1, Ok(shared)) => Ok(Source::Shared(shared.to_path_buf())),
-        _ => Err(Refused::LeadsOut),
+        _ => Err(Refused::Escapes),
     }
 }
 
 /// Accepts an absolute path, other than `/`, that has no `..` components.
-fn target_of(text: &str) -> Option<PathBuf> {
+fn parse_target(text: &str) -> Option<PathBuf> {
     let path = Path::new(text);
     let plain = path.components().all(|part| !matches!(part, Component::ParentDir));
     (path.is_absolute() && plain && path.parent().is_some()).then(|| path.to_path_buf())
@@ -197,7 +207,7 @@ mod tests {
         let config = json!({"volumes": ["local/www:/www:ro", "../alloc/data:/data", "a/../b:/b"]});
         let mounts = plan(&config, HostPaths::Refused).unwrap();
         assert_eq!(mounts[0].source, Source::Task("local/www".into()));
-        assert!(mounts[0].read_only && mounts[0].missing == Missing::Made);
+        assert!(mounts[0].read_only && mounts[0].missing == MissingSourcePolicy::Made);
         assert_eq!(mounts[1].source, Source::Shared("data".into()));
         assert_eq!(mounts[2].source, Source::Task("b".into()));
         for outside in ["../x:/x", "../../alloc:/x", "a/../../b:/x"] {
@@ -207,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn host_paths_need_the_owners_consent() {
+    fn host_paths_require_volumes_enabled() {
         let config = json!({"volumes": ["/srv:/srv"]});
         let error = plan(&config, HostPaths::Refused).unwrap_err().to_string();
         assert!(error.contains("`volumes { enabled = true }`"), "{error}");
@@ -225,7 +235,7 @@ mod tests {
             {"type": "tmpfs", "target": "/t", "tmpfs_options": [{"size": 1000, "mode": 448}]},
         ]});
         let mounts = plan(&config, HostPaths::Refused).unwrap();
-        assert_eq!(mounts[0].reach, Reach::Follows);
+        assert_eq!(mounts[0].reach, MountPropagation::Follows);
         assert_eq!(mounts[1].source, Source::Tmpfs { size: Some(1000), mode: Some(448) });
         let volume = json!({"mount": [{"type": "volume", "target": "/v", "source": "x"}]});
         let error = plan(&volume, HostPaths::Allowed).unwrap_err().to_string();
@@ -234,8 +244,8 @@ mod tests {
 
     #[test]
     fn a_target_is_absolute_and_not_the_root() {
-        for bad in ["x:rel", "x:/", "x:/a/../b", "x"] {
-            assert!(plan(&json!({"volumes": [bad]}), HostPaths::Refused).is_err(), "{bad}");
+        for invalid in ["x:rel", "x:/", "x:/a/../b", "x"] {
+            assert!(plan(&json!({"volumes": [invalid]}), HostPaths::Refused).is_err(), "{invalid}");
         }
     }
 }

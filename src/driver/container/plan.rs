@@ -29,7 +29,7 @@ pub(crate) enum Network {
 
 /// A boolean container option. All are off by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Trait {
+pub(crate) enum ContainerFlag {
     Privileged,
     ReadonlyRootfs,
     /// No seccomp filter.
@@ -51,7 +51,7 @@ pub(crate) enum Trait {
 
 /// When the seccomp filter is applied to the container process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Confinement {
+pub(crate) enum SeccompTiming {
     /// No filter.
     None,
     /// By libcontainer, before it drops capabilities. Required when `no_new_privileges` is not set.
@@ -82,14 +82,14 @@ pub(crate) struct PlannedMount {
     pub target: PathBuf,
     pub read_only: bool,
     #[serde(default)]
-    pub reach: Reach,
+    pub reach: MountPropagation,
     /// As in Docker, `volumes` creates a missing source and `mount` does not.
-    pub missing: Missing,
+    pub missing: MissingSourcePolicy,
 }
 
 /// Whether later host mounts under the source appear in the container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Reach {
+pub(crate) enum MountPropagation {
     /// `rprivate`: they do not.
     #[default]
     Alone,
@@ -99,7 +99,7 @@ pub(crate) enum Reach {
 
 /// Action when a mount's source does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Missing {
+pub(crate) enum MissingSourcePolicy {
     /// Creates it as a directory.
     Made,
     /// Fails the task start.
@@ -131,7 +131,7 @@ impl Dns {
 
 /// Limits set in the driver config, in addition to the `resources` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Bounds {
+pub(crate) struct ExtraLimits {
     pub pids: Option<u64>,
     /// Hard memory limit in bytes. The `resources` memory then becomes the reservation.
     pub memory: Option<u64>,
@@ -152,9 +152,9 @@ pub(crate) struct ContainerPlan {
     pub work_dir: Option<String>,
     pub hostname: Option<String>,
     pub network: Network,
-    pub traits: BTreeSet<Trait>,
+    pub traits: BTreeSet<ContainerFlag>,
     pub capabilities: Vec<String>,
-    pub bounds: Bounds,
+    pub bounds: ExtraLimits,
     pub mounts: Vec<PlannedMount>,
     pub devices: Vec<Device>,
     pub group_add: Vec<String>,
@@ -166,22 +166,22 @@ pub(crate) struct ContainerPlan {
 }
 
 impl ContainerPlan {
-    pub(crate) fn is(&self, switch: Trait) -> bool {
-        self.traits.contains(&switch)
+    pub(crate) fn has(&self, flag: ContainerFlag) -> bool {
+        self.traits.contains(&flag)
     }
 
-    pub(crate) fn confinement(&self) -> Confinement {
-        if self.is(Trait::Privileged) || self.is(Trait::Unconfined) {
-            Confinement::None
-        } else if self.is(Trait::NewPrivileges) {
-            Confinement::Early
+    pub(crate) fn seccomp_timing(&self) -> SeccompTiming {
+        if self.has(ContainerFlag::Privileged) || self.has(ContainerFlag::Unconfined) {
+            SeccompTiming::None
+        } else if self.has(ContainerFlag::NewPrivileges) {
+            SeccompTiming::Early
         } else {
-            Confinement::Late
+            SeccompTiming::Late
         }
     }
 
     /// Returns a plan with the given root and defaults for everything else.
-    pub(super) fn bare(root: Root) -> Self {
+    pub(super) fn with_root(root: Root) -> Self {
         Self {
             root,
             entrypoint: None,
@@ -192,7 +192,7 @@ impl ContainerPlan {
             network: Network::Group,
             traits: BTreeSet::new(),
             capabilities: Vec::new(),
-            bounds: Bounds::default(),
+            bounds: ExtraLimits::default(),
             mounts: Vec::new(),
             devices: Vec::new(),
             group_add: Vec::new(),

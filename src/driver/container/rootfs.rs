@@ -14,13 +14,13 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
-use stead_sys::fs::{Resolve, make_dirs, open_beneath, open_found, open_in_root};
+use stead_sys::fs::{Resolve, make_dirs, open_beneath, open_in_root, reopen_regular_file};
 
-use super::plan::{Missing, Reach};
+use super::plan::{MissingSourcePolicy, MountPropagation};
 
 /// Enters a new mount namespace. Its mounts are invisible to the host and disappear with its last
 /// process. Host mounts still propagate in.
-pub(super) fn leave_the_hosts_mounts() -> io::Result<()> {
+pub(super) fn unshare_mounts() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     let none = None::<&str>;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
@@ -35,14 +35,14 @@ pub(super) fn overlay(
     root: &Path,
     flags: MsFlags,
 ) -> io::Result<()> {
-    let opened = layers.iter().map(|layer| directory(layer)).collect::<io::Result<Vec<_>>>()?;
+    let opened = layers.iter().map(|layer| open_dir(layer)).collect::<io::Result<Vec<_>>>()?;
     if opened.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the image has no layers"));
     }
     // Mount options must fit in one page. Descriptor paths are short and need no escaping.
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let lower: Vec<String> = opened.iter().rev().map(name).collect();
-    let (upper, work) = (directory(upper)?, directory(work)?);
+    let (upper, work) = (open_dir(upper)?, open_dir(work)?);
     let options =
         format!("lowerdir={},upperdir={},workdir={}", lower.join(":"), name(&upper), name(&work));
     // The writable layer need not survive a crash, so skip syncing it. `volatile` needs Linux 5.10.
@@ -70,7 +70,7 @@ pub(super) fn probe_overlay() -> io::Result<()> {
     Ok(())
 }
 
-fn directory(path: &Path) -> io::Result<OwnedFd> {
+fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     open(path, flags, Mode::empty()).map_err(|errno| {
         io::Error::new(io::Error::from(errno).kind(), format!("{}: {errno}", path.display()))
@@ -98,7 +98,7 @@ pub(super) fn host_root(root: &Path, dirs: &[&str]) -> io::Result<()> {
             std::os::unix::fs::symlink(fs::read_link(dir)?, &inside)?;
         } else if meta.is_dir() {
             fs::create_dir(&inside)?;
-            let tree = clone_tree(directory(Path::new(dir))?.as_fd())?;
+            let tree = clone_tree(open_dir(Path::new(dir))?.as_fd())?;
             set_attributes(&tree, libc::MOUNT_ATTR_RDONLY, 0)?;
             attach(&tree, &inside)?;
         }
@@ -116,7 +116,7 @@ pub(super) enum Access {
 
 /// Mounts a tmpfs on `dir` for the mount points of [`stage`], so that they cause no disk I/O and
 /// disappear with the shim.
-pub(super) fn make_stage(dir: &Path) -> io::Result<()> {
+pub(super) fn mount_staging_tmpfs(dir: &Path) -> io::Result<()> {
     Ok(mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some("mode=755,size=4k"))?)
 }
 
@@ -124,34 +124,41 @@ pub(super) fn make_stage(dir: &Path) -> io::Result<()> {
 /// from.
 pub(super) fn stage(
     source: &OwnedFd,
-    place: &Path,
+    mountpoint: &Path,
     access: Access,
-    reach: Reach,
+    mount_propagation: MountPropagation,
 ) -> io::Result<()> {
     let is_dir = nix::sys::stat::fstat(source).map(|stat| {
         nix::sys::stat::SFlag::from_bits_truncate(stat.st_mode) & nix::sys::stat::SFlag::S_IFMT
             == nix::sys::stat::SFlag::S_IFDIR
     })?;
     if is_dir {
-        fs::create_dir_all(place)?;
+        fs::create_dir_all(mountpoint)?;
     } else {
-        File::create(place)?;
+        File::create(mountpoint)?;
     }
     let tree = clone_tree(source.as_fd())?;
     let read_only = if access == Access::ReadOnly { libc::MOUNT_ATTR_RDONLY } else { 0 };
     // The clone inherits slave propagation from this namespace unless it is made private.
-    let propagation = if reach == Reach::Alone { libc::MS_PRIVATE } else { 0 };
+    let propagation =
+        if mount_propagation == MountPropagation::Alone { libc::MS_PRIVATE } else { 0 };
     set_attributes(&tree, read_only, propagation)?;
-    attach(&tree, place)
+    attach(&tree, mountpoint)
 }
 
 /// Opens a mount source beneath `base`, a directory that tasks can write to.
-pub(super) fn open_source(base: &Path, path: &Path, missing: Missing) -> io::Result<OwnedFd> {
-    let base = directory(base)?;
+pub(super) fn open_source(
+    base: &Path,
+    path: &Path,
+    missing: MissingSourcePolicy,
+) -> io::Result<OwnedFd> {
+    let base = open_dir(base)?;
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let flags = OFlag::O_PATH;
     match open_beneath(&base, path, flags, Mode::empty()) {
-        Err(error) if missing == Missing::Made && error.kind() == io::ErrorKind::NotFound => {
+        Err(error)
+            if missing == MissingSourcePolicy::Made && error.kind() == io::ErrorKind::NotFound =>
+        {
             make_dirs(base.as_fd(), path, Resolve::Beneath)?;
             open_beneath(&base, path, flags, Mode::empty())
         }
@@ -160,8 +167,8 @@ pub(super) fn open_source(base: &Path, path: &Path, missing: Missing) -> io::Res
 }
 
 /// Opens a trusted mount source: one that the operator allowed, or that no task can replace.
-pub(super) fn open_host_source(path: &Path, missing: Missing) -> io::Result<OwnedFd> {
-    if missing == Missing::Made && !path.exists() {
+pub(super) fn open_host_source(path: &Path, missing: MissingSourcePolicy) -> io::Result<OwnedFd> {
+    if missing == MissingSourcePolicy::Made && !path.exists() {
         if path.extension().is_some_and(|end| end == "sock") {
             // Creating a directory here would stop the socket's server from binding later.
             let text = "the socket does not exist; stead runs containers without a Docker daemon";
@@ -176,30 +183,29 @@ pub(super) fn open_host_source(path: &Path, missing: Missing) -> io::Result<Owne
 /// string if it is missing.
 pub(super) fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
     const LIMIT: u64 = 4 << 20;
-    let found = match open_in_root(directory(root)?, Path::new(path), OFlag::O_PATH, Mode::empty())
-    {
+    let found = match open_in_root(open_dir(root)?, Path::new(path), OFlag::O_PATH, Mode::empty()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
         found => found?,
     };
-    let file = File::from(open_found(found, OFlag::O_RDONLY)?);
+    let file = File::from(reopen_regular_file(found, OFlag::O_RDONLY)?);
     let mut bytes = Vec::new();
     file.take(LIMIT).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Returns the file type of `path` inside `root`, if it exists.
-pub(super) fn kind(root: &Path, path: &Path) -> Option<fs::FileType> {
-    let opened = open_in_root(directory(root).ok()?, path, OFlag::O_PATH, Mode::empty()).ok()?;
+pub(super) fn file_type(root: &Path, path: &Path) -> Option<fs::FileType> {
+    let opened = open_in_root(open_dir(root).ok()?, path, OFlag::O_PATH, Mode::empty()).ok()?;
     Some(File::from(opened).metadata().ok()?.file_type())
 }
 
 /// Removes `/etc/<name>` from the root if it is a dangling symlink, which cannot be a mount point.
 pub(super) fn unlink_dangling(root: &Path, name: &str) -> io::Result<()> {
     let etc = Path::new("etc");
-    if kind(root, &etc.join(name)).is_some() {
+    if file_type(root, &etc.join(name)).is_some() {
         return Ok(());
     }
-    let opened = open_in_root(directory(root)?, etc, OFlag::O_PATH, Mode::empty());
+    let opened = open_in_root(open_dir(root)?, etc, OFlag::O_PATH, Mode::empty());
     match opened.and_then(|etc| Ok(unlinkat(&etc, name, UnlinkatFlags::NoRemoveDir)?)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
@@ -208,7 +214,7 @@ pub(super) fn unlink_dangling(root: &Path, name: &str) -> io::Result<()> {
 
 /// Type of a mount point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum MountpointKind {
     Directory,
     File,
 }
@@ -216,15 +222,19 @@ pub(super) enum Shape {
 /// Creates the missing destination of a symlink on the path to `target`. Does nothing if the path
 /// has no symlink. As in Docker, this lets `/etc/localtime` be mounted into an image without time
 /// zone data.
-pub(super) fn make_linked(root: &Path, target: &Path, shape: Shape) -> io::Result<()> {
-    let root = directory(root)?;
-    let end = follow(root.as_fd(), target)?;
+pub(super) fn create_symlink_target(
+    root: &Path,
+    target: &Path,
+    target_kind: MountpointKind,
+) -> io::Result<()> {
+    let root = open_dir(root)?;
+    let end = resolve_symlinks(root.as_fd(), target)?;
     if end == target {
         return Ok(());
     }
-    match shape {
-        Shape::Directory => make_dirs(root.as_fd(), &end, Resolve::InRoot)?,
-        Shape::File => {
+    match target_kind {
+        MountpointKind::Directory => make_dirs(root.as_fd(), &end, Resolve::InRoot)?,
+        MountpointKind::File => {
             make_dirs(root.as_fd(), end.parent().unwrap_or(&end), Resolve::InRoot)?;
             let flags = OFlag::O_CREAT | OFlag::O_EXCL;
             open_in_root(&root, &end, flags, Mode::from_bits_truncate(0o644))?;
@@ -235,34 +245,35 @@ pub(super) fn make_linked(root: &Path, target: &Path, shape: Shape) -> io::Resul
 }
 
 /// Resolves the symlinks in `path` as if `root` were `/`. The result need not exist.
-fn follow(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
+fn resolve_symlinks(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
     /// The kernel's `MAXSYMLINKS`.
-    const MOST_LINKS: usize = 40;
+    const MAX_SYMLINKS: usize = 40;
     /// The kernel's `PATH_MAX`.
-    const LONGEST: usize = 4096;
-    let (mut done, mut left, mut links) = (PathBuf::from("/"), path.to_owned(), 0);
+    const MAX_PATH_BYTES: usize = 4096;
+    let (mut resolved, mut remaining, mut links) = (PathBuf::from("/"), path.to_owned(), 0);
     loop {
-        let mut parts = left.components();
-        let Some(part) = parts.next() else { return Ok(done) };
+        let mut parts = remaining.components();
+        let Some(part) = parts.next() else { return Ok(resolved) };
         let mut rest = parts.as_path().to_owned();
         if part == Component::ParentDir {
-            done.pop();
+            resolved.pop();
         } else {
-            done.push(part);
-            let found = open_in_root(root, &done, OFlag::O_PATH | OFlag::O_NOFOLLOW, Mode::empty());
+            resolved.push(part);
+            let found =
+                open_in_root(root, &resolved, OFlag::O_PATH | OFlag::O_NOFOLLOW, Mode::empty());
             if let Some(link) = found.ok().and_then(|found| readlinkat(found, "").ok()) {
-                done.pop();
+                resolved.pop();
                 rest = Path::new(&link).join(rest);
                 links += 1;
             }
         }
-        if links > MOST_LINKS {
+        if links > MAX_SYMLINKS {
             return Err(Errno::ELOOP.into());
         }
-        if done.as_os_str().len() + rest.as_os_str().len() > LONGEST {
+        if resolved.as_os_str().len() + rest.as_os_str().len() > MAX_PATH_BYTES {
             return Err(Errno::ENAMETOOLONG.into());
         }
-        left = rest;
+        remaining = rest;
     }
 }
 
@@ -299,9 +310,9 @@ fn set_attributes(tree: &OwnedFd, attr_set: u64, propagation: u64) -> io::Result
 }
 
 #[expect(unsafe_code, reason = "move_mount(2) has no safe wrapper")]
-fn attach(tree: &OwnedFd, place: &Path) -> io::Result<()> {
+fn attach(tree: &OwnedFd, mountpoint: &Path) -> io::Result<()> {
     use std::os::unix::ffi::OsStrExt as _;
-    let place = std::ffi::CString::new(place.as_os_str().as_bytes())?;
+    let mountpoint = std::ffi::CString::new(mountpoint.as_os_str().as_bytes())?;
     // SAFETY: reads two C strings.
     let result = unsafe {
         libc::syscall(
@@ -309,7 +320,7 @@ fn attach(tree: &OwnedFd, place: &Path) -> io::Result<()> {
             tree.as_raw_fd(),
             c"".as_ptr(),
             libc::AT_FDCWD,
-            place.as_ptr(),
+            mountpoint.as_ptr(),
             libc::MOVE_MOUNT_F_EMPTY_PATH,
         )
     };

@@ -18,33 +18,33 @@ use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use serde_json::{Value, json};
 use stead_sys::fs::listen_in;
 
-use super::executor::Last;
-use super::plan::{Confinement, ContainerPlan, Trait};
-use crate::error::told;
-use crate::shim::state_files::{MEMORY, write_private};
+use super::executor::ContainerExecutor;
+use super::plan::{ContainerFlag, ContainerPlan, SeccompTiming};
+use crate::error::error_chain;
+use crate::shim::state_files::{MEMORY_DIR, write_private};
 
 /// Text that libcontainer puts before an executor error, and after it when its cleanup fails
 /// because the process is still exiting. The driver does that cleanup itself.
-const REFUSED: &str = "error in executing process : ";
-const REMOVED: &str = ". error during cleanup: ";
+const EXECUTOR_ERROR_PREFIX: &str = "error in executing process : ";
+const CLEANUP_ERROR_SEPARATOR: &str = ". error during cleanup: ";
 
 /// Formats a libcontainer error on one line. An executor error is returned without libcontainer's
 /// wrapping.
-fn plain(error: &(dyn Error + 'static)) -> String {
-    let text = told(error);
-    let text = text.split_once(REMOVED).map_or(text.as_str(), |(why, _)| why);
-    text.split_once(REFUSED).map_or(text, |(_, why)| why).to_owned()
+fn describe_error(error: &(dyn Error + 'static)) -> String {
+    let text = error_chain(error);
+    let text = text.split_once(CLEANUP_ERROR_SEPARATOR).map_or(text.as_str(), |(reason, _)| reason);
+    text.split_once(EXECUTOR_ERROR_PREFIX).map_or(text, |(_, reason)| reason).to_owned()
 }
 
 /// Adds the configured sysctls to the error, because libcontainer does not name the one that
 /// failed.
-fn with_sysctls(why: String, plan: &ContainerPlan) -> String {
-    if plan.sysctl.is_empty() || !(why.contains("procfs") || why.contains("sysctl")) {
-        return why;
+fn with_sysctls(reason: String, plan: &ContainerPlan) -> String {
+    if plan.sysctl.is_empty() || !(reason.contains("procfs") || reason.contains("sysctl")) {
+        return reason;
     }
     let all: Vec<_> = plan.sysctl.iter().map(|(name, value)| format!("{name} = {value}")).collect();
     format!(
-        "`sysctl`: the kernel rejected one of these settings in the container: {}: {why}",
+        "`sysctl`: the kernel rejected one of these settings in the container: {}: {reason}",
         all.join(", ")
     )
 }
@@ -52,9 +52,9 @@ fn with_sysctls(why: String, plan: &ContainerPlan) -> String {
 /// Container ID. It can be constant because each task has its own libcontainer root.
 const ID: &str = "task";
 /// libcontainer's state file, in `<root>/<id>/`.
-const STATE: &str = "state.json";
+const STATE_FILE: &str = "state.json";
 /// The compiled seccomp filter, written by the agent.
-pub(crate) const FILTER: &str = "filter.bpf";
+pub(crate) const SECCOMP_FILTER_FILE: &str = "filter.bpf";
 
 /// Standard streams of a container process.
 #[derive(Debug)]
@@ -77,19 +77,19 @@ pub(crate) struct Started {
 }
 
 pub(super) fn write_config(dir: &Path, config: &Value) -> io::Result<()> {
-    write_private(&dir.join(MEMORY).join("config.json"), config.to_string().as_bytes())
+    write_private(&dir.join(MEMORY_DIR).join("config.json"), config.to_string().as_bytes())
 }
 
 fn builder(
     dir: &Path,
     root: PathBuf,
     stdio: Stdio,
-    last: Last,
+    executor: ContainerExecutor,
 ) -> Result<(ContainerBuilder, Option<UnixListener>), String> {
     let builder = ContainerBuilder::new(ID.to_owned(), SyscallType::default())
         .with_root_path(root)
-        .map_err(|error| plain(&error))?
-        .with_executor(last);
+        .map_err(|error| describe_error(&error))?
+        .with_executor(executor);
     match stdio {
         Stdio::Files { stdin, stdout, stderr } => {
             Ok((builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr), None))
@@ -97,7 +97,8 @@ fn builder(
         Stdio::Terminal(_) => {
             let name = format!("console-{}.sock", std::process::id());
             let listener = fs::File::open(dir).and_then(|dir| listen_in(&dir, &name));
-            let listener = listener.map_err(|error| format!("failed to create the console socket: {error}"))?;
+            let listener = listener
+                .map_err(|error| format!("failed to create the console socket: {error}"))?;
             Ok((builder.with_console_socket(Some(dir.join(name))), Some(listener)))
         }
     }
@@ -106,7 +107,8 @@ fn builder(
 /// Receives the PTY master that the container process sends over the console socket.
 fn terminal(dir: &Path, listener: Option<UnixListener>) -> Result<Option<OwnedFd>, String> {
     let Some(listener) = listener else { return Ok(None) };
-    let received = receive(&listener).map_err(|error| format!("failed to receive the terminal: {error}"));
+    let received =
+        receive(&listener).map_err(|error| format!("failed to receive the terminal: {error}"));
     drop(fs::remove_file(dir.join(format!("console-{}.sock", std::process::id()))));
     received.map(Some)
 }
@@ -133,20 +135,20 @@ fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
 
 /// Creates and starts the container from the bundle in `dir`.
 pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
-    let filter = match plan.confinement() {
-        Confinement::None | Confinement::Early => None,
-        Confinement::Late => Some(filter(dir)?),
+    let filter = match plan.seccomp_timing() {
+        SeccompTiming::None | SeccompTiming::Early => None,
+        SeccompTiming::Late => Some(filter(dir)?),
     };
-    let last = Last { init: plan.is(Trait::Init), filter, size: None };
-    let (builder, listener) = builder(dir, dir.join("oci"), stdio, last)?;
+    let executor = ContainerExecutor { init: plan.has(ContainerFlag::Init), filter, size: None };
+    let (builder, listener) = builder(dir, dir.join("oci"), stdio, executor)?;
     let mut container = builder
-        .as_init(dir.join(MEMORY))
+        .as_init(dir.join(MEMORY_DIR))
         .with_systemd(false)
         .with_detach(true)
         .build()
-        .map_err(|error| with_sysctls(plain(&error), plan))?;
+        .map_err(|error| with_sysctls(describe_error(&error), plan))?;
     let terminal = terminal(dir, listener)?;
-    container.start().map_err(|error| plain(&error))?;
+    container.start().map_err(|error| describe_error(&error))?;
     let pid = container.pid().ok_or("the container has no process")?.as_raw();
     Ok(Started { pid, terminal })
 }
@@ -154,7 +156,8 @@ pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<St
 /// Reads the container's seccomp filter. A missing filter is an error, so the process never runs
 /// unconfined.
 fn filter(dir: &Path) -> Result<Vec<u8>, String> {
-    fs::read(dir.join(FILTER)).map_err(|error| format!("failed to read the seccomp filter: {error}"))
+    fs::read(dir.join(SECCOMP_FILTER_FILE))
+        .map_err(|error| format!("failed to read the seccomp filter: {error}"))
 }
 
 /// Runs `args` in the container of `dir`, with the main process's settings plus `env`.
@@ -166,7 +169,7 @@ pub(crate) fn exec(
     stdio: Stdio,
 ) -> Result<Started, String> {
     let failed = |error: io::Error| format!("failed to prepare the exec process: {error}");
-    let memory = dir.join(MEMORY);
+    let memory = dir.join(MEMORY_DIR);
     let bytes = fs::read(memory.join("config.json")).map_err(failed)?;
     let config: Value =
         serde_json::from_slice(&bytes).map_err(|error| failed(io::Error::other(error)))?;
@@ -175,30 +178,31 @@ pub(crate) fn exec(
         Stdio::Terminal(size) => size,
         Stdio::Files { .. } => None,
     };
-    let is_confined = plan.confinement() != Confinement::None;
+    let is_confined = plan.seccomp_timing() != SeccompTiming::None;
     let filter = if is_confined { Some(filter(dir)?) } else { None };
-    let last = Last { init: false, filter, size };
-    let mut described = process_of(&config, args, env, matches!(stdio, Stdio::Terminal(_)));
+    let executor = ContainerExecutor { init: false, filter, size };
+    let mut process_spec = exec_process(&config, args, env, matches!(stdio, Stdio::Terminal(_)));
     if is_confined {
         // Otherwise loading the filter needs `CAP_SYS_ADMIN`, which has been dropped by then.
-        described["noNewPrivileges"] = json!(true);
+        process_spec["noNewPrivileges"] = json!(true);
     }
-    write_private(&process, described.to_string().as_bytes()).map_err(failed)?;
+    write_private(&process, process_spec.to_string().as_bytes()).map_err(failed)?;
     // Use a temporary root. libcontainer leaves a socket behind for each command, and a script
     // check would accumulate millions.
     let root = dir.join(format!("exec-{}", std::process::id()));
-    let copied = fs::create_dir_all(root.join(ID))
-        .and_then(|()| fs::copy(dir.join("oci").join(ID).join(STATE), root.join(ID).join(STATE)));
+    let copied = fs::create_dir_all(root.join(ID)).and_then(|()| {
+        fs::copy(dir.join("oci").join(ID).join(STATE_FILE), root.join(ID).join(STATE_FILE))
+    });
     copied.map_err(failed)?;
-    let (builder, listener) = builder(dir, root.clone(), stdio, last)?;
+    let (builder, listener) = builder(dir, root.clone(), stdio, executor)?;
     let built = builder.as_tenant().with_detach(true).with_process(Some(&process)).build();
     drop(fs::remove_file(&process));
     drop(fs::remove_dir_all(&root));
-    let pid = built.map_err(|error| plain(&error))?.as_raw();
+    let pid = built.map_err(|error| describe_error(&error))?.as_raw();
     Ok(Started { pid, terminal: terminal(dir, listener)? })
 }
 
-fn process_of(
+fn exec_process(
     config: &Value,
     args: &[String],
     added: impl Iterator<Item = (String, String)>,

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_opens_the_host_needs_its_capability() {
+    fn dangerous_syscalls_require_their_capability() {
         let plain = profile(&[]);
         for name in
             ["mount", "bpf", "unshare", "setns", "reboot", "init_module", "clone", "io_uring_setup"]

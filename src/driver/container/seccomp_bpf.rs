@@ -23,26 +23,26 @@ type Program = Arc<[u8]>;
 
 /// Cache of compiled filters, keyed by capability set.
 #[derive(Debug, Default)]
-pub(crate) struct Filters {
+pub(crate) struct FilterCache {
     /// Held during compilation, so that concurrent callers do not repeat the work.
-    made: Mutex<BTreeMap<Vec<String>, Program>>,
+    compiled: Mutex<BTreeMap<Vec<String>, Program>>,
 }
 
-impl Filters {
+impl FilterCache {
     /// Returns the filter for this capability set. Blocks for several milliseconds on a cache miss.
     pub(crate) fn program(&self, capabilities: &[String]) -> io::Result<Program> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(program) = made.get(capabilities) {
+        let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(program) = compiled.get(capabilities) {
             return Ok(Arc::clone(program));
         }
         let program: Program = compile(capabilities)?.into();
-        made.insert(capabilities.to_vec(), Arc::clone(&program));
+        compiled.insert(capabilities.to_vec(), Arc::clone(&program));
         Ok(program)
     }
 }
 
 fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
-    let filter = describe(capabilities).map_err(io::Error::other)?;
+    let filter = build_filter(capabilities).map_err(io::Error::other)?;
     // libseccomp can export only to a file descriptor.
     let mut file = File::from(memfd_create(c"seccomp", MFdFlags::MFD_CLOEXEC)?);
     filter.export_bpf(&file).map_err(io::Error::other)?;
@@ -52,7 +52,7 @@ fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
     Ok(program)
 }
 
-fn describe(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> {
+fn build_filter(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> {
     let mut filter = ScmpFilterContext::new(ScmpAction::Errno(libc::EPERM))?;
     for name in ARCHITECTURES {
         filter.add_arch(ScmpArch::from_str(&format!("SCMP_ARCH_{name}"))?)?;
@@ -83,13 +83,13 @@ fn describe(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> 
 #[expect(unsafe_code, reason = "seccomp(2) has no safe wrapper")]
 pub(super) fn load(program: &[u8]) -> io::Result<()> {
     let length = u16::try_from(program.len() / size_of::<libc::sock_filter>());
-    let described = libc::sock_fprog {
+    let fprog = libc::sock_fprog {
         len: length.map_err(io::Error::other)?,
         filter: program.as_ptr().cast_mut().cast(),
     };
     // SAFETY: the kernel reads exactly `len` instructions, at any alignment, and writes nothing.
     let result = unsafe {
-        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const described)
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const fprog)
     };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -99,8 +99,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_made_once_for_the_same_capabilities() {
-        let filters = Filters::default();
+    fn filter_is_compiled_once_per_capability_set() {
+        let filters = FilterCache::default();
         let admin = ["CAP_SYS_ADMIN".to_owned()];
         let first = filters.program(&[]).unwrap();
         assert!(first.len() > 1000 && first.len().is_multiple_of(8), "{}", first.len());

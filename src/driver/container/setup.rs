@@ -13,17 +13,17 @@ use nix::sys::stat::{Mode, major, minor};
 use stead_sys::fs::{Resolve, make_dirs};
 
 use super::chroot::HOST_DIRS;
-use super::plan::{ContainerPlan, Missing, Network, Reach, Root, Source};
-use super::rootfs::{self, Access, Shape};
-use super::spec::{self, Bind, DeviceNode, Guard, Input};
+use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Network, Root, Source};
+use super::rootfs::{self, Access, MountpointKind};
+use super::spec::{self, Bind, DeviceEnforcement, DeviceNode, Input};
 use super::{caps, etc, runtime};
 use crate::cgroup::Cgroup;
 use crate::cgroup::devices::{Kind, Rule, STANDARD};
 use crate::cgroup::limits::Limits;
-use crate::container::plan::Trait;
+use crate::container::plan::ContainerFlag;
 use crate::context::{Device, TaskContext};
 use crate::error::failed_to;
-use crate::users::{self, Identity};
+use crate::users::{self, UserIds};
 
 /// Log directory, relative to the group's shared directory.
 const LOGS: &str = "logs";
@@ -33,12 +33,12 @@ const LOGS: &str = "logs";
 pub(crate) struct Bundle {
     /// The task's state directory, which contains `memory/config.json`.
     pub dir: PathBuf,
-    pub identity: Identity,
+    pub identity: UserIds,
 }
 
 /// Returns the container's cgroup limits.
 pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
-    let mut limits = Limits::of(&context.resources);
+    let mut limits = Limits::from_resources(&context.resources);
     if let Some(hard) = plan.bounds.memory {
         // As in Nomad, the `resources` memory then becomes a soft reservation.
         limits.reservation = limits.memory.filter(|memory| *memory < hard);
@@ -46,7 +46,7 @@ pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
     }
     limits.pids = plan.bounds.pids.or(limits.pids);
     limits.cores = plan.bounds.cores.clone().or(limits.cores);
-    if plan.is(Trait::CpuHardLimit) {
+    if plan.has(ContainerFlag::CpuHardLimit) {
         let period = plan.bounds.cpu_period.unwrap_or(100_000);
         let cores = std::thread::available_parallelism()
             .map_or(1.0, |n| u32::try_from(n.get()).map_or(1.0, f64::from));
@@ -70,15 +70,15 @@ pub(crate) fn prepare(
     context: &TaskContext,
     cgroup: &Cgroup,
 ) -> Result<Bundle, String> {
-    let (plan, state) = (&fitted(plan, context)?, &context.dirs.state);
-    rootfs::leave_the_hosts_mounts().map_err(failed_to("create a mount namespace"))?;
+    let (plan, state) = (&fit_to_host(plan, context)?, &context.dirs.state);
+    rootfs::unshare_mounts().map_err(failed_to("create a mount namespace"))?;
     let devices = planned_devices(plan, context)?;
-    let guard = guard(plan, cgroup, &devices);
-    let root = mount_root(plan, context, guard)?;
+    let device_enforcement = device_enforcement(plan, cgroup, &devices);
+    let root = mount_root(plan, context, device_enforcement)?;
     let identity = identity(plan, context, &root)?;
     let work_dir = spec::work_dir(plan, context.image.as_ref());
     if plan.root == Root::Image {
-        make_work_dir(&root, Path::new(&work_dir))
+        create_work_dir(&root, Path::new(&work_dir))
             .map_err(failed_to(format!("create {work_dir}")))?;
     }
     let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
@@ -87,10 +87,10 @@ pub(crate) fn prepare(
     binds.etc_files(plan, context, &root, &hostname)?;
     binds.volumes(plan, context, &root)?;
     binds.prepare_targets(plan, &root)?;
-    let is_shown = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
+    let is_mounted = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
     // For an image root, a missing working directory was created above.
-    let is_there = || root.join(work_dir.trim_start_matches('/')).is_dir();
-    if plan.root == Root::Host && !is_shown(Path::new(&work_dir)) && !is_there() {
+    let exists = || root.join(work_dir.trim_start_matches('/')).is_dir();
+    if plan.root == Root::Host && !is_mounted(Path::new(&work_dir)) && !exists() {
         return Err(format!("work_dir `{work_dir}` does not exist in the task"));
     }
     let config = spec::spec(&Input {
@@ -102,7 +102,7 @@ pub(crate) fn prepare(
         devices: &devices,
         cgroup: &cgroup.absolute(),
         version: cgroup.version(),
-        guard,
+        device_enforcement,
         hostname: &hostname,
     })?;
     runtime::write_config(state, &config).map_err(failed_to("write config.json"))?;
@@ -111,25 +111,26 @@ pub(crate) fn prepare(
 
 /// Adapts the plan to this process's capabilities and limits, which are reduced when the agent runs
 /// in a container.
-fn fitted(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, String> {
+fn fit_to_host(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, String> {
     let mut plan =
-        if plan.root == Root::Host { with_own_program(plan, context) } else { plan.clone() };
+        if plan.root == Root::Host { resolve_local_program(plan, context) } else { plan.clone() };
     let status =
         fs::read_to_string("/proc/self/status").map_err(failed_to("read /proc/self/status"))?;
-    let bounds = caps::bounds(&status);
-    if plan.is(Trait::Privileged) || caps::is_all(&plan.capabilities) {
-        plan.capabilities.retain(|cap| caps::has(bounds, cap));
+    let bounding_set = caps::bounding_set(&status);
+    if plan.has(ContainerFlag::Privileged) || caps::is_all(&plan.capabilities) {
+        plan.capabilities.retain(|cap| caps::has(bounding_set, cap));
     }
-    if let Some(missing) = plan.capabilities.iter().find(|cap| !caps::has(bounds, cap)) {
+    if let Some(missing) = plan.capabilities.iter().find(|cap| !caps::has(bounding_set, cap)) {
         return Err(format!("cannot grant {missing}: the agent does not have this capability"));
     }
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)
         .map_err(io::Error::from)
         .map_err(failed_to("read the open file limit"))?;
-    let too_many = plan.bounds.ulimits.iter().find(|l| l.name == "RLIMIT_NOFILE" && l.hard > most);
-    match too_many.filter(|_| !caps::has(bounds, "CAP_SYS_RESOURCE")) {
+    let too_many =
+        plan.bounds.ulimits.iter().find(|l| l.name == "RLIMIT_NOFILE" && l.hard > hard_limit);
+    match too_many.filter(|_| !caps::has(bounding_set, "CAP_SYS_RESOURCE")) {
         Some(limit) => Err(format!(
-            "`ulimit`: nofile = {} exceeds the agent's hard limit ({most}), and the agent \
+            "`ulimit`: nofile = {} exceeds the agent's hard limit ({hard_limit}), and the agent \
              lacks CAP_SYS_RESOURCE",
             limit.hard
         )),
@@ -138,11 +139,12 @@ fn fitted(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, 
 }
 
 /// As in Nomad, a bare program name is first looked up in the task's `local` directory.
-fn with_own_program(plan: &ContainerPlan, context: &TaskContext) -> ContainerPlan {
+fn resolve_local_program(plan: &ContainerPlan, context: &TaskContext) -> ContainerPlan {
     let mut plan = plan.clone();
     let command = plan.command.take();
-    let is_own = |name: &String| !name.contains('/') && context.dirs.local.join(name).is_file();
-    plan.command = command.map(|name| if is_own(&name) { format!("/local/{name}") } else { name });
+    let is_local = |name: &String| !name.contains('/') && context.dirs.local.join(name).is_file();
+    plan.command =
+        command.map(|name| if is_local(&name) { format!("/local/{name}") } else { name });
     plan
 }
 
@@ -159,18 +161,21 @@ fn private_dir(state: &Path, name: &str) -> Result<PathBuf, String> {
 fn mount_root(
     plan: &ContainerPlan,
     context: &TaskContext,
-    guard: Guard,
+    device_enforcement: DeviceEnforcement,
 ) -> Result<PathBuf, String> {
     let state = &context.dirs.state;
     let root = private_dir(state, "rootfs")?;
     match plan.root {
-        Root::Host => rootfs::host_root(&root, &HOST_DIRS).map_err(failed_to("create the root filesystem"))?,
+        Root::Host => {
+            rootfs::host_root(&root, &HOST_DIRS)
+                .map_err(failed_to("create the root filesystem"))?;
+        }
         Root::Image => {
             let image = context.image.as_ref().ok_or("no image was prepared")?;
             let (upper, work) = (private_dir(state, "upper")?, private_dir(state, "work")?);
-            let flags = match guard {
-                Guard::Cgroup => MsFlags::empty(),
-                Guard::NoNodes => MsFlags::MS_NODEV,
+            let flags = match device_enforcement {
+                DeviceEnforcement::Cgroup => MsFlags::empty(),
+                DeviceEnforcement::NoMknod => MsFlags::MS_NODEV,
             };
             rootfs::overlay(&image.layers, &upper, &work, &root, flags)
                 .map_err(failed_to("mount the image"))?;
@@ -180,25 +185,26 @@ fn mount_root(
 }
 
 /// Resolves the task's user. As in Nomad, `exec` tasks default to `nobody`.
-fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<Identity, String> {
+fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<UserIds, String> {
     let read = |path: &str| {
-        rootfs::read_in_root(root, path).map_err(failed_to(format!("read /{path} in the root filesystem")))
+        rootfs::read_in_root(root, path)
+            .map_err(failed_to(format!("read /{path} in the root filesystem")))
     };
     let given = context.user.as_deref().filter(|user| !user.is_empty());
-    let wanted = match plan.root {
+    let requested = match plan.root {
         Root::Image => given.or_else(|| context.image.as_ref().map(|image| image.user.as_str())),
         Root::Host => given.or(Some("nobody")),
     };
     let (passwd, group) = (read("etc/passwd")?, read("etc/group")?);
-    let mut identity = users::resolve(wanted.unwrap_or_default(), &passwd, &group)?;
+    let mut identity = users::resolve(requested.unwrap_or_default(), &passwd, &group)?;
     for name in &plan.group_add {
-        identity.groups.push(users::group_number(name, &group)?);
+        identity.groups.push(users::resolve_gid(name, &group)?);
     }
     Ok(identity)
 }
 
 /// Creates a missing working directory, as Docker does.
-fn make_work_dir(root: &Path, dir: &Path) -> io::Result<()> {
+fn create_work_dir(root: &Path, dir: &Path) -> io::Result<()> {
     let fd = open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
     make_dirs(fd.as_fd(), dir, Resolve::InRoot)
 }
@@ -211,14 +217,17 @@ fn planned_devices(plan: &ContainerPlan, context: &TaskContext) -> Result<Vec<De
             let before = devices.len();
             all_devices(device, &mut devices);
             if devices.len() == before {
-                return Err(format!("device {}: the directory contains no devices", device.host_path.display()));
+                return Err(format!(
+                    "device {}: the directory contains no devices",
+                    device.host_path.display()
+                ));
             }
         } else {
-            devices.push(look_up(device)?);
+            devices.push(stat_device(device)?);
         }
     }
-    if let Some(raw) = devices.iter().find(|device| opens_the_host(device))
-        && !plan.is(Trait::RawDevices)
+    if let Some(raw) = devices.iter().find(|device| exposes_host(device))
+        && !plan.has(ContainerFlag::RawDevices)
     {
         return Err(format!(
             "device {} gives the task full access to the host; hint: set `allow_privileged = \
@@ -227,9 +236,9 @@ fn planned_devices(plan: &ContainerPlan, context: &TaskContext) -> Result<Vec<De
         ));
     }
     for device in &context.devices {
-        devices.push(look_up(device)?);
+        devices.push(stat_device(device)?);
     }
-    if plan.is(Trait::Privileged) {
+    if plan.has(ContainerFlag::Privileged) {
         let (dev, permissions) = (PathBuf::from("/dev"), "rwm".to_owned());
         let all = Device { host_path: dev.clone(), container_path: dev, permissions };
         all_devices(&all, &mut devices);
@@ -237,24 +246,28 @@ fn planned_devices(plan: &ContainerPlan, context: &TaskContext) -> Result<Vec<De
     Ok(devices)
 }
 
-fn guard(plan: &ContainerPlan, cgroup: &Cgroup, nodes: &[DeviceNode]) -> Guard {
-    if plan.is(Trait::Privileged) {
-        return Guard::Cgroup;
+fn device_enforcement(
+    plan: &ContainerPlan,
+    cgroup: &Cgroup,
+    nodes: &[DeviceNode],
+) -> DeviceEnforcement {
+    if plan.has(ContainerFlag::Privileged) {
+        return DeviceEnforcement::Cgroup;
     }
     let mut rules = STANDARD.to_vec();
     rules.extend(
         nodes.iter().map(|node| Rule::new(node.kind, node.major, node.minor, &node.permissions)),
     );
-    match cgroup.guard_devices(&rules) {
-        Ok(()) => Guard::Cgroup,
-        Err(_) => Guard::NoNodes,
+    match cgroup.restrict_devices(&rules) {
+        Ok(()) => DeviceEnforcement::Cgroup,
+        Err(_) => DeviceEnforcement::NoMknod,
     }
 }
 
 /// Returns whether the device gives control of the host: block devices and their command
 /// interfaces, physical memory and I/O ports (major 1: mem, kmem, port), watchdogs, IPMI and input
 /// devices.
-fn opens_the_host(device: &DeviceNode) -> bool {
+fn exposes_host(device: &DeviceNode) -> bool {
     const KINDS: [&str; 8] =
         ["scsi_generic", "bsg", "nvme", "nvme-generic", "watchdog", "input", "ipmi", "mtd"];
     const NAMES: [&str; 3] = ["watchdog", "uinput", "uhid"];
@@ -263,15 +276,15 @@ fn opens_the_host(device: &DeviceNode) -> bool {
         return true;
     }
     let known = format!("/sys/dev/char/{major}:{minor}");
-    let is_one = |path: String, list: &[&str]| {
+    let link_name_in = |path: String, list: &[&str]| {
         let path = fs::read_link(path).ok();
         let name = path.as_deref().and_then(Path::file_name).and_then(|name| name.to_str());
         name.is_some_and(|name| list.contains(&name))
     };
-    is_one(format!("{known}/subsystem"), &KINDS) || is_one(known, &NAMES)
+    link_name_in(format!("{known}/subsystem"), &KINDS) || link_name_in(known, &NAMES)
 }
 
-fn look_up(device: &Device) -> Result<DeviceNode, String> {
+fn stat_device(device: &Device) -> Result<DeviceNode, String> {
     let path = &device.host_path;
     let meta = fs::metadata(path).map_err(failed_to(format!("stat device {}", path.display())))?;
     let kind = match meta.mode() & libc::S_IFMT {
@@ -294,7 +307,7 @@ fn look_up(device: &Device) -> Result<DeviceNode, String> {
 /// Collects all devices under a directory. As in Docker, a privileged container gets all of `/dev`.
 fn all_devices(dir: &Device, found: &mut Vec<DeviceNode>) {
     // The runtime creates or mounts these in every container.
-    const OWN: [&str; 11] = [
+    const RUNTIME_MANAGED: [&str; 11] = [
         "/dev/console",
         "/dev/fd",
         "/dev/full",
@@ -317,7 +330,7 @@ fn all_devices(dir: &Device, found: &mut Vec<DeviceNode>) {
         let Ok(kind) = entry.file_type() else { continue };
         if kind.is_symlink()
             || path == Path::new("/dev/zero")
-            || OWN.iter().any(|own| path == Path::new(own))
+            || RUNTIME_MANAGED.iter().any(|own| path == Path::new(own))
         {
             continue;
         }
@@ -326,7 +339,7 @@ fn all_devices(dir: &Device, found: &mut Vec<DeviceNode>) {
             continue;
         }
         let known = found.iter().any(|device| device.path == inside.container_path);
-        found.extend(look_up(&inside).ok().filter(|_| !known));
+        found.extend(stat_device(&inside).ok().filter(|_| !known));
     }
 }
 
@@ -339,7 +352,8 @@ struct Stage {
 impl Stage {
     fn new(state: &Path) -> Result<Self, String> {
         let dir = private_dir(state, "binds")?;
-        rootfs::make_stage(&dir).map_err(failed_to("create the mount staging directory"))?;
+        rootfs::mount_staging_tmpfs(&dir)
+            .map_err(failed_to("create the mount staging directory"))?;
         Ok(Self { dir, binds: Vec::new() })
     }
 
@@ -348,11 +362,11 @@ impl Stage {
         source: &OwnedFd,
         target: &Path,
         access: Access,
-        reach: Reach,
+        propagation: MountPropagation,
     ) -> io::Result<()> {
-        let place = self.dir.join(self.binds.len().to_string());
-        rootfs::stage(source, &place, access, reach)?;
-        self.binds.push(Bind { source: place, target: target.to_path_buf(), reach });
+        let mountpoint = self.dir.join(self.binds.len().to_string());
+        rootfs::stage(source, &mountpoint, access, propagation)?;
+        self.binds.push(Bind { source: mountpoint, target: target.to_path_buf(), propagation });
         Ok(())
     }
 
@@ -368,20 +382,19 @@ impl Stage {
             if targets.iter().any(|&(above, _)| above != target && target.starts_with(above)) {
                 continue;
             }
-            match rootfs::kind(root, target) {
-                Some(there) if there.is_dir() != is_dir => {
-                    let (shown, there) = (word(is_dir), word(there.is_dir()));
+            match rootfs::file_type(root, target) {
+                Some(existing) if existing.is_dir() != is_dir => {
+                    let (source_kind, existing) = (word(is_dir), word(existing.is_dir()));
                     return Err(format!(
-                        "cannot mount a {shown} at {}: the path is a {there} in the container",
+                        "cannot mount a {source_kind} at {}: the path is a {existing} in the container",
                         target.display()
                     ));
                 }
                 None if plan.root == Root::Image => {
-                    let shape = if is_dir { Shape::Directory } else { Shape::File };
-                    rootfs::make_linked(root, target, shape).map_err(failed_to(format!(
-                        "create mount point {}",
-                        target.display()
-                    )))?;
+                    let shape =
+                        if is_dir { MountpointKind::Directory } else { MountpointKind::File };
+                    rootfs::create_symlink_target(root, target, shape)
+                        .map_err(failed_to(format!("create mount point {}", target.display())))?;
                 }
                 Some(_) | None => {}
             }
@@ -391,20 +404,20 @@ impl Stage {
 
     fn task_dirs(&mut self, plan: &ContainerPlan, context: &TaskContext) -> Result<(), String> {
         let dirs = &context.dirs;
-        let mut show = |opened: io::Result<OwnedFd>, target: &str, access| {
+        let mut bind_dir = |opened: io::Result<OwnedFd>, target: &str, access| {
             opened
-                .and_then(|fd| self.add(&fd, Path::new(target), access, Reach::Alone))
+                .and_then(|fd| self.add(&fd, Path::new(target), access, MountPropagation::Alone))
                 .map_err(failed_to(format!("mount {target}")))
         };
-        show(
-            rootfs::open_host_source(&dirs.shared, Missing::Refused),
+        bind_dir(
+            rootfs::open_host_source(&dirs.shared, MissingSourcePolicy::Refused),
             "/alloc",
             Access::ReadWrite,
         )?;
         // Read-only, or a task could plant symlinks for the agent to follow, or delete another
         // task's logs.
-        let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), Missing::Refused);
-        show(logs, "/alloc/logs", Access::ReadOnly)?;
+        let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), MissingSourcePolicy::Refused);
+        bind_dir(logs, "/alloc/logs", Access::ReadOnly)?;
         // A previous run of the task may have replaced these with symlinks.
         let mut own = vec![(&dirs.local, "/local"), (&dirs.secrets, "/secrets")];
         let tmp = dirs.task.join("tmp");
@@ -413,8 +426,8 @@ impl Stage {
         }
         for (source, target) in own {
             let path = source.strip_prefix(&dirs.task).unwrap_or(source);
-            let opened = rootfs::open_source(&dirs.task, path, Missing::Refused);
-            show(opened, target, Access::ReadWrite)?;
+            let opened = rootfs::open_source(&dirs.task, path, MissingSourcePolicy::Refused);
+            bind_dir(opened, target, Access::ReadWrite)?;
         }
         Ok(())
     }
@@ -455,8 +468,8 @@ impl Stage {
                     .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
             }
             fs::write(&path, text)
-                .and_then(|()| rootfs::open_host_source(&path, Missing::Refused))
-                .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, Reach::Alone))
+                .and_then(|()| rootfs::open_host_source(&path, MissingSourcePolicy::Refused))
+                .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, MountPropagation::Alone))
                 .map_err(failed_to(format!("mount {}", target.display())))?;
         }
         Ok(())
@@ -470,27 +483,29 @@ impl Stage {
     ) -> Result<(), String> {
         for mount in &context.mounts {
             let access = if mount.read_only { Access::ReadOnly } else { Access::ReadWrite };
-            let reach = if mount.follows_host { Reach::Follows } else { Reach::Alone };
-            rootfs::open_host_source(&mount.source, Missing::Refused)
-                .and_then(|fd| self.add(&fd, &mount.target, access, reach))
+            let propagation = if mount.follows_host {
+                MountPropagation::Follows
+            } else {
+                MountPropagation::Alone
+            };
+            rootfs::open_host_source(&mount.source, MissingSourcePolicy::Refused)
+                .and_then(|fd| self.add(&fd, &mount.target, access, propagation))
                 .map_err(failed_to(format!("mount {}", mount.source.display())))?;
         }
         for mount in &plan.mounts {
             if mount.target == Path::new("/dev") {
                 // A privileged container already has every device. Binding the host's `/dev` would
                 // make the runtime write into it.
-                if plan.is(Trait::Privileged) {
+                if plan.has(ContainerFlag::Privileged) {
                     continue;
                 }
-                return Err(
-                    "cannot mount over /dev; use `devices` to add devices".to_owned()
-                );
+                return Err("cannot mount over /dev; use `devices` to add devices".to_owned());
             }
             // A missing source would be created as a directory, which cannot be mounted over a
             // file.
-            let is_file = mount.missing == Missing::Made
-                && rootfs::kind(root, &mount.target).is_some_and(|kind| kind.is_file());
-            let missing = if is_file { Missing::Refused } else { mount.missing };
+            let is_file = mount.missing == MissingSourcePolicy::Made
+                && rootfs::file_type(root, &mount.target).is_some_and(|kind| kind.is_file());
+            let missing = if is_file { MissingSourcePolicy::Refused } else { mount.missing };
             let (opened, source) = match &mount.source {
                 Source::Tmpfs { .. } => continue,
                 Source::Host(path) => (rootfs::open_host_source(path, missing), path),
@@ -501,22 +516,30 @@ impl Stage {
                     (rootfs::open_source(&context.dirs.shared, path, missing), path)
                 }
             };
-            let is_of_logs =
+            let is_log_dir =
                 matches!(&mount.source, Source::Shared(path) if path.starts_with(LOGS));
-            let is_read = mount.read_only || is_of_logs;
-            let access = if is_read { Access::ReadOnly } else { Access::ReadWrite };
+            let is_read_only = mount.read_only || is_log_dir;
+            let access = if is_read_only { Access::ReadOnly } else { Access::ReadWrite };
             opened
                 .and_then(|fd| self.add(&fd, &mount.target, access, mount.reach))
                 .map_err(failed_to(format!("mount {}", source.display())))
-                .map_err(|why| {
+                .map_err(|reason| {
                     let hint = "; hint: create the file with a `template` or an `artifact`";
-                    if is_file { why + hint } else { why }
+                    if is_file { reason + hint } else { reason }
                 })?;
             if mount.source == Source::Shared(PathBuf::new()) {
-                let logs =
-                    rootfs::open_source(&context.dirs.shared, Path::new(LOGS), Missing::Refused);
+                let logs = rootfs::open_source(
+                    &context.dirs.shared,
+                    Path::new(LOGS),
+                    MissingSourcePolicy::Refused,
+                );
                 logs.and_then(|fd| {
-                    self.add(&fd, &mount.target.join(LOGS), Access::ReadOnly, Reach::Alone)
+                    self.add(
+                        &fd,
+                        &mount.target.join(LOGS),
+                        Access::ReadOnly,
+                        MountPropagation::Alone,
+                    )
                 })
                 .map_err(failed_to("mount the log directory read-only"))?;
             }
@@ -530,7 +553,7 @@ mod tests {
     use super::quota;
 
     #[test]
-    fn a_hard_limit_is_a_part_of_all_cores() {
+    fn hard_cpu_limit_is_a_fraction_of_all_cores() {
         assert_eq!(quota(0.25, 4.0, 100_000), Some((100_000, 100_000)));
         assert_eq!(quota(0.001, 1.0, 100_000), Some((1000, 100_000)));
         assert_eq!(quota(0.0, 4.0, 100_000), None);

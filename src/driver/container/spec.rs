@@ -6,19 +6,21 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::plan::{Confinement, ContainerPlan, Network, Reach, Root, Source, Trait};
+use super::plan::{
+    ContainerFlag, ContainerPlan, MountPropagation, Network, Root, SeccompTiming, Source,
+};
 use super::seccomp;
 use crate::cgroup::devices::Kind;
 use crate::cgroup::limits::Version;
 use crate::context::{ImageRoot, TaskContext};
-use crate::users::Identity;
+use crate::users::UserIds;
 
 /// Inputs of the spec. Paths are in the shim's mount namespace.
 #[derive(Debug)]
 pub(super) struct Input<'a> {
     pub plan: &'a ContainerPlan,
     pub context: &'a TaskContext,
-    pub identity: &'a Identity,
+    pub identity: &'a UserIds,
     /// Mount point of the root filesystem.
     pub rootfs: &'a Path,
     /// Staged bind mounts, in mount order.
@@ -26,17 +28,17 @@ pub(super) struct Input<'a> {
     pub devices: &'a [DeviceNode],
     pub cgroup: &'a Path,
     pub version: Version,
-    pub guard: Guard,
+    pub device_enforcement: DeviceEnforcement,
     pub hostname: &'a str,
 }
 
 /// Mechanism that keeps the container from using unlisted devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Guard {
+pub(super) enum DeviceEnforcement {
     /// The cgroup's device controller or BPF program.
     Cgroup,
     /// No cgroup enforcement. The container is only prevented from creating device nodes.
-    NoNodes,
+    NoMknod,
 }
 
 /// A staged source and its target in the container. The read-only flag is already set on the
@@ -45,7 +47,7 @@ pub(super) enum Guard {
 pub(super) struct Bind {
     pub source: PathBuf,
     pub target: PathBuf,
-    pub reach: Reach,
+    pub propagation: MountPropagation,
 }
 
 /// A resolved host device.
@@ -83,10 +85,10 @@ const READ_ONLY: [&str; 5] =
 /// Builds the contents of `config.json`. Fails if there is no command.
 pub(super) fn spec(input: &Input<'_>) -> Result<Value, String> {
     // Never change the hostname in the host's UTS namespace.
-    let hostname = (!input.plan.is(Trait::HostUts)).then_some(input.hostname);
+    let hostname = (!input.plan.has(ContainerFlag::HostUts)).then_some(input.hostname);
     Ok(json!({
         "ociVersion": "1.0.2",
-        "root": { "path": input.rootfs, "readonly": input.plan.is(Trait::ReadonlyRootfs) },
+        "root": { "path": input.rootfs, "readonly": input.plan.has(ContainerFlag::ReadonlyRootfs) },
         "hostname": hostname,
         "process": process(input)?,
         "mounts": mounts(input),
@@ -105,7 +107,7 @@ fn process(input: &Input<'_>) -> Result<Value, String> {
         .map(|limit| json!({ "type": limit.name, "soft": limit.soft, "hard": limit.hard }))
         .collect();
     let mut process = json!({
-        "terminal": plan.is(Trait::Tty),
+        "terminal": plan.has(ContainerFlag::Tty),
         "user": { "uid": identity.uid, "gid": identity.gid, "additionalGids": identity.groups },
         "args": command_line(plan, image)?,
         "env": environment(input),
@@ -115,7 +117,7 @@ fn process(input: &Input<'_>) -> Result<Value, String> {
     });
     // Omit the field instead of setting `false`. libcontainer treats any value as `true` and then
     // loads the filter after dropping the capability it needs.
-    if !plan.is(Trait::NewPrivileges) && !plan.is(Trait::Privileged) {
+    if !plan.has(ContainerFlag::NewPrivileges) && !plan.has(ContainerFlag::Privileged) {
         process["noNewPrivileges"] = json!(true);
     }
     // Always set, so that the task does not inherit the agent's OOM protection.
@@ -126,7 +128,8 @@ fn process(input: &Input<'_>) -> Result<Value, String> {
 /// Drops `CAP_MKNOD` when the cgroup cannot restrict devices, so that the container cannot create
 /// its own nodes.
 fn capabilities(input: &Input<'_>) -> Vec<String> {
-    let can_mknod = input.guard == Guard::Cgroup || input.plan.is(Trait::Privileged);
+    let can_mknod = input.device_enforcement == DeviceEnforcement::Cgroup
+        || input.plan.has(ContainerFlag::Privileged);
     let caps = input.plan.capabilities.iter();
     caps.filter(|cap| can_mknod || *cap != "CAP_MKNOD").cloned().collect()
 }
@@ -134,18 +137,18 @@ fn capabilities(input: &Input<'_>) -> Vec<String> {
 /// Follows Docker: the job's `entrypoint` discards the image's `cmd`, and the job's `command` or
 /// `args` replace it.
 fn command_line(plan: &ContainerPlan, image: Option<&ImageRoot>) -> Result<Vec<String>, String> {
-    let own: Vec<String> = plan.command.iter().chain(&plan.args).cloned().collect();
+    let job_args: Vec<String> = plan.command.iter().chain(&plan.args).cloned().collect();
     let from_image =
         |part: fn(&ImageRoot) -> &Vec<String>| image.map(part).cloned().unwrap_or_default();
     let (mut words, arguments) = match &plan.entrypoint {
-        Some(none) if none.is_empty() && own.is_empty() => {
+        Some(none) if none.is_empty() && job_args.is_empty() => {
             (Vec::new(), from_image(|image| &image.cmd))
         }
-        Some(entrypoint) => (entrypoint.clone(), own),
-        None if own.is_empty() => {
+        Some(entrypoint) => (entrypoint.clone(), job_args),
+        None if job_args.is_empty() => {
             (from_image(|image| &image.entrypoint), from_image(|image| &image.cmd))
         }
-        None => (from_image(|image| &image.entrypoint), own),
+        None => (from_image(|image| &image.entrypoint), job_args),
     };
     words.extend(arguments);
     if words.first().is_none_or(String::is_empty) {
@@ -156,8 +159,8 @@ fn command_line(plan: &ContainerPlan, image: Option<&ImageRoot>) -> Result<Vec<S
 
 pub(super) fn work_dir(plan: &ContainerPlan, image: Option<&ImageRoot>) -> String {
     // As in Docker, a relative working directory is resolved from `/`.
-    let of_image = image.map(|image| format!("/{}", image.work_dir.trim_start_matches('/')));
-    plan.work_dir.clone().or(of_image).unwrap_or_else(|| "/".to_owned())
+    let from_image = image.map(|image| format!("/{}", image.work_dir.trim_start_matches('/')));
+    plan.work_dir.clone().or(from_image).unwrap_or_else(|| "/".to_owned())
 }
 
 /// Merges the default, image and task variables, in increasing precedence.
@@ -166,7 +169,7 @@ fn environment(input: &Input<'_>) -> Vec<String> {
     env.insert("PATH".into(), DEFAULT_PATH.into());
     env.insert("HOME".into(), input.identity.home.clone());
     env.insert("HOSTNAME".into(), input.hostname.into());
-    if input.plan.is(Trait::Tty) {
+    if input.plan.has(ContainerFlag::Tty) {
         env.insert("TERM".into(), "xterm".into());
     }
     if let Some(image) = &input.context.image {
@@ -198,8 +201,8 @@ fn mount(target: &str, kind: &str, options: &[&str]) -> Value {
 fn mounts(input: &Input<'_>) -> Vec<Value> {
     let plan = input.plan;
     let shm = format!("size={}", plan.bounds.shm_size.unwrap_or(DEFAULT_SHM_SIZE));
-    let sys_mode = if plan.is(Trait::Privileged) { "rw" } else { "ro" };
-    let shares = plan.is(Trait::HostIpc);
+    let sys_mode = if plan.has(ContainerFlag::Privileged) { "rw" } else { "ro" };
+    let shares = plan.has(ContainerFlag::HostIpc);
     let mut mounts = vec![
         mount("/proc", "proc", &["nosuid", "noexec", "nodev"]),
         mount("/dev", "tmpfs", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
@@ -209,12 +212,12 @@ fn mounts(input: &Input<'_>) -> Vec<Value> {
             &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"],
         ),
         if shares {
-            of_host("/dev/shm")
+            host_bind("/dev/shm")
         } else {
             mount("/dev/shm", "tmpfs", &["nosuid", "noexec", "nodev", "mode=1777", &shm])
         },
         if shares {
-            of_host("/dev/mqueue")
+            host_bind("/dev/mqueue")
         } else {
             mount("/dev/mqueue", "mqueue", &["nosuid", "noexec", "nodev"])
         },
@@ -253,21 +256,21 @@ fn mounts(input: &Input<'_>) -> Vec<Value> {
 }
 
 /// Bind-mounts a host directory at the same path.
-fn of_host(path: &str) -> Value {
+fn host_bind(path: &str) -> Value {
     json!({ "destination": path, "type": "bind", "source": path, "options": ["rbind"] })
 }
 
 fn linux(input: &Input<'_>) -> Value {
     let plan = input.plan;
-    let privileged = plan.is(Trait::Privileged);
-    let follows = input.binds.iter().any(|bind| bind.reach == Reach::Follows);
+    let privileged = plan.has(ContainerFlag::Privileged);
+    let follows = input.binds.iter().any(|bind| bind.propagation == MountPropagation::Follows);
     // A node under a bind mount already exists and cannot be created.
-    let is_shown =
+    let is_mounted =
         |device: &&DeviceNode| input.binds.iter().any(|bind| device.path.starts_with(&bind.target));
     let nodes: Vec<Value> = input
         .devices
         .iter()
-        .filter(|device| !is_shown(device))
+        .filter(|device| !is_mounted(device))
         .map(|device| {
             json!({
                 "path": device.path, "type": letter(device.kind), "major": device.major, "minor": device.minor,
@@ -287,7 +290,7 @@ fn linux(input: &Input<'_>) -> Value {
         linux["maskedPaths"] = json!(MASKED);
         linux["readonlyPaths"] = json!(READ_ONLY);
     }
-    if plan.confinement() == Confinement::Early {
+    if plan.seccomp_timing() == SeccompTiming::Early {
         linux["seccomp"] = seccomp::profile(&capabilities(input));
     }
     linux
@@ -304,10 +307,12 @@ fn network_namespace(input: &Input<'_>) -> Option<Value> {
 
 fn namespaces(input: &Input<'_>) -> Vec<Value> {
     let mut namespaces = vec![json!({ "type": "mount" }), json!({ "type": "cgroup" })];
-    for (kind, shared) in
-        [("pid", Trait::HostPid), ("ipc", Trait::HostIpc), ("uts", Trait::HostUts)]
-    {
-        if !input.plan.is(shared) {
+    for (kind, shared) in [
+        ("pid", ContainerFlag::HostPid),
+        ("ipc", ContainerFlag::HostIpc),
+        ("uts", ContainerFlag::HostUts),
+    ] {
+        if !input.plan.has(shared) {
             namespaces.push(json!({ "type": kind }));
         }
     }
@@ -316,7 +321,7 @@ fn namespaces(input: &Input<'_>) -> Vec<Value> {
 }
 
 fn device_rules(input: &Input<'_>) -> Vec<Value> {
-    if input.plan.is(Trait::Privileged) {
+    if input.plan.has(ContainerFlag::Privileged) {
         return vec![json!({ "allow": true, "access": "rwm" })];
     }
     // libcontainer adds the standard devices (null, zero, full, random, urandom, tty, console,

@@ -18,7 +18,7 @@ use stead_sys::tasks::blocking;
 use super::{Stream, indexes, open_dir, open_file};
 
 /// Maximum bytes per read.
-const PIECE: usize = 64 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
 
 /// Start position in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,12 +83,12 @@ struct Current {
 
 impl Current {
     fn read(&mut self, prefix: &str) -> io::Result<Option<Piece>> {
-        let mut data = vec![0; PIECE];
+        let mut data = vec![0; CHUNK_SIZE];
         let count = self.file.read_at(&mut data, self.at)?;
         data.truncate(count);
         self.at += count as u64;
-        let piece = Piece { file: format!("{prefix}.{}", self.number), offset: self.at, data };
-        Ok((count > 0).then_some(piece))
+        let chunk = Piece { file: format!("{prefix}.{}", self.number), offset: self.at, data };
+        Ok((count > 0).then_some(chunk))
     }
 }
 
@@ -119,11 +119,11 @@ impl Follow {
     pub async fn next(self) -> io::Result<Option<(Piece, Self)>> {
         let Self { mut log, mut at_end, mut watch } = self;
         loop {
-            let read = blocking(move || log.read().map(|piece| (piece, log)));
-            let (piece, rest) = read.await?;
+            let read = blocking(move || log.read().map(|chunk| (chunk, log)));
+            let (chunk, rest) = read.await?;
             log = rest;
-            if let Some(piece) = piece {
-                return Ok(Some((piece, Self { log, at_end, watch })));
+            if let Some(chunk) = chunk {
+                return Ok(Some((chunk, Self { log, at_end, watch })));
             }
             let (AtEnd::Wait(last), Some(more)) = (&mut at_end, &watch) else { return Ok(None) };
             tokio::select! {
@@ -131,7 +131,7 @@ impl Follow {
                 // A write between the read and this wait is already queued in the watch.
                 changed = more.changed() => changed?,
                 // The task has exited, so one more pass reads the remainder.
-                ended = last => watch = ended.map(|()| None)?,
+                exited = last => watch = exited.map(|()| None)?,
             }
         }
     }
@@ -147,8 +147,8 @@ impl Log {
                 }
                 continue;
             };
-            if let Some(piece) = current.read(&self.prefix)? {
-                return Ok(Some(piece));
+            if let Some(chunk) = current.read(&self.prefix)? {
+                return Ok(Some(chunk));
             }
             let number = current.number;
             let numbers = indexes(&self.dir, &self.prefix)?;
@@ -158,9 +158,9 @@ impl Log {
             // The next file exists, so this one is complete. Read again in case it grew after the
             // read above.
             if let Some(current) = &mut self.current
-                && let Some(piece) = current.read(&self.prefix)?
+                && let Some(chunk) = current.read(&self.prefix)?
             {
-                return Ok(Some(piece));
+                return Ok(Some(chunk));
             }
             if let Some(next) = self.start(next)? {
                 self.current = Some(next);
@@ -230,8 +230,8 @@ mod tests {
     /// Reads the rest of a log.
     async fn all(mut log: Follow) -> String {
         let mut text = String::new();
-        while let Some((piece, rest)) = log.next().await.unwrap() {
-            text.push_str(std::str::from_utf8(&piece.data).unwrap());
+        while let Some((chunk, rest)) = log.next().await.unwrap() {
+            text.push_str(std::str::from_utf8(&chunk.data).unwrap());
             log = rest;
         }
         text
@@ -255,26 +255,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_followed_log_goes_on_in_the_next_file() {
+    async fn follow_continues_in_the_next_file() {
         let dir = tempfile::tempdir().unwrap();
         let log = open(dir.path(), Origin::Start(0), AtEnd::Wait(pending().boxed())).await;
         write(dir.path(), 0, "one");
-        let (piece, log) = log.next().await.unwrap().unwrap();
-        assert_eq!(piece.data, b"one");
+        let (chunk, log) = log.next().await.unwrap().unwrap();
+        assert_eq!(chunk.data, b"one");
         write(dir.path(), 1, "two");
-        let (piece, _) = log.next().await.unwrap().unwrap();
+        let (chunk, _) = log.next().await.unwrap().unwrap();
         assert_eq!(
-            (piece.file.as_str(), piece.data.as_slice()),
+            (chunk.file.as_str(), chunk.data.as_slice()),
             ("web.stdout.1", b"two".as_slice())
         );
     }
 
     #[tokio::test]
-    async fn a_followed_log_ends_with_its_task() {
+    async fn follow_stops_when_the_task_exits() {
         let dir = tempfile::tempdir().unwrap();
-        let (end, ended) = oneshot::channel::<()>();
-        let ended = ended.map(|_| Ok(())).boxed();
-        let log = open(dir.path(), Origin::Start(0), AtEnd::Wait(ended)).await;
+        let (end, exited) = oneshot::channel::<()>();
+        let exited = exited.map(|_| Ok(())).boxed();
+        let log = open(dir.path(), Origin::Start(0), AtEnd::Wait(exited)).await;
         write(dir.path(), 0, "one");
         let (_, log) = log.next().await.unwrap().unwrap();
         write(dir.path(), 1, "last words");
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_goes_on_where_it_is_when_a_task_puts_another_directory_in_its_place() {
+    async fn reader_ignores_a_replaced_log_directory() {
         let dir = tempfile::tempdir().unwrap();
         let (logs, away) = (dir.path().join("logs"), dir.path().join("away"));
         std::fs::create_dir(&logs).unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_link_that_a_task_made_is_not_followed() {
+    async fn symlinked_log_file_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/etc/hostname", dir.path().join("web.stdout.0")).unwrap();
         let opened = Follow::open(dir.path(), "web", Stream::Stdout, Origin::Start(0), AtEnd::Stop);

@@ -19,7 +19,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{FileStat, Mode, fstat};
-use stead_sys::fs::open_found;
+use stead_sys::fs::reopen_regular_file;
 
 /// A task's output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -51,17 +51,20 @@ pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
 
 /// Opens a regular file in the log directory. Rejects symlinks, hard links, FIFOs and devices.
 fn open_file(dir: impl AsFd, name: &str, flags: OFlag) -> io::Result<(OwnedFd, FileStat)> {
-    let own = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let fd = match openat(&dir, name, own | OFlag::O_PATH, Mode::empty()) {
-        Ok(found) => open_found(found, flags - OFlag::O_CREAT)?,
+    let base_flags = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let fd = match openat(&dir, name, base_flags | OFlag::O_PATH, Mode::empty()) {
+        Ok(found) => reopen_regular_file(found, flags - OFlag::O_CREAT)?,
         Err(Errno::ENOENT) if flags.contains(OFlag::O_CREAT) => {
-            openat(&dir, name, own | flags | OFlag::O_EXCL, Mode::from_bits_truncate(0o644))?
+            openat(&dir, name, base_flags | flags | OFlag::O_EXCL, Mode::from_bits_truncate(0o644))?
         }
         Err(errno) => return Err(errno.into()),
     };
     let stat = fstat(&fd)?;
     if stat.st_nlink > 1 {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the log file has multiple hard links"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "the log file has multiple hard links",
+        ));
     }
     Ok((fd, stat))
 }

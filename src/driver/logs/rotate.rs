@@ -38,16 +38,17 @@ enum Step {
 
 /// Decides the next action when the current file holds `size` bytes.
 fn step(policy: Policy, size: u64, bytes: &[u8]) -> Step {
-    let room = usize::try_from(policy.max_file_size.saturating_sub(size)).unwrap_or(usize::MAX);
-    if bytes.len() <= room {
+    let free_bytes =
+        usize::try_from(policy.max_file_size.saturating_sub(size)).unwrap_or(usize::MAX);
+    if bytes.len() <= free_bytes {
         return Step::Write(bytes.len());
     }
-    match bytes[..room].iter().rposition(|byte| *byte == b'\n') {
+    match bytes[..free_bytes].iter().rposition(|byte| *byte == b'\n') {
         Some(newline) => Step::Write(newline + 1),
         // The line does not fit in this file. Move it to the next one, unless it is too long for
         // any file.
         None if size > 0 && line_length(bytes) <= policy.max_file_size => Step::Next,
-        None if room > 0 => Step::Write(room),
+        None if free_bytes > 0 => Step::Write(free_bytes),
         None => Step::Next,
     }
 }
@@ -106,11 +107,11 @@ impl Writer {
     }
 
     fn remove_old(&self) -> io::Result<()> {
-        let Some(newest_gone) = (self.index + 1).checked_sub(self.policy.max_files + 1) else {
+        let Some(newest_expired) = (self.index + 1).checked_sub(self.policy.max_files + 1) else {
             return Ok(());
         };
         for index in indexes(&self.dir, &self.prefix)? {
-            if index <= newest_gone {
+            if index <= newest_expired {
                 let name = format!("{}.{index}", self.prefix);
                 // Ignore errors: the file may be gone already, or replaced by a directory.
                 let _ = unlinkat(&self.dir, name.as_str(), UnlinkatFlags::NoRemoveDir);
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_cut_only_when_no_file_could_hold_it() {
+    fn line_is_split_only_if_no_file_can_hold_it() {
         assert_eq!(step(SMALL, 0, b"abc\n"), Step::Write(4));
         assert_eq!(step(SMALL, 8, b"abc\n"), Step::Next);
         assert_eq!(step(SMALL, 4, b"ab\nlonger\n"), Step::Write(3));
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_files_than_the_policy_keeps() {
+    fn old_files_beyond_max_files_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = Writer::open(dir.path(), "web", Stream::Stdout, SMALL).unwrap();
         for number in 0..10 {
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_writer_goes_on_in_the_last_file() {
+    fn new_writer_appends_to_the_last_file() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Writer::open(dir.path(), "web", Stream::Stderr, SMALL).unwrap();
         open().write(b"one\n").unwrap();
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_the_place_of_a_file_is_not_followed() {
+    fn symlinked_log_file_is_skipped() {
         let dir = tempfile::tempdir().unwrap();
         let victim = dir.path().join("victim");
         fs::write(&victim, "").unwrap();

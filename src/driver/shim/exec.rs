@@ -14,9 +14,9 @@ use nix::fcntl::OFlag;
 use nix::pty::{OpenptyResult, Winsize, openpty};
 use nix::unistd::pipe2;
 
-use super::relay::{Relay, end_children, relay};
-use super::state_files::{Records, Task, Workload};
-use super::wire::{Head, Tag};
+use super::relay::{Relay, kill_children, relay};
+use super::state_files::{StateDir, Task, Workload};
+use super::wire::{FrameHeader, FrameType};
 use super::{run, spawn};
 use crate::cgroup::Cgroup;
 use crate::container::plan::ContainerPlan;
@@ -37,8 +37,8 @@ pub(super) struct Command {
 
 #[expect(unsafe_code, reason = "takes ownership of the socket passed as stdin")]
 pub(super) fn exec(dir: &Path) -> io::Result<()> {
-    spawn::be_as_likely_to_be_killed()?;
-    run::prepare()?;
+    spawn::drop_oom_protection()?;
+    run::detach()?;
     // SAFETY: the agent passed a socket as descriptor 0, and nothing else in this process uses it.
     let mut socket = unsafe { UnixStream::from_raw_fd(0) };
     let request = read_request(&mut socket)?;
@@ -48,38 +48,38 @@ pub(super) fn exec(dir: &Path) -> io::Result<()> {
             if relayed.is_err() {
                 // The agent is gone. An orphaned command would keep running and block its container
                 // from exiting.
-                end_children();
+                kill_children();
             }
             relayed
         }
         Err(reason) => {
-            let said = socket.write_all(&Head::frame(Tag::Failed, reason.as_bytes()));
+            let sent = socket.write_all(&FrameHeader::frame(FrameType::Failed, reason.as_bytes()));
             drop(socket);
-            end_children();
-            said
+            kill_children();
+            sent
         }
     }
 }
 
 fn serve(mut socket: UnixStream, command: Command, tty: bool) -> io::Result<()> {
     // Ignore SIGPIPE first, so that a disconnected agent causes a write error instead.
-    run::quieten()?;
-    socket.write_all(&Head::frame(Tag::Started, &[]))?;
+    run::ignore_signals()?;
+    socket.write_all(&FrameHeader::frame(FrameType::Started, &[]))?;
     relay(Relay::new(socket, command, tty)?)
 }
 
 fn read_request(socket: &mut UnixStream) -> io::Result<ExecRequest> {
-    let mut head = [0; Head::SIZE];
+    let mut head = [0; FrameHeader::SIZE];
     socket.read_exact(&mut head)?;
-    let mut bytes = vec![0; Head::parse(head)?.length];
+    let mut bytes = vec![0; FrameHeader::parse(head)?.length];
     socket.read_exact(&mut bytes)?;
     serde_json::from_slice(&bytes).map_err(io::Error::other)
 }
 
 fn start(dir: &Path, request: &ExecRequest) -> Result<Command, String> {
-    let records = Records::at(dir);
-    let task = records.task().map_err(failed_to("read task.json"))?;
-    let running = records.running().map_err(|_| "the task is not running".to_owned())?;
+    let state_dir = StateDir::new(dir);
+    let task = state_dir.task().map_err(failed_to("read task.json"))?;
+    let running = state_dir.running().map_err(|_| "the task is not running".to_owned())?;
     let process = Process::open(running.task).map_err(failed_to("open the task's process"))?;
     if !process.is_some_and(|process| process.is_alive()) {
         return Err("the task is not running".to_owned());
@@ -88,16 +88,12 @@ fn start(dir: &Path, request: &ExecRequest) -> Result<Command, String> {
         return Err("a command argument contains a NUL byte".to_owned());
     }
     match &task.workload {
-        Workload::Process(plan) => beside_process(&task, plan, request),
-        Workload::Container(plan) => in_container(dir, plan, request),
+        Workload::Process(plan) => exec_on_host(&task, plan, request),
+        Workload::Container(plan) => exec_in_container(dir, plan, request),
     }
 }
 
-fn beside_process(
-    task: &Task,
-    plan: &ProcessPlan,
-    request: &ExecRequest,
-) -> Result<Command, String> {
+fn exec_on_host(task: &Task, plan: &ProcessPlan, request: &ExecRequest) -> Result<Command, String> {
     let (program, args) = request.command.split_first().ok_or("no command specified")?;
     let plan = ProcessPlan { command: program.clone(), args: args.to_vec(), ..plan.clone() };
     let mut context = task.context.clone();
@@ -105,15 +101,15 @@ fn beside_process(
     if request.tty {
         context.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
     }
-    let cgroup = Cgroup::of(&context.cgroup_parent, &context.alloc_id, &context.task)
+    let cgroup = Cgroup::new(&context.cgroup_parent, &context.alloc_id, &context.task)
         .map_err(|error| format!("failed to locate the cgroup: {error}"))?;
-    let (stdio, ours) = if request.tty { terminal(request.size) } else { pipes() }
+    let (stdio, helper_ends) = if request.tty { terminal(request.size) } else { pipes() }
         .map_err(failed_to("open the standard streams"))?;
     let pid = spawn::spawn(&plan, &context, &cgroup, stdio)?;
-    Ok(Command { pid, ..ours })
+    Ok(Command { pid, ..helper_ends })
 }
 
-fn in_container(
+fn exec_in_container(
     dir: &Path,
     container: &ContainerPlan,
     request: &ExecRequest,
@@ -130,33 +126,38 @@ fn in_container(
         let stdin = stdout.try_clone().map_err(failed_to("open the standard streams"))?;
         return Ok(Command { pid: started.pid, stdin, stdout, stderr: None });
     }
-    let pipe =
-        || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failed_to("open the standard streams")(errno.into()));
-    let ((their_in, stdin), (stdout, their_out), (stderr, their_err)) = (pipe()?, pipe()?, pipe()?);
-    let stdio = runtime::Stdio::Files { stdin: their_in, stdout: their_out, stderr: their_err };
+    let pipe = || {
+        pipe2(OFlag::O_CLOEXEC)
+            .map_err(|errno| failed_to("open the standard streams")(errno.into()))
+    };
+    let ((child_stdin, stdin), (stdout, child_stdout), (stderr, child_stderr)) =
+        (pipe()?, pipe()?, pipe()?);
+    let stdio =
+        runtime::Stdio::Files { stdin: child_stdin, stdout: child_stdout, stderr: child_stderr };
     let started = runtime::exec(dir, container, &request.command, env, stdio)?;
     Ok(Command { pid: started.pid, stdin, stdout, stderr: Some(stderr) })
 }
 
-fn pipes() -> io::Result<(spawn::Stdio3, Command)> {
+fn pipes() -> io::Result<(spawn::ChildStdio, Command)> {
     let pipe = || pipe2(OFlag::O_CLOEXEC);
-    let ((their_in, stdin), (stdout, their_out), (stderr, their_err)) = (pipe()?, pipe()?, pipe()?);
-    let stdio = spawn::Stdio3 {
-        stdin: Stdio::from(their_in),
-        stdout: their_out,
-        stderr: their_err,
+    let ((child_stdin, stdin), (stdout, child_stdout), (stderr, child_stderr)) =
+        (pipe()?, pipe()?, pipe()?);
+    let stdio = spawn::ChildStdio {
+        stdin: Stdio::from(child_stdin),
+        stdout: child_stdout,
+        stderr: child_stderr,
         is_terminal: false,
     };
     Ok((stdio, Command { pid: 0, stdin, stdout, stderr: Some(stderr) }))
 }
 
-fn terminal(size: Option<TerminalSize>) -> io::Result<(spawn::Stdio3, Command)> {
+fn terminal(size: Option<TerminalSize>) -> io::Result<(spawn::ChildStdio, Command)> {
     let OpenptyResult { master, slave } = openpty(Some(&winsize(size)), None)?;
     for fd in [&master, &slave] {
         // openpty(3) does not set close-on-exec.
         nix::fcntl::fcntl(fd, nix::fcntl::FcntlArg::F_SETFD(nix::fcntl::FdFlag::FD_CLOEXEC))?;
     }
-    let stdio = spawn::Stdio3 {
+    let stdio = spawn::ChildStdio {
         stdin: Stdio::from(slave.try_clone()?),
         stdout: slave.try_clone()?,
         stderr: slave,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 
-use super::state_files::Report;
+use super::state_files::StartResult;
 use crate::process::{Process, ProcessId};
 
 /// The binary that is run as the shim.
@@ -56,11 +56,10 @@ impl Program {
     ) -> io::Result<Command> {
         // Captures panics and libc abort messages.
         let mut options = File::options();
-        let last_words =
-            options.create(true).append(true).mode(0o600).open(dir.join("shim.log"))?;
+        let shim_log = options.create(true).append(true).mode(0o600).open(dir.join("shim.log"))?;
         let mut command = stead_sys::command::command(self.executable());
         command.arg0("stead-shim").args(["__shim", verb]).arg(dir).current_dir("/");
-        command.stdin(stdin).stdout(stdout).stderr(last_words);
+        command.stdin(stdin).stdout(stdout).stderr(shim_log);
         Ok(command)
     }
 
@@ -69,16 +68,16 @@ impl Program {
         let child = self.command(verb, dir, Stdio::null(), stdout)?.spawn()?;
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
         // Only this process reaps the child, so its PID cannot have been reused.
-        Process::open(ProcessId::of(pid)?)?
+        Process::open(ProcessId::from_pid(pid)?)?
             .ok_or_else(|| io::Error::other("the shim process disappeared"))
     }
 
     /// Spawns a shim and waits for its start result.
-    pub(crate) async fn report(
+    pub(crate) async fn launch(
         &self,
         verb: &'static str,
         dir: &Path,
-    ) -> io::Result<(Process, Report)> {
+    ) -> io::Result<(Process, StartResult)> {
         let (sender, mut receiver) = pipe::pipe()?;
         let stdout = Stdio::from(sender.into_blocking_fd()?);
         let (program, dir) = (self.clone(), dir.to_path_buf());
@@ -93,8 +92,8 @@ impl Program {
                  directory",
             ));
         }
-        let report = serde_json::from_slice(&line).map_err(io::Error::other)?;
-        Ok((process, report))
+        let launch = serde_json::from_slice(&line).map_err(io::Error::other)?;
+        Ok((process, launch))
     }
 }
 

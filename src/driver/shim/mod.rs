@@ -52,8 +52,8 @@ use std::process::ExitCode;
 ///
 /// Must be called before any thread is spawned.
 #[must_use]
-pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
-    let (verb, dir) = (words.next().unwrap_or_default(), words.next().map(PathBuf::from));
+pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+    let (verb, dir) = (args.next().unwrap_or_default(), args.next().map(PathBuf::from));
     let result = match (verb.to_str(), dir) {
         (Some("run"), Some(dir)) => run::run(&dir),
         (Some("adopt"), Some(dir)) => run::adopt(&dir),

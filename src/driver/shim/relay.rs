@@ -16,41 +16,41 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 use super::exec::{Command, set_size};
-use super::wire::{Head, Tag};
-use crate::process::{Ending, Process, ProcessId};
+use super::wire::{FrameHeader, FrameType};
+use crate::process::{ExitStatus, Process, ProcessId};
 use crate::session::TerminalSize;
 
 pub(super) struct Relay {
     agent: UnixStream,
     /// Bytes from the agent that do not yet form a complete frame.
     received: Vec<u8>,
-    agent_speaks: bool,
+    agent_readable: bool,
     pid: i32,
     process: Option<Process>,
     tty: bool,
     stdin: Option<File>,
     /// Input that the command has not yet read.
-    waiting: Vec<u8>,
+    pending_input: Vec<u8>,
     /// The command's outputs that are still open.
-    outputs: Vec<(Tag, File)>,
+    outputs: Vec<(FrameType, File)>,
 }
 
 impl Relay {
     pub(super) fn new(agent: UnixStream, command: Command, tty: bool) -> io::Result<Self> {
-        let mut outputs = vec![(Tag::Stdout, nonblocking(command.stdout)?)];
+        let mut outputs = vec![(FrameType::Stdout, nonblocking(command.stdout)?)];
         if let Some(stderr) = command.stderr {
-            outputs.push((Tag::Stderr, nonblocking(stderr)?));
+            outputs.push((FrameType::Stderr, nonblocking(stderr)?));
         }
-        let process = ProcessId::of(command.pid).ok().map(Process::open);
+        let process = ProcessId::from_pid(command.pid).ok().map(Process::open);
         Ok(Self {
             agent,
             received: Vec::new(),
-            agent_speaks: true,
+            agent_readable: true,
             pid: command.pid,
             process: process.transpose()?.flatten(),
             tty,
             stdin: Some(nonblocking(command.stdin)?),
-            waiting: Vec::new(),
+            pending_input: Vec::new(),
             outputs,
         })
     }
@@ -66,7 +66,7 @@ fn nonblocking(fd: OwnedFd) -> io::Result<File> {
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "one flag per descriptor")]
 struct Ready {
-    ended: bool,
+    exited: bool,
     agent: bool,
     agent_gone: bool,
     stdin: bool,
@@ -77,20 +77,20 @@ pub(super) fn relay(mut relay: Relay) -> io::Result<()> {
     let mut buffer = [0_u8; 16 * 1024];
     loop {
         let ready = relay.poll();
-        relay.outputs_turn(&ready, &mut buffer);
+        relay.forward_outputs(&ready, &mut buffer);
         if ready.agent_gone {
             relay.kill();
             drop(relay);
-            outlive_children();
+            reap_all_children();
             return Ok(());
         }
         if ready.agent {
-            relay.agent_turn(&mut buffer);
+            relay.read_agent(&mut buffer);
         }
-        if ready.stdin || !relay.waiting.is_empty() {
-            relay.stdin_turn();
+        if ready.stdin || !relay.pending_input.is_empty() {
+            relay.write_stdin();
         }
-        if ready.ended {
+        if ready.exited {
             return relay.finish(&mut buffer);
         }
     }
@@ -100,8 +100,8 @@ impl Relay {
     fn poll(&self) -> Ready {
         let mut fds = Vec::with_capacity(5);
         // Backpressure: do not read from the agent while input is pending.
-        let wanted = self.agent_speaks && self.waiting.is_empty();
-        let events = if wanted { PollFlags::POLLIN } else { PollFlags::empty() };
+        let should_read = self.agent_readable && self.pending_input.is_empty();
+        let events = if should_read { PollFlags::POLLIN } else { PollFlags::empty() };
         fds.push(PollFd::new(self.agent.as_fd(), events));
         for (_, output) in &self.outputs {
             fds.push(PollFd::new(output.as_fd(), PollFlags::POLLIN));
@@ -111,7 +111,7 @@ impl Relay {
             fds.push(PollFd::new(process.fd(), PollFlags::POLLIN));
         }
         let stdin_at = fds.len();
-        if let Some(stdin) = self.stdin.as_ref().filter(|_| !self.waiting.is_empty()) {
+        if let Some(stdin) = self.stdin.as_ref().filter(|_| !self.pending_input.is_empty()) {
             fds.push(PollFd::new(stdin.as_fd(), PollFlags::POLLOUT));
         }
         if poll(&mut fds, PollTimeout::NONE).is_err() {
@@ -121,15 +121,15 @@ impl Relay {
             |at: usize| fds.get(at).and_then(PollFd::revents).unwrap_or(PollFlags::empty());
         let gone = PollFlags::POLLHUP | PollFlags::POLLERR;
         Ready {
-            ended: self.process.is_none() || !events(process_at).is_empty(),
-            agent: wanted && events(0).contains(PollFlags::POLLIN),
+            exited: self.process.is_none() || !events(process_at).is_empty(),
+            agent: should_read && events(0).contains(PollFlags::POLLIN),
             agent_gone: events(0).intersects(gone),
             stdin: !events(stdin_at).is_empty(),
             outputs: (0..self.outputs.len()).map(|at| !events(at + 1).is_empty()).collect(),
         }
     }
 
-    fn outputs_turn(&mut self, ready: &Ready, buffer: &mut [u8]) {
+    fn forward_outputs(&mut self, ready: &Ready, buffer: &mut [u8]) {
         let mut closed = Vec::new();
         for (at, (tag, output)) in self.outputs.iter_mut().enumerate() {
             if !ready.outputs.get(at).copied().unwrap_or(false) {
@@ -138,7 +138,7 @@ impl Relay {
             match output.read(buffer) {
                 Ok(0) => closed.push(at),
                 Ok(count) => send(&mut self.agent, *tag, &buffer[..count]),
-                Err(error) if is_pause(&error) => {}
+                Err(error) if is_retryable(&error) => {}
                 // A PTY master returns EIO once the slave is closed.
                 Err(_) => closed.push(at),
             }
@@ -148,69 +148,69 @@ impl Relay {
         }
     }
 
-    fn agent_turn(&mut self, buffer: &mut [u8]) {
+    fn read_agent(&mut self, buffer: &mut [u8]) {
         match self.agent.read(buffer) {
             Ok(0) => {
-                self.agent_speaks = false;
-                self.end_input();
+                self.agent_readable = false;
+                self.close_input();
             }
             Ok(count) => {
                 self.received.extend(&buffer[..count]);
                 self.take_frames();
             }
-            Err(error) if is_pause(&error) => {}
-            Err(_) => self.agent_speaks = false,
+            Err(error) if is_retryable(&error) => {}
+            Err(_) => self.agent_readable = false,
         }
     }
 
     fn take_frames(&mut self) {
-        while let Some(head) = self.received.first_chunk::<{ Head::SIZE }>() {
-            let Ok(head) = Head::parse(*head) else {
-                self.agent_speaks = false;
+        while let Some(head) = self.received.first_chunk::<{ FrameHeader::SIZE }>() {
+            let Ok(head) = FrameHeader::parse(*head) else {
+                self.agent_readable = false;
                 return;
             };
-            let whole = Head::SIZE + head.length;
-            if self.received.len() < whole {
+            let frame_len = FrameHeader::SIZE + head.length;
+            if self.received.len() < frame_len {
                 return;
             }
-            let frame: Vec<u8> = self.received.drain(..whole).skip(Head::SIZE).collect();
+            let frame: Vec<u8> = self.received.drain(..frame_len).skip(FrameHeader::SIZE).collect();
             match head.tag {
-                Tag::Stdin => self.waiting.extend(frame),
-                Tag::StdinEnd => self.end_input(),
-                Tag::Resize => self.resize(&frame),
-                Tag::Request | Tag::Started | Tag::Failed => {}
-                Tag::Stdout | Tag::Stderr | Tag::Exited => {}
+                FrameType::Stdin => self.pending_input.extend(frame),
+                FrameType::StdinEnd => self.close_input(),
+                FrameType::Resize => self.resize(&frame),
+                FrameType::Request | FrameType::Started | FrameType::Failed => {}
+                FrameType::Stdout | FrameType::Stderr | FrameType::Exited => {}
             }
         }
     }
 
-    fn stdin_turn(&mut self) {
+    fn write_stdin(&mut self) {
         let Some(stdin) = &mut self.stdin else {
-            self.waiting.clear();
+            self.pending_input.clear();
             return;
         };
-        match stdin.write(&self.waiting) {
-            Ok(count) => drop(self.waiting.drain(..count)),
-            Err(error) if is_pause(&error) => {}
+        match stdin.write(&self.pending_input) {
+            Ok(count) => drop(self.pending_input.drain(..count)),
+            Err(error) if is_retryable(&error) => {}
             // The command closed its stdin. Discard further input.
             Err(_) => {
-                self.waiting.clear();
+                self.pending_input.clear();
                 self.stdin = None;
             }
         }
-        if self.waiting.is_empty() && !self.agent_speaks && !self.tty {
+        if self.pending_input.is_empty() && !self.agent_readable && !self.tty {
             self.stdin = None;
         }
     }
 
     /// Closes a stdin pipe once the pending input is written, or sends EOF to a terminal.
-    fn end_input(&mut self) {
+    fn close_input(&mut self) {
         if self.tty {
             const END_OF_TRANSMISSION: u8 = 4;
-            self.waiting.push(END_OF_TRANSMISSION);
+            self.pending_input.push(END_OF_TRANSMISSION);
         } else {
-            self.agent_speaks = false;
-            if self.waiting.is_empty() {
+            self.agent_readable = false;
+            if self.pending_input.is_empty() {
                 self.stdin = None;
             }
         }
@@ -234,8 +234,8 @@ impl Relay {
 
     fn finish(mut self, buffer: &mut [u8]) -> io::Result<()> {
         let code = match wait(self.pid) {
-            Some(Ending::Exited(code)) => code,
-            Some(Ending::Signaled(signal)) => 128 + signal,
+            Some(ExitStatus::Exited(code)) => code,
+            Some(ExitStatus::Signaled(signal)) => 128 + signal,
             None => 1,
         };
         // Drain only the buffered output. Any remaining writers are background processes of the
@@ -248,10 +248,11 @@ impl Relay {
                 send(&mut self.agent, *tag, &buffer[..count]);
             }
         }
-        let said = self.agent.write_all(&Head::frame(Tag::Exited, &code.to_le_bytes()));
+        let sent =
+            self.agent.write_all(&FrameHeader::frame(FrameType::Exited, &code.to_le_bytes()));
         drop(self);
-        outlive_children();
-        said
+        reap_all_children();
+        sent
     }
 }
 
@@ -260,35 +261,35 @@ impl Relay {
 /// A zombie that joined a container blocks the container's init from exiting. Background processes
 /// of a host command are reparented to this helper and are killed with the task at the latest. In a
 /// container, they are reparented to its init.
-fn outlive_children() {
+fn reap_all_children() {
     while wait(-1).is_some() {}
 }
 
 /// Kills and reaps all children, after a failed start.
-pub(super) fn end_children() {
+pub(super) fn kill_children() {
     // The `children` file needs `CONFIG_PROC_CHILDREN`. Without it, the children are reparented to
     // the agent.
     let Ok(children) = std::fs::read_to_string("/proc/thread-self/children") else { return };
     for pid in children.split_whitespace().filter_map(|pid| pid.parse().ok()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
-    outlive_children();
+    reap_all_children();
 }
 
 /// Ignores write errors. The next poll detects that the agent has disconnected.
-fn send(agent: &mut UnixStream, tag: Tag, bytes: &[u8]) {
-    drop(agent.write_all(&Head::frame(tag, bytes)));
+fn send(agent: &mut UnixStream, tag: FrameType, bytes: &[u8]) {
+    drop(agent.write_all(&FrameHeader::frame(tag, bytes)));
 }
 
-fn is_pause(error: &io::Error) -> bool {
+fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
 /// Waits for the child `pid`, or for any child if it is -1.
 #[expect(unsafe_code, reason = "nix's waitpid fails on real-time signals")]
-fn wait(pid: i32) -> Option<Ending> {
+fn wait(pid: i32) -> Option<ExitStatus> {
     let mut status = 0;
     // SAFETY: writes one integer.
     let waited = unsafe { libc::waitpid(pid, &raw mut status, 0) };
-    (waited > 0).then(|| Ending::from_wait_status(status))
+    (waited > 0).then(|| ExitStatus::from_wait_status(status))
 }

@@ -9,14 +9,14 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{dup2_stdin, dup2_stdout, setsid};
 use stead_sys::clock::unix_nanos;
 
-use super::relay::end_children;
-use super::state_files::{Records, Report, Running, Task, Workload};
+use super::relay::kill_children;
+use super::state_files::{RunRecord, StartResult, StateDir, Task, Workload};
 use super::streams::Streams;
 use super::supervise::{Supervised, supervise};
 use super::{spawn, streams, supervise};
 use crate::cgroup::Cgroup;
 use crate::cgroup::limits::Limits;
-use crate::container::plan::{ContainerPlan, Trait};
+use crate::container::plan::{ContainerFlag, ContainerPlan};
 use crate::container::runtime::{self, Stdio};
 use crate::container::setup;
 use crate::context::TaskContext;
@@ -25,45 +25,45 @@ use crate::process::{Process, ProcessId, become_subreaper, boot_id};
 
 /// `__shim run`. A start failure is reported to the agent, not returned as an error.
 pub(super) fn run(dir: &Path) -> io::Result<()> {
-    prepare()?;
-    let records = Records::at(dir);
-    let _claim = records.claim()?;
-    let started = start(&records);
+    detach()?;
+    let state_dir = StateDir::new(dir);
+    let _lock = state_dir.lock()?;
+    let started = start(&state_dir);
     match started {
         Ok(supervised) => {
-            say(&Report::Running(supervised.running.clone()))?;
+            send_result(&StartResult::Running(supervised.running.clone()))?;
             supervise(supervised)
         }
         Err(reason) => {
-            end_children();
-            say(&Report::Failed { reason })
+            kill_children();
+            send_result(&StartResult::Failed { reason })
         }
     }
 }
 
 /// `__shim adopt`. The task may be running or may have exited without a shim.
 pub(super) fn adopt(dir: &Path) -> io::Result<()> {
-    prepare()?;
-    let records = Records::at(dir);
-    let _claim = records.claim()?;
-    let task = records.task()?;
-    let before = records.running()?;
+    detach()?;
+    let state_dir = StateDir::new(dir);
+    let _lock = state_dir.lock()?;
+    let task = state_dir.task()?;
+    let previous = state_dir.running()?;
     // Open the FIFOs first: once the task exits, its buffered output survives only while one end is
     // open.
     let streams = Streams::reopen(&task.context);
     let cgroup = cgroup_of(&task)?;
-    let process = Process::open(before.task)?;
-    let running = Running { shim: own_id()?, ..before };
-    records.write_running(&running)?;
-    quieten()?;
-    say(&Report::Running(running.clone()))?;
-    supervise(Supervised { records, running, cgroup, streams, process, is_child: false })
+    let process = Process::open(previous.task)?;
+    let running = RunRecord { shim: own_id()?, ..previous };
+    state_dir.write_running(&running)?;
+    ignore_signals()?;
+    send_result(&StartResult::Running(running.clone()))?;
+    supervise(Supervised { state_dir, running, cgroup, streams, process, is_child: false })
 }
 
-fn start(records: &Records) -> Result<Supervised, String> {
-    let task = records.task().map_err(failed_to("read task.json"))?;
+fn start(state_dir: &StateDir) -> Result<Supervised, String> {
+    let task = state_dir.task().map_err(failed_to("read task.json"))?;
     let cgroup = cgroup_of(&task).map_err(failed_to("locate the cgroup"))?;
-    let started = start_in(&task, &cgroup, records);
+    let started = start_in(&task, &cgroup, state_dir);
     if started.is_err() {
         // Undo the cgroup creation. The failed step has cleaned up after itself.
         drop(cgroup.kill());
@@ -71,11 +71,22 @@ fn start(records: &Records) -> Result<Supervised, String> {
     }
     let (running, streams) = started?;
     let process = Process::open(running.task).map_err(failed_to("open the task's process"))?;
-    quieten().map_err(failed_to("set up the shim's signal handling"))?;
-    Ok(Supervised { records: records.clone(), running, cgroup, streams, process, is_child: true })
+    ignore_signals().map_err(failed_to("set up the shim's signal handling"))?;
+    Ok(Supervised {
+        state_dir: state_dir.clone(),
+        running,
+        cgroup,
+        streams,
+        process,
+        is_child: true,
+    })
 }
 
-fn start_in(task: &Task, cgroup: &Cgroup, records: &Records) -> Result<(Running, Streams), String> {
+fn start_in(
+    task: &Task,
+    cgroup: &Cgroup,
+    state_dir: &StateDir,
+) -> Result<(RunRecord, Streams), String> {
     let context = &task.context;
     cgroup.create(&limits(task)).map_err(failed_to("create the cgroup"))?;
     let mut streams = Streams::create(context).map_err(failed_to("open the output FIFOs"))?;
@@ -83,20 +94,20 @@ fn start_in(task: &Task, cgroup: &Cgroup, records: &Records) -> Result<(Running,
         Workload::Process(plan) => {
             let output = streams.take_output()?;
             if let Some(identity) = spawn::host_identity(context)? {
-                streams::give_to(&output, identity.uid, identity.gid)
+                streams::chown_output(&output, identity.uid, identity.gid)
                     .map_err(failed_to("change the owner of the output FIFOs"))?;
             }
             spawn::spawn(plan, context, cgroup, output.into())?
         }
         Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams)?,
     };
-    let running = Running {
-        task: ProcessId::of(pid).map_err(failed_to("read the task's start time"))?,
+    let running = RunRecord {
+        task: ProcessId::from_pid(pid).map_err(failed_to("read the task's start time"))?,
         shim: own_id().map_err(failed_to("read the shim's start time"))?,
         boot_id: boot_id(),
         started_at: unix_nanos(),
     };
-    records.write_running(&running).map_err(failed_to("write run.json"))?;
+    state_dir.write_running(&running).map_err(failed_to("write run.json"))?;
     Ok((running, streams))
 }
 
@@ -108,13 +119,13 @@ fn start_container(
 ) -> Result<i32, String> {
     let bundle = setup::prepare(plan, context, cgroup)?;
     let output = streams.take_output()?;
-    let stdio = if plan.is(Trait::Tty) {
+    let stdio = if plan.has(ContainerFlag::Tty) {
         Stdio::Terminal(None)
     } else {
-        streams::give_to(&output, bundle.identity.uid, bundle.identity.gid)
+        streams::chown_output(&output, bundle.identity.uid, bundle.identity.gid)
             .map_err(|error| format!("failed to change the owner of the output FIFOs: {error}"))?;
         let stdin = streams
-            .input(plan.is(Trait::Interactive))
+            .input(plan.has(ContainerFlag::Interactive))
             .map_err(|error| format!("failed to open stdin: {error}"))?;
         Stdio::Files { stdin, stdout: output.stdout, stderr: output.stderr }
     };
@@ -127,24 +138,24 @@ fn start_container(
 
 fn limits(task: &Task) -> Limits {
     match &task.workload {
-        Workload::Process(_) => Limits::of(&task.context.resources),
+        Workload::Process(_) => Limits::from_resources(&task.context.resources),
         Workload::Container(plan) => setup::limits(plan, &task.context),
     }
 }
 
 fn cgroup_of(task: &Task) -> io::Result<Cgroup> {
     let context = &task.context;
-    Cgroup::of(&context.cgroup_parent, &context.alloc_id, &context.task)
+    Cgroup::new(&context.cgroup_parent, &context.alloc_id, &context.task)
 }
 
 fn own_id() -> io::Result<ProcessId> {
-    ProcessId::of(i32::try_from(std::process::id()).map_err(io::Error::other)?)
+    ProcessId::from_pid(i32::try_from(std::process::id()).map_err(io::Error::other)?)
 }
 
 /// Detaches from the agent: starts a new session, closes inherited descriptors, and resets the
 /// allocator settings, umask and signals.
 #[expect(unsafe_code, reason = "close_range and mallopt have no safe wrappers")]
-pub(super) fn prepare() -> io::Result<()> {
+pub(super) fn detach() -> io::Result<()> {
     // Fails only for a process group leader, which is already detached.
     let _ = setsid();
     become_subreaper()?;
@@ -164,7 +175,7 @@ pub(super) fn prepare() -> io::Result<()> {
 
 /// Ignores termination signals and routes SIGCHLD to a signalfd. Call only after starting the task,
 /// which would inherit these settings.
-pub(super) fn quieten() -> io::Result<()> {
+pub(super) fn ignore_signals() -> io::Result<()> {
     for ignored in [Signal::SIGPIPE, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         set_handler(ignored, SigHandler::SigIgn)?;
     }
@@ -187,8 +198,8 @@ fn set_handler(which: Signal, handler: SigHandler) -> io::Result<()> {
 }
 
 /// Sends the start result to the agent and closes the pipe.
-fn say(report: &Report) -> io::Result<()> {
-    let mut line = serde_json::to_vec(report).map_err(io::Error::other)?;
+fn send_result(result: &StartResult) -> io::Result<()> {
+    let mut line = serde_json::to_vec(result).map_err(io::Error::other)?;
     line.push(b'\n');
     // The agent may have exited, which must not affect the task.
     let mut stdout = io::stdout().lock();

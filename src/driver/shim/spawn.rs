@@ -16,10 +16,10 @@ use super::streams::Output;
 use crate::cgroup::Cgroup;
 use crate::context::TaskContext;
 use crate::plan::ProcessPlan;
-use crate::users::{self, Identity};
+use crate::users::{self, UserIds};
 
 /// Standard streams of a process.
-pub(super) struct Stdio3 {
+pub(super) struct ChildStdio {
     pub stdin: Stdio,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
@@ -27,7 +27,7 @@ pub(super) struct Stdio3 {
     pub is_terminal: bool,
 }
 
-impl From<Output> for Stdio3 {
+impl From<Output> for ChildStdio {
     fn from(output: Output) -> Self {
         Self {
             stdin: Stdio::null(),
@@ -39,31 +39,31 @@ impl From<Output> for Stdio3 {
 }
 
 /// Inputs of the steps between fork and exec, opened in advance.
-struct Entry {
+struct PreExec {
     cgroups: Vec<File>,
     netns: Option<File>,
     oom_score_adj: Option<i64>,
-    identity: Option<Identity>,
+    identity: Option<UserIds>,
     work_dir: PathBuf,
     is_terminal: bool,
 }
 
-impl Entry {
+impl PreExec {
     /// Runs in the child. Allocating is safe because the shim is single-threaded.
-    fn enter(&self) -> io::Result<()> {
+    fn run(&self) -> io::Result<()> {
         for mut procs in &self.cgroups {
             procs.write_all(b"0")?;
         }
         setsid()?;
         if self.is_terminal {
-            control_terminal()?;
+            set_controlling_terminal()?;
         }
         if let Some(netns) = &self.netns {
             setns(netns.as_fd(), CloneFlags::CLONE_NEWNET)?;
         }
         match self.oom_score_adj {
             Some(score) => fs::write(OOM_SCORE, score.to_string())?,
-            None => be_as_likely_to_be_killed()?,
+            None => drop_oom_protection()?,
         }
         if let Some(identity) = &self.identity {
             let groups: Vec<Gid> = identity.groups.iter().map(|gid| Gid::from_raw(*gid)).collect();
@@ -80,7 +80,7 @@ const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
 /// Resets a negative `oom_score_adj` to 0, so that tasks do not inherit the agent's OOM protection
 /// (systemd's `OOMScoreAdjust`). Raising it needs no privilege; see `proc_pid_oom_score_adj(5)`.
-pub(super) fn be_as_likely_to_be_killed() -> io::Result<()> {
+pub(super) fn drop_oom_protection() -> io::Result<()> {
     if fs::read_to_string(OOM_SCORE)?.starts_with('-') {
         fs::write(OOM_SCORE, "0")?;
     }
@@ -89,7 +89,7 @@ pub(super) fn be_as_likely_to_be_killed() -> io::Result<()> {
 
 /// Makes stdin the session's controlling terminal.
 #[expect(unsafe_code, reason = "TIOCSCTTY is an ioctl")]
-fn control_terminal() -> io::Result<()> {
+fn set_controlling_terminal() -> io::Result<()> {
     // SAFETY: takes only a descriptor and an integer.
     match unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) } {
         0 => Ok(()),
@@ -98,12 +98,13 @@ fn control_terminal() -> io::Result<()> {
 }
 
 /// Resolves the task's user on this host. `None` means the agent's user.
-pub(super) fn host_identity(context: &TaskContext) -> Result<Option<Identity>, String> {
+pub(super) fn host_identity(context: &TaskContext) -> Result<Option<UserIds>, String> {
     let Some(user) = context.user.as_deref().filter(|user| !user.is_empty()) else {
         return Ok(None);
     };
-    let read =
-        |path: &str| fs::read_to_string(path).map_err(|error| format!("failed to read {path}: {error}"));
+    let read = |path: &str| {
+        fs::read_to_string(path).map_err(|error| format!("failed to read {path}: {error}"))
+    };
     users::resolve(user, &read("/etc/passwd")?, &read("/etc/group")?).map(Some)
 }
 
@@ -112,12 +113,14 @@ pub(super) fn spawn(
     plan: &ProcessPlan,
     context: &TaskContext,
     cgroup: &Cgroup,
-    stdio: Stdio3,
+    stdio: ChildStdio,
 ) -> Result<i32, String> {
     let task_dir = &context.dirs.task;
-    let program = look_up(&plan.command, context)?;
-    let entry = Entry {
-        cgroups: cgroup.entrances().map_err(|error| format!("failed to open the cgroup: {error}"))?,
+    let program = find_program(&plan.command, context)?;
+    let pre_exec = PreExec {
+        cgroups: cgroup
+            .open_join_files()
+            .map_err(|error| format!("failed to open the cgroup: {error}"))?,
         netns: context
             .netns
             .as_ref()
@@ -129,7 +132,7 @@ pub(super) fn spawn(
         work_dir: plan.work_dir.as_ref().map_or_else(|| task_dir.clone(), PathBuf::from),
         is_terminal: stdio.is_terminal,
     };
-    let denied = |name: &str| plan.denied_env.iter().any(|pattern| glob::fits(pattern, name));
+    let denied = |name: &str| plan.denied_env.iter().any(|pattern| glob::matches(pattern, name));
     let mut command = stead_sys::command::command(&program);
     command
         .arg0(&plan.command)
@@ -139,20 +142,22 @@ pub(super) fn spawn(
         .stdin(stdio.stdin)
         .stdout(stdio.stdout)
         .stderr(stdio.stderr);
-    in_child(&mut command, entry);
-    let child = command.spawn().map_err(|error| format!("failed to execute `{}`: {error}", plan.command))?;
+    set_pre_exec(&mut command, pre_exec);
+    let child = command
+        .spawn()
+        .map_err(|error| format!("failed to execute `{}`: {error}", plan.command))?;
     i32::try_from(child.id()).map_err(|error| error.to_string())
 }
 
 #[expect(unsafe_code, reason = "pre_exec runs between fork and exec")]
-fn in_child(command: &mut std::process::Command, entry: Entry) {
+fn set_pre_exec(command: &mut std::process::Command, pre_exec: PreExec) {
     // SAFETY: the caller is single-threaded, so the child is not limited to async-signal-safe
     // calls.
-    unsafe { command.pre_exec(move || entry.enter()) };
+    unsafe { command.pre_exec(move || pre_exec.run()) };
 }
 
 /// Searches the task's `local` directory, the task directory and then PATH, as Nomad does.
-fn look_up(command: &str, context: &TaskContext) -> Result<PathBuf, String> {
+fn find_program(command: &str, context: &TaskContext) -> Result<PathBuf, String> {
     let path = Path::new(command);
     if path.is_absolute() {
         return Ok(path.to_path_buf());

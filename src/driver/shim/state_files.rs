@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use stead_sys::fs::write_atomic;
 
 use crate::container::plan::ContainerPlan;
-use crate::container::runtime::FILTER;
+use crate::container::runtime::SECCOMP_FILTER_FILE;
 use crate::context::TaskContext;
 use crate::handle::ExitResult;
 use crate::plan::ProcessPlan;
@@ -28,10 +28,10 @@ pub(crate) enum Workload {
 
 /// Subdirectory for files that contain the task's environment, and therefore secrets. It is a
 /// symlink to tmpfs if possible.
-pub(crate) const MEMORY: &str = "memory";
-const TASK: &str = "memory/task.json";
+pub(crate) const MEMORY_DIR: &str = "memory";
+const TASK_FILE: &str = "memory/task.json";
 /// Preallocated file of spaces. It is overwritten with the exit status if the disk is full.
-const ROOM: &str = "exit.room";
+const EXIT_RESERVE_FILE: &str = "exit.room";
 
 /// `task.json`, written by the agent before it spawns the shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub(crate) struct Task {
 
 /// `run.json`, written by the shim once the task has started and rewritten by an adopting shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Running {
+pub(crate) struct RunRecord {
     pub task: ProcessId,
     pub shim: ProcessId,
     /// The host's boot ID. The PIDs are meaningless after a reboot.
@@ -53,19 +53,19 @@ pub(crate) struct Running {
 
 /// The single line that a shim writes to its stdout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Report {
-    Running(Running),
+pub(crate) enum StartResult {
+    Running(RunRecord),
     Failed { reason: String },
 }
 
 /// A task's state directory.
 #[derive(Debug, Clone)]
-pub(crate) struct Records {
+pub(crate) struct StateDir {
     dir: PathBuf,
 }
 
-impl Records {
-    pub(crate) fn at(dir: &Path) -> Self {
+impl StateDir {
+    pub(crate) fn new(dir: &Path) -> Self {
         Self { dir: dir.to_path_buf() }
     }
 
@@ -74,10 +74,10 @@ impl Records {
     }
 
     pub(crate) fn task(&self) -> io::Result<Task> {
-        self.read(TASK)
+        self.read(TASK_FILE)
     }
 
-    pub(crate) fn running(&self) -> io::Result<Running> {
+    pub(crate) fn running(&self) -> io::Result<RunRecord> {
         self.read("run.json")
     }
 
@@ -95,36 +95,34 @@ impl Records {
     }
 
     pub(crate) fn write_task(&self, task: &Task) -> io::Result<()> {
-        self.make_memory(&task.context.dirs.private)?;
-        self.replace(TASK, task)
+        self.create_memory_dir(&task.context.dirs.private)?;
+        self.replace(TASK_FILE, task)
     }
 
     /// Creates the `memory` directory, as a symlink to `private` if that is on tmpfs. Only root can
     /// access either.
-    fn make_memory(&self, private: &Path) -> io::Result<()> {
+    fn create_memory_dir(&self, private: &Path) -> io::Result<()> {
         let is_memory = statfs(private).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC);
-        let place = self.path(MEMORY);
-        let made = if is_memory {
-            std::os::unix::fs::symlink(private, place)
+        let memory_dir = self.path(MEMORY_DIR);
+        let created = if is_memory {
+            std::os::unix::fs::symlink(private, memory_dir)
         } else {
-            fs::DirBuilder::new().mode(0o700).create(place)
+            fs::DirBuilder::new().mode(0o700).create(memory_dir)
         };
         // Reuse the one from a previous start.
-        made.or_else(
-            |error| {
-                if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) }
-            },
-        )
+        created.or_else(|error| {
+            if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) }
+        })
     }
 
     /// Writes the seccomp filter used by every process of the container.
     pub(crate) fn write_filter(&self, program: &[u8]) -> io::Result<()> {
-        write_private(&self.path(FILTER), program)
+        write_private(&self.path(SECCOMP_FILTER_FILE), program)
     }
 
-    pub(crate) fn write_running(&self, running: &Running) -> io::Result<()> {
+    pub(crate) fn write_running(&self, running: &RunRecord) -> io::Result<()> {
         // Best effort: the task can run without the reserve.
-        write_private(&self.path(ROOM), &[b' '; 1024]).unwrap_or_default();
+        write_private(&self.path(EXIT_RESERVE_FILE), &[b' '; 1024]).unwrap_or_default();
         self.replace("run.json", running)
     }
 
@@ -134,22 +132,23 @@ impl Records {
         let path = self.path("exit.json");
         match write_atomic(&path, &bytes, 0o600) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                let mut file = fs::OpenOptions::new().write(true).open(self.path(ROOM))?;
+                let mut file =
+                    fs::OpenOptions::new().write(true).open(self.path(EXIT_RESERVE_FILE))?;
                 file.write_all(&bytes).and_then(|()| file.sync_data())?;
-                fs::rename(self.path(ROOM), path)
+                fs::rename(self.path(EXIT_RESERVE_FILE), path)
             }
             written => written,
         }
     }
 
-    pub(crate) fn forget_exited(&self) {
+    pub(crate) fn remove_exited(&self) {
         // A missing file is fine.
         drop(fs::remove_file(self.path("exit.json")));
     }
 
     /// Locks the directory for the lifetime of the calling shim, so that at most one shim serves a
     /// task.
-    pub(super) fn claim(&self) -> io::Result<Flock<File>> {
+    pub(super) fn lock(&self) -> io::Result<Flock<File>> {
         Flock::lock(File::open(&self.dir)?, FlockArg::LockExclusiveNonblock)
             .map_err(|(_, errno)| errno.into())
     }

@@ -27,7 +27,7 @@ pub(super) struct Streams {
     /// Passed to the task and then closed in the shim.
     output: Option<Output>,
     /// Write end of an interactive task's stdin. Held open and never written to.
-    silence: Option<OwnedFd>,
+    stdin_writer: Option<OwnedFd>,
 }
 
 impl Streams {
@@ -35,19 +35,23 @@ impl Streams {
     pub(super) fn create(context: &TaskContext) -> io::Result<Self> {
         if context.logs.disabled {
             let output = Output { stdout: null()?, stderr: null()? };
-            return Ok(Self { pumps: Vec::new(), output: Some(output), silence: None });
+            return Ok(Self { pumps: Vec::new(), output: Some(output), stdin_writer: None });
         }
         let (out, stdout) = Pump::create(context, Stream::Stdout)?;
         let (err, stderr) = Pump::create(context, Stream::Stderr)?;
         let output = Some(Output { stdout, stderr });
-        Ok(Self { pumps: vec![out, err], output, silence: None })
+        Ok(Self { pumps: vec![out, err], output, stdin_writer: None })
     }
 
     /// Reopens the FIFOs of a running task.
     pub(super) fn reopen(context: &TaskContext) -> Self {
         let streams = [Stream::Stdout, Stream::Stderr];
         let open = |stream| Pump::open(context, stream).ok().filter(|_| !context.logs.disabled);
-        Self { pumps: streams.into_iter().filter_map(open).collect(), output: None, silence: None }
+        Self {
+            pumps: streams.into_iter().filter_map(open).collect(),
+            output: None,
+            stdin_writer: None,
+        }
     }
 
     /// Takes the task's write ends. Can be called only once.
@@ -61,8 +65,8 @@ impl Streams {
         if !stays_open {
             return null();
         }
-        let (input, silence) = pipe2(OFlag::O_CLOEXEC)?;
-        self.silence = Some(silence);
+        let (input, stdin_writer) = pipe2(OFlag::O_CLOEXEC)?;
+        self.stdin_writer = Some(stdin_writer);
         Ok(input)
     }
 
@@ -85,7 +89,7 @@ fn null() -> io::Result<OwnedFd> {
 
 /// Makes the task's user the owner of the FIFOs, so that it can reopen them as `/dev/stdout` and
 /// `/dev/stderr`.
-pub(super) fn give_to(output: &Output, uid: u32, gid: u32) -> io::Result<()> {
+pub(super) fn chown_output(output: &Output, uid: u32, gid: u32) -> io::Result<()> {
     for fd in [&output.stdout, &output.stderr] {
         let is_fifo =
             SFlag::from_bits_truncate(fstat(fd)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO;
@@ -146,7 +150,7 @@ impl Pump {
     }
 
     /// Copies at most one buffer of output. Returns `false` at end of stream.
-    pub(super) fn turn(&mut self, buffer: &mut [u8]) -> bool {
+    pub(super) fn copy_once(&mut self, buffer: &mut [u8]) -> bool {
         match self.fifo.read(buffer) {
             Ok(0) => false,
             Ok(count) => {

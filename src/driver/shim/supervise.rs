@@ -11,16 +11,16 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use stead_sys::clock::{unix_nanos, uptime};
 
-use super::state_files::{Records, Running};
+use super::state_files::{RunRecord, StateDir};
 use super::streams::Streams;
 use crate::cgroup::Cgroup;
 use crate::handle::ExitResult;
-use crate::process::{Ending, Process};
+use crate::process::{ExitStatus, Process};
 
 /// A running task and the state needed to supervise it.
 pub(super) struct Supervised {
-    pub records: Records,
-    pub running: Running,
+    pub state_dir: StateDir,
+    pub running: RunRecord,
     pub cgroup: Cgroup,
     pub streams: Streams,
     /// `None` if the process was gone before it could be opened.
@@ -45,12 +45,16 @@ pub(super) fn supervise(mut supervised: Supervised) -> io::Result<()> {
     let children =
         SignalFd::with_flags(&sigchld(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let mut buffer = [0_u8; 16 * 1024];
-    let ending = watch(&mut supervised, &children, &mut buffer);
-    finish(supervised, ending, &mut buffer)
+    let exit_status = watch(&mut supervised, &children, &mut buffer);
+    finish(supervised, exit_status, &mut buffer)
 }
 
-fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) -> Option<Ending> {
-    let mut deadline = supervised.records.deadline().ok();
+fn watch(
+    supervised: &mut Supervised,
+    children: &SignalFd,
+    buffer: &mut [u8],
+) -> Option<ExitStatus> {
+    let mut deadline = supervised.state_dir.deadline().ok();
     loop {
         if deadline.take_if(|at| *at <= uptime()).is_some()
             && let Some(process) = &supervised.process
@@ -66,7 +70,7 @@ fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) ->
         if !supervised.is_child {
             match &supervised.process {
                 None => return None,
-                Some(process) if !process.is_alive() => return process.ending(),
+                Some(process) if !process.is_alive() => return process.status(),
                 Some(_) => {}
             }
         }
@@ -85,45 +89,46 @@ fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) ->
         drop(fds);
         if ready.first() == Some(&true) {
             while let Ok(Some(_)) = children.read_signal() {}
-            deadline = supervised.records.deadline().ok();
+            deadline = supervised.state_dir.deadline().ok();
         }
         let mut at = first_pump;
         supervised.streams.pumps.retain_mut(|pump| {
-            let stays = !ready.get(at).copied().unwrap_or(false) || pump.turn(buffer);
+            let is_open = !ready.get(at).copied().unwrap_or(false) || pump.copy_once(buffer);
             at += 1;
-            stays
+            is_open
         });
     }
 }
 
 /// Rounds up to poll(2)'s millisecond resolution.
 fn time_until(deadline: Duration) -> PollTimeout {
-    let left = deadline.saturating_sub(uptime()).as_millis() + 1;
-    PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)
+    let remaining_ms = deadline.saturating_sub(uptime()).as_millis() + 1;
+    PollTimeout::try_from(remaining_ms).unwrap_or(PollTimeout::MAX)
 }
 
 /// Reaps all zombie children, including the task's orphans, and returns the exit status of PID
 /// `task`.
-#[expect(
-    unsafe_code,
-    reason = "nix's waitpid fails on real-time signals"
-)]
-fn reap(task: i32) -> Option<Ending> {
-    let mut ending = None;
+#[expect(unsafe_code, reason = "nix's waitpid fails on real-time signals")]
+fn reap(task: i32) -> Option<ExitStatus> {
+    let mut exit_status = None;
     loop {
         let mut status = 0;
         // SAFETY: writes one integer.
         let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
         if pid <= 0 {
-            return ending;
+            return exit_status;
         }
         if pid == task {
-            ending = Some(Ending::from_wait_status(status));
+            exit_status = Some(ExitStatus::from_wait_status(status));
         }
     }
 }
 
-fn finish(mut supervised: Supervised, ending: Option<Ending>, buffer: &mut [u8]) -> io::Result<()> {
+fn finish(
+    mut supervised: Supervised,
+    exit_status: Option<ExitStatus>,
+    buffer: &mut [u8],
+) -> io::Result<()> {
     let finished_at = unix_nanos();
     // Kill remaining processes first, so that nothing writes after the drain.
     let killed = supervised.cgroup.kill();
@@ -132,7 +137,11 @@ fn finish(mut supervised: Supervised, ending: Option<Ending>, buffer: &mut [u8])
         pump.drain(buffer);
     }
     let oom_kills = supervised.cgroup.oom_kills();
-    supervised.records.write_exited(&ExitResult::of(ending, oom_kills, finished_at))?;
+    supervised.state_dir.write_exited(&ExitResult::from_status(
+        exit_status,
+        oom_kills,
+        finished_at,
+    ))?;
     killed?;
     supervised.cgroup.remove()
 }

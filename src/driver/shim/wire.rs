@@ -5,7 +5,7 @@ use std::io;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Tag {
+pub(crate) enum FrameType {
     /// First frame to the helper: the request as JSON.
     Request = 1,
     Stdin = 2,
@@ -24,32 +24,32 @@ pub(crate) enum Tag {
 
 /// A type byte followed by the payload length as a little-endian `u32`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Head {
-    pub tag: Tag,
+pub(crate) struct FrameHeader {
+    pub tag: FrameType,
     pub length: usize,
 }
 
-impl Head {
+impl FrameHeader {
     pub(crate) const SIZE: usize = 5;
     /// Maximum payload size in bytes. It exceeds one pipe read because requests can be large.
-    pub(crate) const MAX: usize = 1 << 20;
+    pub(crate) const MAX_PAYLOAD: usize = 1 << 20;
 
     pub(crate) fn parse(bytes: [u8; Self::SIZE]) -> io::Result<Self> {
         let [tag, length @ ..] = bytes;
         let tag = match tag {
-            1 => Tag::Request,
-            2 => Tag::Stdin,
-            3 => Tag::StdinEnd,
-            4 => Tag::Resize,
-            5 => Tag::Started,
-            6 => Tag::Failed,
-            7 => Tag::Stdout,
-            8 => Tag::Stderr,
-            9 => Tag::Exited,
+            1 => FrameType::Request,
+            2 => FrameType::Stdin,
+            3 => FrameType::StdinEnd,
+            4 => FrameType::Resize,
+            5 => FrameType::Started,
+            6 => FrameType::Failed,
+            7 => FrameType::Stdout,
+            8 => FrameType::Stderr,
+            9 => FrameType::Exited,
             _ => return Err(invalid("unknown frame type")),
         };
         let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
-        if length > Self::MAX {
+        if length > Self::MAX_PAYLOAD {
             return Err(invalid("frame exceeds the 1 MiB limit"));
         }
         Ok(Self { tag, length })
@@ -57,8 +57,8 @@ impl Head {
 
     /// Encodes a frame. Callers must keep `bytes` within [`Self::MAX_PAYLOAD`]; the excess is
     /// truncated.
-    pub(crate) fn frame(tag: Tag, bytes: &[u8]) -> Vec<u8> {
-        let bytes = &bytes[..bytes.len().min(Self::MAX)];
+    pub(crate) fn frame(tag: FrameType, bytes: &[u8]) -> Vec<u8> {
+        let bytes = &bytes[..bytes.len().min(Self::MAX_PAYLOAD)];
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let mut frame = Vec::with_capacity(Self::SIZE + bytes.len());
         frame.push(tag as u8);
@@ -68,8 +68,8 @@ impl Head {
     }
 }
 
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -77,11 +77,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_reads_back() {
-        let frame = Head::frame(Tag::Stdout, b"hello");
-        let head = Head::parse(frame[..Head::SIZE].try_into().unwrap()).unwrap();
-        assert_eq!(head, Head { tag: Tag::Stdout, length: 5 });
-        assert!(Head::parse([0, 0, 0, 0, 0]).is_err());
-        assert!(Head::parse([7, 255, 255, 255, 255]).is_err());
+    fn frame_round_trips() {
+        let frame = FrameHeader::frame(FrameType::Stdout, b"hello");
+        let header = FrameHeader::parse(frame[..FrameHeader::SIZE].try_into().unwrap()).unwrap();
+        assert_eq!(header, FrameHeader { tag: FrameType::Stdout, length: 5 });
+        assert!(FrameHeader::parse([0, 0, 0, 0, 0]).is_err());
+        assert!(FrameHeader::parse([7, 255, 255, 255, 255]).is_err());
     }
 }

@@ -8,96 +8,99 @@ use std::sync::Arc;
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use futures::TryStreamExt as _;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::min_rate::{self, Paced};
+use super::min_rate::{self, MinRateBody};
 use crate::error::HttpError;
 
 /// Maximum size of one body. A job with its source is at most a few hundred kilobytes.
-const LONGEST: usize = 16 * 1024 * 1024;
+const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 /// Minimum charge per request, which covers its headers.
-const LEAST: usize = 16 * 1024;
+const MIN_CHARGE_BYTES: usize = 16 * 1024;
 /// Total budget of authenticated callers.
-const KNOWN: usize = 128 * 1024 * 1024;
+const AUTHENTICATED_BUDGET_BYTES: usize = 128 * 1024 * 1024;
 /// Total budget of all other callers.
-const STRANGERS: usize = 32 * 1024 * 1024;
+const ANONYMOUS_BUDGET_BYTES: usize = 32 * 1024 * 1024;
 
 /// Selects the budget that a body is charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sender {
-    Known,
-    Stranger,
+pub(crate) enum BodyClass {
+    Authenticated,
+    Anonymous,
 }
 
 /// Cheap to clone; clones share the budget.
 #[derive(Debug, Clone)]
-pub(crate) struct Bodies {
-    known: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
+pub(crate) struct BodyBudget {
+    authenticated: Arc<Semaphore>,
+    anonymous: Arc<Semaphore>,
 }
 
-impl Default for Bodies {
+impl Default for BodyBudget {
     fn default() -> Self {
-        let room = |bytes| Arc::new(Semaphore::new(bytes));
-        Self { known: room(KNOWN), strangers: room(STRANGERS) }
+        let permits = |bytes| Arc::new(Semaphore::new(bytes));
+        Self {
+            authenticated: permits(AUTHENTICATED_BUDGET_BYTES),
+            anonymous: permits(ANONYMOUS_BUDGET_BYTES),
+        }
     }
 }
 
 /// Returns a body's share of the budget when dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Room(
+pub(crate) struct BodyPermit(
     #[expect(dead_code, reason = "held only to be dropped")] Option<OwnedSemaphorePermit>,
 );
 
-impl Bodies {
+impl BodyBudget {
     /// Buffers a body. Fails if it is too large, arrives too slowly or exceeds the budget.
-    pub(crate) async fn whole(
+    pub(crate) async fn buffer(
         &self,
         body: Body,
-        sender: Sender,
-    ) -> Result<(Bytes, Room), HttpError> {
+        class: BodyClass,
+    ) -> Result<(Bytes, BodyPermit), HttpError> {
         if body.is_end_stream() {
-            return Ok((Bytes::new(), Room::default()));
+            return Ok((Bytes::new(), BodyPermit::default()));
         }
-        let mut room = self.take(sender, LEAST)?;
-        let mut taken = LEAST;
+        let mut permits = self.acquire(class, MIN_CHARGE_BYTES)?;
+        let mut acquired = MIN_CHARGE_BYTES;
         let mut body =
-            Paced::new(body.into_data_stream().map_err(io::Error::other), min_rate::UPLOAD);
-        let mut whole = Vec::new();
-        while let Some(piece) = body.next().await {
-            let piece = piece.map_err(|error| unreadable(&error))?;
-            let length = whole.len() + piece.len();
-            if length > LONGEST {
-                return Err(unreadable(&format!("body is longer than {LONGEST} bytes")));
+            MinRateBody::new(body.into_data_stream().map_err(io::Error::other), min_rate::UPLOAD);
+        let mut buffer = Vec::new();
+        while let Some(chunk) = body.next().await {
+            let chunk = chunk.map_err(|error| read_error(&error))?;
+            let length = buffer.len() + chunk.len();
+            if length > MAX_BODY_BYTES {
+                return Err(read_error(&format!("body is longer than {MAX_BODY_BYTES} bytes")));
             }
-            if length > taken {
-                room.merge(self.take(sender, length - taken)?);
-                taken = length;
+            if length > acquired {
+                permits.merge(self.acquire(class, length - acquired)?);
+                acquired = length;
             }
-            whole.extend_from_slice(&piece);
+            buffer.extend_from_slice(&chunk);
         }
-        Ok((whole.into(), Room(Some(room))))
+        Ok((buffer.into(), BodyPermit(Some(permits))))
     }
 
-    fn take(&self, sender: Sender, bytes: usize) -> Result<OwnedSemaphorePermit, HttpError> {
-        let share = match sender {
-            Sender::Known => &self.known,
-            Sender::Stranger => &self.strangers,
+    fn acquire(&self, class: BodyClass, bytes: usize) -> Result<OwnedSemaphorePermit, HttpError> {
+        let budget = match class {
+            BodyClass::Authenticated => &self.authenticated,
+            BodyClass::Anonymous => &self.anonymous,
         };
         // Fail instead of waiting: requests that wait while holding permits could deadlock.
-        let taken = u32::try_from(bytes)
+        let acquired = u32::try_from(bytes)
             .ok()
-            .and_then(|bytes| Arc::clone(share).try_acquire_many_owned(bytes).ok());
-        taken.ok_or_else(|| {
+            .and_then(|bytes| Arc::clone(budget).try_acquire_many_owned(bytes).ok());
+        acquired.ok_or_else(|| {
             let text = "too many request bodies in flight on this agent; retry shortly";
-            HttpError::ours(Kind::Busy, text)
+            HttpError::standard(ErrorKind::Busy, text)
         })
     }
 }
 
-fn unreadable(why: &impl ToString) -> HttpError {
-    HttpError::bad_request(format!("failed to read request body: {}", why.to_string()))
+fn read_error(cause: &impl ToString) -> HttpError {
+    HttpError::bad_request(format!("failed to read request body: {}", cause.to_string()))
 }
 
 #[cfg(test)]
@@ -111,44 +114,48 @@ mod tests {
         mib: usize,
         rest: impl futures::Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Body {
-        let piece = Bytes::from(vec![0; 1 << 20]);
-        let pieces = std::iter::repeat_n(piece, mib).map(Ok);
-        Body::from_stream(futures::stream::iter(pieces).chain(rest))
+        let chunk = Bytes::from(vec![0; 1 << 20]);
+        let chunks = std::iter::repeat_n(chunk, mib).map(Ok);
+        Body::from_stream(futures::stream::iter(chunks).chain(rest))
     }
 
     #[tokio::test]
-    async fn strangers_take_their_share_and_nobody_elses() {
-        let bodies = Bodies::default();
+    async fn anonymous_bodies_use_a_separate_budget() {
+        let bodies = BodyBudget::default();
         let read =
-            async |mib, sender| bodies.whole(body(mib, futures::stream::empty()), sender).await;
-        let first = read(16, Sender::Stranger).await.unwrap();
-        let second = read(15, Sender::Stranger).await.unwrap();
-        let refused = read(2, Sender::Stranger).await.unwrap_err();
-        assert!(refused.text().contains("too many request bodies in flight"), "{}", refused.text());
-        let known = read(16, Sender::Known).await.unwrap();
-        assert_eq!(known.0.len(), 16 << 20);
+            async |mib, class| bodies.buffer(body(mib, futures::stream::empty()), class).await;
+        let first = read(16, BodyClass::Anonymous).await.unwrap();
+        let second = read(15, BodyClass::Anonymous).await.unwrap();
+        let rejected = read(2, BodyClass::Anonymous).await.unwrap_err();
+        assert!(
+            rejected.text().contains("too many request bodies in flight"),
+            "{}",
+            rejected.text()
+        );
+        let authenticated = read(16, BodyClass::Authenticated).await.unwrap();
+        assert_eq!(authenticated.0.len(), 16 << 20);
         drop(first);
-        read(16, Sender::Stranger).await.unwrap();
+        read(16, BodyClass::Anonymous).await.unwrap();
         drop(second);
         // Rejected bodies release their permits.
-        assert_eq!(bodies.strangers.available_permits(), STRANGERS);
-        let refused = read(17, Sender::Known).await.unwrap_err();
-        assert!(refused.text().contains("longer than 16777216 bytes"), "{}", refused.text());
+        assert_eq!(bodies.anonymous.available_permits(), ANONYMOUS_BUDGET_BYTES);
+        let rejected = read(17, BodyClass::Authenticated).await.unwrap_err();
+        assert!(rejected.text().contains("longer than 16777216 bytes"), "{}", rejected.text());
     }
 
     #[tokio::test]
-    async fn who_has_sent_nothing_yet_takes_room_too() {
-        let bodies = Bodies::default();
+    async fn pending_bodies_are_charged_the_minimum() {
+        let bodies = BodyBudget::default();
         let mut waiting = Vec::new();
-        for _ in 0..STRANGERS / LEAST {
+        for _ in 0..ANONYMOUS_BUDGET_BYTES / MIN_CHARGE_BYTES {
             let body = body(0, futures::stream::pending());
-            let mut reading = Box::pin(bodies.whole(body, Sender::Stranger));
+            let mut reading = Box::pin(bodies.buffer(body, BodyClass::Anonymous));
             assert!(futures::poll!(&mut reading).is_pending());
             waiting.push(reading);
         }
         let body = body(0, futures::stream::pending());
-        assert!(bodies.whole(body, Sender::Stranger).await.is_err());
+        assert!(bodies.buffer(body, BodyClass::Anonymous).await.is_err());
         drop(waiting);
-        assert_eq!(bodies.strangers.available_permits(), STRANGERS);
+        assert_eq!(bodies.anonymous.available_permits(), ANONYMOUS_BUDGET_BYTES);
     }
 }

@@ -20,25 +20,25 @@ use stead_state::Watch;
 use stead_sys::clock;
 
 use super::auth;
-use super::forward_target::Subject;
-use super::reauth::Standing;
+use super::forward_target::RequestTarget;
+use super::reauth::StreamAuth;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::node_api::NodeApiError;
 
 /// Time that a request waits for a leader election, which takes up to two seconds. Equals Nomad's
 /// `rpc_hold_timeout`.
-pub const HOLD: Duration = Duration::from_secs(5);
-const AGAIN: Duration = Duration::from_millis(50);
+pub const RPC_HOLD_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Time to keep trying other servers after one reports lost quorum. That server may be partitioned
 /// from a healthy majority.
-const ELSEWHERE: Duration = Duration::from_millis(500);
+const QUORUM_LOST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Nomad's error text, which clients match.
 pub const NO_LEADER: &str = "No cluster leader";
 
 /// An agent's position in the forwarding chain. Requests are forwarded only to later positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Station {
+pub enum Hop {
     /// The agent that the caller connected to.
     #[default]
     First,
@@ -52,7 +52,7 @@ pub enum Station {
 
 /// Destination of a forwarded request.
 #[derive(Debug, Clone)]
-pub enum Whom {
+pub enum Destination {
     /// The leader if this agent is a server, otherwise any server.
     Servers,
     /// A specific node.
@@ -62,7 +62,7 @@ pub enum Whom {
 /// A failure to forward a request.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub struct Unanswered {
+pub struct ForwardError {
     /// Human-readable message.
     pub text: String,
     /// Whether the request was sent, in which case it may have been executed.
@@ -71,7 +71,7 @@ pub struct Unanswered {
     pub is_lost: bool,
 }
 
-impl Unanswered {
+impl ForwardError {
     /// Creates an error for a request that was never sent.
     pub fn unsent(text: impl Into<String>) -> Self {
         Self { text: text.into(), was_sent: false, is_lost: false }
@@ -80,7 +80,7 @@ impl Unanswered {
 
 /// Human-readable progress of a change to the number of voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Grown {
+pub enum ResizeProgress {
     /// The step that the change is waiting for.
     Waits(String),
     /// The resulting voters.
@@ -88,17 +88,17 @@ pub enum Grown {
 }
 
 /// Access to other agents: request forwarding and cluster membership operations.
-pub trait Others: fmt::Debug + Send + Sync {
+pub trait Forwarder: fmt::Debug + Send + Sync {
     /// Forwards a request and returns the streamed response. Dropping the future or the response
     /// cancels the remote request.
     fn ask(
         &self,
-        whom: Whom,
+        destination: Destination,
         request: Request<Body>,
-    ) -> BoxFuture<'_, Result<Response<Body>, Unanswered>>;
+    ) -> BoxFuture<'_, Result<Response<Body>, ForwardError>>;
 
     /// Changes the number of voters and streams the progress. Leader only.
-    fn grow(&self, to: usize) -> BoxStream<'static, Result<Grown, NodeApiError>>;
+    fn grow(&self, to: usize) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>>;
 
     /// Creates a join token that expires at `until`, and returns it with the address to join.
     /// Servers only.
@@ -129,121 +129,129 @@ pub trait Others: fmt::Debug + Send + Sync {
 }
 
 /// Returns whether a request is safe to retry after its response was lost.
-pub fn changes_nothing<T>(request: &Request<T>) -> bool {
+pub fn is_idempotent<T>(request: &Request<T>) -> bool {
     *request.method() == Method::GET && !request.headers().contains_key(header::UPGRADE)
 }
 
 /// Returns the agent that must serve the request, or `None` if this agent can.
-pub(crate) fn whom<T>(cx: &Context, request: &Request<T>, subject: &Subject) -> Option<Whom> {
-    let station = request.extensions().get::<Station>().copied().unwrap_or_default();
+pub(crate) fn destination<T>(
+    cx: &Context,
+    request: &Request<T>,
+    target: &RequestTarget,
+) -> Option<Destination> {
+    let hop = request.extensions().get::<Hop>().copied().unwrap_or_default();
     let own = cx.local.as_ref();
     let state = || cx.watch.as_ref().map(Watch::state);
-    let node = match subject {
-        Subject::Agent => return None,
-        Subject::StaleState if cx.server.is_some() => return None,
-        Subject::Servers if cx.server.is_some() && !cx.facts.contact().is_leader_known => {
+    let node = match target {
+        RequestTarget::Agent => return None,
+        RequestTarget::StaleState if cx.server.is_some() => return None,
+        RequestTarget::Servers if cx.server.is_some() && !cx.facts.contact().is_leader_known => {
             return None;
         }
-        Subject::Servers | Subject::StaleState | Subject::State => None,
-        Subject::Node(id) => Some(id.clone()),
-        Subject::Alloc(id) if own.is_some_and(|own| own.has(id)) => return None,
-        Subject::Alloc(id) => state().and_then(|s| s.alloc(id).map(|alloc| alloc.node_id.clone())),
+        RequestTarget::Servers | RequestTarget::StaleState | RequestTarget::State => None,
+        RequestTarget::Node(id) => Some(id.clone()),
+        RequestTarget::Alloc(id) if own.is_some_and(|own| own.has(id)) => return None,
+        RequestTarget::Alloc(id) => {
+            state().and_then(|s| s.alloc(id).map(|alloc| alloc.node_id.clone()))
+        }
     };
     if own.zip(node.as_ref()).is_some_and(|(own, id)| own.is(id)) {
         return None;
     }
     let known = node.and_then(|id| state()?.node(&id).cloned());
-    let (whom, may) = match (known, &cx.server) {
-        (Some(node), _) => (Whom::Node(node), station < Station::Node),
+    let (destination, is_later_hop) = match (known, &cx.server) {
+        (Some(node), _) => (Destination::Node(node), hop < Hop::Node),
         _ if cx.others.is_none() => return None,
-        (None, None) => (Whom::Servers, station < Station::Server),
-        (None, Some(server)) => (Whom::Servers, station < Station::Leader && !server.is_followed()),
+        (None, None) => (Destination::Servers, hop < Hop::Server),
+        (None, Some(server)) => (Destination::Servers, hop < Hop::Leader && !server.is_followed()),
     };
-    may.then_some(whom)
+    is_later_hop.then_some(destination)
 }
 
 /// Forwards a request once, without retries.
-pub(crate) async fn ask(
+pub(crate) async fn send(
     cx: &Context,
-    whom: Whom,
+    destination: Destination,
     request: Request<Body>,
-) -> Result<Response<Body>, Unanswered> {
-    match (&cx.others, whom) {
-        (Some(others), whom) => others.ask(whom, request).await,
-        (None, Whom::Node(node)) => {
+) -> Result<Response<Body>, ForwardError> {
+    match (&cx.others, destination) {
+        (Some(others), destination) => others.ask(destination, request).await,
+        (None, Destination::Node(node)) => {
             let id = node.id.short();
-            Err(Unanswered::unsent(format!("No path to node {id}: RPC is not enabled on this agent")))
+            Err(ForwardError::unsent(format!(
+                "No path to node {id}: RPC is not enabled on this agent"
+            )))
         }
-        (None, Whom::Servers) => Err(Unanswered::unsent(NO_LEADER)),
+        (None, Destination::Servers) => Err(ForwardError::unsent(NO_LEADER)),
     }
 }
 
 /// Forwards the request if necessary and returns the response, or `None` if this agent must serve
 /// it. Retries for a limited time during a leader election.
-pub(crate) async fn elsewhere(
+pub(crate) async fn forward_if_remote(
     cx: &Context,
     request: &Request<Bytes>,
-    subject: &Subject,
+    target: &RequestTarget,
 ) -> Result<Option<Response<Body>>, HttpError> {
-    let station = request.extensions().get::<Station>();
-    let mut deadline = clock::monotonic() + HOLD;
+    let hop = request.extensions().get::<Hop>();
+    let mut deadline = clock::monotonic() + RPC_HOLD_TIMEOUT;
     loop {
-        let (whom, asked) = (whom(cx, request, subject), clock::monotonic());
-        if whom.is_none() && knows_best(cx, subject).await {
+        let (destination, started) = (destination(cx, request, target), clock::monotonic());
+        if destination.is_none() && is_state_fresh(cx, target).await {
             return Ok(None);
         }
-        let is_node = matches!(whom, Some(Whom::Node(_)));
-        let mut passed = request.clone().map(Body::from);
+        let is_node = matches!(destination, Some(Destination::Node(_)));
+        let mut forwarded = request.clone().map(Body::from);
         if is_node {
             // A node trusts forwarded requests, so authorize first. Servers authorize for
             // themselves.
-            let query = auth::admit(cx, request, request.body()).await?;
-            if !auth::is_late(request, &query) {
-                passed.extensions_mut().insert(Standing::of(cx, &query).lasting());
+            let query = auth::authorize(cx, request, request.body()).await?;
+            if !auth::is_auth_deferred(request, &query) {
+                forwarded.extensions_mut().insert(StreamAuth::new(cx, &query).into_expiry());
             }
         }
         let is_lost = cx.server.as_ref().filter(|server| !is_node && server.raft().is_lost());
-        let answered = match whom {
+        let result = match destination {
             Some(_) if let Some(server) = is_lost => {
                 let text = format!("{NO_LEADER}: {}", server.raft().quorum());
-                Err(Unanswered { is_lost: true, ..Unanswered::unsent(text) })
+                Err(ForwardError { is_lost: true, ..ForwardError::unsent(text) })
             }
-            Some(whom) => ask(cx, whom, passed).await,
+            Some(destination) => send(cx, destination, forwarded).await,
             // This server has just lost leadership and does not know the new leader yet.
-            None => Err(Unanswered::unsent(NO_LEADER)),
+            None => Err(ForwardError::unsent(NO_LEADER)),
         };
-        let error = match answered {
+        let error = match result {
             Ok(response) => return Ok(Some(response)),
             Err(error) => error,
         };
         let now = clock::monotonic();
         if error.is_lost {
-            deadline = deadline.min(now + ELSEWHERE);
+            deadline = deadline.min(now + QUORUM_LOST_TIMEOUT);
         }
-        if error.was_sent && now - asked > HOLD {
+        if error.was_sent && now - started > RPC_HOLD_TIMEOUT {
             // The time went into a blocking query, not into waiting for a leader.
-            deadline = now + HOLD;
+            deadline = now + RPC_HOLD_TIMEOUT;
         }
-        let may_again = !is_node
+        let can_retry = !is_node
             && is_lost.is_none()
-            && station.is_none_or(|station| *station < Station::Leader)
-            && (!error.was_sent || changes_nothing(request));
-        if !may_again || now > deadline {
-            return Err(if station.is_some() && !is_node && !error.was_sent {
+            && hop.is_none_or(|hop| *hop < Hop::Leader)
+            && (!error.was_sent || is_idempotent(request));
+        if !can_retry || now > deadline {
+            return Err(if hop.is_some() && !is_node && !error.was_sent {
                 HttpError::misdirected(error.text, error.is_lost)
             } else {
-                HttpError::unanswered(error)
+                HttpError::from_forward(error)
             });
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Returns whether the local state is fresh enough for the target. A consistent read must confirm
 /// that no newer leader exists.
-async fn knows_best(cx: &Context, subject: &Subject) -> bool {
+async fn is_state_fresh(cx: &Context, target: &RequestTarget) -> bool {
     match &cx.server {
-        Some(server) if cx.others.is_some() && *subject == Subject::State => {
+        Some(server) if cx.others.is_some() && *target == RequestTarget::State => {
             server.raft().is_newest().await
         }
         Some(_) | None => true,

@@ -11,7 +11,7 @@ use crate::v1::client::MetadataRequest;
 
 /// The resource that a request targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(crate) enum RequestTarget {
     /// The receiving agent itself, or nothing agent-specific.
     Agent,
     /// A specific node.
@@ -26,7 +26,7 @@ pub(crate) enum Subject {
     State,
 }
 
-impl Subject {
+impl RequestTarget {
     /// Returns the target of `path`, which follows `/v1/`.
     pub(crate) fn of(method: &Method, path: &str, query: &Query, sent: &Bytes) -> Self {
         let (noun, rest) = path.split_once('/').unwrap_or((path, ""));
@@ -34,7 +34,7 @@ impl Subject {
             ("client", _) => Self::of_client(method, rest, query, sent),
             ("agent", "members") => Self::Servers,
             ("agent", "force-leave") => Self::State,
-            ("agent", "monitor") if query.given("server_id") == Some("leader") => Self::State,
+            ("agent", "monitor") if query.non_empty("server_id") == Some("leader") => Self::State,
             ("agent", _) => Self::of_node(query),
             ("regions" | "metrics", "")
             | ("jobs", "parse")
@@ -68,7 +68,7 @@ impl Subject {
     }
 
     fn of_node(query: &Query) -> Self {
-        query.given("node_id").map_or(Self::Agent, |id| Self::Node(id.into()))
+        query.non_empty("node_id").map_or(Self::Agent, |id| Self::Node(id.into()))
     }
 }
 
@@ -76,10 +76,10 @@ impl Subject {
 mod tests {
     use super::*;
 
-    fn of(method: &str, target: &str, sent: &'static str) -> Subject {
+    fn of(method: &str, target: &str, sent: &'static str) -> RequestTarget {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let method = method.parse().unwrap();
-        Subject::of(&method, path, &Query::parse(query), &Bytes::from_static(sent.as_bytes()))
+        RequestTarget::of(&method, path, &Query::parse(query), &Bytes::from_static(sent.as_bytes()))
     }
 
     #[test]
@@ -90,11 +90,11 @@ mod tests {
             ("GET", "job/a?stale=false"),
             ("PUT", "search"),
         ] {
-            assert_eq!(of(method, target, ""), Subject::State, "{target}");
+            assert_eq!(of(method, target, ""), RequestTarget::State, "{target}");
         }
-        assert_eq!(of("GET", "agent/members", ""), Subject::Servers);
+        assert_eq!(of("GET", "agent/members", ""), RequestTarget::Servers);
         for target in ["jobs?stale", "job/a/b?index=3&stale=true", "event/stream"] {
-            assert_eq!(of("GET", target, ""), Subject::StaleState, "{target}");
+            assert_eq!(of("GET", target, ""), RequestTarget::StaleState, "{target}");
         }
     }
 
@@ -103,15 +103,15 @@ mod tests {
         for target in
             ["client/fs/logs/a?task=x", "client/allocation/a/exec", "allocation/a/checks?stale"]
         {
-            assert_eq!(of("GET", target, ""), Subject::Alloc("a".into()), "{target}");
+            assert_eq!(of("GET", target, ""), RequestTarget::Alloc("a".into()), "{target}");
         }
         for target in
             ["client/stats?node_id=n", "agent/monitor?node_id=n", "client/images?node_id=n"]
         {
-            assert_eq!(of("GET", target, ""), Subject::Node("n".into()), "{target}");
+            assert_eq!(of("GET", target, ""), RequestTarget::Node("n".into()), "{target}");
         }
         let body = r#"{"NodeID": "n", "Meta": {"a": "b"}}"#;
-        assert_eq!(of("PUT", "client/metadata", body), Subject::Node("n".into()));
+        assert_eq!(of("PUT", "client/metadata", body), RequestTarget::Node("n".into()));
     }
 
     #[test]
@@ -119,8 +119,8 @@ mod tests {
         for target in
             ["agent/self", "agent/health", "client/stats", "jobs/parse", "regions", "metrics"]
         {
-            assert_eq!(of("GET", target, ""), Subject::Agent, "{target}");
+            assert_eq!(of("GET", target, ""), RequestTarget::Agent, "{target}");
         }
-        assert_eq!(of("PUT", "client/metadata", r#"{"Meta": {"a": "b"}}"#), Subject::Agent);
+        assert_eq!(of("PUT", "client/metadata", r#"{"Meta": {"a": "b"}}"#), RequestTarget::Agent);
     }
 }

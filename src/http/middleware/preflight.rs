@@ -14,18 +14,18 @@ use crate::error::HttpError;
 
 /// Returns the response if the request needs no routing.
 pub(crate) fn answer(request: &Request<Body>, path: &str) -> Option<Response> {
-    if let Some(place) = elsewhere(path) {
-        return Some(redirect(&place, request.uri().query()));
+    if let Some(target) = redirect_target(path) {
+        return Some(redirect(&target, request.uri().query()));
     }
     match *request.method() {
-        Method::HEAD => Some(refused()),
-        Method::OPTIONS => Some(asked(request.headers(), path)),
+        Method::HEAD => Some(invalid_method()),
+        Method::OPTIONS => Some(cors_preflight(request.headers(), path)),
         _ => None,
     }
 }
 
 /// Returns whether the response gets CORS headers.
-pub(crate) fn origin(request: &Request<Body>, path: &str) -> bool {
+pub(crate) fn is_cors_allowed(request: &Request<Body>, path: &str) -> bool {
     request.headers().contains_key(header::ORIGIN)
         && methods(path).is_some_and(|methods| methods.contains(&request.method().as_str()))
 }
@@ -36,8 +36,8 @@ pub(crate) fn vary(path: &str) -> &'static str {
 }
 
 /// Adds the CORS headers if `origin` is true.
-pub(crate) fn allow(headers: &mut HeaderMap, origin: bool) {
-    if !origin {
+pub(crate) fn add_cors_headers(headers: &mut HeaderMap, is_cors_allowed: bool) {
+    if !is_cors_allowed {
         return;
     }
     headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
@@ -45,8 +45,8 @@ pub(crate) fn allow(headers: &mut HeaderMap, origin: bool) {
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));
 }
 
-fn refused() -> Response {
-    with_vary(HttpError::method().into_response(), "Accept-Encoding")
+fn invalid_method() -> Response {
+    with_vary(HttpError::invalid_method().into_response(), "Accept-Encoding")
 }
 
 fn with_vary(mut response: Response, vary: &'static str) -> Response {
@@ -55,20 +55,20 @@ fn with_vary(mut response: Response, vary: &'static str) -> Response {
 }
 
 /// Responds to a CORS preflight request.
-fn asked(headers: &HeaderMap, path: &str) -> Response {
-    let wanted = headers.get(header::ACCESS_CONTROL_REQUEST_METHOD);
-    let (Some(methods), Some(wanted)) = (methods(path), wanted) else {
-        return refused();
+fn cors_preflight(headers: &HeaderMap, path: &str) -> Response {
+    let requested = headers.get(header::ACCESS_CONTROL_REQUEST_METHOD);
+    let (Some(methods), Some(requested)) = (methods(path), requested) else {
+        return invalid_method();
     };
     let mut response = StatusCode::NO_CONTENT.into_response();
-    let may = methods.iter().any(|method| wanted.as_bytes() == method.as_bytes());
-    if may && headers.contains_key(header::ORIGIN) {
+    let is_allowed = methods.iter().any(|method| requested.as_bytes() == method.as_bytes());
+    if is_allowed && headers.contains_key(header::ORIGIN) {
         let answer = response.headers_mut();
-        allow(answer, true);
-        answer.insert(header::ACCESS_CONTROL_ALLOW_METHODS, wanted.clone());
-        let sent = HeaderName::from_static("access-control-request-headers");
-        if let Some(wanted) = headers.get(sent) {
-            answer.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+        add_cors_headers(answer, true);
+        answer.insert(header::ACCESS_CONTROL_ALLOW_METHODS, requested.clone());
+        let request_headers = HeaderName::from_static("access-control-request-headers");
+        if let Some(requested) = headers.get(request_headers) {
+            answer.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
         }
     }
     with_vary(response, "Origin, Access-Control-Request-Method, Access-Control-Request-Headers")
@@ -92,7 +92,7 @@ fn methods(path: &str) -> Option<&'static [&'static str]> {
 }
 
 /// Returns the redirect location for `path`, if any.
-fn elsewhere(path: &str) -> Option<String> {
+fn redirect_target(path: &str) -> Option<String> {
     match path {
         "/" => return Some("/ui/".to_owned()),
         "/v1/deployment" | "/v1/evaluation" | "/v1/client/fs" => return Some(format!("{path}/")),
@@ -114,18 +114,18 @@ fn elsewhere(path: &str) -> Option<String> {
     Some(format!("/{}{tail}", clean.join("/").replace('\\', "%5C")))
 }
 
-fn redirect(place: &str, query: Option<&str>) -> Response {
-    let place = query.map_or_else(|| place.to_owned(), |query| format!("{place}?{query}"));
-    let Ok(location) = HeaderValue::from_str(&place) else {
-        return HttpError::nowhere().into_response();
+fn redirect(target: &str, query: Option<&str>) -> Response {
+    let target = query.map_or_else(|| target.to_owned(), |query| format!("{target}?{query}"));
+    let Ok(location) = HeaderValue::from_str(&target) else {
+        return HttpError::unknown_path().into_response();
     };
-    let shown = place
+    let escaped = target
         .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
         .replace('"', "&#34;")
         .replace('\'', "&#39;");
-    let page = format!("<a href=\"{shown}\">Temporary Redirect</a>.\n\n");
+    let page = format!("<a href=\"{escaped}\">Temporary Redirect</a>.\n\n");
     let headers =
         [(header::LOCATION, location), (header::CONTENT_TYPE, HeaderValue::from_static(HTML))];
     with_vary((StatusCode::TEMPORARY_REDIRECT, headers, page).into_response(), "Accept-Encoding")
@@ -138,27 +138,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_that_are_not_clean_lead_to_clean_ones() {
-        assert_eq!(elsewhere("//v1/jobs").as_deref(), Some("/v1/jobs"));
-        assert_eq!(elsewhere("/v1/../../etc/").as_deref(), Some("/etc/"));
-        assert_eq!(elsewhere("/v1/deployment").as_deref(), Some("/v1/deployment/"));
-        assert_eq!(elsewhere("//\\evil.example").as_deref(), Some("/%5Cevil.example"));
-        assert_eq!(elsewhere("/v1/jobs"), None);
+    fn unclean_paths_redirect_to_clean_ones() {
+        assert_eq!(redirect_target("//v1/jobs").as_deref(), Some("/v1/jobs"));
+        assert_eq!(redirect_target("/v1/../../etc/").as_deref(), Some("/etc/"));
+        assert_eq!(redirect_target("/v1/deployment").as_deref(), Some("/v1/deployment/"));
+        assert_eq!(redirect_target("//\\evil.example").as_deref(), Some("/%5Cevil.example"));
+        assert_eq!(redirect_target("/v1/jobs"), None);
     }
 
     #[test]
-    fn only_some_routes_answer_pages_from_elsewhere() {
-        let ask = |path: &str, method: &'static str| {
+    fn cors_is_limited_to_some_routes() {
+        let preflight = |path: &str, method: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::ORIGIN, HeaderValue::from_static("http://ui.example"));
             headers.insert(header::ACCESS_CONTROL_REQUEST_METHOD, HeaderValue::from_static(method));
-            let response = asked(&headers, path);
+            let response = cors_preflight(&headers, path);
             let allowed = response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN);
             (response.status().as_u16(), allowed)
         };
-        assert_eq!(ask("/v1/client/fs/ls/x", "GET"), (204, true));
-        assert_eq!(ask("/v1/client/fs/ls/x", "PUT"), (204, false));
-        assert_eq!(ask("/v1/var/x", "PUT"), (204, true));
-        assert_eq!(ask("/v1/jobs", "GET"), (405, false));
+        assert_eq!(preflight("/v1/client/fs/ls/x", "GET"), (204, true));
+        assert_eq!(preflight("/v1/client/fs/ls/x", "PUT"), (204, false));
+        assert_eq!(preflight("/v1/var/x", "PUT"), (204, true));
+        assert_eq!(preflight("/v1/jobs", "GET"), (405, false));
     }
 }

@@ -8,29 +8,29 @@ use axum::body::Body;
 use axum::http::{Response, Uri};
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::{StreamExt as _, stream};
-use stead_model::acl::Access;
+use stead_model::acl::Acl;
 use stead_server::Server;
 
 use super::auth;
 use crate::context::Context;
-use crate::query::{Asker, Query};
+use crate::query::{Principal, Query};
 
-const LOOK: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a failed check is confirmed.
-const AGAIN: Duration = Duration::from_secs(1);
+const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 
 /// Signals that the caller of a forwarded stream has lost access. Clones share one future, which
 /// only one of them can await.
 #[derive(Clone)]
-pub struct Lasting(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
+pub struct AuthExpiry(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
-impl std::fmt::Debug for Lasting {
+impl std::fmt::Debug for AuthExpiry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Lasting")
     }
 }
 
-impl Lasting {
+impl AuthExpiry {
     /// Completes when access is revoked.
     pub async fn over(self) {
         let over = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -43,30 +43,30 @@ impl Lasting {
 
 /// The ACL that a caller had when its stream was opened.
 #[derive(Clone)]
-pub(crate) struct Standing {
+pub(crate) struct StreamAuth {
     query: Query,
     /// `None` if the ACL cannot change.
-    rights: Option<Rights>,
+    source: Option<AuthSource>,
 }
 
 /// The place where tokens are resolved.
 #[derive(Clone)]
-enum Rights {
+enum AuthSource {
     /// This agent's server.
-    Here(Server),
+    Local(Server),
     /// The remote servers, through an authorization query for this URI.
-    There(Box<Context>, Uri),
+    Remote(Box<Context>, Uri),
 }
 
-impl Rights {
-    async fn are(&self, access: &Access, token: &str) -> bool {
+impl AuthSource {
+    async fn resolves_to(&self, access: &Acl, token: &str) -> bool {
         match self {
-            Self::Here(server) => {
+            Self::Local(server) => {
                 let token = Some(token).filter(|token| !token.is_empty());
-                matches!(server.access(token).await, Ok(Ok(known)) if known == *access)
+                matches!(server.access(token).await, Ok(Ok(current)) if current == *access)
             }
-            Self::There(cx, uri) => match auth::asked(cx, uri, token).await {
-                Ok(known) => known == *access,
+            Self::Remote(cx, uri) => match auth::asked(cx, uri, token).await {
+                Ok(current) => current == *access,
                 // Unreachable servers do not close the stream.
                 Err(error) => !error.is_denial(),
             },
@@ -76,79 +76,81 @@ impl Rights {
 
 /// Returns whether the caller is local root or was authorized by another agent. Neither has a token
 /// to re-check.
-fn is_vouched(query: &Query) -> bool {
-    let Asker { access, token, .. } = query.asker();
-    *access == Access::Everything && token.reveal().is_empty()
+fn is_trusted(query: &Query) -> bool {
+    let Principal { acl: access, token, .. } = query.principal();
+    *access == Acl::Everything && token.reveal().is_empty()
 }
 
-impl Standing {
-    pub(crate) fn of(cx: &Context, query: &Query) -> Self {
-        let rights = cx.acl().and_then(|_| cx.server.clone()).filter(|_| !is_vouched(query));
-        Self { query: query.clone(), rights: rights.map(Rights::Here) }
+impl StreamAuth {
+    pub(crate) fn new(cx: &Context, query: &Query) -> Self {
+        let source = cx.acl().and_then(|_| cx.server.clone()).filter(|_| !is_trusted(query));
+        Self { query: query.clone(), source: source.map(AuthSource::Local) }
     }
 
     /// Like `new`, but also works on a client-only agent by querying the servers about `uri`.
-    pub(crate) fn of_guest(cx: &Context, query: &Query, uri: &Uri) -> Self {
-        if cx.server.is_some() || cx.others.is_none() || is_vouched(query) {
-            return Self::of(cx, query);
+    pub(crate) fn for_uri(cx: &Context, query: &Query, uri: &Uri) -> Self {
+        if cx.server.is_some() || cx.others.is_none() || is_trusted(query) {
+            return Self::new(cx, query);
         }
-        let rights = Rights::There(Box::new(cx.clone()), uri.clone());
-        Self { query: query.clone(), rights: Some(rights) }
+        let source = AuthSource::Remote(Box::new(cx.clone()), uri.clone());
+        Self { query: query.clone(), source: Some(source) }
     }
 
     /// Returns whether the ACL is unchanged. The token may have expired, or a policy may have
     /// changed.
-    pub(crate) async fn lasts(&self) -> bool {
-        let Some(rights) = &self.rights else { return true };
-        let Asker { access, token, .. } = self.query.asker();
-        if rights.are(access, token.reveal()).await {
+    pub(crate) async fn is_valid(&self) -> bool {
+        let Some(source) = &self.source else { return true };
+        let Principal { acl: access, token, .. } = self.query.principal();
+        if source.resolves_to(access, token.reveal()).await {
             return true;
         }
         // A follower may not have replicated a new token yet.
-        tokio::time::sleep(AGAIN).await;
-        rights.are(access, token.reveal()).await
+        tokio::time::sleep(CONFIRM_DELAY).await;
+        source.resolves_to(access, token.reveal()).await
     }
 
     /// Completes when access is revoked. Never completes if the ACL cannot change.
     pub(crate) async fn over(self) {
-        if self.rights.is_none() {
+        if self.source.is_none() {
             std::future::pending::<()>().await;
         }
-        while self.lasts().await {
-            tokio::time::sleep(LOOK).await;
+        while self.is_valid().await {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 
     /// Converts to the expiry signal of a stream that this agent forwards to a node.
-    pub(crate) fn lasting(self) -> Lasting {
-        Lasting(Arc::new(Mutex::new(Some(self.over().boxed()))))
+    pub(crate) fn into_expiry(self) -> AuthExpiry {
+        AuthExpiry(Arc::new(Mutex::new(Some(self.over().boxed()))))
     }
 
     /// Wraps a response so that its body fails when the caller loses access.
     pub(crate) fn guard(self, response: Response<Body>) -> Response<Body> {
-        if self.rights.is_none() {
+        if self.source.is_none() {
             return response;
         }
         response.map(|body| {
             let over = self.clone().over().boxed();
-            let pieces = Some((body.into_data_stream(), over, self));
-            Body::from_stream(stream::unfold(pieces, |pieces| async {
-                let (mut pieces, mut over, standing) = pieces?;
-                let piece = tokio::select! {
+            let chunks = Some((body.into_data_stream(), over, self));
+            Body::from_stream(stream::unfold(chunks, |chunks| async {
+                let (mut chunks, mut over, auth) = chunks?;
+                let chunk = tokio::select! {
                     biased;
                     () = &mut over => None,
-                    piece = pieces.next() => Some(piece),
+                    chunk = chunks.next() => Some(chunk),
                 };
                 // Check each chunk only if that needs no round trip to remote servers.
-                let is_here = matches!(standing.rights, Some(Rights::Here(_)));
-                let piece = if is_here && !standing.lasts().await { None } else { piece };
-                let Some(piece) = piece else {
+                let is_local = matches!(auth.source, Some(AuthSource::Local(_)));
+                let chunk = if is_local && !auth.is_valid().await { None } else { chunk };
+                let Some(chunk) = chunk else {
                     // Abort with an error, so that the client does not mistake this for the end of
                     // the data.
-                    let over = axum::Error::new("permission to read this stream has expired or was revoked");
+                    let over = axum::Error::new(
+                        "permission to read this stream has expired or was revoked",
+                    );
                     return Some((Err(over), None));
                 };
-                Some((piece?, Some((pieces, over, standing))))
+                Some((chunk?, Some((chunks, over, auth))))
             }))
         })
     }

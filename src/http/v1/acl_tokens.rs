@@ -6,17 +6,17 @@ use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api::acl::{self, TokenRequest};
-use stead_model::acl::{ANONYMOUS, AclToken, Right, RoleLink, Secret, TokenType};
+use stead_model::acl::{ANONYMOUS, AclToken, Permission, RoleLink, Secret, TokenType};
 use stead_model::{Index, Timestamp};
 use stead_state::{AclChange, RowKey, State, Table, Topic};
 use stead_sys::{clock, ids};
 
-use super::acl::{changed, refused};
+use super::acl::{acl_error, apply_change};
 use super::{crud, view};
 use crate::context::{Acl, Context};
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
 /// Body of `PUT /v1/acl/bootstrap`.
@@ -28,8 +28,8 @@ struct BootstrapRequest {
 }
 
 /// Creates the first management token.
-pub(crate) async fn bootstrap(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
-    let BootstrapRequest { bootstrap_secret: chosen } = body::decode_or_default(sent)?;
+pub(crate) async fn bootstrap(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    let BootstrapRequest { bootstrap_secret: chosen } = body::decode_or_default(body)?;
     if !chosen.reveal().is_empty() && !is_uuid(chosen.reveal()) {
         return Err(HttpError::bad_request("invalid acl token"));
     }
@@ -45,8 +45,8 @@ pub(crate) async fn bootstrap(cx: &Context, query: &Query, sent: &Bytes) -> Answ
     };
     let token = AclToken { hash: Some(hash(&token)), ..token };
     let accessor = token.accessor_id.clone();
-    let index = cx.server()?.bootstrap_acl(token).await.map_err(refused)?;
-    written(cx, query, index, &accessor)
+    let index = cx.server()?.bootstrap_acl(token).await.map_err(acl_error)?;
+    token_response(cx, query, index, &accessor)
 }
 
 fn is_uuid(text: &str) -> bool {
@@ -65,49 +65,49 @@ pub(crate) async fn route(
     (acl, method): (&Acl, &Method),
     path: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     let write = matches!(*method, Method::PUT | Method::POST);
     let accessor = path.strip_prefix("token").unwrap_or_default().trim_start_matches('/');
     match path {
         "tokens" if *method == Method::GET => return list(cx, query).await,
-        "tokens" => return Err(HttpError::method()),
-        "token/self" if *method == Method::GET => return own(cx, query).await,
+        "tokens" => return Err(HttpError::invalid_method()),
+        "token/self" if *method == Method::GET => return read_self(cx, query).await,
         "token/onetime" | "token/onetime/exchange" => {
-            return Err(HttpError::later("one-time tokens"));
+            return Err(HttpError::unsupported_feature("one-time tokens"));
         }
         "token/" => return Err(HttpError::bad_request("Missing Token Accessor")),
         _ => {}
     }
     match *method {
-        Method::GET if !accessor.is_empty() => one(cx, query, accessor).await,
+        Method::GET if !accessor.is_empty() => read_token(cx, query, accessor).await,
         Method::DELETE if !accessor.is_empty() => {
             let change = AclChange::DeleteTokens(vec![accessor.to_owned()]);
-            changed(cx, change).await.map(response::done)
+            apply_change(cx, change).await.map(response::empty)
         }
-        _ if write => put(cx, acl, query, accessor, sent).await,
-        _ => Err(HttpError::method()),
+        _ if write => put(cx, acl, query, accessor, body).await,
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
 /// Returns a token with the current names of its roles and without deleted roles.
-fn whole(state: &State, token: &AclToken) -> Value {
+fn token_view(state: &State, token: &AclToken) -> Value {
     let roles = state.roles_of(token).into_iter();
     let roles = roles.map(|role| RoleLink { id: role.id.clone(), name: role.name.clone() });
     view::value(&AclToken { roles: roles.collect(), ..token.clone() })
 }
 
-async fn list(cx: &Context, query: &Query) -> Answer {
+async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     let only_global = query.flag("global", false)?;
     blocking_query::rows(cx, query, &[Topic::Table(Table::AclTokens)], |state| {
-        let seen = state.acl_tokens().filter(|token| {
+        let tokens = state.acl_tokens().filter(|token| {
             token.accessor_id.starts_with(&prefix) && (token.global || !only_global)
         });
-        let mut seen: Vec<_> = seen.collect();
-        seen.sort_by_key(|token| (token.create_index, &token.accessor_id));
-        let rows = seen.into_iter().map(|token| {
-            let mut stub = whole(state, token);
+        let mut tokens: Vec<_> = tokens.collect();
+        tokens.sort_by_key(|token| (token.create_index, &token.accessor_id));
+        let rows = tokens.into_iter().map(|token| {
+            let mut stub = token_view(state, token);
             for secret in ["SecretID", "ExpirationTTL"] {
                 stub.as_object_mut().and_then(|stub| stub.remove(secret));
             }
@@ -119,7 +119,12 @@ async fn list(cx: &Context, query: &Query) -> Answer {
 }
 
 /// Responds with a placeholder token, for a caller without a token.
-pub(crate) fn nobody(query: &Query, accessor: &str, name: &str, policies: &[&str]) -> Answer {
+pub(crate) fn placeholder_token(
+    query: &Query,
+    accessor: &str,
+    name: &str,
+    policies: &[&str],
+) -> HandlerResult {
     let token = AclToken {
         accessor_id: accessor.to_owned(),
         name: name.to_owned(),
@@ -130,17 +135,19 @@ pub(crate) fn nobody(query: &Query, accessor: &str, name: &str, policies: &[&str
 }
 
 /// Returns the caller's token. As in Nomad, a workload identity is not found.
-async fn own(cx: &Context, query: &Query) -> Answer {
-    let secret = query.asker().token.reveal();
+async fn read_self(cx: &Context, query: &Query) -> HandlerResult {
+    let secret = query.principal().token.reveal();
     if secret.is_empty() {
-        return nobody(query, ANONYMOUS, "Anonymous Token", &[ANONYMOUS]);
+        return placeholder_token(query, ANONYMOUS, "Anonymous Token", &[ANONYMOUS]);
     }
     let topic = Topic::Table(Table::AclTokens);
-    blocking_query::object(cx, query, &[topic], MISSING, |state| {
+    blocking_query::object(cx, query, &[topic], NOT_FOUND, |state| {
         if let Some(token) = state.acl_token_of(secret) {
-            return (token.modify_index, Some(whole(state, token)));
+            return (token.modify_index, Some(token_view(state, token)));
         }
-        let root = query.allows(Right::Management).then(|| view::value(&of_root(secret)));
+        let root = query
+            .allows(Permission::Management)
+            .then(|| view::value(&derived_management_token(secret)));
         (state.table_index(Table::AclTokens).max(1), root)
     })
     .await
@@ -148,7 +155,7 @@ async fn own(cx: &Context, query: &Query) -> Answer {
 
 /// Describes the management token that is derived from the server key and is not stored in the
 /// state.
-fn of_root(secret: &str) -> AclToken {
+fn derived_management_token(secret: &str) -> AclToken {
     AclToken {
         accessor_id: "root".to_owned(),
         secret_id: secret.to_owned().into(),
@@ -159,30 +166,38 @@ fn of_root(secret: &str) -> AclToken {
     }
 }
 
-const MISSING: &str = "ACL token not found";
+const NOT_FOUND: &str = "ACL token not found";
 
-async fn one(cx: &Context, query: &Query, accessor: &str) -> Answer {
+async fn read_token(cx: &Context, query: &Query, accessor: &str) -> HandlerResult {
     let state = cx.state()?;
-    let shown = state.acl_token_of(query.asker().token.reveal());
-    if shown.is_none_or(|shown| shown.accessor_id != accessor) {
-        query.allow(Right::Management)?;
+    let caller = state.acl_token_of(query.principal().token.reveal());
+    if caller.is_none_or(|caller| caller.accessor_id != accessor) {
+        query.require(Permission::Management)?;
     }
     let topic = Topic::Row(RowKey::AclToken(accessor.into()));
-    blocking_query::object(cx, query, &[topic], MISSING, |state| match state.acl_token(accessor) {
-        Some(token) => (token.modify_index, Some(whole(state, token))),
-        None => (state.table_index(Table::AclTokens).max(1), None),
+    blocking_query::object(cx, query, &[topic], NOT_FOUND, |state| {
+        match state.acl_token(accessor) {
+            Some(token) => (token.modify_index, Some(token_view(state, token))),
+            None => (state.table_index(Table::AclTokens).max(1), None),
+        }
     })
     .await
 }
 
 /// Creates a token, or updates the token that the path names.
-async fn put(cx: &Context, acl: &Acl, query: &Query, accessor: &str, sent: &Bytes) -> Answer {
-    let sent: TokenRequest = body::decode(sent)?;
-    if !accessor.is_empty() && sent.accessor_id != accessor {
+async fn put(
+    cx: &Context,
+    acl: &Acl,
+    query: &Query,
+    accessor: &str,
+    body: &Bytes,
+) -> HandlerResult {
+    let body: TokenRequest = body::decode(body)?;
+    if !accessor.is_empty() && body.accessor_id != accessor {
         return Err(HttpError::bad_request("ACL token accessor does not match request path"));
     }
     let (new, now) = ((ids::uuid(), ids::uuid()), Timestamp(clock::unix_nanos()));
-    let token = acl::token(sent, new, acl.lifetime, now).map_err(HttpError::bad_request)?;
+    let token = acl::token(body, new, acl.lifetime, now).map_err(HttpError::bad_request)?;
     let token = AclToken { hash: Some(hash(&token)), ..token };
     let id = token.accessor_id.clone();
     let token = Box::new(token);
@@ -191,11 +206,15 @@ async fn put(cx: &Context, acl: &Acl, query: &Query, accessor: &str, sent: &Byte
     } else {
         AclChange::UpdateToken(token)
     };
-    let index = changed(cx, change).await?;
-    written(cx, query, index, &id)
+    let index = apply_change(cx, change).await?;
+    token_response(cx, query, index, &id)
 }
 
-fn written(cx: &Context, query: &Query, index: Index, accessor: &str) -> Answer {
+fn token_response(cx: &Context, query: &Query, index: Index, accessor: &str) -> HandlerResult {
     let state = cx.state()?;
-    response::indexed(query, index, &state.acl_token(accessor).map(|token| whole(&state, token)))
+    response::indexed(
+        query,
+        index,
+        &state.acl_token(accessor).map(|token| token_view(&state, token)),
+    )
 }

@@ -12,21 +12,26 @@ use crate::context::Context;
 use crate::error::HttpError;
 use crate::node_api::NodeApiError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// `GET /v1/agent/…`.
-pub(crate) async fn agent(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
+pub(crate) async fn agent(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> HandlerResult {
     match (path, method) {
         ("self", &Method::GET) => response::plain(query, &cx.facts.agent_self()),
         ("members", &Method::GET) => response::plain(query, &cx.facts.members()),
         ("health", &Method::GET) => health(cx, query),
         ("servers", &Method::GET) => {
-            let known = cx.others.as_ref().and_then(|others| others.servers());
+            let known = cx.others.as_ref().and_then(|forwarder| forwarder.servers());
             response::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
         }
-        ("servers", &(Method::PUT | Method::POST)) => raft::turn_to(cx, query),
+        ("servers", &(Method::PUT | Method::POST)) => raft::set_servers(cx, query),
         ("join", &(Method::PUT | Method::POST)) => raft::join(cx, query),
-        ("force-leave", &(Method::PUT | Method::POST)) => raft::leave(cx, query).await,
+        ("force-leave", &(Method::PUT | Method::POST)) => raft::force_leave(cx, query).await,
         ("host", &Method::GET) => Err(denied()),
         (path, _) if path.starts_with("pprof/") => Err(denied()),
         ("monitor", &Method::GET) => monitor(cx, query),
@@ -34,38 +39,42 @@ pub(crate) async fn agent(cx: &Context, method: &Method, path: &str, query: &Que
             Err(HttpError::bad_request("Either -service-name or -on-disk must be set"))
         }
         // Nomad's response when gossip encryption is disabled.
-        (path, _) if path.starts_with("keyring/") => {
-            Err(HttpError::of(stead_sys::error::Kind::Internal, "1/1 nodes reported failure"))
-        }
+        (path, _) if path.starts_with("keyring/") => Err(HttpError::nomad(
+            stead_sys::error::ErrorKind::Internal,
+            "1/1 nodes reported failure",
+        )),
         ("schedulers/config", &Method::GET) => schedulers(cx, query),
-        ("reload", &Method::GET) => Err(HttpError::method()),
-        ("schedulers" | "schedulers/config" | "reload", _) => Err(HttpError::later(path)),
-        ("self" | "members" | "health" | "servers" | "join" | "force-leave", _) => {
-            Err(HttpError::method())
+        ("reload", &Method::GET) => Err(HttpError::invalid_method()),
+        ("schedulers" | "schedulers/config" | "reload", _) => {
+            Err(HttpError::unsupported_feature(path))
         }
-        _ => Err(HttpError::nowhere()),
+        ("self" | "members" | "health" | "servers" | "join" | "force-leave", _) => {
+            Err(HttpError::invalid_method())
+        }
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
 fn denied() -> HttpError {
-    HttpError::of(stead_sys::error::Kind::Denied, "Permission denied")
+    HttpError::nomad(stead_sys::error::ErrorKind::Denied, "Permission denied")
 }
 
 /// Streams the agent's log as Nomad's frames, or as raw lines with `?plain`.
-fn monitor(cx: &Context, query: &Query) -> Answer {
-    let level = query.given("log_level").unwrap_or("info");
-    let Ok(least) = level.parse::<tracing::Level>() else {
+fn monitor(cx: &Context, query: &Query) -> HandlerResult {
+    let level = query.non_empty("log_level").unwrap_or("info");
+    let Ok(min_level) = level.parse::<tracing::Level>() else {
         return Err(HttpError::bad_request(format!("Unknown log level: {level}")));
     };
     super::client::check_node(cx, query)?;
-    if query.given("server_id").is_some_and(|id| id != "leader") {
-        return Err(HttpError::later("monitoring a server other than `leader`"));
+    if query.non_empty("server_id").is_some_and(|id| id != "leader") {
+        return Err(HttpError::unsupported_feature("monitoring a server other than `leader`"));
     }
     let plain = query.flag("plain", false)?;
     let as_json = query.flag("log_json", false)?;
-    let lines = cx.facts.log(least);
-    let lines =
-        lines.map(move |line| Ok::<Bytes, NodeApiError>(if as_json { entry(&line) } else { line }));
+    let lines = cx.facts.log(min_level);
+    let lines = lines.map(move |line| {
+        Ok::<Bytes, NodeApiError>(if as_json { json_log_line(&line) } else { line })
+    });
     if plain {
         let kind = [(header::CONTENT_TYPE, "text/plain")];
         return Ok((kind, Body::from_stream(lines)).into_response());
@@ -79,7 +88,7 @@ fn monitor(cx: &Context, query: &Query) -> Answer {
 }
 
 /// Converts a log line to Nomad's JSON log format. A line that is already JSON is unchanged.
-fn entry(line: &Bytes) -> Bytes {
+fn json_log_line(line: &Bytes) -> Bytes {
     let text = String::from_utf8_lossy(line);
     let parts = text.trim_end().split_once(' ').and_then(|(time, rest)| {
         let (level, message) = rest.trim_start().split_once(' ')?;
@@ -87,12 +96,12 @@ fn entry(line: &Bytes) -> Bytes {
     });
     let Some((time, level, message)) = parts else { return line.clone() };
     let level = level.to_lowercase();
-    let entry = json!({ "@level": level, "@message": message, "@timestamp": time });
-    Bytes::from(format!("{entry}\n"))
+    let json_log_line = json!({ "@level": level, "@message": message, "@timestamp": time });
+    Bytes::from(format!("{json_log_line}\n"))
 }
 
 /// Returns the scheduler worker configuration.
-fn schedulers(cx: &Context, query: &Query) -> Answer {
+fn schedulers(cx: &Context, query: &Query) -> HandlerResult {
     let members = cx.facts.members();
     let name = |field: &str| members[field].as_str().unwrap_or_default().to_owned();
     response::plain(
@@ -105,7 +114,7 @@ fn schedulers(cx: &Context, query: &Query) -> Answer {
     )
 }
 
-fn health(cx: &Context, query: &Query) -> Answer {
+fn health(cx: &Context, query: &Query) -> HandlerResult {
     let kind = query.text("type");
     let wants = |name: &str| kind.is_empty() || kind == name;
     let ok = json!({ "ok": true, "message": "ok" });
@@ -114,11 +123,11 @@ fn health(cx: &Context, query: &Query) -> Answer {
         health["client"] = ok.clone();
     }
     if wants("server") && cx.server.is_some() {
-        let trouble = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
+        let disk_problem = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
         health["server"] = if cx.facts.leader().is_empty() {
             json!({ "ok": false, "message": "No cluster leader" })
-        } else if let Some(trouble) = trouble {
-            json!({ "ok": false, "message": trouble.to_string() })
+        } else if let Some(disk_problem) = disk_problem {
+            json!({ "ok": false, "message": disk_problem.to_string() })
         } else {
             ok
         };
@@ -128,33 +137,33 @@ fn health(cx: &Context, query: &Query) -> Answer {
         return response::plain(query, &health);
     }
     // As in Nomad, an unhealthy agent responds 500 with the same JSON as plain text.
-    Err(HttpError::of(stead_sys::error::Kind::Internal, health.to_string()))
+    Err(HttpError::nomad(stead_sys::error::ErrorKind::Internal, health.to_string()))
 }
 
 /// `GET /v1/status/leader` and `/v1/status/peers`.
-pub(crate) fn status(cx: &Context, path: &str, query: &Query) -> Answer {
+pub(crate) fn status(cx: &Context, path: &str, query: &Query) -> HandlerResult {
     match path {
         "leader" => response::plain(query, &cx.facts.leader()),
         "peers" => response::plain(query, &cx.facts.peers()),
-        _ => Err(HttpError::nowhere()),
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
 /// `GET /v1/regions`.
-pub(crate) fn regions(cx: &Context, query: &Query) -> Answer {
+pub(crate) fn regions(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &[cx.facts.region()])
 }
 
 /// `PUT /v1/system/…`.
-pub(crate) async fn system(cx: &Context, method: &Method, path: &str) -> Answer {
+pub(crate) async fn system(cx: &Context, method: &Method, path: &str) -> HandlerResult {
     if !matches!(*method, Method::PUT | Method::POST) {
-        return Err(HttpError::method());
+        return Err(HttpError::invalid_method());
     }
     let server = cx.server()?;
     let done = match path {
         "gc" => server.force_collect().await,
         "reconcile/summaries" => server.reconcile_summaries().await.map(drop),
-        _ => return Err(HttpError::nowhere()),
+        _ => return Err(HttpError::unknown_path()),
     };
     done.map_err(|error| HttpError::from_error(error.kind(), &error))?;
     Ok(Body::empty().into_response())
@@ -165,13 +174,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_log_becomes_an_entry() {
+    fn converts_log_lines_to_json() {
         let line = Bytes::from("2026-12-20T21:12:17.144824Z  INFO stead::agent::run: it runs\n");
-        let told = r#"{"@level":"info","@message":"stead::agent::run: it runs","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
-        assert_eq!(entry(&line), format!("{told}\n"));
-        for other in ["{\"level\":\"INFO\"}\n", "(3 log lines dropped: the reader is too slow)\n", "\n"]
+        let expected = r#"{"@level":"info","@message":"stead::agent::run: it runs","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
+        assert_eq!(json_log_line(&line), format!("{expected}\n"));
+        for other in
+            ["{\"level\":\"INFO\"}\n", "(3 log lines dropped: the reader is too slow)\n", "\n"]
         {
-            assert_eq!(entry(&Bytes::from(other)), other);
+            assert_eq!(json_log_line(&Bytes::from(other)), other);
         }
     }
 }

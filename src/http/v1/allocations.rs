@@ -6,7 +6,7 @@ use axum::http::Method;
 use serde_json::json;
 use stead_model::{AllocId, Allocation};
 use stead_state::{RowKey, State, Table, Topic};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::view::{self, AllocStubOptions};
 use super::{client, services};
@@ -14,13 +14,13 @@ use crate::blocking_query;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Validates a UUID prefix. Nomad decodes it to bytes, so an odd length or a non-hex character is
 /// an error.
-pub(crate) fn check_prefix(noun: &str, prefix: &str) -> Result<(), HttpError> {
+pub(crate) fn check_prefix(kind: &str, prefix: &str) -> Result<(), HttpError> {
     let digits = prefix.chars().filter(|c| *c != '-').collect::<String>();
-    let why = if digits.len() > 32 {
+    let reason = if digits.len() > 32 {
         format!("Invalid UUID length. UUID have 36 characters; got {}", prefix.len())
     } else if digits.len() % 2 == 1 {
         "Input (without hyphens) must be even length".to_owned()
@@ -29,23 +29,23 @@ pub(crate) fn check_prefix(noun: &str, prefix: &str) -> Result<(), HttpError> {
     } else {
         return Ok(());
     };
-    Err(lookup_failed(noun, &why))
+    Err(lookup_failed(kind, &reason))
 }
 
 /// Validates a full UUID. Nomad rejects a partial ID before the lookup.
-pub(crate) fn check_id(noun: &str, id: &str) -> Result<(), HttpError> {
+pub(crate) fn check_id(kind: &str, id: &str) -> Result<(), HttpError> {
     if id.len() == 36 {
-        return check_prefix(noun, id);
+        return check_prefix(kind, id);
     }
-    Err(lookup_failed(noun, "UUID must be 36 characters"))
+    Err(lookup_failed(kind, "UUID must be 36 characters"))
 }
 
-fn lookup_failed(noun: &str, why: &str) -> HttpError {
-    HttpError::of(Kind::Internal, format!("{noun} lookup failed: index error: {why}"))
+fn lookup_failed(kind: &str, reason: &str) -> HttpError {
+    HttpError::nomad(ErrorKind::Internal, format!("{kind} lookup failed: index error: {reason}"))
 }
 
 /// `GET /v1/allocations`.
-pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     check_prefix("alloc", &prefix)?;
     let options = AllocStubOptions {
@@ -54,7 +54,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
     };
     let find = |state: &State| {
         let allocs =
-            state.allocs_by_prefix(&prefix).filter(|a| query.wants_namespace(&a.namespace));
+            state.allocs_by_prefix(&prefix).filter(|a| query.includes_namespace(&a.namespace));
         let mut found: Vec<_> = allocs.collect();
         found.sort_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)));
         let rows = found
@@ -62,30 +62,42 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
             .map(|alloc| (format!("{}.{}", alloc.create_index, alloc.id), Arc::clone(alloc)));
         (state.table_index(Table::Allocs), rows.collect())
     };
-    let whole = |alloc: &Arc<Allocation>| view::alloc_view(alloc);
-    let shown = |_: &State, alloc: Arc<Allocation>| view::alloc_stub(&alloc, options);
-    blocking_query::nouns(cx, query, &[Topic::Table(Table::Allocs)], find, (whole, shown)).await
+    let filter_view = |alloc: &Arc<Allocation>| view::alloc_view(alloc);
+    let render = |_: &State, alloc: Arc<Allocation>| view::alloc_stub(&alloc, options);
+    blocking_query::typed_rows(
+        cx,
+        query,
+        &[Topic::Table(Table::Allocs)],
+        find,
+        (filter_view, render),
+    )
+    .await
 }
 
 /// `/v1/allocation/<id>…`.
-pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
-    let (id, what) = path.split_once('/').unwrap_or((path, ""));
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> HandlerResult {
+    let (id, action) = path.split_once('/').unwrap_or((path, ""));
     let id = AllocId::from(id);
-    match (what, method) {
+    match (action, method) {
         ("", &Method::GET) => alloc(cx, query, &id).await,
         ("stop", &(Method::PUT | Method::POST)) => stop(cx, query, &id).await,
         ("services", &Method::GET) => {
             let topic = Topic::Row(RowKey::Alloc(id.clone()));
             let alloc = |state: &State| state.alloc(&id).cloned().into_iter().collect();
-            services::of_allocs(cx, query, topic, alloc).await
+            services::list_for_allocs(cx, query, topic, alloc).await
         }
         ("checks", &Method::GET) => client::checks(cx, query, &id).await,
-        ("" | "stop" | "services" | "checks", _) => Err(HttpError::method()),
+        ("" | "stop" | "services" | "checks", _) => Err(HttpError::invalid_method()),
         _ => Err(HttpError::not_found("resource not found")),
     }
 }
 
-async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> Answer {
+async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
     check_id("alloc", id.as_str())?;
     let topics = [Topic::Row(RowKey::Alloc(id.clone()))];
     blocking_query::object(cx, query, &topics, "alloc not found", |state| match state.alloc(id) {
@@ -95,11 +107,11 @@ async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> Answer {
     .await
 }
 
-async fn stop(cx: &Context, query: &Query, id: &AllocId) -> Answer {
+async fn stop(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
     let no_delay = query.flag("no_shutdown_delay", false)?;
     if cx.state()?.alloc(id).is_none() {
         return Err(HttpError::not_found("allocation not found"));
     }
-    let done = cx.server()?.stop_alloc(id, no_delay).await.map_err(HttpError::refused)?;
+    let done = cx.server()?.stop_alloc(id, no_delay).await.map_err(HttpError::from_server)?;
     response::indexed(query, done.index, &json!({ "EvalID": done.eval_id, "Index": done.index }))
 }

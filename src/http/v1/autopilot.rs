@@ -14,13 +14,13 @@ use stead_api::duration;
 use stead_model::{NOMAD_VERSION, Nanos};
 use stead_server::ServerHealth;
 use stead_state::RowTable;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Key of the single configuration row.
 const KEY: &str = "default";
@@ -61,15 +61,15 @@ pub(crate) async fn route(
     method: &Method,
     path: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     let write = matches!(*method, Method::PUT | Method::POST);
     match path {
         "configuration" if *method == Method::GET => response::plain(query, &config(cx)?),
-        "configuration" if write => set_config(cx, query, sent).await,
+        "configuration" if write => set_config(cx, query, body).await,
         "health" if *method == Method::GET => health(cx, query),
-        "configuration" | "health" => Err(HttpError::method()),
-        _ => Err(HttpError::nowhere()),
+        "configuration" | "health" => Err(HttpError::invalid_method()),
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
@@ -77,114 +77,114 @@ fn config(cx: &Context) -> Result<Value, HttpError> {
     let state = cx.state()?;
     let row = state.row(RowTable::AutopilotConfig, KEY).map(|row| row.value.clone());
     Ok(row.unwrap_or_else(|| {
-        let mut usual = json!(Settings::default());
-        usual["CreateIndex"] = 1.into();
-        usual["ModifyIndex"] = 1.into();
-        usual
+        let mut defaults = json!(Settings::default());
+        defaults["CreateIndex"] = 1.into();
+        defaults["ModifyIndex"] = 1.into();
+        defaults
     }))
 }
 
-async fn set_config(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
-    let unread =
+async fn set_config(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    let parse_error =
         |text: &str| HttpError::bad_request(format!("Error parsing autopilot config: {text}"));
-    let settings: Settings = body::decode(sent)?;
+    let settings: Settings = body::decode(body)?;
     for text in [&settings.last_contact_threshold, &settings.server_stabilization_time] {
-        duration::parse(text).map_err(|error| unread(&error.to_string()))?;
+        duration::parse(text).map_err(|error| parse_error(&error.to_string()))?;
     }
     let cas = query.number("cas")?.and_then(|index| u64::try_from(index).ok());
     let put = cx.server()?.put_row(RowTable::AutopilotConfig, KEY, json!(settings), cas).await;
     match put {
         Ok(_) => response::plain(query, &true),
-        Err(error) if error.kind() == Kind::Conflict => response::plain(query, &false),
-        Err(error) => Err(HttpError::refused(error)),
+        Err(error) if error.kind() == ErrorKind::Conflict => response::plain(query, &false),
+        Err(error) => Err(HttpError::from_server(error)),
     }
 }
 
 /// Returns the problem that the leader's health probe found on a reachable server.
-fn trouble(cx: &Context, server: &str) -> Option<String> {
+fn problem(cx: &Context, server: &str) -> Option<String> {
     cx.others.as_ref()?.trouble(server)
 }
 
 /// Each server's status, with whether it is healthy.
-struct Judged {
+struct ClusterHealth {
     servers: Vec<(ServerHealth, bool)>,
     /// Number of voters that can fail without losing quorum.
     tolerance: usize,
 }
 
-impl Judged {
+impl ClusterHealth {
     fn is_healthy(&self) -> bool {
-        self.servers.iter().all(|(_, is_well)| *is_well)
+        self.servers.iter().all(|(_, is_ok)| *is_ok)
     }
 }
 
 /// Returns whether all servers are healthy, and the failure tolerance.
-pub(crate) fn verdict(cx: &Context) -> Result<(bool, usize), HttpError> {
-    let judged = judge(cx)?;
-    Ok((judged.is_healthy(), judged.tolerance))
+pub(crate) fn health_summary(cx: &Context) -> Result<(bool, usize), HttpError> {
+    let cluster = cluster_health(cx)?;
+    Ok((cluster.is_healthy(), cluster.tolerance))
 }
 
-fn judge(cx: &Context) -> Result<Judged, HttpError> {
+fn cluster_health(cx: &Context) -> Result<ClusterHealth, HttpError> {
     let settings: Settings = serde_json::from_value(config(cx)?).unwrap_or_default();
-    let patience = duration::parse(&settings.last_contact_threshold).map(Nanos::to_std);
+    let max_contact_age = duration::parse(&settings.last_contact_threshold).map(Nanos::to_std);
     // Raft heartbeats are sent every 250 ms, so a lower threshold would flap.
-    let patience = patience.unwrap_or_default().max(Duration::from_secs(1));
+    let max_contact_age = max_contact_age.unwrap_or_default().max(Duration::from_secs(1));
     let raft = cx.server()?.raft();
     // Only this server's disk is checked here.
     let full = raft.disk_trouble().map(|_| raft.id().to_string());
-    let is_well = |one: &ServerHealth| {
-        let is_heard = one.silence.is_some_and(|silence| silence <= patience);
-        is_heard
-            && trouble(cx, &one.id).is_none()
-            && one.behind <= settings.max_trailing_logs
-            && full.as_ref() != Some(&one.id)
+    let is_ok = |server: &ServerHealth| {
+        let is_reachable = server.silence.is_some_and(|silence| silence <= max_contact_age);
+        is_reachable
+            && problem(cx, &server.id).is_none()
+            && server.behind <= settings.max_trailing_logs
+            && full.as_ref() != Some(&server.id)
     };
     let servers = cx.server()?.servers_health().into_iter();
     let servers: Vec<(ServerHealth, bool)> = servers
-        .map(|one| {
-            let is_well = is_well(&one);
-            (one, is_well)
+        .map(|server| {
+            let is_ok = is_ok(&server);
+            (server, is_ok)
         })
         .collect();
-    let voters = || servers.iter().filter(|(one, _)| one.is_voter);
-    let well = voters().filter(|(_, is_well)| *is_well).count();
-    let tolerance = well.saturating_sub(voters().count() / 2 + 1);
-    Ok(Judged { servers, tolerance })
+    let voters = || servers.iter().filter(|(server, _)| server.is_voter);
+    let healthy_voters = voters().filter(|(_, is_ok)| *is_ok).count();
+    let tolerance = healthy_voters.saturating_sub(voters().count() / 2 + 1);
+    Ok(ClusterHealth { servers, tolerance })
 }
 
 /// As in Nomad, the status is 429 with the same body if any server is unhealthy.
-fn health(cx: &Context, query: &Query) -> Answer {
-    let judged = judge(cx)?;
-    let is_healthy = judged.is_healthy();
-    let Judged { servers, tolerance } = judged;
-    let shown = servers.iter().map(|(one, is_well)| {
-        let silence = one.silence.unwrap_or_default().as_millis();
+fn health(cx: &Context, query: &Query) -> HandlerResult {
+    let cluster = cluster_health(cx)?;
+    let is_healthy = cluster.is_healthy();
+    let ClusterHealth { servers, tolerance } = cluster;
+    let entries = servers.iter().map(|(server, is_ok)| {
+        let silence = server.silence.unwrap_or_default().as_millis();
         let silence = Nanos::from_millis(i64::try_from(silence).unwrap_or(i64::MAX));
-        let mut shown = json!({
-            "ID": one.id,
-            "Name": format!("{}.{}", one.name, cx.facts.region()),
-            "Address": one.address,
-            "SerfStatus": if one.silence.is_some_and(|s| s < Duration::from_secs(5)) { "alive" } else { "failed" },
+        let mut entries = json!({
+            "ID": server.id,
+            "Name": format!("{}.{}", server.name, cx.facts.region()),
+            "Address": server.address,
+            "SerfStatus": if server.silence.is_some_and(|s| s < Duration::from_secs(5)) { "alive" } else { "failed" },
             "Version": NOMAD_VERSION,
-            "Leader": one.is_leader,
+            "Leader": server.is_leader,
             "LastContact": duration::format(silence),
-            "LastTerm": one.term,
-            "LastIndex": one.index,
-            "Healthy": is_well,
-            "Voter": one.is_voter,
-            "StableSince": one.since.filter(|_| *is_well).unwrap_or_default().rfc3339(),
+            "LastTerm": server.term,
+            "LastIndex": server.index,
+            "Healthy": is_ok,
+            "Voter": server.is_voter,
+            "StableSince": server.since.filter(|_| *is_ok).unwrap_or_default().rfc3339(),
         });
-        if let Some(trouble) = trouble(cx, &one.id) {
-            shown["Trouble"] = trouble.into();
+        if let Some(problem) = problem(cx, &server.id) {
+            entries["Trouble"] = problem.into();
         }
-        shown
+        entries
     });
     let answer = json!({
         "Healthy": is_healthy,
         "FailureTolerance": tolerance,
-        "Servers": shown.collect::<Vec<_>>(),
-        "Leader": servers.iter().find(|(one, _)| one.is_leader).map_or("", |(one, _)| &one.id),
-        "Voters": servers.iter().filter(|(one, _)| one.is_voter).map(|(one, _)| &one.id).collect::<Vec<_>>(),
+        "Servers": entries.collect::<Vec<_>>(),
+        "Leader": servers.iter().find(|(server, _)| server.is_leader).map_or("", |(server, _)| &server.id),
+        "Voters": servers.iter().filter(|(server, _)| server.is_voter).map(|(server, _)| &server.id).collect::<Vec<_>>(),
     });
     let mut response = response::plain(query, &answer)?.into_response();
     if !is_healthy {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use stead_api::FAILED;
 use stead_model::node::MetaChange;
 use stead_model::{AllocId, NodeId};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::allocations::check_id;
 use super::images;
@@ -20,10 +20,11 @@ use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::node_api::{
-    AllocRequest, LocalResult, NodeApiError, NodeRequest, Origin, Piece, Pieces, ReadRequest,
+    AllocRequest, FileChunk, FileStream, NodeApiError, NodeApiResult, NodeRequest, Origin,
+    ReadRequest,
 };
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Body of `PUT /v1/client/allocation/<id>/restart`.
 #[derive(Debug, Default, Deserialize)]
@@ -57,10 +58,10 @@ pub(crate) struct MetadataRequest {
 }
 
 /// Maximum data bytes in one frame.
-const MAX_FRAME: usize = 64 * 1024;
+const MAX_FRAME_BYTES: usize = 64 * 1024;
 
-fn failed(error: &NodeApiError) -> HttpError {
-    HttpError::of(error.kind, error.text.clone())
+fn node_error(error: &NodeApiError) -> HttpError {
+    HttpError::nomad(error.kind, error.text.clone())
 }
 
 /// Dispatches the path after `/v1/client/`.
@@ -69,56 +70,56 @@ pub(crate) async fn route(
     method: &Method,
     path: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     if let Some(rest) = path.strip_prefix("fs/") {
-        let (what, id) = rest.split_once('/').unwrap_or((rest, ""));
-        return files(cx, method, what, id, query).await;
+        let (action, id) = rest.split_once('/').unwrap_or((rest, ""));
+        return files(cx, method, action, id, query).await;
     }
     if let Some(rest) = path.strip_prefix("allocation/") {
-        let (id, what) = rest.split_once('/').unwrap_or((rest, ""));
-        return allocation(cx, method, &AllocId::from(id), what, query, sent).await;
+        let (id, action) = rest.split_once('/').unwrap_or((rest, ""));
+        return allocation(cx, method, &AllocId::from(id), action, query, body).await;
     }
     if let Some(rest) = path.strip_prefix("images") {
-        return images::route(cx, method, rest, query, sent).await;
+        return images::route(cx, method, rest, query, body).await;
     }
     match (path, method) {
         ("stats", &Method::GET) => {
-            check_node(cx, query).map_err(HttpError::into_missing)?;
-            response::plain(query, &ask_node(cx, NodeRequest::Stats).await?)
+            check_node(cx, query).map_err(HttpError::into_not_found)?;
+            response::plain(query, &call_node(cx, NodeRequest::Stats).await?)
         }
         ("gc", &(Method::GET | Method::PUT | Method::POST)) => {
             check_node(cx, query)?;
-            ask_node(cx, NodeRequest::Collect).await?;
+            call_node(cx, NodeRequest::Collect).await?;
             Ok(Body::empty().into_response())
         }
         ("metadata", &Method::GET) => {
             check_node(cx, query)?;
             let change = NodeRequest::Metadata(MetaChange::new());
-            response::plain(query, &ask_node(cx, change).await?)
+            response::plain(query, &call_node(cx, change).await?)
         }
         ("metadata", &(Method::PUT | Method::POST)) => {
-            let request: MetadataRequest = body::decode(sent)?;
-            check_known(cx, &request.node_id)?;
+            let request: MetadataRequest = body::decode(body)?;
+            check_node_id(cx, &request.node_id)?;
             check_keys(&request.meta)?;
-            response::plain(query, &ask_node(cx, NodeRequest::Metadata(request.meta)).await?)
+            response::plain(query, &call_node(cx, NodeRequest::Metadata(request.meta)).await?)
         }
-        ("stats" | "gc" | "metadata", _) => Err(HttpError::method()),
-        ("identity" | "identity/renew", _) => Err(HttpError::later("node identity")),
-        _ => Err(HttpError::nowhere()),
+        ("stats" | "gc" | "metadata", _) => Err(HttpError::invalid_method()),
+        ("identity" | "identity/renew", _) => Err(HttpError::unsupported_feature("node identity")),
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
-async fn ask_node(cx: &Context, request: NodeRequest) -> Result<Value, HttpError> {
-    cx.local()?.node(request).await.map_err(|error| failed(&error))
+async fn call_node(cx: &Context, request: NodeRequest) -> Result<Value, HttpError> {
+    cx.local()?.node(request).await.map_err(|error| node_error(&error))
 }
 
-async fn ask_alloc(
+async fn call_alloc(
     cx: &Context,
     alloc: &AllocId,
     request: AllocRequest,
 ) -> Result<Value, HttpError> {
-    cx.local()?.alloc(alloc.clone(), request).await.map_err(|error| failed(&error))
+    cx.local()?.alloc(alloc.clone(), request).await.map_err(|error| node_error(&error))
 }
 
 fn check_keys(change: &MetaChange) -> Result<(), HttpError> {
@@ -140,10 +141,10 @@ fn check_keys(change: &MetaChange) -> Result<(), HttpError> {
 /// Fails if `?node_id=` names another node. Requests for other known nodes have already been
 /// forwarded.
 pub(crate) fn check_node(cx: &Context, query: &Query) -> Result<(), HttpError> {
-    check_known(cx, query.text("node_id"))
+    check_node_id(cx, query.text("node_id"))
 }
 
-fn check_known(cx: &Context, id: &str) -> Result<(), HttpError> {
+fn check_node_id(cx: &Context, id: &str) -> Result<(), HttpError> {
     if id.is_empty() {
         return Ok(());
     }
@@ -151,7 +152,7 @@ fn check_known(cx: &Context, id: &str) -> Result<(), HttpError> {
     if cx.local.as_ref().is_some_and(|own| own.is(&NodeId::from(id))) {
         return Ok(());
     }
-    Err(HttpError::of(Kind::Internal, format!("Unknown node {id}")))
+    Err(HttpError::nomad(ErrorKind::Internal, format!("Unknown node {id}")))
 }
 
 /// Validates an allocation ID. As in Nomad, a partial ID is rejected before the lookup.
@@ -169,27 +170,33 @@ fn alloc_id(cx: &Context, id: &str) -> Result<AllocId, HttpError> {
     }
 }
 
-async fn files(cx: &Context, method: &Method, what: &str, id: &str, query: &Query) -> Answer {
-    if !matches!(what, "ls" | "stat" | "cat" | "readat" | "stream" | "logs") {
+async fn files(
+    cx: &Context,
+    method: &Method,
+    action: &str,
+    id: &str,
+    query: &Query,
+) -> HandlerResult {
+    if !matches!(action, "ls" | "stat" | "cat" | "readat" | "stream" | "logs") {
         // Nomad responds 404 with the text of a 405 here.
         return Err(HttpError::not_found("Invalid method"));
     }
     if *method != Method::GET {
-        return Err(HttpError::method());
+        return Err(HttpError::invalid_method());
     }
     let alloc = alloc_id(cx, id)?;
-    match what {
+    match action {
         "ls" => {
-            let path = query.given("path").unwrap_or("/").to_owned();
-            response::plain(query, &ask_alloc(cx, &alloc, AllocRequest::Ls { path }).await?)
+            let path = query.non_empty("path").unwrap_or("/").to_owned();
+            response::plain(query, &call_alloc(cx, &alloc, AllocRequest::Ls { path }).await?)
         }
         "stat" => {
             let path = file_name(query).map_err(HttpError::bad_request)?;
-            response::plain(query, &ask_alloc(cx, &alloc, AllocRequest::Stat { path }).await?)
+            response::plain(query, &call_alloc(cx, &alloc, AllocRequest::Stat { path }).await?)
         }
         "cat" => {
-            let whole = |path| ReadRequest::File { path, offset: 0, limit: None };
-            read(cx, alloc, file_name(query).map(whole)).await
+            let entire_file = |path| ReadRequest::File { path, offset: 0, limit: None };
+            read(cx, alloc, file_name(query).map(entire_file)).await
         }
         "readat" => read(cx, alloc, part(query)).await,
         "stream" => stream(cx, alloc, query).await,
@@ -198,51 +205,51 @@ async fn files(cx: &Context, method: &Method, what: &str, id: &str, query: &Quer
 }
 
 fn file_name(query: &Query) -> Result<String, String> {
-    query.given("path").map(str::to_owned).ok_or_else(|| "must provide a file name".to_owned())
+    query.non_empty("path").map(str::to_owned).ok_or_else(|| "must provide a file name".to_owned())
 }
 
 /// Parses an integer, with Go's error text.
-fn whole_number(what: &str, text: &str) -> Result<i64, String> {
+fn parse_int(action: &str, text: &str) -> Result<i64, String> {
     text.parse().map_err(|_| {
-        format!("error parsing {what}: strconv.ParseInt: parsing \"{text}\": invalid syntax")
+        format!("error parsing {action}: strconv.ParseInt: parsing \"{text}\": invalid syntax")
     })
 }
 
 fn part(query: &Query) -> Result<ReadRequest, String> {
     let path = file_name(query)?;
-    let offset = whole_number("offset", query.text("offset"))?;
-    let limit = query.given("limit").map(|text| whole_number("limit", text)).transpose()?;
+    let offset = parse_int("offset", query.text("offset"))?;
+    let limit = query.non_empty("limit").map(|text| parse_int("limit", text)).transpose()?;
     let limit = limit.and_then(|limit| u64::try_from(limit).ok()).filter(|limit| *limit > 0);
     Ok(ReadRequest::File { path, offset: u64::try_from(offset).unwrap_or_default(), limit })
 }
 
 /// As in Nomad, an error while reading a file is returned as the body of a 200.
-async fn read(cx: &Context, alloc: AllocId, part: Result<ReadRequest, String>) -> Answer {
+async fn read(cx: &Context, alloc: AllocId, part: Result<ReadRequest, String>) -> HandlerResult {
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
     let request = match part {
         Ok(request) => request,
         Err(text) => return Ok((kind, text).into_response()),
     };
     // The content is untrusted task output. A browser must not render it as a page of the agent.
-    let careful = [
+    let security_headers = [
         (header::CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'; sandbox"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_XSS_PROTECTION, "1; mode=block"),
     ];
     Ok(match cx.local()?.read(alloc, request).await {
-        Ok(pieces) => {
-            let bytes = pieces.map(|piece| piece.map(|piece| piece.data));
-            (kind, careful, Body::from_stream(bytes)).into_response()
+        Ok(chunks) => {
+            let bytes = chunks.map(|file_chunk| file_chunk.map(|file_chunk| file_chunk.data));
+            (kind, security_headers, Body::from_stream(bytes)).into_response()
         }
         Err(error) => (kind, [(FAILED, "true")], error.text).into_response(),
     })
 }
 
 fn origin(query: &Query) -> Result<Origin, HttpError> {
-    let offset = match query.given("offset") {
+    let offset = match query.non_empty("offset") {
         None => 0,
         Some(text) => {
-            let offset = whole_number("offset", text).map_err(HttpError::bad_request)?;
+            let offset = parse_int("offset", text).map_err(HttpError::bad_request)?;
             u64::try_from(offset).unwrap_or_default()
         }
     };
@@ -262,25 +269,27 @@ fn follow(query: &Query, default: bool) -> Result<bool, HttpError> {
     })
 }
 
-async fn stream(cx: &Context, alloc: AllocId, query: &Query) -> Answer {
+async fn stream(cx: &Context, alloc: AllocId, query: &Query) -> HandlerResult {
     let path = file_name(query).map_err(HttpError::bad_request)?;
     let follow = follow(query, true)?;
     let request = ReadRequest::Stream { path, origin: origin(query)?, follow };
-    let pieces = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
-    Ok(framed(frames(pieces), "text/plain; charset=utf-8"))
+    let chunks = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
+    Ok(framed(frames(chunks), "text/plain; charset=utf-8"))
 }
 
 fn client_error(error: &NodeApiError) -> HttpError {
     match error.kind {
-        Kind::Invalid | Kind::NotFound => HttpError::bad_request(error.text.clone()),
-        Kind::Conflict | Kind::Denied | Kind::Busy | Kind::Unavailable | Kind::Internal => {
-            failed(error)
-        }
+        ErrorKind::Invalid | ErrorKind::NotFound => HttpError::bad_request(error.text.clone()),
+        ErrorKind::Conflict
+        | ErrorKind::Denied
+        | ErrorKind::Busy
+        | ErrorKind::Unavailable
+        | ErrorKind::Internal => node_error(error),
     }
 }
 
-async fn logs(cx: &Context, alloc: AllocId, query: &Query) -> Answer {
-    let Some(task) = query.given("task") else {
+async fn logs(cx: &Context, alloc: AllocId, query: &Query) -> HandlerResult {
+    let Some(task) = query.non_empty("task") else {
         return Err(HttpError::bad_request("must provide task name"));
     };
     let stderr = match query.text("type") {
@@ -294,20 +303,22 @@ async fn logs(cx: &Context, alloc: AllocId, query: &Query) -> Answer {
         origin: origin(query)?,
         follow: follow(query, false)?,
     };
-    let pieces = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
+    let chunks = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
     if query.flag("plain", false)? {
-        let bytes = pieces.map(|piece| piece.map(|piece| piece.data));
+        let bytes = chunks.map(|file_chunk| file_chunk.map(|file_chunk| file_chunk.data));
         let kind = [(header::CONTENT_TYPE, "text/plain")];
         return Ok((kind, Body::from_stream(bytes)).into_response());
     }
-    Ok(framed(frames(pieces), "application/json"))
+    Ok(framed(frames(chunks), "application/json"))
 }
 
 /// A stream of encoded frames.
-type Frames = BoxStream<'static, LocalResult<Bytes>>;
+type Frames = BoxStream<'static, NodeApiResult<Bytes>>;
 
-fn frames(pieces: Pieces) -> Frames {
-    pieces.map(|piece| piece.map(|piece| Bytes::from(frames_of(&piece)))).boxed()
+fn frames(chunks: FileStream) -> Frames {
+    chunks
+        .map(|file_chunk| file_chunk.map(|file_chunk| Bytes::from(encode_frames(&file_chunk))))
+        .boxed()
 }
 
 /// Streams Nomad's frames: concatenated JSON objects, with an empty heartbeat object after each
@@ -325,21 +336,24 @@ pub(crate) fn framed(frames: Frames, kind: &'static str) -> Response {
     ([(header::CONTENT_TYPE, kind)], Body::from_stream(frames)).into_response()
 }
 
-fn frames_of(piece: &Piece) -> Vec<u8> {
+fn encode_frames(file_chunk: &FileChunk) -> Vec<u8> {
     use base64::Engine as _;
     let mut out = Vec::new();
-    let start = piece.offset.saturating_sub(piece.data.len() as u64);
+    let start = file_chunk.offset.saturating_sub(file_chunk.data.len() as u64);
     let mut at = start;
-    let chunks: Vec<&[u8]> =
-        if piece.data.is_empty() { vec![&[]] } else { piece.data.chunks(MAX_FRAME).collect() };
+    let chunks: Vec<&[u8]> = if file_chunk.data.is_empty() {
+        vec![&[]]
+    } else {
+        file_chunk.data.chunks(MAX_FRAME_BYTES).collect()
+    };
     for chunk in chunks {
         at += chunk.len() as u64;
-        let mut frame = json!({ "Offset": at, "File": piece.file });
+        let mut frame = json!({ "Offset": at, "File": file_chunk.file });
         if !chunk.is_empty() {
             frame["Data"] = base64::engine::general_purpose::STANDARD.encode(chunk).into();
         }
-        if !piece.event.is_empty() {
-            frame["FileEvent"] = piece.event.clone().into();
+        if !file_chunk.event.is_empty() {
+            frame["FileEvent"] = file_chunk.event.clone().into();
         }
         out.extend_from_slice(frame.to_string().as_bytes());
     }
@@ -348,8 +362,8 @@ fn frames_of(piece: &Piece) -> Vec<u8> {
 
 /// Returns the latest check results of an allocation. As in Nomad, the response is null if there
 /// are none.
-pub(crate) async fn checks(cx: &Context, query: &Query, id: &AllocId) -> Answer {
-    let checks = ask_alloc(cx, id, AllocRequest::Checks).await?;
+pub(crate) async fn checks(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
+    let checks = call_alloc(cx, id, AllocRequest::Checks).await?;
     let found = checks.as_object().is_some_and(|checks| !checks.is_empty());
     response::plain(query, &if found { checks } else { Value::Null })
 }
@@ -358,48 +372,48 @@ async fn allocation(
     cx: &Context,
     method: &Method,
     id: &AllocId,
-    what: &str,
+    action: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     let write = matches!(*method, Method::PUT | Method::POST);
-    if !matches!(what, "stats" | "checks" | "restart" | "signal" | "gc" | "pause") {
+    if !matches!(action, "stats" | "checks" | "restart" | "signal" | "gc" | "pause") {
         return Err(HttpError::not_found("resource not found"));
     }
     let id = &alloc_id(cx, id.as_str())?;
-    match what {
+    match action {
         "stats" if *method == Method::GET => {
-            let task = query.given("task").map(str::to_owned);
-            response::plain(query, &ask_alloc(cx, id, AllocRequest::Stats { task }).await?)
+            let task = query.non_empty("task").map(str::to_owned);
+            response::plain(query, &call_alloc(cx, id, AllocRequest::Stats { task }).await?)
         }
         "checks" if *method == Method::GET => checks(cx, query, id).await,
         "restart" if write => {
-            let request: RestartRequest = body::decode_or_default(sent)?;
+            let request: RestartRequest = body::decode_or_default(body)?;
             let task = Some(request.task_name).filter(|task| !task.is_empty());
             let request = match (task, request.all_tasks) {
                 (Some(_), true) => {
                     let text = "task name cannot be set when restarting all tasks";
-                    return Err(HttpError::of(Kind::Internal, text));
+                    return Err(HttpError::nomad(ErrorKind::Internal, text));
                 }
                 (None, true) => AllocRequest::RestartAll,
                 (task, false) => AllocRequest::Restart { task },
             };
-            ask_alloc(cx, id, request).await.map_err(HttpError::into_internal)?;
+            call_alloc(cx, id, request).await.map_err(HttpError::into_internal)?;
             response::plain(query, &json!({ "Index": 0 }))
         }
-        "pause" => Err(HttpError::of(Kind::Internal, "Enterprise only")),
+        "pause" => Err(HttpError::nomad(ErrorKind::Internal, "Enterprise only")),
         "signal" if write => {
-            let SignalRequest { task, signal } = body::decode(sent)?;
+            let SignalRequest { task, signal } = body::decode(body)?;
             let task = Some(task).filter(|task| !task.is_empty());
-            let signalled = ask_alloc(cx, id, AllocRequest::Signal { task, signal }).await;
+            let signalled = call_alloc(cx, id, AllocRequest::Signal { task, signal }).await;
             signalled.map_err(HttpError::into_internal)?;
             response::plain(query, &json!({ "Index": 0 }))
         }
         "gc" => {
-            let collected = ask_alloc(cx, id, AllocRequest::Collect).await;
+            let collected = call_alloc(cx, id, AllocRequest::Collect).await;
             collected.map_err(HttpError::into_internal)?;
             Ok(Body::empty().into_response())
         }
-        _ => Err(HttpError::method()),
+        _ => Err(HttpError::invalid_method()),
     }
 }

@@ -7,7 +7,7 @@ use axum::http::Method;
 use serde::Deserialize;
 use serde_json::json;
 use stead_model::{Deployment, DeploymentId};
-use stead_server::{DeploymentChanged, Health};
+use stead_server::{DeploymentChanged, SetAllocHealth};
 use stead_state::{RowKey, State, Table, Topic};
 
 use super::allocations::{check_id, check_prefix};
@@ -15,7 +15,7 @@ use super::view::{self, AllocStubOptions};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
 /// Body of `PUT /v1/deployment/<action>/<id>`.
@@ -40,22 +40,28 @@ struct DeploymentRequest {
 }
 
 /// `GET /v1/deployments`.
-pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     check_prefix("deployment", &prefix)?;
     let find = |state: &State| {
         let found =
-            state.deployments_by_prefix(&prefix).filter(|d| query.wants_namespace(&d.namespace));
+            state.deployments_by_prefix(&prefix).filter(|d| query.includes_namespace(&d.namespace));
         let mut found: Vec<_> = found.collect();
         found.sort_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)));
         let rows =
             found.into_iter().map(|d| (format!("{}.{}", d.create_index, d.id), Arc::clone(d)));
         (state.table_index(Table::Deployments), rows.collect())
     };
-    let whole = |deployment: &Arc<Deployment>| view::value(deployment);
-    let shown = |_: &State, deployment: Arc<Deployment>| view::value(&deployment);
-    blocking_query::nouns(cx, query, &[Topic::Table(Table::Deployments)], find, (whole, shown))
-        .await
+    let filter_view = |deployment: &Arc<Deployment>| view::value(deployment);
+    let render = |_: &State, deployment: Arc<Deployment>| view::value(&deployment);
+    blocking_query::typed_rows(
+        cx,
+        query,
+        &[Topic::Table(Table::Deployments)],
+        find,
+        (filter_view, render),
+    )
+    .await
 }
 
 /// Dispatches `<id>`, `allocations/<id>` and `<action>/<id>`.
@@ -64,20 +70,20 @@ pub(crate) async fn route(
     method: &Method,
     path: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     let write = matches!(*method, Method::PUT | Method::POST);
     match path.split_once('/') {
         None if *method == Method::GET => deployment(cx, query, &path.into()).await,
         Some(("allocations", id)) if *method == Method::GET => {
             allocations(cx, query, &id.into()).await
         }
-        Some((verb, id)) if write => act(cx, query, verb, &id.into(), sent).await,
-        None | Some(_) => Err(HttpError::method()),
+        Some((verb, id)) if write => control(cx, query, verb, &id.into(), body).await,
+        None | Some(_) => Err(HttpError::invalid_method()),
     }
 }
 
-async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -> Answer {
+async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
     check_id("deployment", id.as_str())?;
     let topics = [Topic::Row(RowKey::Deployment(id.clone()))];
     blocking_query::object(cx, query, &topics, "deployment not found", |state| {
@@ -89,7 +95,7 @@ async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -> Answer {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> Answer {
+async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
     let options = AllocStubOptions { resources: false, task_states: true };
     blocking_query::rows(cx, query, &[Topic::AllocsOfDeployment(id.clone())], |state| {
         let found = state.allocs_by_deployment(id);
@@ -101,8 +107,14 @@ async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> Answer {
     .await
 }
 
-async fn act(cx: &Context, query: &Query, verb: &str, id: &DeploymentId, sent: &Bytes) -> Answer {
-    let request: DeploymentRequest = body::decode_or_default(sent)?;
+async fn control(
+    cx: &Context,
+    query: &Query,
+    verb: &str,
+    id: &DeploymentId,
+    body: &Bytes,
+) -> HandlerResult {
+    let request: DeploymentRequest = body::decode_or_default(body)?;
     if !request.deployment_id.is_empty() && request.deployment_id != id.as_str() {
         return Err(HttpError::bad_request("Deployment ID does not match"));
     }
@@ -117,14 +129,14 @@ async fn act(cx: &Context, query: &Query, verb: &str, id: &DeploymentId, sent: &
         "allocation-health" => {
             let ids = |list: &[String]| list.iter().map(|id| id.as_str().into()).collect();
             let (healthy, unhealthy) = (ids(&request.healthy), ids(&request.unhealthy));
-            server.set_deployment_health(id, Health { healthy, unhealthy }).await
+            server.set_deployment_health(id, SetAllocHealth { healthy, unhealthy }).await
         }
         // Only multiregion deployments are ever blocked. As in Nomad, unblocking any other is a
         // no-op.
         "unblock" => Ok(DeploymentChanged::default()),
-        _ => return Err(HttpError::nowhere()),
+        _ => return Err(HttpError::unknown_path()),
     };
-    let done = done.map_err(HttpError::refused)?;
+    let done = done.map_err(HttpError::from_server)?;
     response::indexed(
         query,
         done.index,

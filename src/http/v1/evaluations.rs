@@ -14,7 +14,7 @@ use super::view::{self, AllocStubOptions};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body, list};
 
 /// Body of `DELETE /v1/evaluations`. Exactly one field must be set.
@@ -28,27 +28,27 @@ struct EvalDeleteRequest {
 }
 
 /// The `prefix`, `job` and `status` parameters of a list query.
-struct Wanted {
+struct EvalFilter {
     prefix: String,
     job: String,
     status: String,
 }
 
-impl Wanted {
-    fn of(query: &Query) -> Result<Self, HttpError> {
-        let wanted = Self {
+impl EvalFilter {
+    fn from_query(query: &Query) -> Result<Self, HttpError> {
+        let selection = Self {
             prefix: query.text("prefix").to_owned(),
             job: query.text("job").to_owned(),
             status: query.text("status").to_owned(),
         };
-        check_prefix("eval", &wanted.prefix)?;
-        let narrowed = !wanted.job.is_empty() || !wanted.status.is_empty();
-        if narrowed && query.given("filter").is_some() {
+        check_prefix("eval", &selection.prefix)?;
+        let narrowed = !selection.job.is_empty() || !selection.status.is_empty();
+        if narrowed && query.non_empty("filter").is_some() {
             return Err(HttpError::bad_request(
                 "Filter expression cannot be used with other filter parameters",
             ));
         }
-        Ok(wanted)
+        Ok(selection)
     }
 
     fn matches(&self, eval: &Evaluation) -> bool {
@@ -59,31 +59,39 @@ impl Wanted {
 }
 
 /// `GET /v1/evaluations`.
-pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
-    let wanted = Wanted::of(query)?;
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
+    let selection = EvalFilter::from_query(query)?;
     let find = |state: &State| {
-        let evals = state.evals_by_prefix(&wanted.prefix);
-        let mut found: Vec<_> =
-            evals.filter(|e| query.wants_namespace(&e.namespace) && wanted.matches(e)).collect();
+        let evals = state.evals_by_prefix(&selection.prefix);
+        let mut found: Vec<_> = evals
+            .filter(|e| query.includes_namespace(&e.namespace) && selection.matches(e))
+            .collect();
         // One Raft entry can create several evaluations, so the creation time breaks ties.
         found.sort_by_key(|e| (e.create_index, e.create_time, e.id.clone()));
         let rows =
             found.into_iter().map(|e| (format!("{}.{}", e.create_index, e.id), Arc::clone(e)));
         (state.table_index(Table::Evals), rows.collect())
     };
-    let whole = |eval: &Arc<Evaluation>| view::eval_view(eval);
-    let shown = |_: &State, eval: Arc<Evaluation>| view::eval_view(&eval);
-    blocking_query::nouns(cx, query, &[Topic::Table(Table::Evals)], find, (whole, shown)).await
+    let filter_view = |eval: &Arc<Evaluation>| view::eval_view(eval);
+    let render = |_: &State, eval: Arc<Evaluation>| view::eval_view(&eval);
+    blocking_query::typed_rows(
+        cx,
+        query,
+        &[Topic::Table(Table::Evals)],
+        find,
+        (filter_view, render),
+    )
+    .await
 }
 
 /// `GET /v1/evaluations/count`.
-pub(crate) fn count(cx: &Context, query: &Query) -> Answer {
-    let wanted = Wanted::of(query)?;
+pub(crate) fn count(cx: &Context, query: &Query) -> HandlerResult {
+    let selection = EvalFilter::from_query(query)?;
     let state = cx.state()?;
     let evals =
-        state.evals_by_prefix(&wanted.prefix).filter(|e| query.wants_namespace(&e.namespace));
+        state.evals_by_prefix(&selection.prefix).filter(|e| query.includes_namespace(&e.namespace));
     let rows =
-        evals.filter(|e| wanted.matches(e)).map(|e| (e.id.to_string(), Arc::clone(e))).collect();
+        evals.filter(|e| selection.matches(e)).map(|e| (e.id.to_string(), Arc::clone(e))).collect();
     let page = list::page(query, rows, |eval: &Arc<Evaluation>| view::eval_view(eval))?;
     let index = state.table_index(Table::Evals).max(1);
     let count = json!({
@@ -97,18 +105,23 @@ pub(crate) fn count(cx: &Context, query: &Query) -> Answer {
 }
 
 /// `/v1/evaluation/<id>…`.
-pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
-    let (id, what) = path.split_once('/').unwrap_or((path, ""));
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> HandlerResult {
+    let (id, action) = path.split_once('/').unwrap_or((path, ""));
     let id = EvalId::from(id);
-    match (what, method) {
+    match (action, method) {
         ("", &Method::GET) => eval(cx, query, &id).await,
         ("allocations", &Method::GET) => allocations(cx, query, &id).await,
-        ("" | "allocations", _) => Err(HttpError::method()),
+        ("" | "allocations", _) => Err(HttpError::invalid_method()),
         _ => Err(HttpError::not_found("resource not found")),
     }
 }
 
-async fn eval(cx: &Context, query: &Query, id: &EvalId) -> Answer {
+async fn eval(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
     check_id("eval", id.as_str())?;
     let related = query.flag("related", false)?;
     let topics = [Topic::Row(RowKey::Eval(id.clone()))];
@@ -127,7 +140,7 @@ async fn eval(cx: &Context, query: &Query, id: &EvalId) -> Answer {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, id: &EvalId) -> Answer {
+async fn allocations(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
     let options = AllocStubOptions { resources: false, task_states: true };
     blocking_query::rows(cx, query, &[Topic::AllocsOfEval(id.clone())], |state| {
         let rows: Vec<_> = state
@@ -141,8 +154,8 @@ async fn allocations(cx: &Context, query: &Query, id: &EvalId) -> Answer {
 }
 
 /// `DELETE /v1/evaluations`.
-pub(crate) async fn delete(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
-    let request: EvalDeleteRequest = body::decode(sent)?;
+pub(crate) async fn delete(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    let request: EvalDeleteRequest = body::decode(body)?;
     let ids: Vec<EvalId> = match (request.eval_ids.is_empty(), request.filter.is_empty()) {
         (true, true) => {
             return Err(HttpError::bad_request("evals must be deleted by either ID or filter"));
@@ -153,13 +166,13 @@ pub(crate) async fn delete(cx: &Context, query: &Query, sent: &Bytes) -> Answer 
         (false, true) => request.eval_ids.iter().map(|id| EvalId::from(id.as_str())).collect(),
         (true, false) => {
             let state = cx.state()?;
-            let evals = state.evals().filter(|e| query.wants_namespace(&e.namespace));
+            let evals = state.evals().filter(|e| query.includes_namespace(&e.namespace));
             let rows = evals.map(|e| (e.id.to_string(), view::eval_view(e))).collect();
             let found = list::filtered(&request.filter, rows, Value::clone)?;
             found.into_iter().map(|(id, _)| EvalId::from(id)).collect()
         }
     };
     let count = ids.len();
-    let index = cx.server()?.delete_evals(ids).await.map_err(HttpError::refused)?;
+    let index = cx.server()?.delete_evals(ids).await.map_err(HttpError::from_server)?;
     response::indexed(query, index, &json!({ "Count": count, "Index": index }))
 }

@@ -13,33 +13,38 @@ use futures::stream::SplitSink;
 use futures::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use stead_model::AllocId;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use tokio::sync::mpsc;
 
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::middleware::auth;
-use crate::middleware::reauth::Standing;
+use crate::middleware::reauth::StreamAuth;
 use crate::node_api::{ExecInput, ExecOutput, ExecRequest, ExecSession, NodeApiError};
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::HandlerResult;
 
 /// Idle time after which a heartbeat frame is sent.
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time limit for the handshake message that carries the token.
-const INTRODUCTION: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum message size. Clients send input in chunks of a few kilobytes, and the first message
 /// arrives before authentication.
-const LONGEST: usize = 1024 * 1024;
+const MAX_MESSAGE_BYTES: usize = 1024 * 1024;
 
 /// Upgrades the connection and runs the command. Later errors are reported in the close frame.
-pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: &Query) -> Answer {
+pub(crate) async fn run(
+    cx: &Context,
+    request: Request<Bytes>,
+    id: &str,
+    query: &Query,
+) -> HandlerResult {
     let (mut parts, _) = request.into_parts();
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, cx).await.map_err(|error| {
         tracing::debug!(%error, "exec request is not a WebSocket upgrade");
-        HttpError::of(Kind::Internal, "websocket connection not found in context")
+        HttpError::nomad(ErrorKind::Internal, "websocket connection not found in context")
     })?;
     let command: Vec<String> = serde_json::from_str(query.text("command")).map_err(|error| {
         HttpError::bad_request(format!("invalid command: expected a JSON list of strings: {error}"))
@@ -50,31 +55,31 @@ pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: 
         tty: query.flag("tty", false)?,
     };
     let handshake = query.flag("ws_handshake", false)?;
-    let known = (!handshake).then(|| Standing::of_guest(cx, query, &parts.uri));
+    let header_auth = (!handshake).then(|| StreamAuth::for_uri(cx, query, &parts.uri));
     let head = Request::from_parts(parts, ());
     let (cx, alloc) = (cx.clone(), AllocId::from(id));
-    let upgrade = upgrade.max_message_size(LONGEST).max_frame_size(LONGEST);
+    let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     Ok(upgrade.on_upgrade(move |socket| async move {
         let mut socket = socket;
-        let admitted = match known {
-            Some(standing) => Ok(standing),
-            None => introduced(&cx, &mut socket, &head).await,
+        let authorized = match header_auth {
+            Some(auth) => Ok(auth),
+            None => authorize_handshake(&cx, &mut socket, &head).await,
         };
-        let ended = match admitted {
-            Ok(standing) => {
+        let result = match authorized {
+            Ok(auth) => {
                 let session = session(&cx, &mut socket, &alloc, request);
                 tokio::select! {
                     biased;
-                    ended = session => ended,
+                    result = session => result,
                     // Dropping the session kills the command.
-                    () = standing.over() => Err(end(POLICY, "permission to exec has expired or was revoked")),
+                    () = auth.over() => Err(close_frame(CLOSE_POLICY_VIOLATION, "permission to exec has expired or was revoked")),
                 }
             }
-            Err(refused) => Err(refused),
+            Err(denied) => Err(denied),
         };
-        let frame = match ended {
+        let frame = match result {
             Ok(()) => CloseFrame { code: 1000, reason: "".into() },
-            Err(end) => end,
+            Err(close_frame) => close_frame,
         };
         // The peer may have disconnected already.
         drop(socket.send(Message::Close(Some(frame))).await);
@@ -82,39 +87,44 @@ pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: 
 }
 
 /// Reads and authorizes the handshake message: `{"version": 1, "auth_token": "…"}`.
-async fn introduced(
+async fn authorize_handshake(
     cx: &Context,
     socket: &mut WebSocket,
     head: &Request<()>,
-) -> Result<Standing, CloseFrame> {
-    let message = match tokio::time::timeout(INTRODUCTION, socket.recv()).await {
+) -> Result<StreamAuth, CloseFrame> {
+    let message = match tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.recv()).await {
         Ok(Some(Ok(message))) => message.into_text().unwrap_or_default(),
-        Ok(Some(Err(_)) | None) | Err(_) => return Err(end(POLICY, "failed to read handshake")),
+        Ok(Some(Err(_)) | None) | Err(_) => {
+            return Err(close_frame(CLOSE_POLICY_VIOLATION, "failed to read handshake"));
+        }
     };
-    let said: Value = serde_json::from_str(&message).unwrap_or_default();
-    if said["version"] != 1 {
-        return Err(end(POLICY, "unexpected handshake value"));
+    let hello: Value = serde_json::from_str(&message).unwrap_or_default();
+    if hello["version"] != 1 {
+        return Err(close_frame(CLOSE_POLICY_VIOLATION, "unexpected handshake value"));
     }
-    let token = said["auth_token"].as_str().unwrap_or_default();
-    let admitted = auth::admit_late(cx, head, token).await;
-    admitted
-        .map(|query| Standing::of_guest(cx, &query, head.uri()))
-        .map_err(|refused| end(POLICY, refused.text()))
+    let token = hello["auth_token"].as_str().unwrap_or_default();
+    let authorized = auth::authorize_deferred(cx, head, token).await;
+    authorized
+        .map(|query| StreamAuth::for_uri(cx, &query, head.uri()))
+        .map_err(|denied| close_frame(CLOSE_POLICY_VIOLATION, denied.text()))
 }
 
 /// Close code for a rejected request (RFC 6455, section 7.4.1).
-const POLICY: u16 = 1008;
+const CLOSE_POLICY_VIOLATION: u16 = 1008;
 /// Close code for a failure while running the command.
-const FAILED: u16 = 1011;
+const CLOSE_INTERNAL_ERROR: u16 = 1011;
 
-fn end(code: u16, text: &str) -> CloseFrame {
+fn close_frame(code: u16, text: &str) -> CloseFrame {
     // A control frame holds at most 125 bytes, two of them the code (RFC 6455, section 5.5).
-    const ROOM: usize = 123;
-    const CUT: &str = "…";
-    let reason = if text.len() <= ROOM {
+    const MAX_REASON_BYTES: usize = 123;
+    const ELLIPSIS: &str = "…";
+    let reason = if text.len() <= MAX_REASON_BYTES {
         text.to_owned()
     } else {
-        format!("{}{CUT}", &text[..text.floor_char_boundary(ROOM - CUT.len())])
+        format!(
+            "{}{ELLIPSIS}",
+            &text[..text.floor_char_boundary(MAX_REASON_BYTES - ELLIPSIS.len())]
+        )
     };
     CloseFrame { code, reason: reason.into() }
 }
@@ -126,21 +136,26 @@ async fn session(
     request: ExecRequest,
 ) -> Result<(), CloseFrame> {
     if request.command.is_empty() {
-        return Err(end(POLICY, "command is not present"));
+        return Err(close_frame(CLOSE_POLICY_VIOLATION, "command is not present"));
     }
     if let Some(watch) = &cx.watch
         && watch.state().alloc(alloc).is_none()
     {
-        return Err(end(POLICY, &format!("Unknown allocation \"{alloc}\"")));
+        return Err(close_frame(
+            CLOSE_POLICY_VIOLATION,
+            &format!("Unknown allocation \"{alloc}\""),
+        ));
     }
     let Ok(local) = cx.local() else {
-        return Err(end(POLICY, "client is not enabled on this agent"));
+        return Err(close_frame(CLOSE_POLICY_VIOLATION, "client is not enabled on this agent"));
     };
     // A terminal merges stdout and stderr.
     let streams: Streams = if request.tty { &["stdout"] } else { &["stdout", "stderr"] };
     let opened = local.exec(alloc.clone(), request).await;
-    let session = opened.map_err(|error| end(FAILED, &error.text))?;
-    pass(socket, session, streams).await.map_err(|error| end(FAILED, &error.text))
+    let session = opened.map_err(|error| close_frame(CLOSE_INTERNAL_ERROR, &error.text))?;
+    relay(socket, session, streams)
+        .await
+        .map_err(|error| close_frame(CLOSE_INTERNAL_ERROR, &error.text))
 }
 
 /// Names of the command's output streams.
@@ -148,19 +163,19 @@ type Streams = &'static [&'static str];
 
 /// Relays input and output until the command exits or the peer disconnects. The two directions run
 /// concurrently, because a command may block on its output before it reads more input.
-async fn pass(
+async fn relay(
     socket: &mut WebSocket,
     session: ExecSession,
     streams: Streams,
 ) -> Result<(), NodeApiError> {
     let (mut to_peer, mut from_peer) = socket.split();
     let ExecSession { input, output } = session;
-    let hear = async {
+    let receive = async {
         loop {
             match from_peer.next().await {
-                Some(Ok(Message::Text(text))) => told(&input, &text).await,
+                Some(Ok(Message::Text(text))) => forward_input(&input, &text).await,
                 Some(Ok(Message::Binary(bytes))) => {
-                    told(&input, &String::from_utf8_lossy(&bytes)).await;
+                    forward_input(&input, &String::from_utf8_lossy(&bytes)).await;
                 }
                 Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return,
@@ -171,26 +186,26 @@ async fn pass(
     tokio::select! {
         biased;
         // Polled first, so that a disconnect is noticed while the command prints continuously.
-        () = hear => Ok(()),
-        ended = tell(&mut to_peer, output, streams) => ended,
+        () = receive => Ok(()),
+        result = send_output(&mut to_peer, output, streams) => result,
     }
 }
 
 /// Sends the command's output and exit status to the peer.
-async fn tell(
+async fn send_output(
     peer: &mut Peer<'_>,
     mut output: mpsc::Receiver<Result<ExecOutput, NodeApiError>>,
     streams: Streams,
 ) -> Result<(), NodeApiError> {
     loop {
-        let frame = match tokio::time::timeout(HEARTBEAT, output.recv()).await {
+        let frame = match tokio::time::timeout(HEARTBEAT_INTERVAL, output.recv()).await {
             Ok(Some(Ok(ExecOutput::Stdout(data)))) => frame("stdout", &data),
             Ok(Some(Ok(ExecOutput::Stderr(data)))) => frame("stderr", &data),
-            Ok(Some(Ok(ExecOutput::Exited(code)))) => return tell_end(peer, code, streams).await,
+            Ok(Some(Ok(ExecOutput::Exited(code)))) => return send_exit(peer, code, streams).await,
             Ok(Some(Err(error))) => return Err(error),
             Ok(None) => {
                 let text = "the command's exit status is unknown".to_owned();
-                return Err(NodeApiError { kind: Kind::Internal, text });
+                return Err(NodeApiError { kind: ErrorKind::Internal, text });
             }
             Err(_) => json!({}),
         };
@@ -200,7 +215,7 @@ async fn tell(
     }
 }
 
-async fn tell_end(peer: &mut Peer<'_>, code: i32, streams: Streams) -> Result<(), NodeApiError> {
+async fn send_exit(peer: &mut Peer<'_>, code: i32, streams: Streams) -> Result<(), NodeApiError> {
     let result = if code == 0 { json!({}) } else { json!({ "exit_code": code }) };
     let closed = streams.iter().map(|stream| json!({ *stream: { "close": true } }));
     for frame in closed.chain([json!({ "exited": true, "result": result })]) {
@@ -221,7 +236,7 @@ async fn send(peer: &mut Peer<'_>, frame: Value) -> Result<(), axum::Error> {
 }
 
 /// Passes one frame from the peer to the command. An empty object is a heartbeat.
-async fn told(command: &mpsc::Sender<ExecInput>, text: &str) {
+async fn forward_input(command: &mpsc::Sender<ExecInput>, text: &str) {
     let Ok(frame) = serde_json::from_str::<Value>(text) else { return };
     let mut inputs = Vec::new();
     if let Some(data) = frame["stdin"]["data"].as_str().and_then(|data| STANDARD.decode(data).ok())

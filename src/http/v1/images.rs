@@ -24,18 +24,18 @@ use super::client::check_node;
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::image_api::{ImageEvents, Images, PullRequest};
-use crate::middleware::min_rate::{self, Paced};
+use crate::image_api::{ImageApi, ImageEvents, PullRequest};
+use crate::middleware::min_rate::{self, MinRateBody};
 use crate::node_api::NodeApiError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Time limit for discarding the rest of a rejected archive, so that the client gets to read the
 /// error.
-const DRAIN: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-fn failed(error: &NodeApiError) -> HttpError {
-    HttpError::ours(error.kind, error.text.clone())
+fn store_error(error: &NodeApiError) -> HttpError {
+    HttpError::standard(error.kind, error.text.clone())
 }
 
 /// Dispatches the path after `/v1/client/images`. Uploads are handled by [`load`].
@@ -45,54 +45,60 @@ pub(crate) async fn route(
     path: &str,
     query: &Query,
     sent: &Bytes,
-) -> Answer {
+) -> HandlerResult {
     let write = matches!(*method, Method::PUT | Method::POST);
     match path {
         "" if *method == Method::GET => response::plain(query, &store(cx, query)?.list()),
         "" if *method == Method::DELETE => {
-            let image = query.given("image");
+            let image = query.non_empty("image");
             let image = image.ok_or_else(|| HttpError::bad_request("must provide an image"))?;
-            let removed = store(cx, query)?.remove(image, query.given("platform")).await;
-            response::plain(query, &removed.map_err(|error| failed(&error))?)
+            let removed = store(cx, query)?.remove(image, query.non_empty("platform")).await;
+            response::plain(query, &removed.map_err(|error| store_error(&error))?)
         }
         "/pull" if write => {
             let request: PullRequest = body::decode(sent)?;
-            let events = store(cx, query)?.pull(request).await.map_err(|error| failed(&error))?;
-            Ok(told(events))
+            let events =
+                store(cx, query)?.pull(request).await.map_err(|error| store_error(&error))?;
+            Ok(event_response(events))
         }
         "/gc" if write => {
-            let removed = store(cx, query)?.gc().await.map_err(|error| failed(&error))?;
+            let removed = store(cx, query)?.gc().await.map_err(|error| store_error(&error))?;
             response::plain(query, &removed)
         }
-        "" | "/pull" | "/load" | "/gc" => Err(HttpError::method()),
-        _ => Err(HttpError::nowhere()),
+        "" | "/pull" | "/load" | "/gc" => Err(HttpError::invalid_method()),
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
 /// Returns the image store of the local node.
-fn store<'a>(cx: &'a Context, query: &Query) -> Result<&'a dyn Images, HttpError> {
+fn store<'a>(cx: &'a Context, query: &Query) -> Result<&'a dyn ImageApi, HttpError> {
     check_node(cx, query)?;
     let no_node = "this agent is not a client and has no image store: select a client with `-address`, or \
      with `node_id` in the API";
-    cx.local().map_err(|_| HttpError::not_here(no_node))?.images().map_err(|error| failed(&error))
+    cx.local()
+        .map_err(|_| HttpError::not_implemented(no_node))?
+        .images()
+        .map_err(|error| store_error(&error))
 }
 
 /// `PUT /v1/client/images/load`.
-pub(crate) async fn load(cx: &Context, request: Request<Body>, query: &Query) -> Answer {
-    let name = query.given("name");
-    let events = match (query.given("path"), store(cx, query)) {
-        (Some(path), Ok(images)) => images.load(path, name).await.map_err(|error| failed(&error)),
+pub(crate) async fn load(cx: &Context, request: Request<Body>, query: &Query) -> HandlerResult {
+    let name = query.non_empty("name");
+    let events = match (query.non_empty("path"), store(cx, query)) {
+        (Some(path), Ok(images)) => {
+            images.load(path, name).await.map_err(|error| store_error(&error))
+        }
         (None, Ok(images)) => receive(images, request.into_body(), name).await,
-        (_, Err(refused)) => {
+        (_, Err(error)) => {
             drain(request.into_body().into_data_stream()).await;
-            Err(refused)
+            Err(error)
         }
     };
-    Ok(told(events?))
+    Ok(event_response(events?))
 }
 
 async fn receive(
-    images: &dyn Images,
+    images: &dyn ImageApi,
     body: Body,
     name: Option<&str>,
 ) -> Result<ImageEvents, HttpError> {
@@ -100,32 +106,32 @@ async fn receive(
     let (sender, receiver) = futures::channel::mpsc::channel(1);
     let archive = receiver.boxed();
     let body = body.into_data_stream().map_err(std::io::Error::other);
-    let mut body = Paced::new(body, min_rate::UPLOAD);
-    let passing = async {
+    let mut body = MinRateBody::new(body, min_rate::UPLOAD);
+    let feed = async {
         let mut sender = sender;
-        while let Some(piece) = body.next().await {
-            let broken = piece.is_err();
-            if futures::SinkExt::send(&mut sender, piece).await.is_err() || broken {
+        while let Some(chunk) = body.next().await {
+            let broken = chunk.is_err();
+            if futures::SinkExt::send(&mut sender, chunk).await.is_err() || broken {
                 break;
             }
         }
         drop(sender);
         body.into_inner()
     };
-    let (body, received) = futures::join!(passing, images.receive(archive, name));
+    let (body, received) = futures::join!(feed, images.receive(archive, name));
     if let Err(error) = &received {
         tracing::info!(error = %error.text, "image archive rejected");
-        drop(tokio::time::timeout(DRAIN, body.for_each(|_| std::future::ready(()))).await);
+        drop(tokio::time::timeout(DRAIN_TIMEOUT, body.for_each(|_| std::future::ready(()))).await);
     }
-    received.map_err(|error| failed(&error))
+    received.map_err(|error| store_error(&error))
 }
 
 async fn drain(body: BodyDataStream) {
-    drop(tokio::time::timeout(DRAIN, body.for_each(|_| std::future::ready(()))).await);
+    drop(tokio::time::timeout(DRAIN_TIMEOUT, body.for_each(|_| std::future::ready(()))).await);
 }
 
 /// Streams events as newline-delimited JSON.
-fn told(events: ImageEvents) -> Response {
+fn event_response(events: ImageEvents) -> Response {
     let lines = events.map(|event| {
         let frame = match event {
             Ok(event) => json!(event),

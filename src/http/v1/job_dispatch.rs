@@ -15,7 +15,7 @@ use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Body of `PUT /v1/job/<id>/dispatch`.
 #[derive(Debug, Default, Deserialize)]
@@ -32,8 +32,13 @@ struct DispatchRequest {
 }
 
 /// `PUT /v1/job/<id>/dispatch`.
-pub(crate) async fn dispatch(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
-    let request: DispatchRequest = body::decode_or_default(sent)?;
+pub(crate) async fn dispatch(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    body: &Bytes,
+) -> HandlerResult {
+    let request: DispatchRequest = body::decode_or_default(body)?;
     let payload = STANDARD.decode(request.payload.unwrap_or_default()).map_err(|error| {
         let at = match error {
             base64::DecodeError::InvalidByte(at, _)
@@ -43,14 +48,14 @@ pub(crate) async fn dispatch(cx: &Context, query: &Query, key: &JobKey, sent: &B
         };
         HttpError::bad_request(format!("illegal base64 data at input byte {at}"))
     })?;
-    let with = Dispatch {
+    let options = Dispatch {
         payload,
         meta: request.meta,
         id_prefix: request.id_prefix_template,
         priority: request.priority,
         ..Dispatch::default()
     };
-    perform(cx, query, key, with).await
+    run_dispatch(cx, query, key, options).await
 }
 
 /// `PUT /v1/job/<id>/dispatch/payload`: the raw body is the payload, for webhooks and other
@@ -59,16 +64,21 @@ pub(crate) async fn dispatch_payload(
     cx: &Context,
     query: &Query,
     key: &JobKey,
-    sent: &Bytes,
-) -> Answer {
-    perform(cx, query, key, Dispatch { payload: sent.to_vec(), ..Dispatch::default() }).await
+    body: &Bytes,
+) -> HandlerResult {
+    run_dispatch(cx, query, key, Dispatch { payload: body.to_vec(), ..Dispatch::default() }).await
 }
 
-async fn perform(cx: &Context, query: &Query, key: &JobKey, with: Dispatch) -> Answer {
-    job_submission::accepting(cx, query)?;
+async fn run_dispatch(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    options: Dispatch,
+) -> HandlerResult {
+    job_submission::check_registration_enabled(cx, query)?;
     let token = query.text("idempotency_token").to_owned();
-    let with = Dispatch { idempotency_token: token, ..with };
-    let done = cx.server()?.dispatch_job(key, &with).await.map_err(HttpError::refused)?;
+    let options = Dispatch { idempotency_token: token, ..options };
+    let done = cx.server()?.dispatch_job(key, &options).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
         done.changed.index,
@@ -83,8 +93,8 @@ async fn perform(cx: &Context, query: &Query, key: &JobKey, with: Dispatch) -> A
 }
 
 /// `PUT /v1/job/<id>/periodic/force`.
-pub(crate) async fn force(cx: &Context, query: &Query, key: &JobKey) -> Answer {
-    let done = cx.server()?.force_periodic_job(key).await.map_err(HttpError::refused)?;
+pub(crate) async fn force(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+    let done = cx.server()?.force_periodic_job(key).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
         done.index,

@@ -9,14 +9,14 @@ use serde_json::{Map, Value, json};
 use stead_model::allocation::ClientStatus;
 use stead_model::{Allocation, Index, Job, JobKey, JobType, TaskGroup};
 use stead_state::{RowKey, RowTable, State, Table, Topic};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
-use super::jobs::newest;
+use super::jobs::max_index;
 use super::{job_submission, view};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
 /// Body of `PUT /v1/job/<id>/scale`.
@@ -38,7 +38,7 @@ struct ScaleRequest {
 }
 
 /// `GET /v1/job/<id>/scale`.
-pub(crate) async fn status(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+pub(crate) async fn status(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let topics = [Topic::Row(RowKey::Job(key.clone())), Topic::OfJob(Table::Allocs, key.clone())];
     blocking_query::object(cx, query, &topics, "job not found", |state| {
         let Some(job) = state.job(key) else { return (state.table_index(Table::Jobs), None) };
@@ -48,8 +48,8 @@ pub(crate) async fn status(cx: &Context, query: &Query, key: &JobKey) -> Answer 
             .map(|group| (group.name.clone(), group_status(state, key, group)))
             .collect();
         let allocs = state.allocs_by_job(key).map(|alloc| alloc.modify_index);
-        let index = newest(allocs, job.modify_index).max(job.modify_index);
-        let answer = json!({
+        let index = max_index(allocs, job.modify_index).max(job.modify_index);
+        let status = json!({
             "JobID": job.id,
             "Namespace": job.namespace,
             "JobCreateIndex": job.create_index,
@@ -57,7 +57,7 @@ pub(crate) async fn status(cx: &Context, query: &Query, key: &JobKey) -> Answer 
             "JobStopped": job.stop,
             "TaskGroups": groups,
         });
-        (index, Some(answer))
+        (index, Some(status))
     })
     .await
 }
@@ -92,8 +92,13 @@ fn group_status(state: &State, key: &JobKey, group: &TaskGroup) -> Value {
 }
 
 /// `PUT /v1/job/<id>/scale`.
-pub(crate) async fn scale(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
-    let request: ScaleRequest = body::decode(sent)?;
+pub(crate) async fn scale(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    body: &Bytes,
+) -> HandlerResult {
+    let request: ScaleRequest = body::decode(body)?;
     let name = request.target.get("Group").map(String::as_str).unwrap_or_default();
     if name.is_empty() {
         return Err(HttpError::bad_request("missing task group name for scaling action"));
@@ -108,15 +113,17 @@ pub(crate) async fn scale(cx: &Context, query: &Query, key: &JobKey, sent: &Byte
     };
     check_count(job, name, request.count)?;
     check_total(job, name, request.count, cx.facts.job_limits().max_count)?;
-    job_submission::accepting(cx, query)?;
+    job_submission::check_registration_enabled(cx, query)?;
     let event = json!({ "Message": request.message, "Error": request.error, "Meta": request.meta });
     let enforced = Some(request.job_modify_index).filter(|index| *index > 0);
     let done = cx.server()?.scale_job(key, name, request.count, (event, enforced)).await;
     let done = done.map_err(|error| match error.kind() {
-        Kind::Invalid | Kind::Conflict => HttpError::bad_request(error.to_string()),
-        Kind::NotFound | Kind::Denied | Kind::Busy | Kind::Unavailable | Kind::Internal => {
-            HttpError::refused(error)
-        }
+        ErrorKind::Invalid | ErrorKind::Conflict => HttpError::bad_request(error.to_string()),
+        ErrorKind::NotFound
+        | ErrorKind::Denied
+        | ErrorKind::Busy
+        | ErrorKind::Unavailable
+        | ErrorKind::Internal => HttpError::from_server(error),
     })?;
     response::indexed(
         query,
@@ -135,18 +142,18 @@ pub(crate) async fn scale(cx: &Context, query: &Query, key: &JobKey, sent: &Byte
 }
 
 /// Enforces `job_max_count`, unless the total does not grow. As in Nomad, zero means no limit.
-fn check_total(job: &Job, name: &str, count: Option<i64>, most: i64) -> Result<(), HttpError> {
+fn check_total(job: &Job, name: &str, count: Option<i64>, max: i64) -> Result<(), HttpError> {
     let counts = job.task_groups.iter().map(|group| match count {
         Some(count) if group.name == name => count,
         Some(_) | None => group.count,
     });
     let total = counts.fold(0i64, i64::saturating_add);
     let before = job.task_groups.iter().map(|group| group.count).fold(0i64, i64::saturating_add);
-    if most == 0 || total <= most.max(before) {
+    if max == 0 || total <= max.max(before) {
         return Ok(());
     }
     Err(HttpError::bad_request(format!(
-        "total count was greater than configured job_max_count: {total} > {most}"
+        "total count was greater than configured job_max_count: {total} > {max}"
     )))
 }
 
@@ -179,16 +186,16 @@ fn check_count(job: &Job, name: &str, count: Option<i64>) -> Result<(), HttpErro
 }
 
 /// `GET /v1/scaling/policies`.
-pub(crate) async fn policies(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn policies(cx: &Context, query: &Query) -> HandlerResult {
     let (job, kind) = (query.text("job").to_owned(), query.text("type").to_owned());
     blocking_query::rows(cx, query, &[Topic::Table(Table::ScalingPolicies)], |state| {
         let rows = state.rows(RowTable::ScalingPolicies).filter_map(|(id, row)| {
             let policy = &row.value;
             let target = |field: &str| policy["Target"][field].as_str().unwrap_or_default();
-            let wanted = query.wants_namespace(target("Namespace"))
+            let is_match = query.includes_namespace(target("Namespace"))
                 && (job.is_empty() || target("Job") == job)
                 && (kind.is_empty() || policy["Type"] == kind.as_str());
-            wanted.then(|| {
+            is_match.then(|| {
                 let stub = json!({
                     "ID": &**id,
                     "Enabled": policy["Enabled"],
@@ -206,9 +213,14 @@ pub(crate) async fn policies(cx: &Context, query: &Query) -> Answer {
 }
 
 /// `GET /v1/scaling/policy/<id>`.
-pub(crate) async fn policy(cx: &Context, method: &Method, query: &Query, id: &str) -> Answer {
+pub(crate) async fn policy(
+    cx: &Context,
+    method: &Method,
+    query: &Query,
+    id: &str,
+) -> HandlerResult {
     if *method != Method::GET {
-        return Err(HttpError::method());
+        return Err(HttpError::invalid_method());
     }
     let topics = [Topic::Table(Table::ScalingPolicies)];
     blocking_query::object(cx, query, &topics, "policy not found", |state| {

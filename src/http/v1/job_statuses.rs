@@ -13,7 +13,7 @@ use stead_state::{State, Table, Topic};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::HandlerResult;
 use crate::{blocking_query, body};
 
 /// Body of `POST /v1/jobs/statuses`.
@@ -21,14 +21,14 @@ use crate::{blocking_query, body};
 #[serde(rename_all = "PascalCase", default)]
 struct StatusesRequest {
     /// Jobs to return. Empty for all.
-    jobs: Vec<NamedJob>,
+    jobs: Vec<JobRef>,
     /// Include dispatched and periodic child jobs.
     include_children: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct NamedJob {
+struct JobRef {
     #[serde(rename = "ID")]
     id: String,
     /// Defaults to the request's namespace.
@@ -36,14 +36,19 @@ struct NamedJob {
 }
 
 /// `GET` and `POST /v1/jobs/statuses`.
-pub(crate) async fn statuses(cx: &Context, method: &Method, query: &Query, sent: &Bytes) -> Answer {
+pub(crate) async fn statuses(
+    cx: &Context,
+    method: &Method,
+    query: &Query,
+    body: &Bytes,
+) -> HandlerResult {
     let request: StatusesRequest = match *method {
         Method::GET => StatusesRequest::default(),
-        Method::POST | Method::PUT => body::decode_or_default(sent)?,
-        _ => return Err(HttpError::method()),
+        Method::POST | Method::PUT => body::decode_or_default(body)?,
+        _ => return Err(HttpError::invalid_method()),
     };
     let children = request.include_children || query.flag("include_children", false)?;
-    let asked: HashSet<JobKey> = request
+    let requested: HashSet<JobKey> = request
         .jobs
         .iter()
         .map(|job| {
@@ -55,16 +60,16 @@ pub(crate) async fn statuses(cx: &Context, method: &Method, query: &Query, sent:
     let tables = [Table::Jobs, Table::Allocs, Table::Deployments];
     let topics = tables.map(Topic::Table);
     blocking_query::rows(cx, query, &topics, |state| {
-        let wanted = |job: &Job| {
-            if asked.is_empty() {
-                query.wants_namespace(&job.namespace)
+        let is_match = |job: &Job| {
+            if requested.is_empty() {
+                query.includes_namespace(&job.namespace)
                     && job.id.starts_with(&prefix)
                     && (children || job.parent_id.is_empty())
             } else {
-                asked.contains(&job.key()) && query.sees(&job.namespace)
+                requested.contains(&job.key()) && query.can_see(&job.namespace)
             }
         };
-        let mut jobs: Vec<_> = state.jobs().filter(|job| wanted(job)).collect();
+        let mut jobs: Vec<_> = state.jobs().filter(|job| is_match(job)).collect();
         jobs.sort_by(|a, b| (a.modify_index, &a.id).cmp(&(b.modify_index, &b.id)));
         let rows = jobs
             .into_iter()
@@ -77,14 +82,15 @@ pub(crate) async fn statuses(cx: &Context, method: &Method, query: &Query, sent:
 fn row(state: &State, job: &Job) -> Value {
     let key = job.key();
     let current = |alloc: &&std::sync::Arc<Allocation>| {
-        let of = alloc.job.as_ref().map(|job| job.create_index);
-        of == Some(job.create_index) && (!alloc.is_terminal() || alloc.version() == job.version)
+        let job_index = alloc.job.as_ref().map(|job| job.create_index);
+        job_index == Some(job.create_index)
+            && (!alloc.is_terminal() || alloc.version() == job.version)
     };
     let allocs: Vec<Value> =
         state.allocs_by_job(&key).filter(current).map(|alloc| alloc_row(alloc)).collect();
-    let launches = job.periodic.is_some() || job.parameterized_job.is_some();
+    let is_parent = job.periodic.is_some() || job.parameterized_job.is_some();
     let children: Option<Vec<Value>> =
-        launches.then(|| state.children(&key).map(|child| json!(child.status)).collect());
+        is_parent.then(|| state.children(&key).map(|child| json!(child.status)).collect());
     let children = children.filter(|children| !children.is_empty());
     json!({
         "ID": job.id,

@@ -3,12 +3,14 @@
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use stead_api::admission::{self, Errors, Invalid, JobLimits, Surroundings, Warnings};
+use stead_api::admission::{
+    self, AdmissionContext, AdmissionError, JobLimits, MultiError, Warnings,
+};
 use stead_model::Job;
-use stead_model::acl::Right;
+use stead_model::acl::Permission;
 use stead_model::acl::rules::HostVolumeCapability;
 use stead_state::command::RowTable;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::namespaces;
 use crate::body;
@@ -17,10 +19,10 @@ use crate::error::HttpError;
 use crate::query::Query;
 
 /// Collects the limits, region, namespaces and node pools that a job is validated against.
-fn surroundings(cx: &Context) -> Result<Surroundings, HttpError> {
+fn admission_context(cx: &Context) -> Result<AdmissionContext, HttpError> {
     let state = cx.state()?;
     let keys = |table| state.rows(table).map(|(key, _)| key.to_string()).collect();
-    Ok(Surroundings {
+    Ok(AdmissionContext {
         limits: cx.facts.job_limits(),
         region: cx.facts.region(),
         namespaces: keys(RowTable::Namespaces),
@@ -31,15 +33,15 @@ fn surroundings(cx: &Context) -> Result<Surroundings, HttpError> {
 
 /// A decoded job, with the paths of its unknown keys.
 #[derive(Debug)]
-pub(crate) struct SentJob {
+pub(crate) struct SubmittedJob {
     job: Box<stead_api::job::Job>,
     dropped: Vec<String>,
 }
 
-impl SentJob {
+impl SubmittedJob {
     /// Decodes a bare job.
     pub(crate) fn read(job: Value) -> Result<Self, HttpError> {
-        let (job, dropped) = stead_api::job::Job::decode(job).map_err(body::unreadable)?;
+        let (job, dropped) = stead_api::job::Job::decode(job).map_err(body::decode_error)?;
         Ok(Self { job: Box::new(job), dropped })
     }
 
@@ -64,53 +66,56 @@ impl SentJob {
 
 /// Decodes a request body and extracts its job with `take`.
 pub(crate) fn read_request<T: DeserializeOwned>(
-    sent: &Bytes,
+    submitted: &Bytes,
     take: impl FnOnce(&mut T) -> Option<Box<stead_api::job::Job>>,
-) -> Result<(T, Option<SentJob>), HttpError> {
-    let read = stead_api::decode::from_value_noting::<T>(body::parse(sent)?);
-    let (mut request, dropped) = read.map_err(body::unreadable)?;
+) -> Result<(T, Option<SubmittedJob>), HttpError> {
+    let read = stead_api::decode::from_value_with_unknown_keys::<T>(body::parse(submitted)?);
+    let (mut request, dropped) = read.map_err(body::decode_error)?;
     let of_job = dropped.iter().filter_map(|key| key.split_once('.'));
     let of_job = of_job.filter(|(first, _)| first.eq_ignore_ascii_case("job"));
     let dropped = of_job.map(|(_, key)| key.to_owned()).collect();
-    let job = take(&mut request).map(|job| SentJob { job, dropped });
+    let job = take(&mut request).map(|job| SubmittedJob { job, dropped });
     Ok((request, job))
 }
 
 /// Fails if the scheduler configuration rejects job registration, unless the caller has a
 /// management token.
-pub(crate) fn accepting(cx: &Context, query: &Query) -> Result<(), HttpError> {
+pub(crate) fn check_registration_enabled(cx: &Context, query: &Query) -> Result<(), HttpError> {
     let is_open = !cx.server()?.scheduler_config().reject_job_registration;
-    if is_open || query.allows(Right::Management) {
+    if is_open || query.allows(Permission::Management) {
         return Ok(());
     }
     let text = "Job registration, dispatch, and scale are disabled by the scheduler configuration";
-    Err(HttpError::of(Kind::Denied, text))
+    Err(HttpError::nomad(ErrorKind::Denied, text))
 }
 
 /// Applies defaults and validates the job. Templates are parsed too, because an invalid one would
 /// never let its task start.
-fn look(cx: &Context, sent: SentJob) -> Result<Result<(Job, Warnings), Invalid>, HttpError> {
+fn validate(
+    cx: &Context,
+    submitted: SubmittedJob,
+) -> Result<Result<(Job, Warnings), AdmissionError>, HttpError> {
     let state = cx.state()?;
-    let admitted = admission::admit(*sent.job, &sent.dropped, &surroundings(cx)?);
+    let admitted = admission::admit(*submitted.job, &submitted.dropped, &admission_context(cx)?);
     Ok(admitted.and_then(|(job, mut warnings)| {
-        let (mut errors, nothing) = (Errors::default(), serde_json::Map::new());
+        let (mut errors, empty) = (MultiError::default(), serde_json::Map::new());
         for forbidden in namespaces::forbidden(&state, &job) {
             errors.push(forbidden);
         }
         for task in job.task_groups.iter().flat_map(|group| &group.tasks) {
-            let config = task.config.as_ref().unwrap_or(&nothing);
-            if let Some(why) = cx.facts.config_error(&task.driver, config) {
-                warnings.ours.push(format!("task \"{}\" will not start: {why}", task.name));
+            let config = task.config.as_ref().unwrap_or(&empty);
+            if let Some(reason) = cx.facts.config_error(&task.driver, config) {
+                warnings.ours.push(format!("task \"{}\" will not start: {reason}", task.name));
             }
             for template in &task.templates {
                 let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
                 let (name, text) = (&template.dest_path, &template.embedded_tmpl);
-                if let Some(why) = cx.facts.template_error(name, text, delimiters) {
-                    errors.push(format!("task \"{}\": {why}", task.name));
+                if let Some(reason) = cx.facts.template_error(name, text, delimiters) {
+                    errors.push(format!("task \"{}\": {reason}", task.name));
                 }
             }
         }
-        if errors.is_empty() { Ok((job, warnings)) } else { Err(Invalid::Rules(errors)) }
+        if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
     }))
 }
 
@@ -118,17 +123,17 @@ fn look(cx: &Context, sent: SentJob) -> Result<Result<(Job, Warnings), Invalid>,
 pub(crate) fn admit(
     cx: &Context,
     query: &Query,
-    sent: SentJob,
+    submitted: SubmittedJob,
 ) -> Result<(Job, String), HttpError> {
-    match look(cx, sent)? {
+    match validate(cx, submitted)? {
         Ok((job, warnings)) => {
             // Authorize against the job's final namespace, which may differ from the request's.
-            query.allow(query.asker().seen.right(&job.namespace))?;
+            query.require(query.principal().row_filter.permission(&job.namespace))?;
             check_volumes(query, &job)?;
             Ok((job, warnings.text()))
         }
-        Err(Invalid::SystemScaling) => {
-            Err(HttpError::bad_request(Invalid::SystemScaling.to_string()))
+        Err(AdmissionError::SystemScaling) => {
+            Err(HttpError::bad_request(AdmissionError::SystemScaling.to_string()))
         }
         Err(invalid) => Err(HttpError::from_error(invalid.kind(), &invalid)),
     }
@@ -138,14 +143,14 @@ pub(crate) fn admit(
 /// caller may have fewer permissions.
 pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), HttpError> {
     check_volumes(query, job)?;
-    let (state, mut errors) = (cx.state()?, Errors::default());
+    let (state, mut errors) = (cx.state()?, MultiError::default());
     for forbidden in namespaces::forbidden(&state, job) {
         errors.push(forbidden);
     }
     if errors.is_empty() {
         return Ok(());
     }
-    let invalid = Invalid::Rules(errors);
+    let invalid = AdmissionError::Rules(errors);
     Err(HttpError::from_error(invalid.kind(), &invalid))
 }
 
@@ -153,19 +158,19 @@ pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), Http
 fn check_volumes(query: &Query, job: &Job) -> Result<(), HttpError> {
     let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values());
     for volume in volumes.filter(|volume| volume.kind != "csi") {
-        let what = if volume.read_only {
+        let capability = if volume.read_only {
             HostVolumeCapability::MountReadonly
         } else {
             HostVolumeCapability::MountReadwrite
         };
-        query.allow(Right::HostVolume(&volume.source, what))?;
+        query.require(Permission::HostVolume(&volume.source, capability))?;
     }
     Ok(())
 }
 
 /// The result of `PUT /v1/validate/job`.
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct ValidationResult {
     pub(crate) errors: Vec<String>,
     /// All errors as one message.
     pub(crate) text: String,
@@ -174,11 +179,15 @@ pub(crate) struct Checked {
 }
 
 /// Validates a job and returns its errors as data.
-pub(crate) fn check(cx: &Context, sent: SentJob) -> Result<Checked, HttpError> {
-    Ok(match look(cx, sent)? {
-        Ok((_, warnings)) => Checked { warnings: warnings.text(), ..Checked::default() },
-        Err(invalid) => {
-            Checked { errors: invalid.list(), text: invalid.to_string(), warnings: String::new() }
+pub(crate) fn check(cx: &Context, submitted: SubmittedJob) -> Result<ValidationResult, HttpError> {
+    Ok(match validate(cx, submitted)? {
+        Ok((_, warnings)) => {
+            ValidationResult { warnings: warnings.text(), ..ValidationResult::default() }
         }
+        Err(invalid) => ValidationResult {
+            errors: invalid.list(),
+            text: invalid.to_string(),
+            warnings: String::new(),
+        },
     })
 }

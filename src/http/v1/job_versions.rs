@@ -8,12 +8,12 @@ use stead_api::diff::{self, JobDiff};
 use stead_model::{Job, JobKey};
 use stead_state::{RowKey, State, Table, Topic};
 
-use super::jobs::newest;
+use super::jobs::max_index;
 use super::{job_submission, job_write};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
 /// Body of `PUT /v1/job/<id>/revert`.
@@ -51,15 +51,17 @@ struct TagRequest {
 }
 
 /// `GET /v1/job/<id>/versions`.
-pub(crate) async fn versions(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+pub(crate) async fn versions(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let with_diffs = query.flag("diffs", false)?;
     let topics =
         [Topic::Row(RowKey::Job(key.clone())), Topic::OfJob(Table::JobVersions, key.clone())];
     blocking_query::object(cx, query, &topics, "job versions not found", |state| {
         let found = state.job_versions(key);
-        let index =
-            newest(found.iter().map(|job| job.modify_index), state.table_index(Table::JobVersions));
-        let answer = (!found.is_empty()).then(|| {
+        let index = max_index(
+            found.iter().map(|job| job.modify_index),
+            state.table_index(Table::JobVersions),
+        );
+        let history = (!found.is_empty()).then(|| {
             let diffs = with_diffs.then(|| diffs(state, query, key)).filter(|d| !d.is_empty());
             json!({
                 "Versions": found,
@@ -70,7 +72,7 @@ pub(crate) async fn versions(cx: &Context, query: &Query, key: &JobKey) -> Answe
                 "NextToken": "",
             })
         });
-        (index, answer)
+        (index, history)
     })
     .await
 }
@@ -94,28 +96,38 @@ fn diffs(state: &State, query: &Query, key: &JobKey) -> Vec<JobDiff> {
 }
 
 /// `PUT /v1/job/<id>/revert`.
-pub(crate) async fn revert(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
-    let request: RevertRequest = body::decode(sent)?;
-    same_job(&request.job_id, key)?;
-    job_submission::accepting(cx, query)?;
+pub(crate) async fn revert(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    body: &Bytes,
+) -> HandlerResult {
+    let request: RevertRequest = body::decode(body)?;
+    check_job_id(&request.job_id, key)?;
+    job_submission::check_registration_enabled(cx, query)?;
     if let Some(old) = cx.state()?.job_version(key, request.job_version) {
         job_submission::readmit(cx, query, old)?;
     }
     let enforce = request.enforce_prior_version;
     let done = cx.server()?.revert_job(key, request.job_version, enforce).await;
-    job_write::changed(query, &done.map_err(HttpError::refused)?, "")
+    job_write::write_response(query, &done.map_err(HttpError::from_server)?, "")
 }
 
 /// `PUT /v1/job/<id>/stable`.
-pub(crate) async fn stable(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
-    let request: StabilityRequest = body::decode(sent)?;
-    same_job(&request.job_id, key)?;
+pub(crate) async fn stable(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    body: &Bytes,
+) -> HandlerResult {
+    let request: StabilityRequest = body::decode(body)?;
+    check_job_id(&request.job_id, key)?;
     let done = cx.server()?.set_job_stability(key, request.job_version, request.stable).await;
-    let index = done.map_err(HttpError::refused)?;
+    let index = done.map_err(HttpError::from_server)?;
     response::indexed(query, index, &json!({ "Index": index }))
 }
 
-fn same_job(named: &str, key: &JobKey) -> Result<(), HttpError> {
+fn check_job_id(named: &str, key: &JobKey) -> Result<(), HttpError> {
     if named.is_empty() || named == &*key.id {
         return Ok(());
     }
@@ -128,22 +140,22 @@ pub(crate) async fn tag(
     method: &Method,
     query: &Query,
     key: &JobKey,
-    (name, sent): (&str, &Bytes),
-) -> Answer {
+    (name, body): (&str, &Bytes),
+) -> HandlerResult {
     let server = cx.server()?;
     let given = match *method {
         Method::PUT | Method::POST => {
-            let request: TagRequest = body::decode(sent)?;
+            let request: TagRequest = body::decode(body)?;
             let latest = || cx.state().ok().and_then(|s| s.job(key).map(|job| job.version));
             let version =
                 if request.latest { latest().unwrap_or_default() } else { request.version };
             Some((version, request.description))
         }
         Method::DELETE => None,
-        _ => return Err(HttpError::method()),
+        _ => return Err(HttpError::invalid_method()),
     };
     let version = given.as_ref().map(|(version, _)| *version);
-    let index = server.tag_job_version(key, name, given).await.map_err(HttpError::refused)?;
+    let index = server.tag_job_version(key, name, given).await.map_err(HttpError::from_server)?;
     let state = cx.state()?;
     let tagged = version.and_then(|version| state.job_version(key, version)?.version_tag.clone());
     let tag = tagged.unwrap_or_default();

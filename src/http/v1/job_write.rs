@@ -6,14 +6,14 @@ use serde_json::json;
 use stead_model::job::JobSubmission;
 use stead_model::plan::PlanAnnotations;
 use stead_model::{EvalId, Index, Job, JobKey, Timestamp};
-use stead_server::{DeregisterJob, Failed, JobChanged, Kept, RegisterJob};
+use stead_server::{DeregisterJob, ForceReschedule, JobChanged, Preserve, RegisterJob};
 
 use super::job_submission;
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Body of `PUT /v1/jobs` and `PUT /v1/validate/job`.
 #[derive(Debug, Default, Deserialize)]
@@ -63,10 +63,10 @@ struct EvalOptions {
 pub(crate) async fn register(
     cx: &Context,
     query: &Query,
-    sent: &Bytes,
+    body: &Bytes,
     path_id: Option<&str>,
-) -> Answer {
-    let (request, job) = job_submission::read_request::<RegisterRequest>(sent, |r| r.job.take())?;
+) -> HandlerResult {
+    let (request, job) = job_submission::read_request::<RegisterRequest>(body, |r| r.job.take())?;
     let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
     if job.id().is_empty() {
         return Err(HttpError::bad_request("Job ID hasn't been provided"));
@@ -77,23 +77,23 @@ pub(crate) async fn register(
     if !matches!(request.eval_priority, 0..=100) {
         return Err(HttpError::bad_request("Eval priority must be between 1 and 100 inclusively"));
     }
-    let namespace = query.given("namespace").unwrap_or(&request.namespace);
+    let namespace = query.non_empty("namespace").unwrap_or(&request.namespace);
     let (job, warnings) = job_submission::admit(cx, query, job.in_namespace(namespace))?;
-    job_submission::accepting(cx, query)?;
+    job_submission::check_registration_enabled(cx, query)?;
     let registration = RegisterJob {
         job,
         submission: request.submission.filter(|s| !s.source.is_empty()),
         enforce_index: request.enforce_index.then_some(request.job_modify_index),
         eval_priority: (request.eval_priority > 0).then_some(request.eval_priority),
-        kept: Kept { counts: request.preserve_counts, resources: request.preserve_resources },
+        kept: Preserve { counts: request.preserve_counts, resources: request.preserve_resources },
     };
-    let done = cx.server()?.register_job(registration).await.map_err(HttpError::refused)?;
-    changed(query, &done, &warnings)
+    let done = cx.server()?.register_job(registration).await.map_err(HttpError::from_server)?;
+    write_response(query, &done, &warnings)
 }
 
 /// Builds the response that most job writes share.
-pub(crate) fn changed(query: &Query, done: &JobChanged, warnings: &str) -> Answer {
-    let told = Changed {
+pub(crate) fn write_response(query: &Query, done: &JobChanged, warnings: &str) -> HandlerResult {
+    let fields = WriteResponse {
         eval_id: &done.eval_id,
         eval_create_index: done.eval_create_index,
         job_modify_index: done.job_modify_index,
@@ -103,12 +103,12 @@ pub(crate) fn changed(query: &Query, done: &JobChanged, warnings: &str) -> Answe
         known_leader: false,
         next_token: "",
     };
-    response::indexed(query, done.index, &told)
+    response::indexed(query, done.index, &fields)
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Changed<'a> {
+struct WriteResponse<'a> {
     #[serde(rename = "EvalID")]
     eval_id: &'a EvalId,
     eval_create_index: Index,
@@ -121,15 +121,15 @@ struct Changed<'a> {
 }
 
 /// `DELETE /v1/job/<id>`.
-pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     // Nomad responds 500 to an invalid flag here.
     let flag = |name: &str| query.flag(name, false).map_err(HttpError::into_internal);
-    let wanted = DeregisterJob {
+    let options = DeregisterJob {
         purge: flag("purge")?,
         no_shutdown_delay: flag("no_shutdown_delay")?,
         eval_priority: query.number("eval_priority")?.filter(|p| *p > 0),
     };
-    let done = cx.server()?.deregister_job(key, wanted).await.map_err(HttpError::refused)?;
+    let done = cx.server()?.deregister_job(key, options).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
         done.index,
@@ -148,17 +148,25 @@ pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Ans
 }
 
 /// `PUT /v1/job/<id>/evaluate`.
-pub(crate) async fn evaluate(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
-    let request: EvaluateRequest = body::decode_or_default(sent)?;
-    let failed =
-        if request.eval_options.force_reschedule { Failed::Replace } else { Failed::Leave };
-    let done = cx.server()?.evaluate_job(key, failed).await.map_err(HttpError::refused)?;
-    changed(query, &done, "")
+pub(crate) async fn evaluate(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    body: &Bytes,
+) -> HandlerResult {
+    let request: EvaluateRequest = body::decode_or_default(body)?;
+    let failed = if request.eval_options.force_reschedule {
+        ForceReschedule::Replace
+    } else {
+        ForceReschedule::Leave
+    };
+    let done = cx.server()?.evaluate_job(key, failed).await.map_err(HttpError::from_server)?;
+    write_response(query, &done, "")
 }
 
 /// `PUT /v1/job/<id>/plan`.
-pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
-    let (request, job) = job_submission::read_request::<PlanRequest>(sent, |r| r.job.take())?;
+pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes) -> HandlerResult {
+    let (request, job) = job_submission::read_request::<PlanRequest>(body, |r| r.job.take())?;
     let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
     if job.id().is_empty() {
         return Err(HttpError::bad_request("Job must have a valid ID"));
@@ -168,7 +176,7 @@ pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> A
     }
     let (job, warnings) =
         job_submission::admit(cx, query, job.in_namespace(query.text("namespace")))?;
-    let outcome = cx.server()?.plan_job(job).map_err(HttpError::refused)?;
+    let outcome = cx.server()?.plan_job(job).map_err(HttpError::from_server)?;
     let diff = request
         .diff
         .then(|| diff(outcome.before.as_deref(), &outcome.after, outcome.annotations.as_ref()));
@@ -191,21 +199,21 @@ pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> A
 }
 
 /// `PUT /v1/validate/job`.
-pub(crate) fn validate(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
-    let (request, job) = job_submission::read_request::<RegisterRequest>(sent, |r| r.job.take())?;
+pub(crate) fn validate(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    let (request, job) = job_submission::read_request::<RegisterRequest>(body, |r| r.job.take())?;
     let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
     if job.id().is_empty() {
         return Err(HttpError::bad_request("Job must have a valid ID"));
     }
-    let namespace = query.given("namespace").unwrap_or(&request.namespace);
-    let checked = job_submission::check(cx, job.in_namespace(namespace))?;
+    let namespace = query.non_empty("namespace").unwrap_or(&request.namespace);
+    let result = job_submission::check(cx, job.in_namespace(namespace))?;
     response::plain(
         query,
         &json!({
             "DriverConfigValidated": true,
-            "ValidationErrors": (!checked.errors.is_empty()).then_some(checked.errors),
-            "Error": checked.text,
-            "Warnings": checked.warnings,
+            "ValidationErrors": (!result.errors.is_empty()).then_some(result.errors),
+            "Error": result.text,
+            "Warnings": result.warnings,
         }),
     )
 }

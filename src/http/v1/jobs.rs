@@ -10,13 +10,13 @@ use stead_jobspec::{Inputs, NoFiles, Source};
 use stead_model::{Index, Job, JobKey};
 use stead_state::{RowKey, State, Table, Topic};
 
-use super::job_submission::SentJob;
+use super::job_submission::SubmittedJob;
 use super::view::{self, AllocStubOptions};
 use super::{job_dispatch, job_scale, job_versions, services};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
 /// Body of `PUT /v1/jobs/parse`.
@@ -34,23 +34,24 @@ struct ParseRequest {
 }
 
 /// `GET /v1/jobs`.
-pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let with_meta = query.flag("meta", false)?;
     let prefix = query.text("prefix").to_owned();
     let tables = [Table::Jobs, Table::JobSummaries];
     let find = |state: &State| {
-        let jobs = state.jobs().filter(|job| query.wants_namespace(&job.namespace));
+        let jobs = state.jobs().filter(|job| query.includes_namespace(&job.namespace));
         let rows = jobs
             .filter(|job| job.id.starts_with(&prefix))
             .map(|job| (format!("{}.{}", job.namespace, job.id), Arc::clone(job)));
         (state.tables_index(&tables), rows.collect())
     };
-    let whole = |job: &Arc<Job>| view::value(job);
-    let shown = |state: &State, job: Arc<Job>| {
+    let filter_view = |job: &Arc<Job>| view::value(job);
+    let render = |state: &State, job: Arc<Job>| {
         let summary = state.job_summary(&job.key());
         view::job_stub(&job, summary.map(AsRef::as_ref), with_meta)
     };
-    blocking_query::nouns(cx, query, &tables.map(Topic::Table), find, (whole, shown)).await
+    blocking_query::typed_rows(cx, query, &tables.map(Topic::Table), find, (filter_view, render))
+        .await
 }
 
 /// Dispatches the path after `/v1/job/`. A job ID may contain slashes, so the action is matched at
@@ -60,44 +61,44 @@ pub(crate) async fn route(
     method: &Method,
     path: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
-    let (id, what, tag) = split(path);
+    body: &Bytes,
+) -> HandlerResult {
+    let (id, action, tag) = split(path);
     let tag = tag.as_str();
     let key = JobKey::new(query.namespace(), id.as_str());
     let write = matches!(*method, Method::PUT | Method::POST);
-    match (what, method) {
+    match (action, method) {
         ("", &Method::GET) => job(cx, query, &key).await,
         ("", &Method::DELETE) => super::job_write::deregister(cx, query, &key).await,
-        ("", _) if write => super::job_write::register(cx, query, sent, Some(&key.id)).await,
+        ("", _) if write => super::job_write::register(cx, query, body, Some(&key.id)).await,
         ("allocations", &Method::GET) => allocations(cx, query, &key).await,
         ("evaluations", &Method::GET) => evaluations(cx, query, &key).await,
         ("versions", &Method::GET) => job_versions::versions(cx, query, &key).await,
-        ("revert", _) if write => job_versions::revert(cx, query, &key, sent).await,
-        ("stable", _) if write => job_versions::stable(cx, query, &key, sent).await,
-        ("tag", _) => job_versions::tag(cx, method, query, &key, (tag, sent)).await,
+        ("revert", _) if write => job_versions::revert(cx, query, &key, body).await,
+        ("stable", _) if write => job_versions::stable(cx, query, &key, body).await,
+        ("tag", _) => job_versions::tag(cx, method, query, &key, (tag, body)).await,
         ("scale", &Method::GET) => job_scale::status(cx, query, &key).await,
-        ("scale", _) if write => job_scale::scale(cx, query, &key, sent).await,
+        ("scale", _) if write => job_scale::scale(cx, query, &key, body).await,
         ("summary", _) => summary(cx, query, &key).await,
         ("deployments", &Method::GET) => deployments(cx, query, &key).await,
         ("deployment", &Method::GET) => deployment(cx, query, &key).await,
         ("submission", &Method::GET) => submission(cx, query, &key).await,
-        ("plan", _) if write => super::job_write::plan(cx, query, &key, sent),
-        ("evaluate", _) if write => super::job_write::evaluate(cx, query, &key, sent).await,
+        ("plan", _) if write => super::job_write::plan(cx, query, &key, body),
+        ("evaluate", _) if write => super::job_write::evaluate(cx, query, &key, body).await,
         ("services", &Method::GET) => {
             let topic = Topic::OfJob(Table::Services, key.clone());
             let allocs = |state: &State| state.allocs_by_job_non_terminal(&key).cloned().collect();
-            services::of_allocs(cx, query, topic, allocs).await
+            services::list_for_allocs(cx, query, topic, allocs).await
         }
         ("actions", &Method::GET) => actions(cx, query, &key),
-        ("dispatch", _) if write => job_dispatch::dispatch(cx, query, &key, sent).await,
-        ("payload", _) if write => job_dispatch::dispatch_payload(cx, query, &key, sent).await,
+        ("dispatch", _) if write => job_dispatch::dispatch(cx, query, &key, body).await,
+        ("payload", _) if write => job_dispatch::dispatch_payload(cx, query, &key, body).await,
         ("force", _) if write => job_dispatch::force(cx, query, &key).await,
-        _ => Err(HttpError::method()),
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
-const ASKED: &[&str] = &[
+const ACTIONS: &[&str] = &[
     "allocations",
     "evaluations",
     "versions",
@@ -123,22 +124,22 @@ pub(crate) fn split(path: &str) -> (String, &str, String) {
     {
         return (unescape(id), "tag", unescape(name));
     }
-    for (end, what) in [("/periodic/force", "force"), ("/dispatch/payload", "payload")] {
+    for (end, action) in [("/periodic/force", "force"), ("/dispatch/payload", "payload")] {
         if let Some(id) = path.strip_suffix(end) {
-            return (unescape(id), what, String::new());
+            return (unescape(id), action, String::new());
         }
     }
     match path.rsplit_once('/') {
-        Some((id, what)) if ASKED.contains(&what) => (unescape(id), what, String::new()),
+        Some((id, action)) if ACTIONS.contains(&action) => (unescape(id), action, String::new()),
         Some(_) | None => (unescape(path), "", String::new()),
     }
 }
 
-fn of_job(table: Table, key: &JobKey) -> [Topic; 1] {
+fn job_topics(table: Table, key: &JobKey) -> [Topic; 1] {
     [Topic::OfJob(table, key.clone())]
 }
 
-async fn job(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+async fn job(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let topics = [Topic::Row(RowKey::Job(key.clone()))];
     blocking_query::object(cx, query, &topics, "job not found", |state| match state.job(key) {
         Some(job) => (job.modify_index, Some(view::value(job))),
@@ -147,13 +148,13 @@ async fn job(cx: &Context, query: &Query, key: &JobKey) -> Answer {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let all = query.flag("all", false)?;
     let options = AllocStubOptions {
         resources: query.flag("resources", false)?,
         task_states: query.flag("task_states", true)?,
     };
-    let topics = of_job(Table::Allocs, key);
+    let topics = job_topics(Table::Allocs, key);
     blocking_query::rows(cx, query, &topics, |state| {
         let create = state.job(key).map(|job| job.create_index);
         let allocs = state.allocs_by_job(key).filter(|alloc| {
@@ -163,7 +164,7 @@ async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> Answer {
         let rows: Vec<_> =
             allocs.map(|a| (a.id.to_string(), view::alloc_stub(a, options))).collect();
         (
-            newest(
+            max_index(
                 state.allocs_by_job(key).map(|a| a.modify_index),
                 state.table_index(Table::Allocs),
             ),
@@ -174,18 +175,18 @@ async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> Answer {
 }
 
 /// Returns the highest row index, or the table index if there are no rows.
-pub(crate) fn newest(indexes: impl Iterator<Item = Index>, table: Index) -> Index {
+pub(crate) fn max_index(indexes: impl Iterator<Item = Index>, table: Index) -> Index {
     indexes.max().unwrap_or(table)
 }
 
-async fn evaluations(cx: &Context, query: &Query, key: &JobKey) -> Answer {
-    blocking_query::rows(cx, query, &of_job(Table::Evals, key), |state| {
+async fn evaluations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+    blocking_query::rows(cx, query, &job_topics(Table::Evals, key), |state| {
         let rows = state
             .evals_by_job(key)
             .map(|eval| (eval.id.to_string(), view::eval_view(eval)))
             .collect();
         (
-            newest(
+            max_index(
                 state.evals_by_job(key).map(|e| e.modify_index),
                 state.table_index(Table::Evals),
             ),
@@ -195,7 +196,7 @@ async fn evaluations(cx: &Context, query: &Query, key: &JobKey) -> Answer {
     .await
 }
 
-async fn summary(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+async fn summary(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let topics = [Topic::Row(RowKey::Summary(key.clone()))];
     blocking_query::object(cx, query, &topics, "job not found", |state| {
         match state.job_summary(key) {
@@ -206,18 +207,18 @@ async fn summary(cx: &Context, query: &Query, key: &JobKey) -> Answer {
     .await
 }
 
-async fn deployments(cx: &Context, query: &Query, key: &JobKey) -> Answer {
-    blocking_query::rows(cx, query, &of_job(Table::Deployments, key), |state| {
+async fn deployments(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+    blocking_query::rows(cx, query, &job_topics(Table::Deployments, key), |state| {
         let found = state.deployments_by_job(key);
         let rows = found.map(|d| (d.id.to_string(), view::value(d))).collect();
         let table = state.table_index(Table::Deployments);
-        (newest(state.deployments_by_job(key).map(|d| d.modify_index), table), rows)
+        (max_index(state.deployments_by_job(key).map(|d| d.modify_index), table), rows)
     })
     .await
 }
 
-async fn deployment(cx: &Context, query: &Query, key: &JobKey) -> Answer {
-    blocking_query::value(cx, query, &of_job(Table::Deployments, key), |state| {
+async fn deployment(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+    blocking_query::value(cx, query, &job_topics(Table::Deployments, key), |state| {
         match state.latest_deployment(key) {
             Some(deployment) => (deployment.modify_index, view::value(deployment)),
             None => (state.table_index(Table::Deployments), Value::Null),
@@ -226,8 +227,8 @@ async fn deployment(cx: &Context, query: &Query, key: &JobKey) -> Answer {
     .await
 }
 
-async fn submission(cx: &Context, query: &Query, key: &JobKey) -> Answer {
-    let version = query.given("version").and_then(|text| text.parse::<u64>().ok());
+async fn submission(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+    let version = query.non_empty("version").and_then(|text| text.parse::<u64>().ok());
     let version = version.ok_or_else(|| {
         HttpError::bad_request("Unable to parse job submission version parameter")
     })?;
@@ -242,8 +243,8 @@ async fn submission(cx: &Context, query: &Query, key: &JobKey) -> Answer {
 }
 
 /// `PUT /v1/jobs/parse`.
-pub(crate) fn parse(query: &Query, sent: &Bytes) -> Answer {
-    let request: ParseRequest = body::decode(sent)?;
+pub(crate) fn parse(query: &Query, body: &Bytes) -> HandlerResult {
+    let request: ParseRequest = body::decode(body)?;
     if request.job_hcl.is_empty() {
         return Err(HttpError::bad_request("Job spec is empty"));
     }
@@ -263,11 +264,11 @@ pub(crate) fn parse(query: &Query, sent: &Bytes) -> Answer {
     if !request.canonicalize {
         return response::plain(query, &job);
     }
-    response::plain(query, &SentJob::read(job)?.canonical())
+    response::plain(query, &SubmittedJob::read(job)?.canonical())
 }
 
 /// Lists the actions defined by the job's tasks.
-fn actions(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+fn actions(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let state = cx.state()?;
     let job = state.job(key).ok_or_else(|| HttpError::not_found("job not found"))?;
     let tasks = job.task_groups.iter().flat_map(|g| g.tasks.iter().map(move |t| (g, t)));

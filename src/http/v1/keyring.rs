@@ -5,27 +5,32 @@ use serde_json::{Value, json};
 use stead_model::root_key::Rotation;
 use stead_model::{KeyId, RootKey, RootKeyState, Timestamp};
 use stead_state::{Table, Topic};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use crate::blocking_query;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// `/v1/operator/keyring/…`.
-pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> HandlerResult {
     let write = matches!(*method, Method::PUT | Method::POST);
     match (path, path.strip_prefix("key/")) {
         ("keys", _) if *method == Method::GET => list(cx, query).await,
         ("rotate", _) if write => rotate(cx, query).await,
         (_, Some(id)) if *method == Method::DELETE => {
             let removed = cx.server()?.remove_root_key(&KeyId::from(id)).await;
-            let index = removed.map_err(HttpError::refused)?;
+            let index = removed.map_err(HttpError::from_server)?;
             response::indexed(query, index, &json!({ "Index": index }))
         }
-        ("keys" | "rotate", _) | (_, Some(_)) => Err(HttpError::method()),
-        _ => Err(HttpError::nowhere()),
+        ("keys" | "rotate", _) | (_, Some(_)) => Err(HttpError::invalid_method()),
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
@@ -42,7 +47,7 @@ fn view(key: &RootKey) -> Value {
     })
 }
 
-async fn list(cx: &Context, query: &Query) -> Answer {
+async fn list(cx: &Context, query: &Query) -> HandlerResult {
     blocking_query::value(cx, query, &[Topic::Table(Table::RootKeys)], |state| {
         let keys = state.root_keys().map(|key| view(key)).collect();
         (state.table_index(Table::RootKeys), keys)
@@ -50,17 +55,17 @@ async fn list(cx: &Context, query: &Query) -> Answer {
     .await
 }
 
-async fn rotate(cx: &Context, query: &Query) -> Answer {
+async fn rotate(cx: &Context, query: &Query) -> HandlerResult {
     let parse = |text: &str| {
-        let wrong = || {
+        let invalid = || {
             let text = format!(
                 "invalid publish_time: strconv.ParseInt: parsing \"{text}\": invalid syntax"
             );
-            HttpError::of(Kind::Internal, text)
+            HttpError::nomad(ErrorKind::Internal, text)
         };
-        text.parse().map(Timestamp).map_err(|_| wrong())
+        text.parse().map(Timestamp).map_err(|_| invalid())
     };
-    let publish_time = query.given("publish_time").map(parse).transpose()?;
+    let publish_time = query.non_empty("publish_time").map(parse).transpose()?;
     let publish_time = publish_time.filter(|time| !time.is_never());
     let rotation = match (publish_time, query.flag("full", false)?) {
         (None, false) => Rotation::Now,
@@ -69,10 +74,11 @@ async fn rotate(cx: &Context, query: &Query) -> Answer {
         (Some(_), true) => {
             let text = "a prepublished key cannot be used for a full rotation: set only one of full and \
              publish_time";
-            return Err(HttpError::of(Kind::Internal, text));
+            return Err(HttpError::nomad(ErrorKind::Internal, text));
         }
     };
-    let (index, key) = cx.server()?.rotate_root_key(rotation).await.map_err(HttpError::refused)?;
+    let (index, key) =
+        cx.server()?.rotate_root_key(rotation).await.map_err(HttpError::from_server)?;
     let (state, publish_time) = match rotation {
         Rotation::Prepublish(time) => (RootKeyState::Prepublished, time),
         Rotation::First | Rotation::Now | Rotation::Full => {

@@ -10,14 +10,14 @@ use stead_model::Job;
 use stead_model::task::canonical_driver;
 use stead_state::command::RowTable;
 use stead_state::{State, Table};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::crud;
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::HandlerResult;
 
 const TABLES: (RowTable, Table) = (RowTable::Namespaces, Table::Namespaces);
 
@@ -60,8 +60,8 @@ pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
             forbidden.insert(format!("group network mode \"{mode}\""));
         }
     }
-    let told = |what| format!("used {what} is not allowed in namespace \"{}\"", job.namespace);
-    forbidden.into_iter().map(told).collect()
+    let message = |kind| format!("used {kind} is not allowed in namespace \"{}\"", job.namespace);
+    forbidden.into_iter().map(message).collect()
 }
 
 type Names = Option<Vec<String>>;
@@ -74,11 +74,16 @@ fn is_allowed(name: &str, (enabled, disabled): (&Names, &Names)) -> bool {
 }
 
 /// `/v1/namespaces`.
-pub(crate) async fn all(cx: &Context, method: &Method, query: &Query, sent: &Bytes) -> Answer {
+pub(crate) async fn all(
+    cx: &Context,
+    method: &Method,
+    query: &Query,
+    body: &Bytes,
+) -> HandlerResult {
     match *method {
         Method::GET => crud::list(cx, query, TABLES.0, TABLES.1).await,
-        Method::PUT | Method::POST => put(cx, None, sent).await,
-        _ => Err(HttpError::method()),
+        Method::PUT | Method::POST => put(cx, None, body).await,
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
@@ -88,28 +93,28 @@ pub(crate) async fn one(
     method: &Method,
     query: &Query,
     name: &str,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     match *method {
-        Method::PUT | Method::POST => put(cx, Some(name).filter(|n| !n.is_empty()), sent).await,
+        Method::PUT | Method::POST => put(cx, Some(name).filter(|n| !n.is_empty()), body).await,
         Method::GET if !name.is_empty() => {
-            crud::one(cx, query, TABLES, (name, "Namespace not found")).await
+            crud::get(cx, query, TABLES, (name, "Namespace not found")).await
         }
         Method::DELETE if !name.is_empty() => delete(cx, name).await,
-        _ => Err(HttpError::method()),
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
-async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
-    let namespace: Namespace = body::decode(sent)?;
+async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
+    let namespace: Namespace = body::decode(body)?;
     if path.is_some_and(|name| name != namespace.name) {
         return Err(HttpError::bad_request("Namespace name does not match request path"));
     }
     let name = namespace.name.as_str();
     let rule = ". Must match regex ^[a-zA-Z0-9-]{1,128}$";
-    if let Some(faults) = crud::faults((name, "-", rule), &namespace.description) {
-        let text = format!("Invalid namespace \"{name}\": {faults}");
-        return Err(HttpError::of(Kind::Internal, text));
+    if let Some(errors) = crud::validation_errors((name, "-", rule), &namespace.description) {
+        let text = format!("Invalid namespace \"{name}\": {errors}");
+        return Err(HttpError::nomad(ErrorKind::Internal, text));
     }
     let row = json!({
         "Name": name,
@@ -122,29 +127,29 @@ async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
     crud::put(cx, TABLES.0, name, row).await
 }
 
-async fn delete(cx: &Context, name: &str) -> Answer {
+async fn delete(cx: &Context, name: &str) -> HandlerResult {
     let state = cx.state()?;
-    let refused = |text: String| Err(HttpError::of(Kind::Internal, text));
+    let fail = |text: String| Err(HttpError::nomad(ErrorKind::Internal, text));
     if name == "default" {
-        return refused("can not delete default namespace".to_owned());
+        return fail("can not delete default namespace".to_owned());
     }
     if state.row(TABLES.0, name).is_none() {
-        return refused("namespace not found".to_owned());
+        return fail("namespace not found".to_owned());
     }
-    crud::delete(cx, TABLES.0, name, &users(&state, name, &cx.facts.region())).await
+    crud::delete(cx, TABLES.0, name, &blockers(&state, name, &cx.facts.region())).await
 }
 
-fn users(state: &State, name: &str, region: &str) -> Vec<String> {
-    let of =
-        |what: &str| format!("namespace \"{name}\" has non-terminal {what} in regions: [{region}]");
-    let lives = |job: &&std::sync::Arc<Job>| {
+fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
+    let message =
+        |kind: &str| format!("namespace \"{name}\" has non-terminal {kind} in regions: [{region}]");
+    let is_live = |job: &&std::sync::Arc<Job>| {
         job.namespace == name && job.status != stead_model::job::JobStatus::Dead
     };
-    let jobs = state.jobs().find(lives).map(|_| of("jobs"));
+    let jobs = state.jobs().find(is_live).map(|_| message("jobs"));
     let mut allocs = state.allocs_by_prefix("");
     let allocs = allocs.find(|a| a.namespace == name && !a.is_terminal());
     let variables = state.variables_by_prefix(name, "").next();
     let variables =
         variables.map(|_| format!("namespace \"{name}\" has variables in regions: [{region}]"));
-    jobs.into_iter().chain(allocs.map(|_| of("allocations"))).chain(variables).collect()
+    jobs.into_iter().chain(allocs.map(|_| message("allocations"))).chain(variables).collect()
 }

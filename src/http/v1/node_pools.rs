@@ -7,17 +7,17 @@ use axum::body::Bytes;
 use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use stead_model::acl::{Level, Right};
+use stead_model::acl::{Level, Permission};
 use stead_model::job::JobStatus;
 use stead_state::command::RowTable;
 use stead_state::{State, Table, Topic};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use super::{crud, view};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::HandlerResult;
 use crate::{blocking_query, body};
 
 const TABLES: (RowTable, Table) = (RowTable::NodePools, Table::NodePools);
@@ -35,11 +35,16 @@ struct NodePool {
 }
 
 /// `/v1/node/pools`.
-pub(crate) async fn all(cx: &Context, method: &Method, query: &Query, sent: &Bytes) -> Answer {
+pub(crate) async fn all(
+    cx: &Context,
+    method: &Method,
+    query: &Query,
+    body: &Bytes,
+) -> HandlerResult {
     match *method {
         Method::GET => crud::list(cx, query, TABLES.0, TABLES.1).await,
-        Method::PUT | Method::POST => put(cx, None, sent).await,
-        _ => Err(HttpError::method()),
+        Method::PUT | Method::POST => put(cx, None, body).await,
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
@@ -49,22 +54,22 @@ pub(crate) async fn one(
     method: &Method,
     query: &Query,
     path: &str,
-    sent: &Bytes,
-) -> Answer {
-    let (name, what) = path.split_once('/').unwrap_or((path, ""));
-    match (what, method) {
-        ("", &Method::GET) => crud::one(cx, query, TABLES, (name, "node pool not found")).await,
-        ("", &(Method::PUT | Method::POST)) => put(cx, Some(name), sent).await,
+    body: &Bytes,
+) -> HandlerResult {
+    let (name, kind) = path.split_once('/').unwrap_or((path, ""));
+    match (kind, method) {
+        ("", &Method::GET) => crud::get(cx, query, TABLES, (name, "node pool not found")).await,
+        ("", &(Method::PUT | Method::POST)) => put(cx, Some(name), body).await,
         ("", &Method::DELETE) => delete(cx, name).await,
         ("nodes", &Method::GET) => nodes(cx, query, name).await,
         ("jobs", &Method::GET) => jobs(cx, query, name).await,
-        ("" | "nodes" | "jobs", _) => Err(HttpError::method()),
-        _ => Err(HttpError::nowhere()),
+        ("" | "nodes" | "jobs", _) => Err(HttpError::invalid_method()),
+        _ => Err(HttpError::unknown_path()),
     }
 }
 
-async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
-    let pool: NodePool = body::decode(sent)?;
+async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
+    let pool: NodePool = body::decode(body)?;
     let name = pool.name.as_str();
     if path.is_some_and(|path| path != name) {
         return Err(HttpError::bad_request("Node pool name does not match request path"));
@@ -74,12 +79,12 @@ async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
         return Err(HttpError::bad_request(text));
     }
     let rule = ", must match regex ^[a-zA-Z0-9-_]{1,128}$";
-    if let Some(faults) = crud::faults((name, "-_", rule), &pool.description) {
-        return Err(HttpError::bad_request(format!("invalid node pool \"{name}\": {faults}")));
+    if let Some(errors) = crud::validation_errors((name, "-_", rule), &pool.description) {
+        return Err(HttpError::bad_request(format!("invalid node pool \"{name}\": {errors}")));
     }
     if pool.scheduler_configuration.is_some() {
         let text = "Feature \"Node Pools Governance\" is unlicensed";
-        return Err(HttpError::of(Kind::Internal, text));
+        return Err(HttpError::nomad(ErrorKind::Internal, text));
     }
     let row = json!({
         "Name": name,
@@ -90,30 +95,30 @@ async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
     crud::put(cx, TABLES.0, name, row).await
 }
 
-async fn delete(cx: &Context, name: &str) -> Answer {
+async fn delete(cx: &Context, name: &str) -> HandlerResult {
     let state = cx.state()?;
-    let refused = |text: String| Err(HttpError::of(Kind::Internal, text));
+    let fail = |text: String| Err(HttpError::nomad(ErrorKind::Internal, text));
     if state.row(TABLES.0, name).is_none() {
-        return refused(format!("node pool {name} not found"));
+        return fail(format!("node pool {name} not found"));
     }
-    let users = users(&state, name, &cx.facts.region());
-    if users.is_empty() && matches!(name, ALL | "default") {
-        return refused(format!("deleting node pool \"{name}\" is not allowed"));
+    let blockers = blockers(&state, name, &cx.facts.region());
+    if blockers.is_empty() && matches!(name, ALL | "default") {
+        return fail(format!("deleting node pool \"{name}\" is not allowed"));
     }
-    crud::delete(cx, TABLES.0, name, &users).await
+    crud::delete(cx, TABLES.0, name, &blockers).await
 }
 
-fn users(state: &State, name: &str, region: &str) -> Vec<String> {
-    let of = |what: &str| format!("node pool \"{name}\" has {what} in regions: [{region}]");
+fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
+    let message = |kind: &str| format!("node pool \"{name}\" has {kind} in regions: [{region}]");
     let mut jobs = state.jobs();
     let jobs = jobs.find(|job| job.node_pool == name && job.status != JobStatus::Dead);
     let nodes = state.nodes().find(|node| node.node_pool == name);
-    let jobs = jobs.map(|_| of("non-terminal jobs"));
-    nodes.map(|_| of("nodes")).into_iter().chain(jobs).collect()
+    let jobs = jobs.map(|_| message("non-terminal jobs"));
+    nodes.map(|_| message("nodes")).into_iter().chain(jobs).collect()
 }
 
-async fn nodes(cx: &Context, query: &Query, name: &str) -> Answer {
-    query.allow(Right::Node(Level::Read))?;
+async fn nodes(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    query.require(Permission::Node(Level::Read))?;
     let (resources, os) = (query.flag("resources", false)?, query.flag("os", false)?);
     let options = view::NodeStubOptions { resources, os };
     blocking_query::rows(cx, query, &[Topic::Table(Table::Nodes)], |state| {
@@ -127,15 +132,15 @@ async fn nodes(cx: &Context, query: &Query, name: &str) -> Answer {
     .await
 }
 
-async fn jobs(cx: &Context, query: &Query, name: &str) -> Answer {
-    if query.given("prefix").is_some() {
+async fn jobs(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    if query.non_empty("prefix").is_some() {
         return Err(HttpError::bad_request("prefix argument not allowed"));
     }
     let with_meta = query.flag("meta", false)?;
     let tables = [Table::Jobs, Table::JobSummaries];
     blocking_query::rows(cx, query, &tables.map(Topic::Table), |state| {
         let jobs = state.jobs().filter(|job| name == ALL || job.node_pool == name);
-        let jobs = jobs.filter(|job| query.wants_namespace(&job.namespace));
+        let jobs = jobs.filter(|job| query.includes_namespace(&job.namespace));
         let rows = jobs.map(|job| {
             let summary = state.job_summary(&job.key()).map(AsRef::as_ref);
             (format!("{}.{}", job.namespace, job.id), view::job_stub(job, summary, with_meta))

@@ -17,7 +17,7 @@ use super::view;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
 /// Body of `PUT /v1/node/<id>/eligibility`.
@@ -50,7 +50,7 @@ struct DrainSpec {
 }
 
 /// `GET /v1/nodes`.
-pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     check_prefix("node", &prefix)?;
     let (resources, os) = (query.flag("resources", false)?, query.flag("os", false)?);
@@ -60,9 +60,16 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
         let rows = nodes.map(|node| (node.id.to_string(), Arc::clone(node))).collect();
         (state.table_index(Table::Nodes), rows)
     };
-    let whole = |node: &Arc<Node>| view::node_view(node);
-    let shown = |_: &State, node: Arc<Node>| view::NodeStub { node, options };
-    blocking_query::nouns(cx, query, &[Topic::Table(Table::Nodes)], find, (whole, shown)).await
+    let filter_view = |node: &Arc<Node>| view::node_view(node);
+    let render = |_: &State, node: Arc<Node>| view::NodeStub { node, options };
+    blocking_query::typed_rows(
+        cx,
+        query,
+        &[Topic::Table(Table::Nodes)],
+        find,
+        (filter_view, render),
+    )
+    .await
 }
 
 /// `/v1/node/<id>…`.
@@ -71,27 +78,27 @@ pub(crate) async fn route(
     method: &Method,
     path: &str,
     query: &Query,
-    sent: &Bytes,
-) -> Answer {
-    let (id, what) = path.split_once('/').unwrap_or((path, ""));
+    body: &Bytes,
+) -> HandlerResult {
+    let (id, action) = path.split_once('/').unwrap_or((path, ""));
     let id = NodeId::from(id);
     let write = matches!(*method, Method::PUT | Method::POST);
-    match what {
+    match action {
         "" if *method == Method::GET => node(cx, query, &id).await,
         "allocations" if *method == Method::GET => allocations(cx, query, &id).await,
         "evaluate" if write => evaluate(cx, query, &id).await,
-        "eligibility" if write => eligibility(cx, query, &id, sent).await,
-        "drain" if write => drain(cx, query, &id, sent).await,
+        "eligibility" if write => eligibility(cx, query, &id, body).await,
+        "drain" if write => drain(cx, query, &id, body).await,
         "purge" if write => purge(cx, query, &id).await,
         "" | "allocations" | "evaluate" | "eligibility" | "drain" | "purge" => {
-            Err(HttpError::method())
+            Err(HttpError::invalid_method())
         }
         // Nomad treats an unknown suffix as part of the ID.
-        _ => Err(check_id("node", path).err().unwrap_or_else(HttpError::nowhere)),
+        _ => Err(check_id("node", path).err().unwrap_or_else(HttpError::unknown_path)),
     }
 }
 
-async fn node(cx: &Context, query: &Query, id: &NodeId) -> Answer {
+async fn node(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     check_id("node", id.as_str())?;
     let topics = [Topic::Row(RowKey::Node(id.clone()))];
     blocking_query::object(cx, query, &topics, "node not found", |state| match state.node(id) {
@@ -101,18 +108,18 @@ async fn node(cx: &Context, query: &Query, id: &NodeId) -> Answer {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> Answer {
+async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     blocking_query::rows(cx, query, &[Topic::AllocsOfNode(id.clone())], |state| {
-        let seen = state.allocs_by_node(id).filter(|alloc| query.sees(&alloc.namespace));
-        let rows = seen.map(|a| (a.id.to_string(), view::alloc_view(a))).collect();
+        let visible = state.allocs_by_node(id).filter(|alloc| query.can_see(&alloc.namespace));
+        let rows = visible.map(|a| (a.id.to_string(), view::alloc_view(a))).collect();
         let newest = state.allocs_by_node(id).map(|alloc| alloc.modify_index).max();
         (newest.unwrap_or_else(|| state.table_index(Table::Allocs)), rows)
     })
     .await
 }
 
-async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> Answer {
-    let done = cx.server()?.evaluate_node(id).await.map_err(HttpError::refused)?;
+async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
+    let done = cx.server()?.evaluate_node(id).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
         done.index,
@@ -129,25 +136,28 @@ async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> Answer {
     )
 }
 
-async fn eligibility(cx: &Context, query: &Query, id: &NodeId, sent: &Bytes) -> Answer {
-    let request: EligibilityRequest = body::decode_or_default(sent)?;
+async fn eligibility(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
+    let request: EligibilityRequest = body::decode_or_default(body)?;
     let eligibility = match request.eligibility.as_str() {
         "eligible" => Eligibility::Eligible,
         "ineligible" => Eligibility::Ineligible,
         other => {
-            return Err(HttpError::of(
-                stead_sys::error::Kind::Internal,
+            return Err(HttpError::nomad(
+                stead_sys::error::ErrorKind::Internal,
                 format!("invalid scheduling eligibility \"{other}\""),
             ));
         }
     };
-    let done =
-        cx.server()?.update_node_eligibility(id, eligibility).await.map_err(HttpError::refused)?;
-    changed(query, &done)
+    let done = cx
+        .server()?
+        .update_node_eligibility(id, eligibility)
+        .await
+        .map_err(HttpError::from_server)?;
+    update_response(query, &done)
 }
 
 /// Builds the response to a drain or eligibility update.
-fn changed(query: &Query, done: &NodeChanged) -> Answer {
+fn update_response(query: &Query, done: &NodeChanged) -> HandlerResult {
     response::indexed(
         query,
         done.index,
@@ -160,8 +170,8 @@ fn changed(query: &Query, done: &NodeChanged) -> Answer {
     )
 }
 
-async fn drain(cx: &Context, query: &Query, id: &NodeId, sent: &Bytes) -> Answer {
-    let request: DrainRequest = body::decode(sent)?;
+async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
+    let request: DrainRequest = body::decode(body)?;
     let spec = request.drain_spec.map(|spec| DrainStrategy {
         deadline: spec.deadline,
         ignore_system_jobs: spec.ignore_system_jobs,
@@ -170,12 +180,12 @@ async fn drain(cx: &Context, query: &Query, id: &NodeId, sent: &Bytes) -> Answer
     let meta = request.meta.unwrap_or_default();
     let server = cx.server()?;
     let drained = server.update_node_drain(id, spec, request.mark_eligible, meta).await;
-    let done = drained.map_err(HttpError::refused)?;
-    changed(query, &done)
+    let done = drained.map_err(HttpError::from_server)?;
+    update_response(query, &done)
 }
 
-async fn purge(cx: &Context, query: &Query, id: &NodeId) -> Answer {
-    let done = cx.server()?.purge_node(id).await.map_err(HttpError::refused)?;
+async fn purge(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
+    let done = cx.server()?.purge_node(id).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
         done.index,

@@ -11,29 +11,30 @@ use serde_json::json;
 use stead_api::duration;
 use stead_model::{Nanos, Timestamp};
 use stead_server::ServerHealth;
-use stead_sys::error::{Kind, several};
+use stead_sys::error::{ErrorKind, multierror};
 use stead_sys::{address, clock};
 
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::middleware::forward::Grown;
+use crate::middleware::forward::ResizeProgress;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Error for membership operations on an agent without RPC.
-const ALONE: &str = "RPC is not enabled on this agent: set `tls { rpc = true }`, which generates certificates \
+const RPC_DISABLED: &str = "RPC is not enabled on this agent: set `tls { rpc = true }`, which generates certificates \
  unless files are configured, and a `bind_addr` that other agents can reach";
 
 /// `PUT /v1/operator/raft/voters?count=` (not in Nomad). Streams one JSON line per pending step,
 /// then `Done` or `Error`.
-pub(crate) fn grow(cx: &Context, query: &Query) -> Answer {
+pub(crate) fn set_voters(cx: &Context, query: &Query) -> HandlerResult {
     let count = query.number("count")?.and_then(|count| usize::try_from(count).ok());
     let count = count.ok_or_else(|| HttpError::bad_request("must specify count"))?;
-    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
-    let lines = others.grow(count).map(|told| {
-        let frame = match told {
-            Ok(Grown::Waits(text)) => json!({ "Waiting": text }),
-            Ok(Grown::Done(text)) => json!({ "Done": text }),
+    let forwarder =
+        cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
+    let lines = forwarder.grow(count).map(|progress| {
+        let frame = match progress {
+            Ok(ResizeProgress::Waits(text)) => json!({ "Waiting": text }),
+            Ok(ResizeProgress::Done(text)) => json!({ "Done": text }),
             Err(error) => json!({ "Error": error.text }),
         };
         Ok::<_, std::convert::Infallible>(Bytes::from(format!("{frame}\n")))
@@ -43,42 +44,47 @@ pub(crate) fn grow(cx: &Context, query: &Query) -> Answer {
 }
 
 /// A server counts as alive if its last contact is more recent than this.
-const ALIVE: Duration = Duration::from_secs(2);
+const ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const LONGEST_TOKEN: Nanos = Nanos::from_secs(7 * 24 * 3600);
+const MAX_JOIN_TOKEN_TTL: Nanos = Nanos::from_secs(7 * 24 * 3600);
 
 /// `PUT /v1/operator/join-token?role=&ttl=` (not in Nomad).
-pub(crate) fn token(cx: &Context, query: &Query) -> Answer {
+pub(crate) fn join_token(cx: &Context, query: &Query) -> HandlerResult {
     let is_server = match query.text("role") {
         "" | "server" => true,
         "client" => false,
         _ => return Err(HttpError::bad_request("role must be server or client")),
     };
-    let ttl = duration::parse(query.given("ttl").unwrap_or("1h"));
+    let ttl = duration::parse(query.non_empty("ttl").unwrap_or("1h"));
     let ttl = ttl.map_err(|error| HttpError::bad_request(format!("invalid ttl: {error}")))?;
-    if ttl.0 <= 0 || ttl > LONGEST_TOKEN {
-        return Err(HttpError::bad_request("invalid ttl: expected a positive duration of at most one week"));
+    if ttl.0 <= 0 || ttl > MAX_JOIN_TOKEN_TTL {
+        return Err(HttpError::bad_request(
+            "invalid ttl: expected a positive duration of at most one week",
+        ));
     }
-    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
+    let forwarder =
+        cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
     let until = Timestamp(clock::unix_nanos()).plus(ttl);
-    let (token, address) =
-        others.token(is_server, until).map_err(|error| HttpError::ours(error.kind, error.text))?;
+    let (join_token, address) = forwarder
+        .token(is_server, until)
+        .map_err(|error| HttpError::standard(error.kind, error.text))?;
     response::plain(
         query,
-        &json!({ "Token": token, "Address": address, "Expires": until.rfc3339() }),
+        &json!({ "Token": join_token, "Address": address, "Expires": until.rfc3339() }),
     )
 }
 
 /// `PUT /v1/operator/raft/recover` (not in Nomad). Applies to the server that receives the request.
-pub(crate) fn recover(cx: &Context) -> Answer {
-    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
-    others.recover().map_err(|error| HttpError::ours(error.kind, error.text))?;
+pub(crate) fn recover(cx: &Context) -> HandlerResult {
+    let forwarder =
+        cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
+    forwarder.recover().map_err(|error| HttpError::standard(error.kind, error.text))?;
     Ok(Body::empty().into_response())
 }
 
 /// `GET /v1/operator/raft/info` (not in Nomad). Describes the Raft log of the server that receives
 /// the request.
-pub(crate) fn info(cx: &Context, query: &Query) -> Answer {
+pub(crate) fn info(cx: &Context, query: &Query) -> HandlerResult {
     let server = cx.server()?;
     let stats = server.raft().stats();
     let info = json!({
@@ -93,10 +99,10 @@ pub(crate) fn info(cx: &Context, query: &Query) -> Answer {
 }
 
 /// `DELETE /v1/operator/raft/peer?id=`.
-pub(crate) async fn remove(cx: &Context, query: &Query) -> Answer {
-    match (query.given("id"), query.given("address")) {
+pub(crate) async fn remove_peer(cx: &Context, query: &Query) -> HandlerResult {
+    match (query.non_empty("id"), query.non_empty("address")) {
         (Some(id), None) => {
-            cx.server()?.remove_server(id).await.map_err(HttpError::refused)?;
+            cx.server()?.remove_server(id).await.map_err(HttpError::from_server)?;
             Ok(Body::empty().into_response())
         }
         (None, Some(_)) => {
@@ -109,98 +115,104 @@ pub(crate) async fn remove(cx: &Context, query: &Query) -> Answer {
 }
 
 /// `PUT /v1/operator/raft/transfer-leadership?id=|address=`.
-pub(crate) async fn transfer(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn transfer_leadership(cx: &Context, query: &Query) -> HandlerResult {
     let server = cx.server()?;
-    let id = match (query.given("id"), query.given("address")) {
+    let id = match (query.non_empty("id"), query.non_empty("address")) {
         (None, None) => return Err(HttpError::bad_request("must specify id or address")),
         (Some(_), Some(_)) => {
             return Err(HttpError::bad_request("must specify either id or address"));
         }
         (Some(id), None) => id.to_owned(),
         (None, Some(address)) => {
-            let found = server.servers_health().into_iter().find(|one| one.address == address);
+            let found = server.servers_health().into_iter().find(|peer| peer.address == address);
             let text = || format!("address \"{address}\" was not found in the Raft configuration");
             found.ok_or_else(|| HttpError::bad_request(text()))?.id
         }
     };
     match server.hand_over(&id).await {
         Ok(()) => Ok(Body::empty().into_response()),
-        Err(error) if error.kind() == Kind::NotFound => {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
             Err(HttpError::bad_request(error.to_string()))
         }
-        Err(error) => Err(HttpError::refused(error)),
+        Err(error) => Err(HttpError::from_server(error)),
     }
 }
 
 /// `PUT /v1/agent/join?address=`, repeatable. As in Nomad, failures are reported in the body of
 /// a 200.
-pub(crate) fn join(cx: &Context, query: &Query) -> Answer {
+pub(crate) fn join(cx: &Context, query: &Query) -> HandlerResult {
     let addresses = addresses(query);
     if addresses.is_empty() {
         return Err(HttpError::bad_request("missing address to join"));
     }
     let count = addresses.len();
-    let asked = match &cx.others {
-        Some(others) => others.join(addresses).map_err(|error| error.text),
-        None => Err(ALONE.to_owned()),
+    let result = match &cx.others {
+        Some(forwarder) => forwarder.join(addresses).map_err(|error| error.text),
+        None => Err(RPC_DISABLED.to_owned()),
     };
-    let (joined, error) = match asked {
+    let (joined, error) = match result {
         Ok(()) => (count, String::new()),
-        Err(text) => (0, several(&[text])),
+        Err(text) => (0, multierror(&[text])),
     };
     response::plain(query, &json!({ "num_joined": joined, "error": error, "warning": "" }))
 }
 
 /// `PUT /v1/agent/servers?address=`, repeatable. Replaces the server list of a client whose servers
 /// have all moved.
-pub(crate) fn turn_to(cx: &Context, query: &Query) -> Answer {
+pub(crate) fn set_servers(cx: &Context, query: &Query) -> HandlerResult {
     let addresses = addresses(query);
     if addresses.is_empty() {
         return Err(HttpError::bad_request("missing server address"));
     }
-    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
-    others.turn_to(addresses).map_err(|error| HttpError::ours(error.kind, error.text))?;
+    let forwarder =
+        cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
+    forwarder.turn_to(addresses).map_err(|error| HttpError::standard(error.kind, error.text))?;
     Ok(Body::empty().into_response())
 }
 
 /// Returns the `address` parameters, with the default RPC port added where it is missing.
 fn addresses(query: &Query) -> Vec<String> {
-    query.all("address").filter(|address| !address.is_empty()).map(address::of_server).collect()
+    query
+        .all("address")
+        .filter(|address| !address.is_empty())
+        .map(address::server_rpc_addr)
+        .collect()
 }
 
 /// `PUT /v1/agent/force-leave?node=`. As in Nomad, an unknown name succeeds.
-pub(crate) async fn leave(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn force_leave(cx: &Context, query: &Query) -> HandlerResult {
     let missing = || HttpError::bad_request("missing node to force leave");
-    let name = query.given("node").ok_or_else(missing)?;
+    let name = query.non_empty("node").ok_or_else(missing)?;
     let server = cx.server()?;
     let region = format!(".{}", cx.facts.region());
     let name = name.strip_suffix(&region).unwrap_or(name);
-    let known = server.servers_health().into_iter().filter(|one| one.name == name);
-    let is_alive = |one: &ServerHealth| one.silence.is_some_and(|silence| silence < ALIVE);
-    let (alive, gone): (Vec<_>, Vec<_>) = known.partition(is_alive);
+    let known = server.servers_health().into_iter().filter(|peer| peer.name == name);
+    let is_alive =
+        |peer: &ServerHealth| peer.silence.is_some_and(|silence| silence < ALIVE_TIMEOUT);
+    let (alive, dead): (Vec<_>, Vec<_>) = known.partition(is_alive);
     if !alive.is_empty() && server.raft().members().len() == 1 {
         let text = format!("server `{name}` is the only server and cannot be removed");
-        return Err(HttpError::ours(Kind::Conflict, text));
+        return Err(HttpError::standard(ErrorKind::Conflict, text));
     }
-    if alive.iter().any(|one| one.is_voter) && gone.is_empty() {
+    if alive.iter().any(|peer| peer.is_voter) && dead.is_empty() {
         let text = format!(
             "server `{name}` is alive and a voter: stop it first, or reduce the cluster to \
              one voter with `stead operator shrink -to 1`"
         );
-        return Err(HttpError::ours(Kind::Conflict, text));
+        return Err(HttpError::standard(ErrorKind::Conflict, text));
     }
-    if let Some(one) = alive.first().filter(|_| gone.is_empty()) {
+    if let Some(peer) = alive.first().filter(|_| dead.is_empty()) {
         let text = format!(
             "server `{name}` is alive and would be removed permanently: stop it first, or \
              remove it with `stead operator raft remove-peer -peer-id {}`",
-            one.id
+            peer.id
         );
-        return Err(HttpError::ours(Kind::Conflict, text));
+        return Err(HttpError::standard(ErrorKind::Conflict, text));
     }
     // A server that lost its disk rejoins with a new ID and may reuse its name. Remove only the
     // dead entries.
-    for one in gone {
-        server.remove_server(&one.id).await.map_err(HttpError::refused)?;
+    for peer in dead {
+        server.remove_server(&peer.id).await.map_err(HttpError::from_server)?;
     }
     Ok(Body::empty().into_response())
 }

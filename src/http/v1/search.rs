@@ -4,17 +4,17 @@ use axum::body::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use stead_model::acl::rules::VariableCapability;
-use stead_model::acl::{Capability, Level, Right};
+use stead_model::acl::{Capability, Level, Permission};
 use stead_state::command::RowTable;
 use stead_state::{State, Table};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
-use super::crud::seen_with;
+use super::crud::read_permission;
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Body of `PUT /v1/search`.
 #[derive(Debug, Default, Deserialize)]
@@ -26,7 +26,7 @@ struct SearchRequest {
 }
 
 /// Maximum matches per context.
-const LIMIT: usize = 20;
+const MAX_MATCHES: usize = 20;
 
 /// Search contexts, in the order of Nomad's error message.
 const CONTEXTS: [&str; 12] = [
@@ -45,41 +45,41 @@ const CONTEXTS: [&str; 12] = [
 ];
 
 /// Contexts that are searched by UUID prefix.
-const BY_ID: [&str; 4] = ["allocs", "nodes", "evals", "deployment"];
+const UUID_CONTEXTS: [&str; 4] = ["allocs", "nodes", "evals", "deployment"];
 
 /// `PUT /v1/search`.
-pub(crate) fn prefix(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
-    let request: SearchRequest = body::decode(sent)?;
+pub(crate) fn prefix(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    let request: SearchRequest = body::decode(body)?;
     let prefix = request.prefix.as_str();
     let contexts: Vec<&str> = match request.context.as_str() {
         // As in Nomad, UUID contexts are skipped if the prefix is not hexadecimal.
         "all" => {
             let is_id = prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-            let found = CONTEXTS.into_iter().filter(|one| is_id || !BY_ID.contains(one));
-            found.filter(|one| allow(query, one).is_ok()).collect()
+            let found = CONTEXTS.into_iter().filter(|name| is_id || !UUID_CONTEXTS.contains(name));
+            found.filter(|name| authorize_context(query, name).is_ok()).collect()
         }
-        one if CONTEXTS.contains(&one) => {
-            allow(query, one)?;
-            vec![one]
+        name if CONTEXTS.contains(&name) => {
+            authorize_context(query, name)?;
+            vec![name]
         }
         other => {
             let known = CONTEXTS.join(" ");
             let text = format!(
                 "context must be one of [{known}] or 'all' for all contexts; got \"{other}\""
             );
-            return Err(HttpError::of(Kind::Internal, text));
+            return Err(HttpError::nomad(ErrorKind::Internal, text));
         }
     };
     let state = cx.state()?;
     let (mut matches, mut truncations, mut index) = (Map::new(), Map::new(), 0);
     for context in contexts {
         let mut found = find(&state, query, context, prefix);
-        let cut = found.len() > LIMIT;
-        found.truncate(LIMIT);
+        let is_truncated = found.len() > MAX_MATCHES;
+        found.truncate(MAX_MATCHES);
         index = index.max(table(context).map_or(0, |table| state.table_index(table)));
         let list = if found.is_empty() { Value::Null } else { found.into() };
         matches.insert(context.to_owned(), list);
-        truncations.insert(context.to_owned(), cut.into());
+        truncations.insert(context.to_owned(), is_truncated.into());
     }
     response::indexed(
         query,
@@ -96,15 +96,15 @@ pub(crate) fn prefix(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
 }
 
 /// Fails unless the caller may search the context. Matches are filtered separately.
-fn allow(query: &Query, context: &str) -> Result<(), HttpError> {
+fn authorize_context(query: &Query, context: &str) -> Result<(), HttpError> {
     const READ: &[Capability] = &[Capability::ReadJob];
-    query.allow(match context {
-        "nodes" => Right::Node(Level::Read),
-        "plugins" => Right::Plugin(Level::List),
+    query.require(match context {
+        "nodes" => Permission::Node(Level::Read),
+        "plugins" => Permission::Plugin(Level::List),
         // These are authorized per match.
         "node_pools" | "namespaces" | "vars" => return Ok(()),
-        _ if query.namespace() == "*" => Right::Somewhere(READ),
-        _ => Right::In(query.namespace(), READ),
+        _ if query.namespace() == "*" => Permission::Somewhere(READ),
+        _ => Permission::In(query.namespace(), READ),
     })
 }
 
@@ -123,48 +123,51 @@ fn table(context: &str) -> Option<Table> {
 }
 
 fn find(state: &State, query: &Query, context: &str, prefix: &str) -> Vec<String> {
-    let here = |namespace: &str| query.wants_namespace(namespace);
+    let is_included = |namespace: &str| query.includes_namespace(namespace);
     let rows = |table| {
         let keys = state.rows(table).map(|(key, _)| key.to_string());
         let found = keys.filter(|key| key.starts_with(prefix));
-        found.filter(|key| query.allows(seen_with(table, key))).take(LIMIT + 1).collect::<Vec<_>>()
+        found
+            .filter(|key| query.allows(read_permission(table, key)))
+            .take(MAX_MATCHES + 1)
+            .collect::<Vec<_>>()
     };
     match context {
         "allocs" => state
             .allocs_by_prefix(prefix)
-            .filter(|a| here(&a.namespace))
+            .filter(|a| is_included(&a.namespace))
             .map(|a| a.id.to_string())
-            .take(LIMIT + 1)
+            .take(MAX_MATCHES + 1)
             .collect(),
         "deployment" => state
             .deployments_by_prefix(prefix)
-            .filter(|d| here(&d.namespace))
+            .filter(|d| is_included(&d.namespace))
             .map(|d| d.id.to_string())
-            .take(LIMIT + 1)
+            .take(MAX_MATCHES + 1)
             .collect(),
         "evals" => state
             .evals_by_prefix(prefix)
-            .filter(|e| here(&e.namespace))
+            .filter(|e| is_included(&e.namespace))
             .map(|e| e.id.to_string())
-            .take(LIMIT + 1)
+            .take(MAX_MATCHES + 1)
             .collect(),
         "nodes" => {
             let found = state.nodes_by_prefix(prefix);
-            found.map(|node| node.id.to_string()).take(LIMIT + 1).collect()
+            found.map(|node| node.id.to_string()).take(MAX_MATCHES + 1).collect()
         }
         "jobs" => state
             .jobs()
-            .filter(|job| here(&job.namespace) && job.id.starts_with(prefix))
+            .filter(|job| is_included(&job.namespace) && job.id.starts_with(prefix))
             .map(|job| job.id.clone())
-            .take(LIMIT + 1)
+            .take(MAX_MATCHES + 1)
             .collect(),
         "vars" => state
             .variables()
             .map(|variable| &variable.metadata.key)
-            .filter(|key| query.names(&key.namespace) && key.path.starts_with(prefix))
-            .filter(|key| query.allows(Right::Variable(key, VariableCapability::List)))
+            .filter(|key| query.selects_namespace(&key.namespace) && key.path.starts_with(prefix))
+            .filter(|key| query.allows(Permission::Variable(key, VariableCapability::List)))
             .map(|key| key.path.to_string())
-            .take(LIMIT + 1)
+            .take(MAX_MATCHES + 1)
             .collect(),
         "namespaces" => rows(RowTable::Namespaces),
         "node_pools" => rows(RowTable::NodePools),

@@ -11,17 +11,17 @@ use super::view;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::{Query, unescape};
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, list};
 
 /// `GET /v1/services`: service names and tags, grouped by namespace.
-pub(crate) async fn names(cx: &Context, query: &Query) -> Answer {
-    query.check()?;
+pub(crate) async fn list_names(cx: &Context, query: &Query) -> HandlerResult {
+    query.validate()?;
     let (after, wait) = query.wait()?;
     let find = |state: &State| {
         let mut tags: BTreeMap<&ServiceKey, BTreeSet<String>> = BTreeMap::new();
         for (key, alloc) in
-            state.services().filter(|(key, _)| query.wants_namespace(&key.namespace))
+            state.services().filter(|(key, _)| query.includes_namespace(&key.namespace))
         {
             let own = alloc.service_registrations().filter(|s| *s.service_name == *key.name);
             tags.entry(key).or_default().extend(own.flat_map(|service| service.tags));
@@ -39,40 +39,48 @@ pub(crate) async fn names(cx: &Context, query: &Query) -> Answer {
     for (namespace, stub) in page.rows {
         by_namespace.entry(namespace).or_default().push(stub);
     }
-    let shown: Vec<Value> = by_namespace
+    let rendered: Vec<Value> = by_namespace
         .into_iter()
         .map(|(namespace, services)| json!({ "Namespace": namespace, "Services": services }))
         .collect();
-    response::with_next_token(response::indexed(query, index.max(1), &shown), page.next.as_deref())
+    response::with_next_token(
+        response::indexed(query, index.max(1), &rendered),
+        page.next.as_deref(),
+    )
 }
 
 /// `/v1/service/<name>` and `/v1/service/<name>/<id>`.
-pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> HandlerResult {
     let (name, id) = match path.split_once('/') {
         Some((name, id)) => (unescape(name), Some(unescape(id))),
         None => (unescape(path), None),
     };
     match (id, method) {
-        (None, &Method::GET) => one(cx, query, &name).await,
+        (None, &Method::GET) => instances(cx, query, &name).await,
         (Some(id), &Method::DELETE) => {
             let key = ServiceKey::new(query.namespace(), name);
             let deleted = cx.server()?.delete_service(&key, &id).await;
-            Ok(response::done(deleted.map_err(HttpError::refused)?))
+            Ok(response::empty(deleted.map_err(HttpError::from_server)?))
         }
-        _ => Err(HttpError::method()),
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
 /// Lists the instances of a service.
-async fn one(cx: &Context, query: &Query, name: &str) -> Answer {
-    query.check()?;
-    let choice = query.given("choose").map(Choice::parse).transpose()?;
+async fn instances(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    query.validate()?;
+    let choice = query.non_empty("choose").map(Choice::parse).transpose()?;
     let (after, wait) = query.wait()?;
     let key = ServiceKey::new(query.namespace(), name);
     let find = |state: &State| {
         let found: Vec<_> = if query.namespace() == "*" {
             let named = state.services().filter(|(key, _)| *key.name == *name);
-            named.filter(|(key, _)| query.sees(&key.namespace)).map(|(_, alloc)| alloc).collect()
+            named.filter(|(key, _)| query.can_see(&key.namespace)).map(|(_, alloc)| alloc).collect()
         } else {
             state.allocs_by_service(&key).collect()
         };
@@ -85,11 +93,14 @@ async fn one(cx: &Context, query: &Query, name: &str) -> Answer {
     };
     let (_, index, rows) = cx.watch()?.block(&[topic], after, wait, find).await;
     let page = list::page(query, rows, view::value)?;
-    let shown = match choice {
-        Some(choice) => choice.among(page.rows),
+    let rendered = match choice {
+        Some(choice) => choice.select(page.rows),
         None => page.rows,
     };
-    response::with_next_token(response::indexed(query, index.max(1), &shown), page.next.as_deref())
+    response::with_next_token(
+        response::indexed(query, index.max(1), &rendered),
+        page.next.as_deref(),
+    )
 }
 
 /// Keys the registrations for pagination and sorts them by key.
@@ -101,19 +112,19 @@ fn rows(found: impl Iterator<Item = ServiceRegistration>) -> Vec<(String, Servic
 }
 
 /// Lists the services registered by a set of allocations.
-pub(crate) async fn of_allocs(
+pub(crate) async fn list_for_allocs(
     cx: &Context,
     query: &Query,
     topic: Topic,
     allocs: impl Fn(&State) -> Vec<std::sync::Arc<Allocation>>,
-) -> Answer {
+) -> HandlerResult {
     let find = |state: &State| {
         let allocs = allocs(state);
         let found = allocs.iter().flat_map(|alloc| alloc.service_registrations());
         (state.table_index(Table::Services), rows(found))
     };
-    let shown = |_: &State, service| service;
-    blocking_query::nouns(cx, query, &[topic], find, (view::value, shown)).await
+    let rendered = |_: &State, service| service;
+    blocking_query::typed_rows(cx, query, &[topic], find, (view::value, rendered)).await
 }
 
 /// The `choose=<number>|<key>` parameter. Rendezvous hashing keeps the selection for a key stable
@@ -136,7 +147,7 @@ impl Choice {
         })
     }
 
-    fn among(&self, mut services: Vec<ServiceRegistration>) -> Vec<ServiceRegistration> {
+    fn select(&self, mut services: Vec<ServiceRegistration>) -> Vec<ServiceRegistration> {
         services.sort_by_cached_key(|service| service.priority(self.key.as_bytes()));
         services.truncate(self.count);
         services
@@ -148,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_keeps_its_choice_when_others_go() {
+    fn selection_is_stable_when_other_instances_leave() {
         let service = |n: u16| ServiceRegistration {
             id: n.to_string(),
             port: n,
@@ -157,10 +168,10 @@ mod tests {
         let all: Vec<_> = (0..9).map(service).collect();
         for key in ["a", "b", "c", "d"] {
             let choice = Choice::parse(&format!("2|{key}")).unwrap_or_else(|_| panic!("{key}"));
-            let chosen = choice.among(all.clone());
+            let chosen = choice.select(all.clone());
             assert_eq!(chosen.len(), 2);
             let fewer = all.iter().filter(|s| s.port % 2 == 0 || chosen.contains(s));
-            assert_eq!(choice.among(fewer.cloned().collect()), chosen);
+            assert_eq!(choice.select(fewer.cloned().collect()), chosen);
         }
         assert!(Choice::parse("x").is_err() && Choice::parse("2|").is_err());
     }

@@ -14,11 +14,11 @@ use base64::Engine as _;
 use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 use stead_api::snapshot::{self, Snapshot, SnapshotError};
-use stead_model::acl::Right;
+use stead_model::acl::Permission;
 use stead_model::{Manifest, StoredRow, Timestamp};
 use stead_server::{Server, ServerError};
 use stead_state::Table;
-use stead_sys::error::{self, Kind};
+use stead_sys::error::{self, ErrorKind};
 use stead_sys::{clock, fs};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
@@ -26,23 +26,23 @@ use tokio_util::io::ReaderStream;
 
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::middleware::min_rate::{self, Paced};
+use crate::middleware::min_rate::{self, MinRateBody};
 use crate::query::Query;
-use crate::response::Answer;
+use crate::response::HandlerResult;
 
 /// Header with the passphrase that wraps the snapshot's keys. A restore also accepts the key
 /// itself.
-const PASSPHRASE: &str = "x-stead-passphrase";
+const PASSPHRASE_HEADER: &str = "x-stead-passphrase";
 /// Approximate size of the rows in one Raft entry during a restore.
-const PART: usize = 256 * 1024;
+const RESTORE_BATCH_BYTES: usize = 256 * 1024;
 
 fn passphrase(headers: &HeaderMap) -> Option<String> {
-    let text = headers.get(PASSPHRASE)?.as_bytes();
+    let text = headers.get(PASSPHRASE_HEADER)?.as_bytes();
     Some(String::from_utf8_lossy(text).into_owned()).filter(|text| !text.is_empty())
 }
 
-fn failed(error: &io::Error) -> HttpError {
-    HttpError::of(Kind::Internal, format!("snapshot I/O failed: {error}"))
+fn io_error(error: &io::Error) -> HttpError {
+    HttpError::nomad(ErrorKind::Internal, format!("snapshot I/O failed: {error}"))
 }
 
 /// Runs disk- or CPU-bound work on the blocking pool.
@@ -50,13 +50,13 @@ async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
 ) -> Result<T, HttpError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| Err(HttpError::of(Kind::Internal, error.to_string())))
+    done.unwrap_or_else(|error| Err(HttpError::nomad(ErrorKind::Internal, error.to_string())))
 }
 
 /// A writer that hashes its output.
-struct Hashed<W>(W, Sha256);
+struct HashingWriter<W>(W, Sha256);
 
-impl<W: Write> Write for Hashed<W> {
+impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.0.write(bytes)?;
         self.1.update(&bytes[..written]);
@@ -69,14 +69,14 @@ impl<W: Write> Write for Hashed<W> {
 }
 
 /// `GET /v1/operator/snapshot`.
-pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Answer {
+pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> HandlerResult {
     let (server, passphrase) = (cx.server()?.clone(), passphrase(headers));
     // The passphrase unwraps the key, and with it every variable and the management token.
     if passphrase.is_some() {
-        query.allow(Right::Management)?;
+        query.require(Permission::Management)?;
     }
     let (file, digest) =
-        apart(move || written(&server, passphrase.as_deref()).map_err(|error| failed(&error)))
+        apart(move || written(&server, passphrase.as_deref()).map_err(|error| io_error(&error)))
             .await?;
     let digest = base64::engine::general_purpose::STANDARD.encode(digest);
     let headers = [
@@ -100,96 +100,99 @@ fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u
         ..Manifest::default()
     };
     // Encrypt once: the rows are iterated twice, and each encryption gives a different ciphertext.
-    let hidden = server.hidden_rows(&state).map_err(io::Error::other)?;
+    let encrypted = server.hidden_rows(&state).map_err(io::Error::other)?;
     let apart = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
     let others = || state.stored_rows().filter(|row| !apart.contains(&row.0.as_str()));
-    let rows = || hidden.iter().cloned().chain(others());
-    let file = fs::unnamed(server.directory())?;
-    let mut out = Hashed(io::BufWriter::new(file), Sha256::new());
+    let rows = || encrypted.iter().cloned().chain(others());
+    let file = fs::anonymous_file(server.directory())?;
+    let mut out = HashingWriter(io::BufWriter::new(file), Sha256::new());
     snapshot::write(&mut out, manifest, rows)?;
-    let Hashed(file, hash) = out;
+    let HashingWriter(file, hash) = out;
     let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
     file.rewind()?;
     Ok((file, hash.finalize().to_vec()))
 }
 
 /// `PUT /v1/operator/snapshot`.
-pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> Answer {
+pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> HandlerResult {
     let server = cx.server()?.clone();
-    let told = passphrase(request.headers());
-    let file = received(&server, request.into_body()).await.map_err(|error| failed(&error))?;
-    let looking = server.clone();
+    let supplied = passphrase(request.headers());
+    let file =
+        spool_upload(&server, request.into_body()).await.map_err(|error| io_error(&error))?;
+    let validator = server.clone();
     let (file, restorable) = apart(move || {
-        let restorable = looked_through(&looking, &file, told.as_deref());
+        let restorable = validate(&validator, &file, supplied.as_deref());
         restorable.map(|restorable| (file, restorable)).map_err(|error| {
             let text = format!("failed to restore from snapshot: {}", error::chain(&error));
-            HttpError::of(error.kind(), text)
+            HttpError::nomad(error.kind(), text)
         })
     })
     .await?;
-    let (parts, rows) = mpsc::channel(1);
-    let reading = tokio::task::spawn_blocking(move || pass_on(&file, &parts));
+    let (batches, rows) = mpsc::channel(1);
+    let reading = tokio::task::spawn_blocking(move || send_batches(&file, &batches));
     let restored = server.restore(restorable, rows).await;
     // The reader exits when the receiver is dropped.
     drop(reading.await);
-    restored.map_err(HttpError::refused)?;
+    restored.map_err(HttpError::from_server)?;
     Ok(Body::empty().into_response())
 }
 
-async fn received(server: &Server, body: Body) -> io::Result<File> {
+async fn spool_upload(server: &Server, body: Body) -> io::Result<File> {
     let body = body.into_data_stream().map_err(io::Error::other);
-    let mut body = Paced::new(body, min_rate::UPLOAD);
-    let mut file = tokio::fs::File::from_std(fs::unnamed(server.directory())?);
-    while let Some(piece) = body.next().await {
-        let piece: Bytes = piece?;
-        file.write_all(&piece).await?;
+    let mut body = MinRateBody::new(body, min_rate::UPLOAD);
+    let mut file = tokio::fs::File::from_std(fs::anonymous_file(server.directory())?);
+    while let Some(chunk) = body.next().await {
+        let chunk: Bytes = chunk?;
+        file.write_all(&chunk).await?;
     }
     file.flush().await?;
     Ok(file.into_std().await)
 }
 
 fn open(mut file: &File) -> Result<Snapshot<&File>, ServerError> {
-    file.rewind().map_err(|error| unusable(&SnapshotError::Damaged(error.to_string())))?;
-    Snapshot::open(file).map_err(|error| unusable(&error))
+    file.rewind().map_err(|error| invalid_snapshot(&SnapshotError::Damaged(error.to_string())))?;
+    Snapshot::open(file).map_err(|error| invalid_snapshot(&error))
 }
 
-fn unusable(error: &SnapshotError) -> ServerError {
+fn invalid_snapshot(error: &SnapshotError) -> ServerError {
     ServerError::Invalid(error.to_string())
 }
 
-fn looked_through(
+fn validate(
     server: &Server,
     file: &File,
-    told: Option<&str>,
+    supplied: Option<&str>,
 ) -> Result<stead_server::Restorable, ServerError> {
     let mut snapshot = open(file)?;
     let manifest = snapshot.manifest.clone();
-    let rows = snapshot.by_ref().map(|row| row.map_err(|error| unusable(&error)));
-    server.look_through(&manifest, told, rows)
+    let rows = snapshot.by_ref().map(|row| row.map_err(|error| invalid_snapshot(&error)));
+    server.look_through(&manifest, supplied, rows)
 }
 
 /// Sends the snapshot's rows in batches until the receiver is dropped.
-fn pass_on(file: &File, parts: &mpsc::Sender<Result<Vec<StoredRow>, ServerError>>) {
+fn send_batches(file: &File, batches: &mpsc::Sender<Result<Vec<StoredRow>, ServerError>>) {
     let snapshot = match open(file) {
         Ok(snapshot) => snapshot,
-        Err(error) => return parts.blocking_send(Err(error)).unwrap_or_default(),
+        Err(error) => return batches.blocking_send(Err(error)).unwrap_or_default(),
     };
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for row in snapshot {
         let row = match row {
             Ok(row) => row,
-            Err(error) => return parts.blocking_send(Err(unusable(&error))).unwrap_or_default(),
+            Err(error) => {
+                return batches.blocking_send(Err(invalid_snapshot(&error))).unwrap_or_default();
+            }
         };
         bytes += row.2.get().len();
         rows.push(row);
-        if bytes > PART {
-            if parts.blocking_send(Ok(std::mem::take(&mut rows))).is_err() {
+        if bytes > RESTORE_BATCH_BYTES {
+            if batches.blocking_send(Ok(std::mem::take(&mut rows))).is_err() {
                 return;
             }
             bytes = 0;
         }
     }
     if !rows.is_empty() {
-        parts.blocking_send(Ok(rows)).unwrap_or_default();
+        batches.blocking_send(Ok(rows)).unwrap_or_default();
     }
 }

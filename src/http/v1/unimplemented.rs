@@ -9,29 +9,29 @@ use serde_json::json;
 
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// Handles `path`, which follows `/v1/`. Returns `None` if it is not a stubbed route.
-pub(crate) fn route(method: &Method, path: &str, query: &Query) -> Option<Answer> {
+pub(crate) fn route(method: &Method, path: &str, query: &Query) -> Option<HandlerResult> {
     let get = *method == Method::GET;
-    let (noun, rest) = path.split_once('/').unwrap_or((path, ""));
+    let (resource, rest) = path.split_once('/').unwrap_or((path, ""));
     let empty = || response::indexed(query, 1, &json!([]));
-    Some(match (noun, rest) {
+    Some(match (resource, rest) {
         ("volumes", "" | "claims") if get => empty(),
         ("plugins", "") if get => empty(),
         ("volume", name) if get && !name.is_empty() => Ok(missing("volume not found")),
         ("plugin", name) if get && !name.is_empty() => Ok(missing("plugin not found")),
         ("volumes" | "volume" | "plugins" | "plugin", rest) if !rest.is_empty() => {
-            Err(HttpError::later(noun))
+            Err(HttpError::unsupported_feature(resource))
         }
         (
             "sentinel" | "quota" | "quotas" | "quota-usages" | "recommendation" | "recommendations",
             _,
-        ) => Err(HttpError::not_here("Nomad Enterprise only endpoint")),
+        ) => Err(HttpError::not_implemented("Nomad Enterprise only endpoint")),
         _ => return None,
     })
 }
 
 fn missing(text: &str) -> Response {
-    response::missing(1, text)
+    response::not_found(1, text)
 }

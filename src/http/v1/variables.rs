@@ -10,42 +10,49 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::{Value, json};
 use stead_api::variable::{Lock, Variable};
-use stead_model::acl::Right;
+use stead_model::acl::Permission;
 use stead_model::acl::rules::VariableCapability;
 use stead_model::{Index, Items, Timestamp, VariableKey, VariableMetadata};
-use stead_server::{Contested, PutVariable, ServerError};
+use stead_server::{PutVariable, ServerError, VariableConflict};
 use stead_state::command::LockOperation;
 use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::clock;
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::{self, Query};
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
-type Written = Result<Result<stead_model::Variable, Contested>, ServerError>;
+type WriteResult = Result<Result<stead_model::Variable, VariableConflict>, ServerError>;
 
 /// `GET /v1/vars`. Lists only the variables that the caller may list.
-pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix");
     let read = |state: &State| {
         let found = state.variables().map(|variable| &variable.metadata).filter(|metadata| {
-            query.names(&metadata.key.namespace)
+            query.selects_namespace(&metadata.key.namespace)
                 && metadata.key.path.starts_with(prefix)
-                && query.allows(Right::Variable(&metadata.key, VariableCapability::List))
+                && query.allows(Permission::Variable(&metadata.key, VariableCapability::List))
         });
         let token = |key: &VariableKey| format!("{}.{}", key.namespace, key.path);
         let rows = found.map(|metadata| (token(&metadata.key), metadata.clone())).collect();
         (state.table_index(Table::Variables), rows)
     };
-    let shown = |_: &State, metadata: VariableMetadata| Variable::metadata(&metadata, now());
-    blocking_query::nouns(cx, query, &[Topic::Table(Table::Variables)], read, (seen, shown)).await
+    let rendered = |_: &State, metadata: VariableMetadata| Variable::metadata(&metadata, now());
+    blocking_query::typed_rows(
+        cx,
+        query,
+        &[Topic::Table(Table::Variables)],
+        read,
+        (filter_view, rendered),
+    )
+    .await
 }
 
 /// Returns the JSON that filters are evaluated on. Nomad nests the fields under `VariableMetadata`.
-fn seen(metadata: &VariableMetadata) -> Value {
+fn filter_view(metadata: &VariableMetadata) -> Value {
     let mut fields = json!(Variable::metadata(metadata, now()));
     fields["Lock"] = fields.get("Lock").cloned().unwrap_or_default();
     json!({ "VariableMetadata": fields })
@@ -62,19 +69,19 @@ pub(crate) async fn one(
     method: &Method,
     query: &Query,
     path: &str,
-    sent: &Bytes,
-) -> Answer {
+    body: &Bytes,
+) -> HandlerResult {
     let key = key(query, path);
     match *method {
         Method::GET => show(cx, query, &key).await,
-        Method::PUT | Method::POST => write(cx, query, path, sent).await,
+        Method::PUT | Method::POST => write(cx, query, path, body).await,
         Method::DELETE => delete(cx, query, &key).await,
-        _ => Err(HttpError::method()),
+        _ => Err(HttpError::invalid_method()),
     }
 }
 
-async fn show(cx: &Context, query: &Query, key: &VariableKey) -> Answer {
-    query.check()?;
+async fn show(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
+    query.validate()?;
     let (after, wait) = query.wait()?;
     let topics = [Topic::Row(RowKey::Variable(key.clone()))];
     let find = |state: &State| match state.variable(key) {
@@ -82,27 +89,30 @@ async fn show(cx: &Context, query: &Query, key: &VariableKey) -> Answer {
         None => (state.table_index(Table::Variables).max(1), None),
     };
     let (state, index, found) = cx.watch()?.block(&topics, after, wait, find).await;
-    let Some(sealed) = found else { return Ok(response::missing(index, "variable not found")) };
-    let variable = cx.server()?.open_variable(&state, &sealed).map_err(HttpError::refused)?;
+    let Some(encrypted) = found else {
+        return Ok(response::not_found(index, "variable not found"));
+    };
+    let variable =
+        cx.server()?.open_variable(&state, &encrypted).map_err(HttpError::from_server)?;
     response::indexed(query, index, &Variable::whole(variable, now()))
 }
 
 /// Returns the key that a write targets. As in Nomad, a namespace in the body takes precedence.
-pub(crate) fn written_key(query: &Query, path: &str, sent: &Bytes) -> VariableKey {
+pub(crate) fn written_key(query: &Query, path: &str, body: &Bytes) -> VariableKey {
     let named = key(query, path);
-    let sent: Variable = body::decode(sent).unwrap_or_default();
-    if sent.namespace.is_empty() {
+    let body: Variable = body::decode(body).unwrap_or_default();
+    if body.namespace.is_empty() {
         return named;
     }
-    VariableKey { namespace: sent.namespace.into(), ..named }
+    VariableKey { namespace: body.namespace.into(), ..named }
 }
 
-async fn write(cx: &Context, query: &Query, path: &str, sent: &Bytes) -> Answer {
-    let Variable { items, lock, .. } = body::decode(sent)?;
-    let key = written_key(query, path, sent);
+async fn write(cx: &Context, query: &Query, path: &str, body: &Bytes) -> HandlerResult {
+    let Variable { items, lock, .. } = body::decode(body)?;
+    let key = written_key(query, path, body);
     let lock = lock.unwrap_or_default();
-    let is_asked = |operation: &&str| query.flag(operation, false).unwrap_or_default();
-    let operation = ["lock-acquire", "lock-renew", "lock-release"].into_iter().find(is_asked);
+    let is_set = |operation: &&str| query.flag(operation, false).unwrap_or_default();
+    let operation = ["lock-acquire", "lock-renew", "lock-release"].into_iter().find(is_set);
     if let Some(operation) = operation {
         return change_lock(cx, query, operation, (&key, items.unwrap_or_default(), lock)).await;
     }
@@ -111,7 +121,7 @@ async fn write(cx: &Context, query: &Query, path: &str, sent: &Bytes) -> Answer 
     let items = items.ok_or_else(missing)?;
     let check_index = check_index(query)?;
     let put = PutVariable { key: key.clone(), items, check_index, lock_id: lock.id };
-    told(query, &key, cx.server()?.put_variable(put).await)
+    write_response(query, &key, cx.server()?.put_variable(put).await)
 }
 
 async fn change_lock(
@@ -119,8 +129,8 @@ async fn change_lock(
     query: &Query,
     operation: &str,
     (key, items, lock): (&VariableKey, Items, Lock),
-) -> Answer {
-    if query.given("cas").is_some() {
+) -> HandlerResult {
+    if query.non_empty("cas").is_some() {
         return Err(HttpError::bad_request("CAS can't be used with lock operations"));
     }
     let server = cx.server()?;
@@ -132,22 +142,22 @@ async fn change_lock(
         "lock-renew" => {
             let renewed = server.change_lock(key, LockOperation::Renew(lock.id)).await;
             // The only conflict for which Nomad returns a message instead of a variable.
-            if matches!(renewed, Ok(Err(Contested::Locked))) {
+            if matches!(renewed, Ok(Err(VariableConflict::Locked))) {
                 let text = "attempting to modify locked variable";
-                return Err(HttpError::ours(Kind::Conflict, text));
+                return Err(HttpError::standard(ErrorKind::Conflict, text));
             }
             renewed
         }
         _ => server.change_lock(key, LockOperation::Release(lock.id)).await,
     };
-    told(query, key, written)
+    write_response(query, key, written)
 }
 
-async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> Answer {
+async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
     match cx.server()?.delete_variable(key, check_index(query)?).await {
-        Ok(Ok(index)) => Ok((StatusCode::NO_CONTENT, response::done(index)).into_response()),
-        Ok(Err(contested)) => Ok(conflict(query, key, contested)),
-        Err(error) => refused(error),
+        Ok(Ok(index)) => Ok((StatusCode::NO_CONTENT, response::empty(index)).into_response()),
+        Ok(Err(cause)) => Ok(conflict(query, key, cause)),
+        Err(error) => error_response(error),
     }
 }
 
@@ -160,47 +170,49 @@ fn check_index(query: &Query) -> Result<Option<Index>, HttpError> {
             ))
         })
     };
-    query.given("cas").map(parse).transpose()
+    query.non_empty("cas").map(parse).transpose()
 }
 
 /// Builds the response to a write. Items are included only if the variable has any.
-fn told(query: &Query, key: &VariableKey, written: Written) -> Answer {
+fn write_response(query: &Query, key: &VariableKey, written: WriteResult) -> HandlerResult {
     match written {
         Ok(Ok(variable)) => {
             let index = variable.metadata.modify_index;
-            let mut shown = Variable::whole(variable, now());
-            shown.items = shown.items.filter(|items| !items.0.is_empty());
-            response::indexed(query, index, &shown)
+            let mut rendered = Variable::whole(variable, now());
+            rendered.items = rendered.items.filter(|items| !items.0.is_empty());
+            response::indexed(query, index, &rendered)
         }
-        Ok(Err(contested)) => Ok(conflict(query, key, contested)),
-        Err(error) => refused(error),
+        Ok(Err(cause)) => Ok(conflict(query, key, cause)),
+        Err(error) => error_response(error),
     }
 }
 
-fn conflict(query: &Query, key: &VariableKey, contested: Contested) -> Response {
-    let may_read = query.allows(Right::Variable(key, VariableCapability::Read));
-    let nothing = || VariableMetadata { key: key.clone(), ..VariableMetadata::default() };
-    let there = match contested {
-        Contested::Changed(variable) if variable.metadata.modify_index > 0 && may_read => {
+fn conflict(query: &Query, key: &VariableKey, cause: VariableConflict) -> Response {
+    let may_read = query.allows(Permission::Variable(key, VariableCapability::Read));
+    let key_only = || VariableMetadata { key: key.clone(), ..VariableMetadata::default() };
+    let current = match cause {
+        VariableConflict::Changed(variable) if variable.metadata.modify_index > 0 && may_read => {
             Variable::whole(*variable, now())
         }
-        Contested::Changed(variable) if variable.metadata.modify_index > 0 => {
+        VariableConflict::Changed(variable) if variable.metadata.modify_index > 0 => {
             Variable::metadata(&variable.metadata, now())
         }
-        Contested::Changed(_) | Contested::Locked => Variable::metadata(&nothing(), now()),
+        VariableConflict::Changed(_) | VariableConflict::Locked => {
+            Variable::metadata(&key_only(), now())
+        }
     };
-    let text = json!(there).to_string();
-    response::refused(there.modify_index, HttpError::ours(Kind::Conflict, text))
+    let text = json!(current).to_string();
+    response::indexed_error(current.modify_index, HttpError::standard(ErrorKind::Conflict, text))
 }
 
 /// Maps a server error. Nomad returns validation errors with their internal RPC prefix.
-fn refused(error: ServerError) -> Answer {
+fn error_response(error: ServerError) -> HandlerResult {
     match error {
         ServerError::Invalid(text) => {
             let text = format!("RPC Error:: 400,{text}");
-            Ok(response::refused(0, HttpError::bad_request(text)))
+            Ok(response::indexed_error(0, HttpError::bad_request(text)))
         }
-        error => Err(HttpError::refused(error)),
+        error => Err(HttpError::from_server(error)),
     }
 }
 

@@ -10,14 +10,14 @@
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read};
 
-use super::digest::{Digest, Hashing};
+use super::digest::{Digest, HashingReader};
 use super::unpack::{EntryError, UnpackLimit, Unpacker};
 use crate::tar::{Entries, TarError};
 
-const BUFFER: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// The compression ratio limit applies only above this uncompressed size.
-const RATIO_FREE: u64 = 1 << 30;
+const RATIO_CHECK_THRESHOLD_BYTES: u64 = 1 << 30;
 
 /// Digests and size that a layer must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,9 @@ pub enum LayerError {
     Digest { found: Digest },
     #[error("blob is larger than the {stated} bytes declared in its manifest")]
     Length { stated: u64 },
-    #[error("diff ID mismatch: content has digest `{found}`, but the image config expects `{diff_id}`")]
+    #[error(
+        "diff ID mismatch: content has digest `{found}`, but the image config expects `{diff_id}`"
+    )]
     DiffId { found: Digest, diff_id: Digest },
     #[error("archive")]
     Tar(#[source] TarError),
@@ -57,9 +59,7 @@ pub enum LayerError {
     },
     #[error("more than {0} entries: raise the image store's limit if you trust the image")]
     Entries(u64),
-    #[error(
-        "more than {0} bytes unpacked: raise the image store's limit if you trust the image"
-    )]
+    #[error("more than {0} bytes unpacked: raise the image store's limit if you trust the image")]
     Bytes(u64),
     #[error(
         "unpacks to more than {0} times its compressed size: raise the image store's limit if \
@@ -72,7 +72,7 @@ pub enum LayerError {
 
 /// The limit that a stream exceeded. Passed through the reader stack inside an `io::Error`.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-enum Over {
+enum LimitExceeded {
     #[error("size limit exceeded")]
     Bytes,
     #[error("compression ratio limit exceeded")]
@@ -88,7 +88,7 @@ struct Inflated<R: Read> {
     bytes: u64,
 }
 
-type Blob<R> = BufReader<io::Chain<Cursor<Vec<u8>>, Hashing<Stated<R>>>>;
+type Blob<R> = BufReader<io::Chain<Cursor<Vec<u8>>, HashingReader<SizeLimitedReader<R>>>>;
 
 enum Decoder<R: Read> {
     Plain(Box<Blob<R>>),
@@ -97,28 +97,30 @@ enum Decoder<R: Read> {
 }
 
 /// A reader that fails once the blob exceeds its declared size.
-struct Stated<R> {
+struct SizeLimitedReader<R> {
     reader: R,
-    left: Option<u64>,
+    remaining: Option<u64>,
 }
 
-impl<R: Read> Read for Stated<R> {
+impl<R: Read> Read for SizeLimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.reader.read(buffer)?;
-        if let Some(left) = &mut self.left {
-            *left = left.checked_sub(read as u64).ok_or_else(|| io::Error::other(Over::Length))?;
+        if let Some(remaining) = &mut self.remaining {
+            *remaining = remaining
+                .checked_sub(read as u64)
+                .ok_or_else(|| io::Error::other(LimitExceeded::Length))?;
         }
         Ok(read)
     }
 }
 
 impl<R: Read> Decoder<R> {
-    fn new(mut blob: Hashing<Stated<R>>) -> io::Result<Self> {
+    fn new(mut blob: HashingReader<SizeLimitedReader<R>>) -> io::Result<Self> {
         let mut head = Vec::with_capacity(4);
         blob.by_ref().take(4).read_to_end(&mut head)?;
         let magic: [u8; 4] =
             std::array::from_fn(|index| head.get(index).copied().unwrap_or_default());
-        let blob = BufReader::with_capacity(BUFFER, Cursor::new(head).chain(blob));
+        let blob = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head).chain(blob));
         Ok(match magic {
             [0x1f, 0x8b, ..] => Self::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(blob))),
             // A zstd frame, or a skippable frame that may precede it.
@@ -129,7 +131,7 @@ impl<R: Read> Decoder<R> {
         })
     }
 
-    fn blob(&self) -> &Hashing<Stated<R>> {
+    fn blob(&self) -> &HashingReader<SizeLimitedReader<R>> {
         let buffered = match self {
             Self::Plain(blob) => blob,
             Self::Gzip(gzip) => gzip.get_ref(),
@@ -157,11 +159,13 @@ impl<R: Read> Read for Inflated<R> {
         };
         self.bytes += read as u64;
         if self.bytes > self.limit.bytes {
-            return Err(io::Error::other(Over::Bytes));
+            return Err(io::Error::other(LimitExceeded::Bytes));
         }
         let compressed = self.decoder.blob().bytes();
-        if self.bytes > RATIO_FREE && self.bytes / self.limit.ratio.max(1) > compressed {
-            return Err(io::Error::other(Over::Ratio));
+        if self.bytes > RATIO_CHECK_THRESHOLD_BYTES
+            && self.bytes / self.limit.ratio.max(1) > compressed
+        {
+            return Err(io::Error::other(LimitExceeded::Ratio));
         }
         Ok(read)
     }
@@ -177,15 +181,16 @@ pub(crate) fn unpack<R: Read>(
     limit: UnpackLimit,
 ) -> Result<Unpacked, LayerError> {
     let stated = expected.blob.map(|(_, length)| length);
-    let blob = Hashing::new(Stated { reader: blob, left: stated });
-    let decoder = Decoder::new(blob).map_err(|error| blame(error, limit, stated))?;
-    let inflated = Hashing::new(Inflated { decoder, limit, bytes: 0 });
-    let mut entries = Entries::new(BufReader::with_capacity(BUFFER, inflated));
+    let blob = HashingReader::new(SizeLimitedReader { reader: blob, remaining: stated });
+    let decoder = Decoder::new(blob).map_err(|error| classify_read_error(error, limit, stated))?;
+    let inflated = HashingReader::new(Inflated { decoder, limit, bytes: 0 });
+    let mut entries = Entries::new(BufReader::with_capacity(BUFFER_BYTES, inflated));
     let written = write_all(&mut entries, Unpacker::new(root, discard), limit, stated);
     let stream = entries.get_mut();
     match written.and_then(|count| {
         // Bytes after the end of the archive count towards the digests.
-        io::copy(stream, &mut io::sink()).map_err(|error| blame(error, limit, stated))?;
+        io::copy(stream, &mut io::sink())
+            .map_err(|error| classify_read_error(error, limit, stated))?;
         Ok(count)
     }) {
         Ok(count) => {
@@ -199,19 +204,19 @@ pub(crate) fn unpack<R: Read>(
             }
             Ok(Unpacked { size: inflated.bytes(), entries: count })
         }
-        Err(error) => Err(lie_or(error, stream, expected)),
+        Err(error) => Err(prefer_digest_mismatch(error, stream, expected)),
     }
 }
 
 /// Replaces a read or parse error with a digest mismatch if the blob is the wrong one, since that
 /// is the root cause.
-fn lie_or<R: Read>(
+fn prefer_digest_mismatch<R: Read>(
     error: LayerError,
-    stream: &mut BufReader<Hashing<Inflated<R>>>,
+    stream: &mut BufReader<HashingReader<Inflated<R>>>,
     expected: &Expected,
 ) -> LayerError {
-    let told = matches!(error, LayerError::Tar(_) | LayerError::Blob(_));
-    if !told || expected.blob.is_none() {
+    let is_stream_error = matches!(error, LayerError::Tar(_) | LayerError::Blob(_));
+    if !is_stream_error || expected.blob.is_none() {
         return error;
     }
     // The digest is known only if the rest of the blob can still be read.
@@ -241,7 +246,9 @@ fn write_all<R: Read>(
     let name = |path: &[u8]| {
         String::from_utf8_lossy(&path[..path.len().min(512)]).escape_debug().to_string()
     };
-    while let Some(entry) = entries.next().map_err(|error| blame_tar(error, limit, stated))? {
+    while let Some(entry) =
+        entries.next().map_err(|error| classify_tar_error(error, limit, stated))?
+    {
         count += 1;
         bytes = bytes.saturating_add(entry.size);
         if count > limit.entries {
@@ -251,7 +258,7 @@ fn write_all<R: Read>(
             return Err(LayerError::Bytes(limit.bytes));
         }
         unpacker.entry(&entry, entries).map_err(|source| match source {
-            EntryError::Data(error) => blame(error, limit, stated),
+            EntryError::Data(error) => classify_read_error(error, limit, stated),
             source => LayerError::Entry { path: name(&entry.path), source },
         })?;
     }
@@ -259,19 +266,19 @@ fn write_all<R: Read>(
     Ok(count)
 }
 
-fn blame_tar(error: TarError, limit: UnpackLimit, stated: Option<u64>) -> LayerError {
+fn classify_tar_error(error: TarError, limit: UnpackLimit, stated: Option<u64>) -> LayerError {
     match error {
-        TarError::Read(error) => blame(error, limit, stated),
+        TarError::Read(error) => classify_read_error(error, limit, stated),
         error => LayerError::Tar(error),
     }
 }
 
 /// Converts a stream error to a `LayerError`, recognizing exceeded limits.
-fn blame(error: io::Error, limit: UnpackLimit, stated: Option<u64>) -> LayerError {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Over>()) {
-        Some(Over::Bytes) => LayerError::Bytes(limit.bytes),
-        Some(Over::Ratio) => LayerError::Ratio(limit.ratio),
-        Some(Over::Length) => LayerError::Length { stated: stated.unwrap_or_default() },
+fn classify_read_error(error: io::Error, limit: UnpackLimit, stated: Option<u64>) -> LayerError {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<LimitExceeded>()) {
+        Some(LimitExceeded::Bytes) => LayerError::Bytes(limit.bytes),
+        Some(LimitExceeded::Ratio) => LayerError::Ratio(limit.ratio),
+        Some(LimitExceeded::Length) => LayerError::Length { stated: stated.unwrap_or_default() },
         None => LayerError::Blob(error),
     }
 }

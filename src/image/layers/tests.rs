@@ -83,11 +83,11 @@ impl Archive {
 }
 
 /// A temporary directory with the layer's root, and files next to it that must not change.
-struct Place {
+struct Fixture {
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         for name in ["root", "discard", "outside"] {
@@ -120,7 +120,7 @@ impl Place {
         self.unpack(&blob, &expected(&blob), UnpackLimit::default())
     }
 
-    fn refused(&self, archive: Archive) -> String {
+    fn rejection(&self, archive: Archive) -> String {
         let error = self.layer(archive).unwrap_err();
         self.assert_outside_is_untouched();
         chain(&error)
@@ -169,7 +169,7 @@ fn owners_modes_times_links_and_devices_are_kept() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let fixture = Fixture::new();
     let mut archive = Archive::default().dir("./").dir("bin/");
     for (kind, path, mode) in [
         (EntryType::Regular, "bin/su", 0o4755),
@@ -189,28 +189,28 @@ fn owners_modes_times_links_and_devices_are_kept() {
         header.set_cksum();
         archive.0.extend_from_slice(header.as_bytes());
     }
-    place.layer(archive.hard_link("bin/sudo", "/bin/su").symlink("bin/sh", "/etc/../x")).unwrap();
-    let su = place.stat("bin/su");
+    fixture.layer(archive.hard_link("bin/sudo", "/bin/su").symlink("bin/sh", "/etc/../x")).unwrap();
+    let su = fixture.stat("bin/su");
     assert_eq!(
         (su.mode() & 0o7777, su.uid(), su.gid(), su.mtime(), su.nlink()),
         (0o4755, 1000, 50, 1_234_567, 2)
     );
-    assert_eq!(su.ino(), place.stat("bin/sudo").ino());
-    assert!(place.stat("pipe").file_type().is_fifo());
-    let null = place.stat("null");
+    assert_eq!(su.ino(), fixture.stat("bin/sudo").ino());
+    assert!(fixture.stat("pipe").file_type().is_fifo());
+    let null = fixture.stat("null");
     assert_eq!((null.rdev(), null.permissions().mode() & 0o7777), (libc::makedev(1, 3), 0o666));
-    assert_eq!(fs::read_link(place.root().join("bin/sh")).unwrap(), Path::new("/etc/../x"));
+    assert_eq!(fs::read_link(fixture.root().join("bin/sh")).unwrap(), Path::new("/etc/../x"));
     // Creating `sh` modified the directory, but it must still have the archive's mtime.
-    assert_eq!(place.stat("bin").mtime(), 1_000_000);
-    assert_eq!(place.stat(".").mtime(), 1_000_000);
+    assert_eq!(fixture.stat("bin").mtime(), 1_000_000);
+    assert_eq!(fixture.stat(".").mtime(), 1_000_000);
 }
 
 #[test]
-fn attributes_of_the_image_are_kept_and_the_hosts_are_not_taken() {
+fn only_allowed_xattrs_are_set() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let fixture = Fixture::new();
     // `CAP_DAC_OVERRIDE` and `CAP_FOWNER`. The value is binary and contains a newline.
     let capability: &[u8] = &[1, 0, 0, 2, 0x0a, 0, 0, 0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let archive = Archive::default()
@@ -230,13 +230,13 @@ fn attributes_of_the_image_are_kept_and_the_hosts_are_not_taken() {
             ("SCHILY.xattr.security.capability", b""),
         ])
         .dir("etc");
-    place.layer(archive).unwrap();
-    let file = File::open(place.root().join("ping")).unwrap();
+    fixture.layer(archive).unwrap();
+    let file = File::open(fixture.root().join("ping")).unwrap();
     let mut names: Vec<_> = file.list_xattr().unwrap().collect();
     names.sort();
     assert_eq!(names, ["security.capability", "user.empty", "user.note"]);
     assert_eq!(file.get_xattr("security.capability").unwrap().as_deref(), Some(capability));
-    assert!(!place.is_opaque("etc"));
+    assert!(!fixture.is_opaque("etc"));
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn whiteouts_become_overlayfs_markers_however_they_are_written() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let fixture = Fixture::new();
     let archive = Archive::default()
         .dir("a")
         .file("a/.wh.gone", "")
@@ -262,17 +262,17 @@ fn whiteouts_become_overlayfs_markers_however_they_are_written() {
         .file(".wh.renewed", "")
         .file("renewed", "x")
         .file(".wh..wh.plnk/1.2", "");
-    place.layer(archive).unwrap();
-    assert!(place.is_whiteout("a/gone"));
-    assert!(place.is_whiteout("a/linked"));
-    assert!(place.is_opaque("b"));
-    assert!(place.is_opaque("c"));
-    assert!(place.stat("kept").is_file());
-    assert!(place.stat("dir/inside").is_file() && place.is_opaque("dir"));
-    assert!(place.is_opaque("again"));
-    assert!(place.stat("renewed").is_file());
-    assert!(!place.root().join(".wh..wh.plnk").exists());
-    assert_eq!(place.stat("b").mode() & 0o7777, 0o755);
+    fixture.layer(archive).unwrap();
+    assert!(fixture.is_whiteout("a/gone"));
+    assert!(fixture.is_whiteout("a/linked"));
+    assert!(fixture.is_opaque("b"));
+    assert!(fixture.is_opaque("c"));
+    assert!(fixture.stat("kept").is_file());
+    assert!(fixture.stat("dir/inside").is_file() && fixture.is_opaque("dir"));
+    assert!(fixture.is_opaque("again"));
+    assert!(fixture.stat("renewed").is_file());
+    assert!(!fixture.root().join(".wh..wh.plnk").exists());
+    assert_eq!(fixture.stat("b").mode() & 0o7777, 0o755);
 }
 
 #[test]
@@ -280,45 +280,50 @@ fn nothing_is_written_outside_by_dots_paths_or_links() {
     if !is_root() {
         return;
     }
-    let outside = |place: &Place| place.outside().to_str().unwrap().to_owned();
-    let place = Place::new();
+    let outside = |fixture: &Fixture| fixture.outside().to_str().unwrap().to_owned();
+    let fixture = Fixture::new();
     assert!(
-        place
-            .refused(Archive::default().file("../outside/new", "x"))
+        fixture
+            .rejection(Archive::default().file("../outside/new", "x"))
             .contains("entry `../outside/new`: refused: path escapes the image")
     );
-    assert!(place.refused(Archive::default().file("a/../../outside/new", "x")).contains("`..`"));
-    assert!(place.refused(Archive::default().file("a/.wh...", "x")).contains("whiteout"));
-    let refused = place.refused(Archive::default().hard_link("link", "../outside/victim"));
-    assert!(refused.contains("invalid hard link target `../outside/victim`"), "{refused}");
-    let refused =
-        place.refused(Archive::default().hard_link("link", &format!("{}/victim", outside(&place))));
-    assert!(refused.contains("does not come before it in the same layer"), "{refused}");
+    assert!(
+        fixture.rejection(Archive::default().file("a/../../outside/new", "x")).contains("`..`")
+    );
+    assert!(fixture.rejection(Archive::default().file("a/.wh...", "x")).contains("whiteout"));
+    let rejection = fixture.rejection(Archive::default().hard_link("link", "../outside/victim"));
+    assert!(rejection.contains("invalid hard link target `../outside/victim`"), "{rejection}");
+    let rejection = fixture
+        .rejection(Archive::default().hard_link("link", &format!("{}/victim", outside(&fixture))));
+    assert!(rejection.contains("does not come before it in the same layer"), "{rejection}");
     // Absolute and relative symlinks to the outside resolve inside the layer, as if its root were
     // `/`.
-    let place = Place::new();
-    let to = outside(&place);
-    place
+    let fixture = Fixture::new();
+    let to = outside(&fixture);
+    fixture
         .layer(Archive::default().dir(&to[1..]).symlink("out", &to).file("out/victim", "evil"))
         .unwrap();
-    place.assert_outside_is_untouched();
-    assert_eq!(fs::read_to_string(place.root().join(&to[1..]).join("victim")).unwrap(), "evil");
-    let place = Place::new();
-    place
+    fixture.assert_outside_is_untouched();
+    assert_eq!(fs::read_to_string(fixture.root().join(&to[1..]).join("victim")).unwrap(), "evil");
+    let fixture = Fixture::new();
+    fixture
         .layer(
             Archive::default()
                 .symlink("up", "../../../../../../../..")
                 .file("up/new", "x")
                 .symlink("up2", "../outside")
-                .file(&format!("up{}/other", outside(&place)), "x"),
+                .file(&format!("up{}/other", outside(&fixture)), "x"),
         )
         .unwrap();
-    place.assert_outside_is_untouched();
-    assert!(place.root().join("new").exists());
+    fixture.assert_outside_is_untouched();
+    assert!(fixture.root().join("new").exists());
     // The target of a dangling symlink is not created.
-    let refused =
-        place.refused(Archive::default().symlink("hole", "/nowhere/at/all").file("hole/x", "x"));
-    assert!(refused.contains("entry `hole/x`: failed to open the parent directory"), "{refused}");
+    let rejection = fixture
+        .rejection(Archive::default().symlink("hole", "/nowhere/at/all").file("hole/x", "x"));
+    assert!(
+        rejection.contains("entry `hole/x`: failed to open the parent directory"),
+        "{rejection}"
+    );
 }
 
 #[test]
@@ -326,13 +331,13 @@ fn a_link_is_replaced_and_not_written_through() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let victim = place.outside().join("victim");
+    let fixture = Fixture::new();
+    let victim = fixture.outside().join("victim");
     let to = victim.to_str().unwrap();
     let archive = Archive::default()
         .symlink("a", to)
         .file("a", "mine")
-        .symlink("d", place.outside().to_str().unwrap())
+        .symlink("d", fixture.outside().to_str().unwrap())
         .dir("d")
         .file("d/victim", "mine")
         .symlink("h", to)
@@ -340,10 +345,12 @@ fn a_link_is_replaced_and_not_written_through() {
         .file("h2", "mine")
         .symlink("f", to)
         .add(EntryType::Fifo, "f", "", b"");
-    place.layer(archive).unwrap();
-    place.assert_outside_is_untouched();
-    assert!(place.stat("a").is_file() && place.stat("d").is_dir() && place.stat("h2").is_file());
-    assert!(place.stat("h").is_symlink() && place.stat("f").file_type().is_fifo());
+    fixture.layer(archive).unwrap();
+    fixture.assert_outside_is_untouched();
+    assert!(
+        fixture.stat("a").is_file() && fixture.stat("d").is_dir() && fixture.stat("h2").is_file()
+    );
+    assert!(fixture.stat("h").is_symlink() && fixture.stat("f").file_type().is_fifo());
 }
 
 #[test]
@@ -351,7 +358,7 @@ fn the_last_entry_of_a_name_wins() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let fixture = Fixture::new();
     let archive = Archive::default()
         .file("x", "one")
         .file("x", "two")
@@ -363,15 +370,15 @@ fn the_last_entry_of_a_name_wins() {
         .file("old", "x")
         .dir("old")
         .dir("old");
-    place.layer(archive).unwrap();
-    assert_eq!(fs::read_to_string(place.root().join("x")).unwrap(), "two");
-    assert_eq!(fs::read_to_string(place.root().join("tree")).unwrap(), "now a file");
-    assert_eq!(fs::read_to_string(place.root().join("self")).unwrap(), "x");
-    assert!(place.stat("old").is_dir());
+    fixture.layer(archive).unwrap();
+    assert_eq!(fs::read_to_string(fixture.root().join("x")).unwrap(), "two");
+    assert_eq!(fs::read_to_string(fixture.root().join("tree")).unwrap(), "now a file");
+    assert_eq!(fs::read_to_string(fixture.root().join("self")).unwrap(), "x");
+    assert!(fixture.stat("old").is_dir());
 }
 
 #[test]
-fn what_a_layer_claims_to_be_is_verified() {
+fn digests_and_size_are_verified() {
     if !is_root() {
         return;
     }
@@ -386,49 +393,49 @@ fn what_a_layer_claims_to_be_is_verified() {
     let diff_id = Digest::of(&plain);
     for blob in [&plain, &gzip, &zstd] {
         let right = Expected { blob: Some((Digest::of(blob), blob.len() as u64)), diff_id };
-        let unpacked = Place::new().unpack(blob, &right, UnpackLimit::default()).unwrap();
+        let unpacked = Fixture::new().unpack(blob, &right, UnpackLimit::default()).unwrap();
         assert_eq!(unpacked, Unpacked { size: plain.len() as u64, entries: 1 });
         let wrong = Expected { blob: Some((Digest::of(b"other"), blob.len() as u64)), diff_id };
-        let error = Place::new().unpack(blob, &wrong, UnpackLimit::default()).unwrap_err();
+        let error = Fixture::new().unpack(blob, &wrong, UnpackLimit::default()).unwrap_err();
         assert!(matches!(error, LayerError::Digest { .. }), "{error}");
         let short = Expected { blob: Some((Digest::of(blob), blob.len() as u64 - 1)), diff_id };
-        let error = Place::new().unpack(blob, &short, UnpackLimit::default()).unwrap_err();
+        let error = Fixture::new().unpack(blob, &short, UnpackLimit::default()).unwrap_err();
         assert!(matches!(error, LayerError::Length { .. }), "{error}");
         let other = Expected { blob: None, diff_id: Digest::of(b"other") };
-        let error = Place::new().unpack(blob, &other, UnpackLimit::default()).unwrap_err();
+        let error = Fixture::new().unpack(blob, &other, UnpackLimit::default()).unwrap_err();
         assert!(matches!(error, LayerError::DiffId { .. }), "{error}");
         // Corruption inside the blob is reported as a digest mismatch.
         let mut damaged = blob.clone();
         damaged.truncate(blob.len() / 2);
         damaged.extend_from_slice(&[0xff; 3]);
         let right = Expected { blob: Some((Digest::of(blob), blob.len() as u64)), diff_id };
-        let error = Place::new().unpack(&damaged, &right, UnpackLimit::default()).unwrap_err();
+        let error = Fixture::new().unpack(&damaged, &right, UnpackLimit::default()).unwrap_err();
         assert!(matches!(error, LayerError::Digest { .. }), "{}", chain(&error));
     }
     let empty = Expected { blob: None, diff_id: Digest::of(b"") };
-    assert_eq!(Place::new().unpack(b"", &empty, UnpackLimit::default()).unwrap().entries, 0);
+    assert_eq!(Fixture::new().unpack(b"", &empty, UnpackLimit::default()).unwrap().entries, 0);
 }
 
 #[test]
-fn a_layer_over_its_limits_is_refused_by_the_limit() {
+fn layer_limits_are_enforced() {
     if !is_root() {
         return;
     }
     let blob = Archive::default().file("a", "x").file("b", "y").end();
     let limit = UnpackLimit { entries: 1, ..UnpackLimit::default() };
     assert!(matches!(
-        Place::new().unpack(&blob, &expected(&blob), limit),
+        Fixture::new().unpack(&blob, &expected(&blob), limit),
         Err(LayerError::Entries(1))
     ));
     let limit = UnpackLimit { bytes: 1500, ..UnpackLimit::default() };
     assert!(matches!(
-        Place::new().unpack(&blob, &expected(&blob), limit),
+        Fixture::new().unpack(&blob, &expected(&blob), limit),
         Err(LayerError::Bytes(1500))
     ));
     // A decompression bomb: 2 GiB of zeros after the archive, compressed to a few kilobytes.
     let mut bomb = zstd::encode_all(blob.as_slice(), 1).unwrap();
     bomb.extend(zstd::encode_all(io::repeat(0).take(2 << 30), 1).unwrap());
-    let error = Place::new().unpack(&bomb, &expected(&blob), UnpackLimit::default()).unwrap_err();
+    let error = Fixture::new().unpack(&bomb, &expected(&blob), UnpackLimit::default()).unwrap_err();
     assert!(matches!(error, LayerError::Ratio(_)), "{error}");
     // A fully sparse file uses no disk space, but its apparent size still counts against the limit.
     let hole = Archive::default()
@@ -439,13 +446,13 @@ fn a_layer_over_its_limits_is_refused_by_the_limit() {
         ])
         .file("x", "")
         .end();
-    let error = Place::new().unpack(&hole, &expected(&hole), UnpackLimit::default()).unwrap_err();
+    let error = Fixture::new().unpack(&hole, &expected(&hole), UnpackLimit::default()).unwrap_err();
     assert!(matches!(error, LayerError::Bytes(_)), "{error}");
 }
 
 /// Generates malicious entries. Few distinct names make entries collide, and the link targets try
 /// to escape the root.
-fn hostile_entry() -> impl Strategy<Value = (u8, String, String)> {
+fn malicious_entry() -> impl Strategy<Value = (u8, String, String)> {
     let name = prop_oneof![
         4 => "[ab]".boxed(), 2 => Just("d".to_owned()).boxed(), 1 => Just("..".to_owned()).boxed(),
         1 => Just(".".to_owned()).boxed(), 1 => Just(".wh.a".to_owned()).boxed(),
@@ -476,12 +483,12 @@ fn tree(path: &Path, found: &mut BTreeMap<PathBuf, (u64, u32)>) {
 
 proptest! {
     #[test]
-    fn no_order_of_entries_writes_outside(entries in proptest::collection::vec(hostile_entry(), 1..24)) {
+    fn no_order_of_entries_writes_outside(entries in proptest::collection::vec(malicious_entry(), 1..24)) {
         if !is_root() {
             return Ok(());
         }
-        let place = Place::new();
-        let outside = place.outside();
+        let fixture = Fixture::new();
+        let outside = fixture.outside();
         let mut before = BTreeMap::new();
         tree(&outside, &mut before);
         let mut archive = Archive::default();
@@ -494,37 +501,37 @@ proptest! {
             let data: &[u8] = if kind == EntryType::Regular { b"evil" } else { b"" };
             archive.push(kind, path.as_bytes(), link, data);
             let blob = std::mem::take(&mut archive).end();
-            let _result = place.unpack(&blob, &expected(&blob), UnpackLimit::default());
-            fs::remove_dir_all(place.dir.path().join("discard")).unwrap();
-            fs::create_dir(place.dir.path().join("discard")).unwrap();
+            let _result = fixture.unpack(&blob, &expected(&blob), UnpackLimit::default());
+            fs::remove_dir_all(fixture.dir.path().join("discard")).unwrap();
+            fs::create_dir(fixture.dir.path().join("discard")).unwrap();
         }
-        place.assert_outside_is_untouched();
+        fixture.assert_outside_is_untouched();
         let mut after = BTreeMap::new();
         tree(&outside, &mut after);
         prop_assert_eq!(before, after);
     }
 
     #[test]
-    fn no_bytes_at_all_bring_the_unpacker_down(bytes in proptest::collection::vec(any::<u8>(), 0..3000), magic in 0..4_usize) {
+    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..3000), magic in 0..4_usize) {
         if !is_root() {
             return Ok(());
         }
         let head: &[u8] = [&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3][..], &[0x28, 0xb5, 0x2f, 0xfd], &[0x50, 0x2a, 0x4d, 0x18], b""][magic];
         let blob = [head, &bytes].concat();
-        let place = Place::new();
-        let _result = place.unpack(&blob, &expected(&blob), UnpackLimit::default());
-        place.assert_outside_is_untouched();
+        let fixture = Fixture::new();
+        let _result = fixture.unpack(&blob, &expected(&blob), UnpackLimit::default());
+        fixture.assert_outside_is_untouched();
     }
 }
 
 #[test]
-fn a_name_need_not_be_text() {
+fn non_utf8_names_are_unpacked() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let fixture = Fixture::new();
     let mut archive = Archive::default();
     archive.push(EntryType::Regular, b"caf\xe9", b"", b"x");
-    place.layer(archive).unwrap();
-    assert!(place.root().join(std::ffi::OsStr::from_bytes(b"caf\xe9")).exists());
+    fixture.layer(archive).unwrap();
+    assert!(fixture.root().join(std::ffi::OsStr::from_bytes(b"caf\xe9")).exists());
 }

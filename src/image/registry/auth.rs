@@ -14,34 +14,34 @@ use reqwest::{Client, Response, StatusCode, Url};
 use serde::Deserialize;
 
 use super::challenge::Challenge;
-use super::error::{RegistryError, Told, blame, refusal};
+use super::error::{RegistryError, SanitizedText, status_error, transport_error};
 use crate::credentials::Auth;
 
 /// Maximum size of a token response.
-const MAX_TOKEN: u64 = 1 << 20;
-const MAX_ERROR: u64 = 64 * 1024;
+const MAX_TOKEN_BYTES: u64 = 1 << 20;
+const MAX_ERROR_BYTES: u64 = 64 * 1024;
 /// Maximum size of the token cache. A full cache is cleared, which costs one extra request per
 /// repository.
-const MAX_PASSES: usize = 256;
+const MAX_CACHED_TOKENS: usize = 256;
 
 /// `Authorization` headers by registry, repository and credentials.
-type Known = HashMap<(String, String, Auth), HeaderValue>;
+type AuthHeaders = HashMap<(String, String, Auth), HeaderValue>;
 
 /// Cache of the last `Authorization` header that each repository accepted.
 #[derive(Default)]
-pub(super) struct Passes {
+pub(super) struct TokenCache {
     /// Leaf lock, held only for a lookup or an insert.
-    known: Mutex<Known>,
+    cached: Mutex<AuthHeaders>,
 }
 
-impl Passes {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+impl TokenCache {
+    fn cached(&self) -> MutexGuard<'_, AuthHeaders> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Client for one repository of a registry.
-pub(super) struct Access {
+pub(super) struct RepositoryClient {
     pub(super) client: Client,
     pub(super) auth: Auth,
     /// The registry as written in references.
@@ -60,17 +60,17 @@ struct Token {
 }
 
 /// Builds a header value that is marked sensitive, so that it is never logged.
-fn secret(text: String) -> Option<HeaderValue> {
+fn sensitive_header(text: String) -> Option<HeaderValue> {
     let mut value = HeaderValue::try_from(text).ok()?;
     value.set_sensitive(true);
     Some(value)
 }
 
 fn basic(username: &str, password: &str) -> Option<HeaderValue> {
-    secret(format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))
+    sensitive_header(format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))
 }
 
-impl Access {
+impl RepositoryClient {
     fn scheme(&self) -> &'static str {
         if self.insecure { "http" } else { "https" }
     }
@@ -84,8 +84,11 @@ impl Access {
         (self.registry.clone(), self.repository.clone(), self.auth.clone())
     }
 
-    fn unusable(&self, text: &str) -> RegistryError {
-        RegistryError::Answer { registry: self.registry.clone(), source: Told::of(text) }
+    fn invalid_response(&self, text: &str) -> RegistryError {
+        RegistryError::Answer {
+            registry: self.registry.clone(),
+            source: SanitizedText::from_text(text),
+        }
     }
 
     fn unauthorized(&self) -> RegistryError {
@@ -96,64 +99,64 @@ impl Access {
     /// other than 200 or 206 is an error.
     pub(super) async fn get(
         &self,
-        passes: &Passes,
+        tokens: &TokenCache,
         path: &str,
         accept: &str,
         from: u64,
     ) -> Result<Response, RegistryError> {
         let url = format!("{}://{}/v2/{}/{path}", self.scheme(), self.host(), self.repository);
-        let url = Url::parse(&url).map_err(|error| self.unusable(&error.to_string()))?;
-        let known = match &self.auth {
-            Auth::Bearer(token) => secret(format!("Bearer {token}")),
+        let url = Url::parse(&url).map_err(|error| self.invalid_response(&error.to_string()))?;
+        let cached = match &self.auth {
+            Auth::Bearer(token) => sensitive_header(format!("Bearer {token}")),
             Auth::Configured | Auth::Anonymous | Auth::Basic { .. } => {
-                passes.known().get(&self.key()).cloned()
+                tokens.cached().get(&self.key()).cloned()
             }
         };
-        let response = self.ask(&url, accept, from, known.as_ref()).await?;
+        let response = self.send(&url, accept, from, cached.as_ref()).await?;
         // Accept a challenge only from the registry itself. A redirect target must not control
         // where the password is sent.
         if response.status() != StatusCode::UNAUTHORIZED || response.url().origin() != url.origin()
         {
-            return self.success(response).await;
+            return self.check_status(response).await;
         }
-        let pass = self.authenticate(&response).await?;
-        if known.as_ref() == Some(&pass) {
+        let authorization = self.authenticate(&response).await?;
+        if cached.as_ref() == Some(&authorization) {
             return Err(self.unauthorized());
         }
-        let response = self.ask(&url, accept, from, Some(&pass)).await?;
-        let response = self.success(response).await?;
+        let response = self.send(&url, accept, from, Some(&authorization)).await?;
+        let response = self.check_status(response).await?;
         {
-            let mut known = passes.known();
-            if known.len() >= MAX_PASSES {
-                known.clear();
+            let mut cached = tokens.cached();
+            if cached.len() >= MAX_CACHED_TOKENS {
+                cached.clear();
             }
-            known.insert(self.key(), pass);
+            cached.insert(self.key(), authorization);
         }
         Ok(response)
     }
 
-    async fn ask(
+    async fn send(
         &self,
         url: &Url,
         accept: &str,
         from: u64,
-        pass: Option<&HeaderValue>,
+        authorization: Option<&HeaderValue>,
     ) -> Result<Response, RegistryError> {
         let mut request = self.client.get(url.clone()).header(ACCEPT, accept);
         if from > 0 {
             request = request.header(RANGE, format!("bytes={from}-"));
         }
-        if let Some(pass) = pass {
-            request = request.header(AUTHORIZATION, pass.clone());
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization.clone());
         }
-        request.send().await.map_err(|error| blame(&self.registry, error))
+        request.send().await.map_err(|error| transport_error(&self.registry, error))
     }
 
     /// Builds the `Authorization` header for the challenge in a 401 response.
-    async fn authenticate(&self, refused: &Response) -> Result<HeaderValue, RegistryError> {
-        let offered = refused.headers().get_all(WWW_AUTHENTICATE);
+    async fn authenticate(&self, response: &Response) -> Result<HeaderValue, RegistryError> {
+        let offered = response.headers().get_all(WWW_AUTHENTICATE);
         let challenge = Challenge::choose(offered.iter().filter_map(|value| value.to_str().ok()));
-        let pass = match (challenge, &self.auth) {
+        let authorization = match (challenge, &self.auth) {
             (Some(Challenge::Basic), Auth::Basic { username, password }) => {
                 basic(username, password)
             }
@@ -161,62 +164,65 @@ impl Access {
                 if !matches!(auth, Auth::Bearer(_)) =>
             {
                 let token = self.token(&realm, service.as_deref()).await?;
-                secret(format!("Bearer {token}"))
+                sensitive_header(format!("Bearer {token}"))
             }
             _ => None,
         };
-        pass.ok_or_else(|| self.unauthorized())
+        authorization.ok_or_else(|| self.unauthorized())
     }
 
     /// Fetches a bearer token with pull scope for the repository.
     async fn token(&self, realm: &str, service: Option<&str>) -> Result<String, RegistryError> {
-        let mut url =
-            Url::parse(realm).map_err(|_| self.unusable("the token realm is not a valid URL"))?;
+        let mut url = Url::parse(realm)
+            .map_err(|_| self.invalid_response("the token realm is not a valid URL"))?;
         // A registry must not be able to make the client send a password in cleartext.
         if url.scheme() != "https" && !(self.insecure && url.scheme() == "http") {
-            return Err(self.unusable("the token realm does not use TLS"));
+            return Err(self.invalid_response("the token realm does not use TLS"));
         }
         url.query_pairs_mut()
             .append_pair("scope", &format!("repository:{}:pull", self.repository))
             .extend_pairs(service.map(|service| ("service", service)));
-        let pass = match &self.auth {
+        let authorization = match &self.auth {
             Auth::Basic { username, password } => basic(username, password),
             Auth::Configured | Auth::Anonymous | Auth::Bearer(_) => None,
         };
-        let response = self.ask(&url, "application/json", 0, pass.as_ref()).await?;
-        let response = self.success(response).await?;
-        let bytes = self.bytes(response, "token", MAX_TOKEN).await?;
+        let response = self.send(&url, "application/json", 0, authorization.as_ref()).await?;
+        let response = self.check_status(response).await?;
+        let bytes = self.bytes(response, "token", MAX_TOKEN_BYTES).await?;
         let token: Token = serde_json::from_slice(&bytes)
-            .map_err(|_| self.unusable("the token response is not valid JSON"))?;
+            .map_err(|_| self.invalid_response("the token response is not valid JSON"))?;
         let token = token.token.or(token.access_token).filter(|token| !token.is_empty());
-        token.ok_or_else(|| self.unusable("the token response contains no token"))
+        token.ok_or_else(|| self.invalid_response("the token response contains no token"))
     }
 
-    async fn success(&self, response: Response) -> Result<Response, RegistryError> {
+    async fn check_status(&self, response: Response) -> Result<Response, RegistryError> {
         let status = response.status();
         if matches!(status, StatusCode::OK | StatusCode::PARTIAL_CONTENT) {
             return Ok(response);
         }
         // The status is enough to report the error if the body is too large or truncated.
-        let text = self.bytes(response, "error", MAX_ERROR).await.unwrap_or_default();
-        Err(refusal(&self.registry, status.as_u16(), &text))
+        let text = self.bytes(response, "error", MAX_ERROR_BYTES).await.unwrap_or_default();
+        Err(status_error(&self.registry, status.as_u16(), &text))
     }
 
     /// Reads a response body of at most `max_bytes`.
     pub(super) async fn bytes(
         &self,
         mut response: Response,
-        what: &'static str,
-        most: u64,
+        resource: &'static str,
+        max_bytes: u64,
     ) -> Result<Vec<u8>, RegistryError> {
         let registry = || self.registry.clone();
-        let too_long = || RegistryError::TooLong { registry: registry(), what, most };
-        if response.content_length().is_some_and(|length| length > most) {
+        let too_long =
+            || RegistryError::TooLong { registry: registry(), what: resource, most: max_bytes };
+        if response.content_length().is_some_and(|length| length > max_bytes) {
             return Err(too_long());
         }
         let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| blame(&registry(), error))? {
-            if (bytes.len() as u64).saturating_add(chunk.len() as u64) > most {
+        while let Some(chunk) =
+            response.chunk().await.map_err(|error| transport_error(&registry(), error))?
+        {
+            if (bytes.len() as u64).saturating_add(chunk.len() as u64) > max_bytes {
                 return Err(too_long());
             }
             bytes.extend_from_slice(&chunk);

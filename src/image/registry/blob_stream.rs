@@ -14,19 +14,19 @@ pub(crate) enum Chunk {
 
 /// Blocking reader over the receiving end of the channel.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct BlobReader {
     receiver: mpsc::Receiver<Chunk>,
     current: Bytes,
     ended: bool,
 }
 
-impl Received {
+impl BlobReader {
     pub(crate) fn new(receiver: mpsc::Receiver<Chunk>) -> Self {
         Self { receiver, current: Bytes::new(), ended: false }
     }
 }
 
-impl Read for Received {
+impl Read for BlobReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() && !self.ended {
             match self.receiver.blocking_recv() {
@@ -35,7 +35,10 @@ impl Read for Received {
                 // The sender was dropped: the pull was cancelled, or the download failed and
                 // reports its own error.
                 None => {
-                    return Err(io::Error::new(io::ErrorKind::BrokenPipe, "download was cancelled"));
+                    return Err(io::Error::new(
+                        io::ErrorKind::BrokenPipe,
+                        "download was cancelled",
+                    ));
                 }
             }
         }

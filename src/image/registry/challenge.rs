@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_header_is_a_panic(text in "(Bearer )?[a-z=\",\\\\ é]{0,40}") {
+        fn arbitrary_headers_never_panic(text in "(Bearer )?[a-z=\",\\\\ é]{0,40}") {
             drop(Challenge::choose([text.as_str()].into_iter()));
         }
     }

@@ -23,7 +23,7 @@ pub enum RegistryError {
     Unreachable {
         registry: String,
         #[source]
-        source: Told,
+        source: SanitizedText,
     },
     #[error(
         "registry `{registry}` is not trusted: add its CA certificate to the agent, or, if it \
@@ -32,7 +32,7 @@ pub enum RegistryError {
     Tls {
         registry: String,
         #[source]
-        source: Told,
+        source: SanitizedText,
     },
     #[error("registry `{registry}` is busy: HTTP status {status}")]
     Busy { registry: String, status: u16 },
@@ -40,17 +40,15 @@ pub enum RegistryError {
     Digest {
         registry: String,
         #[source]
-        source: Told,
+        source: SanitizedText,
     },
     #[error("registry `{registry}` sent an invalid response")]
     Answer {
         registry: String,
         #[source]
-        source: Told,
+        source: SanitizedText,
     },
-    #[error(
-        "registry `{registry}` sent an oversized {what}: the limit is {most} bytes"
-    )]
+    #[error("registry `{registry}` sent an oversized {what}: the limit is {most} bytes")]
     TooLong { registry: String, what: &'static str, most: u64 },
     #[error("failed to read credentials from Docker config `{path}`")]
     Credentials {
@@ -65,44 +63,44 @@ pub enum RegistryError {
         source: io::Error,
     },
     #[error("failed to set up TLS")]
-    Client(#[source] Told),
+    Client(#[source] SanitizedText),
 }
 
 /// Text from a library or a remote server, truncated and stripped of control characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Told(String);
+pub struct SanitizedText(String);
 
-impl Told {
-    pub(crate) fn mismatch(wanted: &Digest, found: &Digest) -> Self {
-        Self(format!("expected `{wanted}`, got `{found}`"))
+impl SanitizedText {
+    pub(crate) fn mismatch(expected: &Digest, found: &Digest) -> Self {
+        Self(format!("expected `{expected}`, got `{found}`"))
     }
 
     pub(super) fn new(error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::of(&stead_sys::error::chain(error))
+        Self::from_text(&stead_sys::error::chain(error))
     }
 
-    pub(super) fn of(text: &str) -> Self {
+    pub(super) fn from_text(text: &str) -> Self {
         Self(text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(400).collect())
     }
 }
 
 #[derive(Deserialize)]
-struct Refusals {
-    errors: Vec<Refusal>,
+struct ErrorResponse {
+    errors: Vec<ErrorEntry>,
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorEntry {
     #[serde(default)]
     code: String,
 }
 
 /// Converts an error status and its response body to a `RegistryError`.
-pub(super) fn refusal(registry: &str, status: u16, text: &[u8]) -> RegistryError {
+pub(super) fn status_error(registry: &str, status: u16, text: &[u8]) -> RegistryError {
     let registry = registry.to_owned();
-    let refusals = serde_json::from_slice::<Refusals>(text).ok();
-    let code = refusals.and_then(|refusals| Some(refusals.errors.into_iter().next()?.code));
+    let body = serde_json::from_slice::<ErrorResponse>(text).ok();
+    let code = body.and_then(|body| Some(body.errors.into_iter().next()?.code));
     match (status, code.as_deref().unwrap_or_default()) {
         (400..=499, "TOOMANYREQUESTS") => RegistryError::Busy { registry, status: 429 },
         (429 | 500..=599, _) => RegistryError::Busy { registry, status },
@@ -120,17 +118,20 @@ pub(super) fn refusal(registry: &str, status: u16, text: &[u8]) -> RegistryError
         | (404, _) => RegistryError::NotFound { registry },
         _ => {
             let text = String::from_utf8_lossy(text);
-            RegistryError::Answer { registry, source: Told::of(&format!("{status} {text}")) }
+            RegistryError::Answer {
+                registry,
+                source: SanitizedText::from_text(&format!("{status} {text}")),
+            }
         }
     }
 }
 
 /// Converts a transport failure (no response, or a truncated one) to a `RegistryError`.
-pub(super) fn blame(registry: &str, error: reqwest::Error) -> RegistryError {
+pub(super) fn transport_error(registry: &str, error: reqwest::Error) -> RegistryError {
     let registry = registry.to_owned();
     // The URL may contain a signature.
     let error = error.without_url();
-    let source = Told::new(&error);
+    let source = SanitizedText::new(&error);
     if is_tls(&error) {
         RegistryError::Tls { registry, source }
     } else if error.is_redirect() || error.is_builder() {
@@ -149,11 +150,11 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
         }
         if let Some(error) = error.downcast_ref::<io::Error>() {
             // `io::Error::source` skips the wrapped error, and wrapping can be nested.
-            let is_cut_off = error.kind() == io::ErrorKind::UnexpectedEof;
-            if is_cut_off && error.to_string().contains("tls handshake") {
+            let is_eof = error.kind() == io::ErrorKind::UnexpectedEof;
+            if is_eof && error.to_string().contains("tls handshake") {
                 return true;
             }
-            if error.get_ref().is_some_and(|carried| is_tls(carried)) {
+            if error.get_ref().is_some_and(|inner| is_tls(inner)) {
                 return true;
             }
         }

@@ -11,16 +11,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Access, Passes};
-use error::blame;
+use auth::{RepositoryClient, TokenCache};
+use error::transport_error;
 use reqwest::redirect::Policy;
 use reqwest::{Client, StatusCode};
-use stead_sys::http_client::{Trusted, Way, WayError};
+use stead_sys::http_client::{ClientBuildError, HttpClientConfig, TlsVerify};
 use tokio::sync::{OnceCell, mpsc};
 
 use super::credentials::{self, Auth};
 use super::digest::Digest;
-use super::manifest::{ACCEPTED, Descriptor};
+use super::manifest::{ACCEPTED_MEDIA_TYPES, Descriptor};
 use super::reference::Name;
 
 mod auth;
@@ -28,16 +28,16 @@ mod blob_stream;
 mod challenge;
 mod error;
 
-pub(crate) use blob_stream::{Chunk, Received};
+pub(crate) use blob_stream::{BlobReader, Chunk};
 pub use error::RegistryError;
-pub(crate) use error::Told;
+pub(crate) use error::SanitizedText;
 
 const MANIFEST_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum number of times an interrupted download is resumed.
-const RESUMES: u32 = 4;
-const RESUME_AFTER: Duration = Duration::from_millis(200);
+const MAX_RESUME_ATTEMPTS: u32 = 4;
+const INITIAL_RESUME_BACKOFF: Duration = Duration::from_millis(200);
 /// Maximum manifest size, the limit that registries commonly accept.
-const MAX_MANIFEST: u64 = 4 << 20;
+const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 
 /// Registry connection settings. The default is HTTPS with the host's CA certificates, no
 /// credentials and no proxy.
@@ -48,7 +48,7 @@ pub struct RegistryConfig {
     /// Path of Docker's `config.json`. Only `auths` is read.
     pub docker_config: Option<PathBuf>,
     /// Proxy and CA settings.
-    pub way: Way,
+    pub way: HttpClientConfig,
 }
 
 /// The HTTP client and token cache shared by all of the agent's pulls.
@@ -56,52 +56,56 @@ pub struct RegistryConfig {
 pub(crate) struct Registries {
     config: RegistryConfig,
     client: OnceCell<Client>,
-    passes: Arc<Passes>,
+    tokens: Arc<TokenCache>,
 }
 
 /// One image in a registry, with the credentials to pull it.
-pub(crate) struct Remote {
-    access: Access,
-    passes: Arc<Passes>,
+pub(crate) struct RemoteImage {
+    access: RepositoryClient,
+    tokens: Arc<TokenCache>,
     /// Tag or digest.
-    wanted: String,
+    reference: String,
 }
 
 impl Registries {
     pub(crate) fn new(config: RegistryConfig) -> Self {
-        Self { config, client: OnceCell::new(), passes: Arc::default() }
+        Self { config, client: OnceCell::new(), tokens: Arc::default() }
     }
 
     /// Creates the handle for pulling an image. Sends no request.
-    pub(crate) async fn remote(&self, name: &Name, auth: &Auth) -> Result<Remote, RegistryError> {
+    pub(crate) async fn remote(
+        &self,
+        name: &Name,
+        auth: &Auth,
+    ) -> Result<RemoteImage, RegistryError> {
         let auth = match auth {
-            Auth::Configured => self.configured(name.registry())?,
+            Auth::Configured => self.configured_auth(name.registry())?,
             auth => auth.clone(),
         };
-        let access = Access {
-            client: self.client.get_or_try_init(|| self.make_client()).await?.clone(),
+        let access = RepositoryClient {
+            client: self.client.get_or_try_init(|| self.build_client()).await?.clone(),
             auth,
             registry: name.registry().to_owned(),
             repository: name.repository().to_owned(),
             insecure: self.config.insecure.iter().any(|insecure| insecure == name.registry()),
         };
-        let wanted = match (name.digest(), name.tag()) {
+        let reference = match (name.digest(), name.tag()) {
             (Some(digest), _) => digest.to_string(),
             (None, tag) => tag.unwrap_or("latest").to_owned(),
         };
-        Ok(Remote { access, passes: Arc::clone(&self.passes), wanted })
+        Ok(RemoteImage { access, tokens: Arc::clone(&self.tokens), reference })
     }
 
-    async fn make_client(&self) -> Result<Client, RegistryError> {
-        self.config.way.client(Trusted::Certified, Policy::default()).await.map_err(|error| {
+    async fn build_client(&self) -> Result<Client, RegistryError> {
+        self.config.way.client(TlsVerify::Certified, Policy::default()).await.map_err(|error| {
             match error {
-                WayError::File { path, source } => RegistryError::File { path, source },
-                error => RegistryError::Client(Told::new(&error)),
+                ClientBuildError::File { path, source } => RegistryError::File { path, source },
+                error => RegistryError::Client(SanitizedText::new(&error)),
             }
         })
     }
 
-    fn configured(&self, registry: &str) -> Result<Auth, RegistryError> {
+    fn configured_auth(&self, registry: &str) -> Result<Auth, RegistryError> {
         let Some(path) = &self.config.docker_config else { return Ok(Auth::Anonymous) };
         let bytes = std::fs::read(path)
             .map_err(|source| RegistryError::File { path: path.clone(), source })?;
@@ -116,28 +120,30 @@ impl std::fmt::Debug for Registries {
     }
 }
 
-impl Remote {
+impl RemoteImage {
     /// Fetches the manifest with `digest`, or the one that the image's reference resolves to.
     pub(crate) async fn manifest(&self, digest: Option<&Digest>) -> Result<Vec<u8>, RegistryError> {
-        let wanted = digest.map_or_else(|| self.wanted.clone(), Digest::to_string);
-        let (path, accept) = (format!("manifests/{wanted}"), ACCEPTED.join(", "));
-        let asked = async {
-            let response = self.access.get(&self.passes, &path, &accept, 0).await?;
-            self.access.bytes(response, "manifest", MAX_MANIFEST).await
+        let reference = digest.map_or_else(|| self.reference.clone(), Digest::to_string);
+        let (path, accept) = (format!("manifests/{reference}"), ACCEPTED_MEDIA_TYPES.join(", "));
+        let request = async {
+            let response = self.access.get(&self.tokens, &path, &accept, 0).await?;
+            self.access.bytes(response, "manifest", MAX_MANIFEST_BYTES).await
         };
-        tokio::time::timeout(MANIFEST_TIMEOUT, asked).await.map_err(|late| self.away(&late))?
+        tokio::time::timeout(MANIFEST_TIMEOUT, request)
+            .await
+            .map_err(|elapsed| self.unreachable_error(&elapsed))?
     }
 
-    fn away(&self, error: &(dyn std::error::Error + 'static)) -> RegistryError {
+    fn unreachable_error(&self, error: &(dyn std::error::Error + 'static)) -> RegistryError {
         let registry = self.access.registry.clone();
-        RegistryError::Unreachable { registry, source: Told::new(error) }
+        RegistryError::Unreachable { registry, source: SanitizedText::new(error) }
     }
 
     /// Downloads a small blob into memory and verifies its digest.
     pub(crate) async fn blob(
         &self,
         blob: &Descriptor,
-        most: u64,
+        max_bytes: u64,
     ) -> Result<Vec<u8>, RegistryError> {
         let registry = self.access.registry.clone();
         let mut bytes = Vec::new();
@@ -145,11 +151,15 @@ impl Remote {
         let collect = async {
             while let Some(Chunk::Bytes(chunk)) = receiver.recv().await {
                 bytes.extend_from_slice(&chunk);
-                if bytes.len() as u64 > most {
+                if bytes.len() as u64 > max_bytes {
                     // Otherwise the sender would block forever on the full channel.
                     receiver.close();
                     let registry = registry.clone();
-                    return Err(RegistryError::TooLong { registry, what: "configuration", most });
+                    return Err(RegistryError::TooLong {
+                        registry,
+                        what: "configuration",
+                        most: max_bytes,
+                    });
                 }
             }
             // Closing the channel wakes a blocked sender.
@@ -163,7 +173,7 @@ impl Remote {
         if found == blob.digest {
             return Ok(bytes);
         }
-        let source = Told::mismatch(&blob.digest, &found);
+        let source = SanitizedText::mismatch(&blob.digest, &found);
         Err(RegistryError::Digest { registry, source })
     }
 
@@ -175,16 +185,18 @@ impl Remote {
         sender: &mpsc::Sender<Chunk>,
     ) -> Result<(), RegistryError> {
         let mut sent = 0;
-        let mut wait = RESUME_AFTER;
-        let mut left = RESUMES;
+        let mut backoff = INITIAL_RESUME_BACKOFF;
+        let mut attempts_left = MAX_RESUME_ATTEMPTS;
         loop {
             match self.send_from(blob, &mut sent, sender).await {
-                Err(Broken::Off(error)) if left > 0 => {
-                    tracing::info!(registry = %self.access.registry, blob = %blob.digest, sent, error = %Told::new(&error), "blob download interrupted; resuming");
-                    tokio::time::sleep(wait).await;
-                    (wait, left) = (wait * 2, left - 1);
+                Err(DownloadError::Interrupted(error)) if attempts_left > 0 => {
+                    tracing::info!(registry = %self.access.registry, blob = %blob.digest, sent, error = %SanitizedText::new(&error), "blob download interrupted; resuming");
+                    tokio::time::sleep(backoff).await;
+                    (backoff, attempts_left) = (backoff * 2, attempts_left - 1);
                 }
-                Err(Broken::Off(error) | Broken::Refused(error)) => return Err(error),
+                Err(DownloadError::Interrupted(error) | DownloadError::Rejected(error)) => {
+                    return Err(error);
+                }
                 Ok(()) => return Ok(()),
             }
         }
@@ -195,25 +207,27 @@ impl Remote {
         blob: &Descriptor,
         sent: &mut u64,
         sender: &mpsc::Sender<Chunk>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), DownloadError> {
         let path = format!("blobs/{}", blob.digest);
-        let asked = self.access.get(&self.passes, &path, "*/*", *sent).await;
-        let mut response = asked.map_err(|error| match error {
+        let request = self.access.get(&self.tokens, &path, "*/*", *sent).await;
+        let mut response = request.map_err(|error| match error {
             // The registry was reachable earlier in this download, so retry.
-            RegistryError::Unreachable { .. } if *sent > 0 => Broken::Off(error),
-            error => Broken::Refused(error),
+            RegistryError::Unreachable { .. } if *sent > 0 => DownloadError::Interrupted(error),
+            error => DownloadError::Rejected(error),
         })?;
         // A registry without range support resends the whole blob. Skip the bytes already
         // delivered.
-        let is_part = response.status() == StatusCode::PARTIAL_CONTENT;
-        let mut skip = if is_part { 0 } else { *sent };
+        let is_partial = response.status() == StatusCode::PARTIAL_CONTENT;
+        let mut skip = if is_partial { 0 } else { *sent };
         loop {
             let chunk = response.chunk().await;
-            let chunk = chunk.map_err(|error| Broken::Off(blame(&self.access.registry, error)))?;
+            let chunk = chunk.map_err(|error| {
+                DownloadError::Interrupted(transport_error(&self.access.registry, error))
+            })?;
             let Some(mut chunk) = chunk else { break };
-            let passed = skip.min(chunk.len() as u64);
-            skip -= passed;
-            drop(chunk.split_to(usize::try_from(passed).unwrap_or(chunk.len())));
+            let skipped = skip.min(chunk.len() as u64);
+            skip -= skipped;
+            drop(chunk.split_to(usize::try_from(skipped).unwrap_or(chunk.len())));
             *sent += chunk.len() as u64;
             if sender.send(Chunk::Bytes(chunk)).await.is_err() {
                 return Ok(());
@@ -225,8 +239,8 @@ impl Remote {
 }
 
 /// Reason a download stopped.
-enum Broken {
+enum DownloadError {
     /// The transfer was interrupted and can be resumed.
-    Off(RegistryError),
-    Refused(RegistryError),
+    Interrupted(RegistryError),
+    Rejected(RegistryError),
 }

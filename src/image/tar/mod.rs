@@ -15,10 +15,10 @@ use tar::{EntryType, Header};
 mod pax;
 mod sparse;
 
-const BLOCK: usize = 512;
+const BLOCK_BYTES: usize = 512;
 
 /// Maximum size of an extension header, the same as in Go's reader.
-const MAX_EXTENSION: u64 = 1 << 20;
+const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 
 /// Type of a tar entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub enum TarError {
         #[source]
         source: PaxError,
     },
-    #[error("extension header at byte {at} is {size} bytes, more than {MAX_EXTENSION}")]
+    #[error("extension header at byte {at} is {size} bytes, more than {MAX_EXTENSION_BYTES}")]
     Extension { at: u64, size: u64 },
     #[error("archive header at byte {at} has the type `{kind}`, which is not supported")]
     Kind { at: u64, kind: char },
@@ -92,15 +92,15 @@ pub struct Entries<R> {
     reader: R,
     position: u64,
     /// Unread data bytes of the current entry.
-    left: u64,
+    remaining: u64,
     padding: u64,
     /// Skips bytes and returns how many were skipped.
-    pass: fn(&mut R, u64) -> io::Result<u64>,
+    skip_bytes: fn(&mut R, u64) -> io::Result<u64>,
 }
 
 /// Values from the extension headers that precede an entry.
 #[derive(Default)]
-struct Said {
+struct Extensions {
     path: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
     pax: Pax,
@@ -109,16 +109,16 @@ struct Said {
 impl<R: Read> Read for Entries<R> {
     /// Reads the stored data of the current entry.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(buffer.len());
-        if most == 0 {
+        let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
+        if limit == 0 {
             // Some decoders treat a zero-length read as the end of the stream.
             return Ok(0);
         }
-        let read = self.reader.read(&mut buffer[..most])?;
+        let read = self.reader.read(&mut buffer[..limit])?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.left -= read as u64;
+        self.remaining -= read as u64;
         self.position += read as u64;
         Ok(read)
     }
@@ -126,9 +126,9 @@ impl<R: Read> Read for Entries<R> {
 
 impl<R: Read> Entries<R> {
     pub fn new(reader: R) -> Self {
-        let pass =
+        let skip_bytes =
             |reader: &mut R, amount| io::copy(&mut reader.by_ref().take(amount), &mut io::sink());
-        Self { reader, position: 0, left: 0, padding: 0, pass }
+        Self { reader, position: 0, remaining: 0, padding: 0, skip_bytes }
     }
 
     /// Creates a reader that skips entry data by seeking. `reader` must be at the start of the
@@ -137,12 +137,12 @@ impl<R: Read> Entries<R> {
     where
         R: io::Seek,
     {
-        let pass = |reader: &mut R, amount: u64| {
+        let skip_bytes = |reader: &mut R, amount: u64| {
             let by =
                 i64::try_from(amount).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
             reader.seek_relative(by).map(|()| amount)
         };
-        Self { reader, position: 0, left: 0, padding: 0, pass }
+        Self { reader, position: 0, remaining: 0, padding: 0, skip_bytes }
     }
 
     /// Returns the offset in the archive. Directly after [`Self::next`], this is the start of the
@@ -159,25 +159,30 @@ impl<R: Read> Entries<R> {
     /// Returns the next entry, or `None` at the end of the archive.
     #[expect(clippy::should_implement_trait, reason = "the entry's data is read from `self`")]
     pub fn next(&mut self) -> Result<Option<Entry>, TarError> {
-        let mut said = Said::default();
+        let mut extensions = Extensions::default();
         loop {
             self.skip()?;
             let at = self.position;
             let Some(header) = self.header()? else { return Ok(None) };
             let size = match header.entry_size() {
                 Ok(size) => size,
-                Err(_) if blank(&header.as_old().size) => 0,
+                Err(_) if is_blank(&header.as_old().size) => 0,
                 Err(_) => return Err(TarError::Field { at, field: "size" }),
             };
             match header.entry_type() {
                 EntryType::XGlobalHeader => drop(self.extension(at, size)?),
                 EntryType::XHeader => {
                     let bytes = self.extension(at, size)?;
-                    said.pax = Pax::parse(&bytes).map_err(|source| TarError::Pax { at, source })?;
+                    extensions.pax =
+                        Pax::parse(&bytes).map_err(|source| TarError::Pax { at, source })?;
                 }
-                EntryType::GNULongName => said.path = Some(until_zero(self.extension(at, size)?)),
-                EntryType::GNULongLink => said.link = Some(until_zero(self.extension(at, size)?)),
-                _ => return self.entry(at, &header, size, said).map(Some),
+                EntryType::GNULongName => {
+                    extensions.path = Some(truncate_at_nul(self.extension(at, size)?));
+                }
+                EntryType::GNULongLink => {
+                    extensions.link = Some(truncate_at_nul(self.extension(at, size)?));
+                }
+                _ => return self.entry(at, &header, size, extensions).map(Some),
             }
         }
     }
@@ -190,7 +195,7 @@ impl<R: Read> Entries<R> {
             return Ok(None);
         }
         if header.as_bytes().iter().all(|byte| *byte == 0) {
-            let mut second = [0; BLOCK];
+            let mut second = [0; BLOCK_BYTES];
             return if self.block(&mut second)? && second.iter().any(|byte| *byte != 0) {
                 Err(TarError::LoneZeros { at })
             } else {
@@ -224,21 +229,21 @@ impl<R: Read> Entries<R> {
 
     /// Skips the rest of the current entry.
     fn skip(&mut self) -> Result<(), TarError> {
-        let amount = self.left.saturating_add(self.padding);
-        self.left = 0;
+        let amount = self.remaining.saturating_add(self.padding);
+        self.remaining = 0;
         self.padding = 0;
-        let passed = (self.pass)(&mut self.reader, amount).map_err(TarError::Read)?;
-        self.position = self.position.saturating_add(passed);
-        if passed < amount { Err(TarError::Truncated) } else { Ok(()) }
+        let skipped = (self.skip_bytes)(&mut self.reader, amount).map_err(TarError::Read)?;
+        self.position = self.position.saturating_add(skipped);
+        if skipped < amount { Err(TarError::Truncated) } else { Ok(()) }
     }
 
     fn begin(&mut self, size: u64) {
-        self.left = size;
-        self.padding = size.wrapping_neg() % BLOCK as u64;
+        self.remaining = size;
+        self.padding = size.wrapping_neg() % BLOCK_BYTES as u64;
     }
 
     fn extension(&mut self, at: u64, size: u64) -> Result<Vec<u8>, TarError> {
-        if size > MAX_EXTENSION {
+        if size > MAX_EXTENSION_BYTES {
             return Err(TarError::Extension { at, size });
         }
         self.begin(size);
@@ -259,12 +264,12 @@ impl<R: Read> Entries<R> {
         at: u64,
         header: &Header,
         size: u64,
-        said: Said,
+        extensions: Extensions,
     ) -> Result<Entry, TarError> {
-        let Said { path, link, pax } = said;
+        let Extensions { path, link, pax } = extensions;
         let old = header.as_old();
         let number = |name: &'static str, field: &[u8], value: io::Result<u64>| {
-            if blank(field) {
+            if is_blank(field) {
                 Ok(0)
             } else {
                 value.map_err(|_| TarError::Field { at, field: name })
@@ -347,18 +352,18 @@ fn kind(at: u64, header: &Header, path: &[u8]) -> Result<Kind, TarError> {
 }
 
 /// Whether a numeric field is empty, as some writers leave it.
-fn blank(field: &[u8]) -> bool {
+fn is_blank(field: &[u8]) -> bool {
     field.iter().all(|byte| matches!(byte, 0 | b' '))
 }
 
-fn until_zero(mut bytes: Vec<u8>) -> Vec<u8> {
+fn truncate_at_nul(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     bytes.truncate(end);
     bytes
 }
 
 /// Computes the unsigned and signed header checksums, with the checksum field read as spaces.
-fn checksums(block: &[u8; BLOCK]) -> (u32, i64) {
+fn checksums(block: &[u8; BLOCK_BYTES]) -> (u32, i64) {
     let bytes = || block[..148].iter().chain(&[b' '; 8]).chain(&block[156..]);
     (
         bytes().map(|byte| u32::from(*byte)).sum(),

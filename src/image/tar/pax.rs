@@ -47,13 +47,13 @@ impl Pax {
         // Some writers pad the last block with NULs and include them in the size.
         while bytes.first().is_some_and(|byte| *byte != 0) {
             let (key, value, rest) = record(bytes)?;
-            pax.take(key, value)?;
+            pax.apply_record(key, value)?;
             bytes = rest;
         }
         Ok(pax)
     }
 
-    fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), PaxError> {
+    fn apply_record(&mut self, key: &[u8], value: &[u8]) -> Result<(), PaxError> {
         if let Some(name) = key.strip_prefix(b"SCHILY.xattr.") {
             self.xattrs.retain(|(other, _)| other != name);
             self.xattrs.push((name.to_vec(), value.to_vec()));
@@ -116,10 +116,10 @@ fn number(key: &[u8], value: &[u8]) -> Result<Option<u64>, PaxError> {
     if value.is_empty() {
         return Ok(None);
     }
-    digits(value).map(Some).ok_or_else(|| refuse(key, value))
+    digits(value).map(Some).ok_or_else(|| invalid_number(key, value))
 }
 
-fn refuse(key: &[u8], value: &[u8]) -> PaxError {
+fn invalid_number(key: &[u8], value: &[u8]) -> PaxError {
     let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(64)]).into_owned();
     PaxError::Number { key: text(key), value: text(value) }
 }
@@ -131,14 +131,14 @@ fn time(key: &[u8], value: &[u8]) -> Result<(i64, u32), PaxError> {
     let whole = parts.next().unwrap_or_default();
     let seconds = digits(whole)
         .and_then(|seconds| i64::try_from(seconds).ok())
-        .ok_or_else(|| refuse(key, value))?;
+        .ok_or_else(|| invalid_number(key, value))?;
     let fraction = parts.next().unwrap_or_default();
     if !fraction.iter().all(u8::is_ascii_digit) {
-        return Err(refuse(key, value));
+        return Err(invalid_number(key, value));
     }
     let mut nanos = 0_u32;
-    for place in 0..9 {
-        nanos = nanos * 10 + fraction.get(place).map_or(0, |digit| u32::from(digit - b'0'));
+    for position in 0..9 {
+        nanos = nanos * 10 + fraction.get(position).map_or(0, |digit| u32::from(digit - b'0'));
     }
     Ok(match (negative, nanos) {
         (false, nanos) => (seconds, nanos),
@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    fn written(key: &str, value: &[u8]) -> Vec<u8> {
+    fn encode_record(key: &str, value: &[u8]) -> Vec<u8> {
         let body = key.len() + value.len() + 3;
         let mut length = body + body.to_string().len();
         if length.to_string().len() != body.to_string().len() {
@@ -163,10 +163,11 @@ mod tests {
     }
 
     #[test]
-    fn a_value_may_hold_newlines_and_what_looks_like_records() {
-        let hidden = written("size", b"4096");
+    fn value_may_contain_newlines_and_fake_records() {
+        let hidden = encode_record("size", b"4096");
         let value = [b"\n".as_slice(), &hidden, b"\0x"].concat();
-        let bytes = [written("SCHILY.xattr.user.a", &value), written("path", b"a/b")].concat();
+        let bytes =
+            [encode_record("SCHILY.xattr.user.a", &value), encode_record("path", b"a/b")].concat();
         let pax = Pax::parse(&bytes).unwrap();
         assert_eq!(pax.size, None);
         assert_eq!(pax.path.as_deref(), Some(b"a/b".as_slice()));
@@ -174,12 +175,12 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_withdraws_a_record_and_empties_an_attribute() {
+    fn empty_value_unsets_a_record_but_not_an_xattr() {
         let bytes = [
-            written("path", b"long"),
-            written("path", b""),
-            written("SCHILY.xattr.user.overlay.origin", b""),
-            written("mtime", b"-1.25"),
+            encode_record("path", b"long"),
+            encode_record("path", b""),
+            encode_record("SCHILY.xattr.user.overlay.origin", b""),
+            encode_record("mtime", b"-1.25"),
         ]
         .concat();
         let pax = Pax::parse(&bytes).unwrap();
@@ -201,19 +202,19 @@ mod tests {
         ] {
             assert!(Pax::parse(bytes).is_err(), "{}", String::from_utf8_lossy(bytes));
         }
-        let error = Pax::parse(&written("uid", b"-1")).unwrap_err().to_string();
+        let error = Pax::parse(&encode_record("uid", b"-1")).unwrap_err().to_string();
         assert!(error.contains("`uid` has the value `-1`"), "{error}");
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _result = Pax::parse(&bytes);
         }
 
         #[test]
         fn any_attribute_reads_back(name in "[a-z.]{1,40}", value in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let pax = Pax::parse(&written(&format!("SCHILY.xattr.{name}"), &value)).unwrap();
+            let pax = Pax::parse(&encode_record(&format!("SCHILY.xattr.{name}"), &value)).unwrap();
             prop_assert_eq!(pax.xattrs, [(name.into_bytes(), value)]);
         }
     }

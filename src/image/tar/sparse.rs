@@ -4,7 +4,7 @@ use std::io::Read;
 
 use tar::Header;
 
-use super::{BLOCK, Entries, Entry, Extent, TarError};
+use super::{BLOCK_BYTES, Entries, Entry, Extent, TarError};
 
 /// Maximum number of extents in a sparse file.
 const MAX_EXTENTS: usize = 1 << 18;
@@ -20,9 +20,9 @@ impl<R: Read> Entries<R> {
         let bad = |_| TarError::Sparse { at };
         let gnu = header.as_gnu().ok_or(TarError::Sparse { at })?;
         let mut map = Vec::new();
-        let mut take = |pieces: &[tar::GnuSparseHeader]| -> Result<(), TarError> {
-            for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
-                map.extend([piece.offset().map_err(bad)?, piece.length().map_err(bad)?]);
+        let mut take = |extents: &[tar::GnuSparseHeader]| -> Result<(), TarError> {
+            for extent in extents.iter().filter(|extent| !extent.is_empty()) {
+                map.extend([extent.offset().map_err(bad)?, extent.length().map_err(bad)?]);
             }
             if map.len() > 2 * MAX_EXTENTS { Err(TarError::Sparse { at }) } else { Ok(()) }
         };
@@ -43,10 +43,10 @@ impl<R: Read> Entries<R> {
     /// Reads PAX format 1.0: decimal lines before the data, padded to a block boundary.
     pub(super) fn map_in_data(&mut self, at: u64) -> Result<Vec<u64>, TarError> {
         let mut numbers = Vec::new();
-        let mut wanted = None;
+        let mut expected = None;
         let mut number: Option<u64> = None;
-        let mut block = [0; BLOCK];
-        while wanted.is_none_or(|wanted| numbers.len() < wanted) {
+        let mut block = [0; BLOCK_BYTES];
+        while expected.is_none_or(|expected| numbers.len() < expected) {
             self.read_exact(&mut block).map_err(|_| TarError::Sparse { at })?;
             for byte in block {
                 match byte {
@@ -59,21 +59,21 @@ impl<R: Read> Entries<R> {
                     }
                     b'\n' => {
                         let value = number.take().ok_or(TarError::Sparse { at })?;
-                        match wanted {
+                        match expected {
                             None => {
                                 let count = usize::try_from(value)
                                     .ok()
                                     .filter(|count| *count <= MAX_EXTENTS);
-                                wanted = Some(count.ok_or(TarError::Sparse { at })? * 2);
+                                expected = Some(count.ok_or(TarError::Sparse { at })? * 2);
                             }
                             Some(_) => numbers.push(value),
                         }
                     }
                     // Padding after the last number.
-                    0 if wanted.is_some_and(|wanted| numbers.len() == wanted) => break,
+                    0 if expected.is_some_and(|expected| numbers.len() == expected) => break,
                     _ => return Err(TarError::Sparse { at }),
                 }
-                if wanted.is_some_and(|wanted| numbers.len() == wanted) {
+                if expected.is_some_and(|expected| numbers.len() == expected) {
                     break;
                 }
             }
@@ -102,7 +102,7 @@ impl<R: Read> Entries<R> {
             stored += length;
             map.push(Extent { offset, length });
         }
-        if stored != self.left {
+        if stored != self.remaining {
             return Err(TarError::Sparse { at });
         }
         entry.size = real;

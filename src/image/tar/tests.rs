@@ -28,9 +28,9 @@ fn block(mut header: Header, data: &[u8]) -> Vec<u8> {
     bytes
 }
 
-type Found = Result<Vec<(Entry, Vec<u8>)>, TarError>;
+type ReadResult = Result<Vec<(Entry, Vec<u8>)>, TarError>;
 
-fn read(bytes: &[u8]) -> Found {
+fn read(bytes: &[u8]) -> ReadResult {
     let mut entries = Entries::new(bytes);
     let mut found = Vec::new();
     while let Some(entry) = entries.next()? {
@@ -53,7 +53,7 @@ fn pax(records: &[(&str, &str)]) -> Vec<u8> {
 }
 
 #[test]
-fn what_extension_headers_say_belongs_to_the_next_entry_only() {
+fn extension_headers_apply_to_the_next_entry_only() {
     let mut bytes = pax(&[
         ("path", "long/name"),
         ("uid", "70000"),
@@ -105,7 +105,7 @@ fn a_huge_extension_header_is_refused_before_it_is_read() {
 }
 
 #[test]
-fn a_link_or_directory_has_no_data_whatever_its_header_says() {
+fn links_and_directories_have_no_data() {
     let mut bytes = block(header(EntryType::Directory, "dir", 4096), b"");
     bytes.extend(block(header(EntryType::Link, "link", 77), b""));
     bytes.extend(block(header(EntryType::Regular, "file", 1), b"x"));
@@ -118,7 +118,7 @@ fn a_link_or_directory_has_no_data_whatever_its_header_says() {
 }
 
 #[test]
-fn damage_is_told_by_its_place() {
+fn errors_report_the_offset() {
     let good = block(header(EntryType::Regular, "a", 600), &[1; 600]);
     assert!(matches!(read(&good[..700]), Err(TarError::Truncated)));
     assert!(matches!(read(&good[..100]), Err(TarError::Truncated)));
@@ -132,7 +132,7 @@ fn damage_is_told_by_its_place() {
 }
 
 #[test]
-fn a_file_with_holes_is_mapped_in_each_form_gnu_tar_writes() {
+fn reads_every_gnu_sparse_format() {
     let dir = tempfile::tempdir().unwrap();
     let file = std::fs::File::create(dir.path().join("sparse")).unwrap();
     std::os::unix::fs::FileExt::write_all_at(&file, &[7; 4096], 1 << 20).unwrap();
@@ -182,7 +182,7 @@ fn a_map_outside_its_file_is_refused() {
 
 proptest! {
     #[test]
-    fn what_the_tar_crate_writes_is_read_as_it_reads_it(
+    fn agrees_with_the_tar_crate(
         files in proptest::collection::vec(("[a-z]{1,20}(/[a-z]{1,90}){0,3}", proptest::collection::vec(any::<u8>(), 0..1500)), 0..8)
     ) {
         let mut builder = Builder::new(Vec::new());
@@ -206,7 +206,7 @@ proptest! {
     }
 
     #[test]
-    fn any_damage_is_read_or_refused(
+    fn corrupt_archives_never_panic(
         at in 0..4096_usize, with in proptest::collection::vec(any::<u8>(), 1..200), cut in 0..5000_usize
     ) {
         let mut bytes = pax(&[("path", "a"), ("GNU.sparse.map", "0,2"), ("GNU.sparse.size", "9")]);
@@ -214,8 +214,8 @@ proptest! {
         bytes.extend(block(header(EntryType::GNULongName, "l", 5), b"name\0"));
         bytes.extend(block(header(EntryType::Regular, "x", 2), b"ab"));
         for (offset, byte) in with.into_iter().enumerate() {
-            if let Some(place) = bytes.get_mut(at + offset) {
-                *place = byte;
+            if let Some(slot) = bytes.get_mut(at + offset) {
+                *slot = byte;
             }
         }
         // Fix the checksums, so that the corruption gets past the first check.

@@ -25,21 +25,21 @@ impl Decoder<'_, '_> {
         self.evaluator.spend(value.nodes(), expression.span).ok()?;
         match to_json(field.kind, &value) {
             Ok(json) => Some(json),
-            Err(why) => {
+            Err(reason) => {
                 let (summary, detail) = match field.kind {
                     Kind::LooseText | Kind::LooseNumber | Kind::LooseBool => (
                         "Incorrect attribute value type",
-                        format!("Inappropriate value for attribute \"{}\": {why}.", field.name),
+                        format!("Inappropriate value for attribute \"{}\": {reason}.", field.name),
                     ),
                     Kind::Duration | Kind::MaybeDuration if value.is_null() => {
-                        ("Unsuitable value", format!("Unsuitable duration value: {why}"))
+                        ("Unsuitable value", format!("Unsuitable duration value: {reason}"))
                     }
                     Kind::Duration | Kind::MaybeDuration if value.as_str().is_some() => {
-                        (UNSUITABLE, format!("Unsuitable duration value: {why}"))
+                        (UNSUITABLE, format!("Unsuitable duration value: {reason}"))
                     }
-                    _ => (UNSUITABLE, format!("Unsuitable value: {why}")),
+                    _ => (UNSUITABLE, format!("Unsuitable value: {reason}")),
                 };
-                self.complain(expression.start(), summary, detail);
+                self.report(expression.start(), summary, detail);
                 None
             }
         }
@@ -52,7 +52,7 @@ impl Decoder<'_, '_> {
 
     /// Decodes a block of string lists, such as `header { A = ["b"] }`.
     pub(super) fn texts_block(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
-        self.map_block(body, scope, Kind::Texts)
+        self.map_block(body, scope, Kind::TextList)
     }
 
     fn map_block(&mut self, body: &Body, scope: &Scope<'_>, kind: Kind) -> Object {
@@ -67,7 +67,7 @@ impl Decoder<'_, '_> {
             let name = &block.kind.text;
             let detail =
                 format!("Blocks are not allowed here. To set \"{name}\", use the equals sign.");
-            self.complain(block.kind.span, format!("Unexpected \"{name}\" block"), detail);
+            self.report(block.kind.span, format!("Unexpected \"{name}\" block"), detail);
         }
         object
     }
@@ -81,15 +81,15 @@ pub(super) fn is_object(expression: &Expression) -> bool {
 fn to_json(kind: Kind, value: &Value) -> Result<Out, String> {
     match kind {
         Kind::Text if value.is_null() => Err("null value is not allowed".to_owned()),
-        Kind::Bool | Kind::Whole(_) if value.is_null() => Err("must not be null".to_owned()),
+        Kind::Bool | Kind::Int(_) if value.is_null() => Err("must not be null".to_owned()),
         Kind::LooseText if value.is_null() => Ok(Out::from("")),
         Kind::Text | Kind::MaybeText | Kind::LooseText => {
-            Ok(free_json(&convert(value, &Type::String)?))
+            Ok(value_to_json(&convert(value, &Type::String)?))
         }
         Kind::Bool | Kind::MaybeBool | Kind::LooseBool => {
-            Ok(free_json(&convert(value, &Type::Bool)?))
+            Ok(value_to_json(&convert(value, &Type::Bool)?))
         }
-        Kind::Whole(range) | Kind::MaybeWhole(range) => {
+        Kind::Int(range) | Kind::MaybeInt(range) => {
             let number = convert(value, &Type::Number)?;
             number.as_number().map_or(Ok(Out::Null), |number| whole(number, range))
         }
@@ -99,14 +99,14 @@ fn to_json(kind: Kind, value: &Value) -> Result<Out, String> {
         }
         Kind::Duration | Kind::MaybeDuration => match value {
             Value::Null(_) => Err("nil".to_owned()),
-            Value::String(text) => {
-                duration::parse(text).map(|read| Out::from(read.0)).map_err(|why| why.to_string())
-            }
+            Value::String(text) => duration::parse(text)
+                .map(|read| Out::from(read.0))
+                .map_err(|reason| reason.to_string()),
             Value::Number(number) => whole(number, Range(i64::MIN.into(), i64::MAX.into())),
             other => Err(format!("expected a string but found {}", other.kind_name())),
         },
-        Kind::Texts => texts(&convert(value, &Type::string_list())?),
-        Kind::Wholes(range) => {
+        Kind::TextList => texts(&convert(value, &Type::string_list())?),
+        Kind::IntList(range) => {
             let list = convert(value, &Type::List(Type::Number.into()))?;
             let Some(items) = list.items() else { return Ok(Out::Null) };
             let numbers: Result<Vec<Out>, String> = items
@@ -120,10 +120,10 @@ fn to_json(kind: Kind, value: &Value) -> Result<Out, String> {
         Kind::TextMap | Kind::TextBlockOrMap => text_map(&convert(value, &Type::string_map())?),
         Kind::Label(_)
         | Kind::TextBlock
-        | Kind::TextsBlock
-        | Kind::Free
+        | Kind::TextListBlock
+        | Kind::Schemaless
         | Kind::One(_)
-        | Kind::Rare(_)
+        | Kind::OneOrAbsent(_)
         | Kind::Many(_)
         | Kind::Named(_)
         | Kind::GroupScaling
@@ -137,7 +137,7 @@ fn texts(list: &Value) -> Result<Out, String> {
     if items.iter().any(Value::is_null) {
         return Err("null value is not allowed".to_owned());
     }
-    Ok(Out::Array(items.iter().map(free_json).collect()))
+    Ok(Out::Array(items.iter().map(value_to_json).collect()))
 }
 
 fn text_map(map: &Value) -> Result<Out, String> {
@@ -145,14 +145,14 @@ fn text_map(map: &Value) -> Result<Out, String> {
     if entries.values().any(Value::is_null) {
         return Err("null value is not allowed".to_owned());
     }
-    Ok(Out::Object(entries.iter().map(|(name, v)| (name.to_string(), free_json(v))).collect()))
+    Ok(Out::Object(entries.iter().map(|(name, v)| (name.to_string(), value_to_json(v))).collect()))
 }
 
 fn whole(number: &Number, Range(low, high): Range) -> Result<Out, String> {
     let exact = number.to_i128().filter(|value| (low..=high).contains(value));
     let inclusive = if low == i128::from(i64::MIN) { "" } else { " inclusive" };
-    let why = format!("value must be a whole number, between {low} and {high}{inclusive}");
-    let value = exact.ok_or(why)?;
+    let reason = format!("value must be a whole number, between {low} and {high}{inclusive}");
+    let value = exact.ok_or(reason)?;
     Ok(i64::try_from(value)
         .map(Out::from)
         .or_else(|_| u64::try_from(value).map(Out::from))
@@ -167,21 +167,21 @@ fn eight_bits(number: &Number) -> Out {
 }
 
 /// Converts a value to JSON. Integers that fit in `i64` stay integers; other numbers become floats.
-pub(crate) fn free_json(value: &Value) -> Out {
+pub(crate) fn value_to_json(value: &Value) -> Out {
     match value {
         Value::Null(_) => Out::Null,
         Value::String(text) => Out::String(text.to_string()),
-        Value::Bool(truth) => Out::Bool(*truth),
+        Value::Bool(flag) => Out::Bool(*flag),
         Value::Number(number) => match number.to_i64() {
             Some(whole) => Out::from(whole),
             None => float(number.to_f64()),
         },
         Value::List(..) | Value::Set(..) | Value::Tuple(_) => {
-            Out::Array(value.items().unwrap_or_default().iter().map(free_json).collect())
+            Out::Array(value.items().unwrap_or_default().iter().map(value_to_json).collect())
         }
         Value::Map(..) | Value::Object(_) => {
             let entries = value.entries().into_iter().flatten();
-            Out::Object(entries.map(|(name, v)| (name.to_string(), free_json(v))).collect())
+            Out::Object(entries.map(|(name, v)| (name.to_string(), value_to_json(v))).collect())
         }
     }
 }

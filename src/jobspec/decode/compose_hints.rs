@@ -3,7 +3,7 @@
 
 /// Hints by Compose key. Users copy these snippets, so each must be valid HCL: at most one argument
 /// in a single-line block.
-const WORDS: &[(&str, &str)] = &[
+const HINTS: &[(&str, &str)] = &[
     (
         "depends_on",
         "wait for a service with `nomadService` in a template, or run a task first with \
@@ -29,7 +29,7 @@ const WORDS: &[(&str, &str)] = &[
 
 /// Returns the hint to append to an error about `word`, or an empty string if it is not a Compose
 /// key.
-pub(crate) fn instead(word: &str) -> String {
-    let found = WORDS.iter().find(|(known, _)| *known == word);
-    found.map_or_else(String::new, |(_, what)| format!(" This is a Docker Compose key: {what}."))
+pub(crate) fn hint_for(word: &str) -> String {
+    let found = HINTS.iter().find(|(known, _)| *known == word);
+    found.map_or_else(String::new, |(_, hint)| format!(" This is a Docker Compose key: {hint}."))
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::{Decoder, Instance};
 use crate::eval::Scope;
-use crate::schema::Table;
+use crate::schema::BlockSchema;
 use crate::source::Span;
 use crate::syntax::{Attribute, Block, Body, Expression, Name, Node};
 use crate::value::convert::convert;
@@ -27,7 +27,7 @@ struct Generator<'b> {
 impl Decoder<'_, '_> {
     pub(super) fn dynamic(
         &mut self,
-        table: &'static Table,
+        table: &'static BlockSchema,
         block: &Block,
         scope: &Scope<'_>,
         each: &mut Each<'_>,
@@ -67,16 +67,20 @@ impl Decoder<'_, '_> {
                     collection.kind_name()
                 )
             };
-            self.complain(span, "Invalid dynamic for_each value", detail);
+            self.report(span, "Invalid dynamic for_each value", detail);
         }
         pairs
     }
 
-    fn generator<'b>(&mut self, table: &'static Table, block: &'b Block) -> Option<Generator<'b>> {
+    fn generator<'b>(
+        &mut self,
+        table: &'static BlockSchema,
+        block: &'b Block,
+    ) -> Option<Generator<'b>> {
         let [kind] = block.labels.as_slice() else {
             let detail =
                 "A dynamic block has exactly one label: the type of the blocks to generate.";
-            self.complain(block.definition(), "Invalid dynamic block", detail);
+            self.report(block.definition(), "Invalid dynamic block", detail);
             return None;
         };
         if !self.block_is_known(table, kind) {
@@ -91,7 +95,7 @@ impl Decoder<'_, '_> {
             if !matches!(attribute.name.text.as_ref(), "for_each" | "iterator" | "labels") {
                 let name = &attribute.name.text;
                 let detail = format!("An argument named \"{name}\" is not expected here.");
-                self.complain(attribute.name.span, "Unsupported argument", detail);
+                self.report(attribute.name.span, "Unsupported argument", detail);
             }
         }
         let (for_each, labels) = (find("for_each"), find("labels"));
@@ -119,10 +123,10 @@ impl Decoder<'_, '_> {
             if block.kind.text.as_ref() != "content" {
                 let detail =
                     format!("Blocks of type \"{}\" are not expected here.", block.kind.text);
-                self.complain(block.kind.span, "Unsupported block type", detail);
+                self.report(block.kind.span, "Unsupported block type", detail);
             } else if content.is_some() {
                 let detail = "Only one nested content block is allowed for each dynamic block.";
-                self.complain(block.definition(), "Extraneous dynamic content block", detail);
+                self.report(block.definition(), "Extraneous dynamic content block", detail);
             } else {
                 content = Some(&block.body);
             }
@@ -130,7 +134,7 @@ impl Decoder<'_, '_> {
         if content.is_none() {
             let detail = "A dynamic block must have a nested block of type \"content\" to describe the body of \
                           each generated block.";
-            self.complain(body.missing, "Missing dynamic content block", detail);
+            self.report(body.missing, "Missing dynamic content block", detail);
         }
         content
     }
@@ -140,7 +144,7 @@ impl Decoder<'_, '_> {
             Node::Traversal { root, steps, .. } if steps.is_empty() => Some(Rc::clone(&root.text)),
             _ => {
                 let detail = "A single name is expected here, without quotes.";
-                self.complain(expression.span, "Invalid dynamic iterator", detail);
+                self.report(expression.span, "Invalid dynamic iterator", detail);
                 None
             }
         }
@@ -163,13 +167,13 @@ impl Decoder<'_, '_> {
                     .collect();
                 if names.is_none() {
                     let detail = "Cannot use a null value as a dynamic block label.";
-                    self.complain(expression.span, "Invalid dynamic block label", detail);
+                    self.report(expression.span, "Invalid dynamic block label", detail);
                 }
                 names
             }
-            Err(why) => {
-                let detail = format!("Cannot use this value as dynamic block labels: {why}.");
-                self.complain(expression.span, "Invalid dynamic block label", detail);
+            Err(reason) => {
+                let detail = format!("Cannot use this value as dynamic block labels: {reason}.");
+                self.report(expression.span, "Invalid dynamic block label", detail);
                 None
             }
         }

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use serde_json::Value as Out;
 
 use super::eval::{Evaluator, Scope, did_you_mean};
-use super::schema::{Field, Kind, Object, Table};
-use super::source::{Span, Texts};
+use super::schema::{BlockSchema, Field, Kind, Object};
+use super::source::{SourceMap, Span};
 use super::syntax::{Attribute, Block, Body, Name};
 
 /// Maximum number of blocks in a job, including generated ones.
@@ -24,7 +24,7 @@ const MAX_BLOCKS: usize = 10_000;
 pub(crate) struct Decoder<'e, 'h> {
     pub evaluator: &'e mut Evaluator<'h>,
     /// For diagnostics that mention a second location.
-    pub texts: &'e Texts,
+    pub sources: &'e SourceMap,
     blocks: usize,
 }
 
@@ -42,21 +42,21 @@ type Seen = BTreeMap<&'static str, Span>;
 
 /// The object into which a body's blocks are decoded.
 struct Target<'b> {
-    table: &'static Table,
+    table: &'static BlockSchema,
     object: Object,
     seen: Seen,
     attributes: BTreeMap<&'b str, &'b Attribute>,
 }
 
 impl<'e, 'h> Decoder<'e, 'h> {
-    pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e Texts) -> Self {
-        Self { evaluator, texts, blocks: 0 }
+    pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, sources: &'e SourceMap) -> Self {
+        Self { evaluator, sources, blocks: 0 }
     }
 
     /// Decodes a body. The object has all its fields even if a diagnostic was reported.
     pub(crate) fn body(
         &mut self,
-        table: &'static Table,
+        table: &'static BlockSchema,
         body: &Body,
         labels: &[Name],
         scope: &Scope<'_>,
@@ -85,28 +85,28 @@ impl<'e, 'h> Decoder<'e, 'h> {
         object
     }
 
-    fn complain(&mut self, span: Span, summary: impl Into<String>, detail: impl Into<String>) {
-        self.evaluator.complaints.add(span, summary, detail);
+    fn report(&mut self, span: Span, summary: impl Into<String>, detail: impl Into<String>) {
+        self.evaluator.diagnostics.add(span, summary, detail);
     }
 
     /// Formats a location for use in a diagnostic's text.
     fn place(&self, span: Span) -> String {
-        if self.evaluator.complaints.is_full() {
+        if self.evaluator.diagnostics.is_full() {
             return String::new();
         }
-        self.texts.locate(span).to_string()
+        self.sources.locate(span).to_string()
     }
 
     /// Returns a spelling or Docker Compose hint, unless further diagnostics are dropped.
     fn hint<'a>(&self, name: &str, known: impl Iterator<Item = &'a str>) -> String {
-        if self.evaluator.complaints.is_full() {
+        if self.evaluator.diagnostics.is_full() {
             return String::new();
         }
-        let slip = did_you_mean(name, known);
-        if slip.is_empty() { compose_hints::instead(name) } else { slip }
+        let suggestion = did_you_mean(name, known);
+        if suggestion.is_empty() { compose_hints::hint_for(name) } else { suggestion }
     }
 
-    fn require(&mut self, table: &Table, body: &Body) {
+    fn require(&mut self, table: &BlockSchema, body: &Body) {
         for field in table.fields.iter().filter(|field| field.required) {
             if !body.attributes.iter().any(|attribute| attribute.name.text.as_ref() == field.name) {
                 self.missing(body, field.name);
@@ -116,12 +116,12 @@ impl<'e, 'h> Decoder<'e, 'h> {
 
     fn missing(&mut self, body: &Body, name: &str) {
         let detail = format!("The argument \"{name}\" is required, but no definition was found.");
-        self.complain(body.missing, "Missing required argument", detail);
+        self.report(body.missing, "Missing required argument", detail);
     }
 
     fn attribute(
         &mut self,
-        table: &'static Table,
+        table: &'static BlockSchema,
         attribute: &Attribute,
         scope: &Scope<'_>,
         object: &mut Object,
@@ -142,7 +142,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
                     let known = table.fields.iter().filter(|field| field.kind.is_attribute());
                     detail += &self.hint(name, known.map(|field| field.name));
                 }
-                self.complain(attribute.name.span, "Unsupported argument", detail);
+                self.report(attribute.name.span, "Unsupported argument", detail);
             }
         }
     }
@@ -159,13 +159,13 @@ impl<'e, 'h> Decoder<'e, 'h> {
             return;
         }
         // Report a clash with an attribute of the same name once, at the block.
-        if let Some(twin) = target.attributes.get(block.kind.text.as_ref()) {
+        if let Some(clashing) = target.attributes.get(block.kind.text.as_ref()) {
             let name = &block.kind.text;
-            let place = self.place(twin.name.span.to(twin.value.span));
+            let place = self.place(clashing.name.span.to(clashing.value.span));
             let detail = format!(
                 "{name} may not be defined more than once. Another definition is defined at {place}."
             );
-            self.complain(block.definition(), format!("Duplicate {name} block"), detail);
+            self.report(block.definition(), format!("Duplicate {name} block"), detail);
             return;
         }
         let instance = Instance {
@@ -178,7 +178,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
         self.instance(target, &instance, scope);
     }
 
-    fn block_is_known(&mut self, table: &'static Table, kind: &Name) -> bool {
+    fn block_is_known(&mut self, table: &'static BlockSchema, kind: &Name) -> bool {
         let name = kind.text.as_ref();
         let found = table.find(name);
         if found.is_some_and(|field| field.kind.is_block()) {
@@ -194,7 +194,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
             let known = table.fields.iter().filter(|field| field.kind.is_block());
             detail += &self.hint(name, known.map(|field| field.name));
         }
-        self.complain(kind.span, "Unsupported block type", detail);
+        self.report(kind.span, "Unsupported block type", detail);
         false
     }
 
@@ -203,17 +203,19 @@ impl<'e, 'h> Decoder<'e, 'h> {
         self.blocks += 1;
         if self.blocks > MAX_BLOCKS {
             let detail = format!("A job may have at most {MAX_BLOCKS} blocks.");
-            self.complain(instance.kind.span, "Too many blocks", detail);
+            self.report(instance.kind.span, "Too many blocks", detail);
             return;
         }
         let Some(field) = target.table.find(&instance.kind.text) else { return };
-        if !self.labels_fit(field, instance) || self.repeats(field, instance, &mut target.seen) {
+        if !self.check_labels(field, instance)
+            || self.is_duplicate(field, instance, &mut target.seen)
+        {
             return;
         }
         let (body, labels) = (instance.body, instance.labels);
         let place = target.object.entry(field.json).or_insert(Out::Null);
         let value = match field.kind {
-            Kind::One(inner) | Kind::Rare(inner) => {
+            Kind::One(inner) | Kind::OneOrAbsent(inner) => {
                 Out::Object(self.body(inner, body, labels, scope))
             }
             Kind::Many(inner) => {
@@ -228,8 +230,8 @@ impl<'e, 'h> Decoder<'e, 'h> {
                 return;
             }
             Kind::TextBlock | Kind::TextBlockOrMap => Out::Object(self.text_block(body, scope)),
-            Kind::TextsBlock => Out::Object(self.texts_block(body, scope)),
-            Kind::Free => Out::Object(self.free(body, scope)),
+            Kind::TextListBlock => Out::Object(self.texts_block(body, scope)),
+            Kind::Schemaless => Out::Object(self.schemaless(body, scope)),
             Kind::GroupScaling => Out::Object(self.group_scaling(body, scope)),
             Kind::TaskScaling => match self.task_scaling(instance, scope, &mut target.seen) {
                 Some(policy) => return push(place, Out::Object(policy)),
@@ -240,12 +242,12 @@ impl<'e, 'h> Decoder<'e, 'h> {
             | Kind::MaybeText
             | Kind::Bool
             | Kind::MaybeBool
-            | Kind::Whole(_)
-            | Kind::MaybeWhole(_)
+            | Kind::Int(_)
+            | Kind::MaybeInt(_)
             | Kind::Duration
             | Kind::MaybeDuration
-            | Kind::Texts
-            | Kind::Wholes(_)
+            | Kind::TextList
+            | Kind::IntList(_)
             | Kind::TextMap
             | Kind::LooseText
             | Kind::LooseNumber
@@ -255,24 +257,24 @@ impl<'e, 'h> Decoder<'e, 'h> {
         *place = value;
     }
 
-    fn labels_fit(&mut self, field: &Field, instance: &Instance<'_>) -> bool {
+    fn check_labels(&mut self, field: &Field, instance: &Instance<'_>) -> bool {
         let (expected, given) = (field.kind.labels(), instance.labels.len());
         let name = field.name;
         if given < expected {
             let detail = format!("All {name} blocks must have {expected} labels (name).");
-            self.complain(instance.open, format!("Missing name for {name}"), detail);
+            self.report(instance.open, format!("Missing name for {name}"), detail);
         } else if let Some(extra) = instance.labels.get(expected) {
             let detail = match expected {
                 0 => format!("No labels are expected for {name} blocks."),
                 _ => format!("Only {expected} labels (name) are expected for {name} blocks."),
             };
-            self.complain(extra.span, format!("Extraneous label for {name}"), detail);
+            self.report(extra.span, format!("Extraneous label for {name}"), detail);
         }
         given == expected
     }
 
     /// Reports a duplicate of a block that may appear only once, and returns whether it is one.
-    fn repeats(&mut self, field: &Field, instance: &Instance<'_>, seen: &mut Seen) -> bool {
+    fn is_duplicate(&mut self, field: &Field, instance: &Instance<'_>, seen: &mut Seen) -> bool {
         if matches!(field.kind, Kind::Many(_) | Kind::Named(_) | Kind::TaskScaling) {
             return false;
         }
@@ -280,7 +282,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
         let name = field.name;
         let place = self.place(earlier);
         let detail = format!("Only one {name} block is allowed. Another was defined at {place}.");
-        self.complain(instance.definition, format!("Duplicate {name} block"), detail);
+        self.report(instance.definition, format!("Duplicate {name} block"), detail);
         true
     }
 
@@ -300,7 +302,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
                 "task group scaling policy had invalid type: {:?}",
                 text_of(&policy, "Type")
             );
-            self.complain(kind.value.span, "Invalid group scaling type", detail);
+            self.report(kind.value.span, "Invalid group scaling type", detail);
         }
         policy
     }
@@ -317,7 +319,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
             "mem" => ("mem", "vertical_mem"),
             _ => {
                 let detail = "scaling policy name must be \"cpu\" or \"mem\"";
-                self.complain(label.span, "Invalid scaling policy name", detail);
+                self.report(label.span, "Invalid scaling policy name", detail);
                 return None;
             }
         };
@@ -326,11 +328,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
             let detail = format!(
                 "Only one scaling {short} block is allowed. Another was defined at {place}."
             );
-            self.complain(
-                instance.definition,
-                format!("Duplicate scaling {short:?} block"),
-                detail,
-            );
+            self.report(instance.definition, format!("Duplicate scaling {short:?} block"), detail);
             return None;
         }
         let mut policy = self.body(&super::schema::SCALING, instance.body, &[], scope);
@@ -340,7 +338,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
             }
             own if own != kind => {
                 let detail = format!("Invalid policy type, expected {kind:?} but found {own:?}");
-                self.complain(instance.definition, "Invalid scaling policy type", detail);
+                self.report(instance.definition, "Invalid scaling policy type", detail);
                 return None;
             }
             _ => {}
@@ -368,25 +366,25 @@ fn named(place: &mut Out) -> Option<&mut Object> {
 }
 
 /// Returns an object with the default value of every field.
-pub(crate) fn defaults(table: &Table) -> Object {
+pub(crate) fn defaults(table: &BlockSchema) -> Object {
     let mut object = Object::new();
     for field in table.fields {
         let value = match field.kind {
             Kind::Text | Kind::LooseText | Kind::Label(_) => Out::from(""),
             Kind::Bool => Out::from(false),
-            Kind::Whole(_) | Kind::Duration => Out::from(0),
-            Kind::Rare(_) => continue,
+            Kind::Int(_) | Kind::Duration => Out::from(0),
+            Kind::OneOrAbsent(_) => continue,
             Kind::MaybeText
             | Kind::MaybeBool
-            | Kind::MaybeWhole(_)
+            | Kind::MaybeInt(_)
             | Kind::MaybeDuration
-            | Kind::Texts
-            | Kind::Wholes(_)
+            | Kind::TextList
+            | Kind::IntList(_)
             | Kind::TextMap
             | Kind::TextBlock
             | Kind::TextBlockOrMap
-            | Kind::TextsBlock
-            | Kind::Free
+            | Kind::TextListBlock
+            | Kind::Schemaless
             | Kind::One(_)
             | Kind::Many(_)
             | Kind::Named(_)

@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use serde_json::Value as Out;
 
 use super::Decoder;
-use super::attribute::{free_json, is_object};
+use super::attribute::{is_object, value_to_json};
 use crate::eval::Scope;
 use crate::schema::Object;
 use crate::syntax::{Block, Body};
 
 impl Decoder<'_, '_> {
-    pub(crate) fn free(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
-        let mut object = self.free_object(body, scope);
+    pub(crate) fn schemaless(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
+        let mut object = self.schemaless_object(body, scope);
         object.retain(|_, value| !value.is_null());
         object
     }
 
-    fn free_object(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
+    fn schemaless_object(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
         let mut object = Object::new();
         for attribute in &body.attributes {
             let Ok(value) = self.evaluator.evaluate(&attribute.value, scope) else { continue };
@@ -31,7 +31,7 @@ impl Decoder<'_, '_> {
             if self.evaluator.spend(value.nodes(), span).is_err() {
                 continue;
             }
-            let mut json = free_json(&value);
+            let mut json = value_to_json(&value);
             if is_object(&attribute.value) && !body.from_json {
                 json = Out::Array(vec![json]);
             }
@@ -42,14 +42,15 @@ impl Decoder<'_, '_> {
             groups.entry(&block.kind.text).or_default().push(block);
         }
         for (name, blocks) in groups {
-            let list = blocks.into_iter().map(|block| self.free_block(block, scope)).collect();
+            let list =
+                blocks.into_iter().map(|block| self.schemaless_block(block, scope)).collect();
             object.insert(name.to_owned(), Out::Array(list));
         }
         object
     }
 
-    fn free_block(&mut self, block: &Block, scope: &Scope<'_>) -> Out {
-        let inner = Out::Object(self.free_object(&block.body, scope));
+    fn schemaless_block(&mut self, block: &Block, scope: &Scope<'_>) -> Out {
+        let inner = Out::Object(self.schemaless_object(&block.body, scope));
         block.labels.iter().rev().fold(inner, |inner, label| {
             let mut outer = Object::new();
             outer.insert(label.text.to_string(), Out::Array(vec![inner]));

@@ -2,9 +2,9 @@
 //! `try`. Pure: no I/O, clock or randomness.
 
 use super::traversal::did_you_mean;
-use super::{Evaluator, Failed, Names, Scope};
-use crate::error::Complaint;
-use crate::function::{self, Call, Function, Problem};
+use super::{ErrorReported, Evaluator, Scope, UnknownNamePolicy};
+use crate::error::RawDiagnostic;
+use crate::function::{self, Call, CallError, Function};
 use crate::source::Span;
 use crate::syntax::{Expression, Name};
 use crate::type_expression::read_type;
@@ -27,25 +27,25 @@ impl Evaluator<'_> {
         &mut self,
         name: &Name,
         arguments: &Arguments<'_>,
-        whole: &Expression,
+        call_expr: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
-        if self.names == Names::Closed {
+    ) -> Result<Value, ErrorReported> {
+        if self.name_policy == UnknownNamePolicy::Reject {
             let detail = "Functions may not be called here.";
-            return self.fail(whole.span, "Function calls not allowed", detail);
+            return self.fail(call_expr.span, "Function calls not allowed", detail);
         }
         match name.text.as_ref() {
-            "can" => self.can(arguments, whole, scope),
-            "try" => self.try_each(arguments, whole, scope),
-            "convert" => self.convert(arguments, whole, scope),
+            "can" => self.can(arguments, call_expr, scope),
+            "try" => self.try_each(arguments, call_expr, scope),
+            "convert" => self.convert(arguments, call_expr, scope),
             other => match function::find(other) {
-                Some(function) => self.call_function(function, arguments, whole, scope),
+                Some(function) => self.call_function(function, arguments, call_expr, scope),
                 None => self.unknown_function(name),
             },
         }
     }
 
-    fn unknown_function(&mut self, name: &Name) -> Result<Value, Failed> {
+    fn unknown_function(&mut self, name: &Name) -> Result<Value, ErrorReported> {
         const SUMMARY: &str = "Call to unknown function";
         if let Some((namespace, _)) = name.text.rsplit_once("::") {
             let detail = format!("There are no functions in namespace \"{namespace}::\".");
@@ -61,9 +61,9 @@ impl Evaluator<'_> {
         &mut self,
         function: &'static Function,
         arguments: &Arguments<'_>,
-        whole: &Expression,
+        call_expr: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let given = self.given(arguments, scope)?;
         let name = function.name;
         let expected = function.parameters.len();
@@ -76,7 +76,7 @@ impl Evaluator<'_> {
             return self.fail(arguments.close, "Not enough function arguments", detail);
         }
         if function.rest.is_none() && given.len() > expected {
-            let extra = given.get(expected).map_or(whole.span, |(_, span)| *span);
+            let extra = given.get(expected).map_or(call_expr.span, |(_, span)| *span);
             let detail = format!("Function \"{name}\" expects only {expected} argument(s).");
             return self.fail(extra, "Too many function arguments", detail);
         }
@@ -85,23 +85,23 @@ impl Evaluator<'_> {
             self.spend(value.nodes(), *span)?;
             match function.prepare(index, value) {
                 Ok(value) => values.push(value),
-                Err(why) => return self.bad_argument(function, index, *span, &why),
+                Err(reason) => return self.bad_argument(function, index, *span, &reason),
             }
         }
         let call = Call { arguments: &values, host: self.host };
-        self.spend((function.cost)(&call), whole.span)?;
+        self.spend((function.cost)(&call), call_expr.span)?;
         match (function.run)(&call) {
             Ok(value) => {
-                self.spend(value.nodes(), whole.span)?;
+                self.spend(value.nodes(), call_expr.span)?;
                 Ok(value)
             }
-            Err(Problem::Argument(index, why)) => {
-                let span = given.get(index).map_or(whole.span, |(_, span)| *span);
-                self.bad_argument(function, index, span, &why)
+            Err(CallError::Argument(index, reason)) => {
+                let span = given.get(index).map_or(call_expr.span, |(_, span)| *span);
+                self.bad_argument(function, index, span, &reason)
             }
-            Err(Problem::Whole(why)) => {
-                let detail = format!("Call to function \"{name}\" failed: {why}.");
-                self.fail(whole.start(), CALL_ERROR, detail)
+            Err(CallError::Other(reason)) => {
+                let detail = format!("Call to function \"{name}\" failed: {reason}.");
+                self.fail(call_expr.start(), CALL_ERROR, detail)
             }
         }
     }
@@ -111,10 +111,10 @@ impl Evaluator<'_> {
         function: &Function,
         index: usize,
         span: Span,
-        why: &str,
-    ) -> Result<Value, Failed> {
+        reason: &str,
+    ) -> Result<Value, ErrorReported> {
         let parameter = function.parameter(index).map_or("", |parameter| parameter.name);
-        let detail = format!("Invalid value for \"{parameter}\" parameter: {why}.");
+        let detail = format!("Invalid value for \"{parameter}\" parameter: {reason}.");
         self.fail(span, "Invalid function argument", detail)
     }
 
@@ -123,7 +123,7 @@ impl Evaluator<'_> {
         &mut self,
         arguments: &Arguments<'_>,
         scope: &Scope<'_>,
-    ) -> Result<Vec<(Value, Span)>, Failed> {
+    ) -> Result<Vec<(Value, Span)>, ErrorReported> {
         const SUMMARY: &str = "Invalid expanding argument value";
         let mut given = Vec::with_capacity(arguments.list.len());
         let mut failed = false;
@@ -144,7 +144,7 @@ impl Evaluator<'_> {
                 return self.fail(argument.span, SUMMARY, detail);
             }
         }
-        if failed { Err(Failed) } else { Ok(given) }
+        if failed { Err(ErrorReported) } else { Ok(given) }
     }
 
     /// Evaluates an expression, returning its diagnostics instead of reporting them.
@@ -152,25 +152,25 @@ impl Evaluator<'_> {
         &mut self,
         expression: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Result<Value, Vec<Complaint>>, Failed> {
-        let mark = self.complaints.len();
+    ) -> Result<Result<Value, Vec<RawDiagnostic>>, ErrorReported> {
+        let mark = self.diagnostics.len();
         match self.evaluate(expression, scope) {
             Ok(value) => Ok(Ok(value)),
             // Fuel exhaustion cannot be caught.
-            Err(Failed) if self.out_of_fuel => Err(Failed),
-            Err(Failed) => Ok(Err(self.complaints.split_off(mark))),
+            Err(ErrorReported) if self.out_of_fuel => Err(ErrorReported),
+            Err(ErrorReported) => Ok(Err(self.diagnostics.split_off(mark))),
         }
     }
 
     fn can(
         &mut self,
         arguments: &Arguments<'_>,
-        whole: &Expression,
+        call_expr: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let [expression] = arguments.list else {
             let detail = "Function \"can\" expects 1 argument(s).";
-            return self.fail(whole.span, CALL_ERROR, detail);
+            return self.fail(call_expr.span, CALL_ERROR, detail);
         };
         Ok(Value::Bool(self.attempt(expression, scope)?.is_ok()))
     }
@@ -178,20 +178,20 @@ impl Evaluator<'_> {
     fn try_each(
         &mut self,
         arguments: &Arguments<'_>,
-        whole: &Expression,
+        call_expr: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         if arguments.list.is_empty() {
             let detail = "Call to function \"try\" failed: at least one argument is required.";
-            return self.fail(whole.start(), CALL_ERROR, detail);
+            return self.fail(call_expr.start(), CALL_ERROR, detail);
         }
         let mut reasons = String::new();
         for expression in arguments.list {
             match self.attempt(expression, scope)? {
                 Ok(value) => return Ok(value),
-                Err(complaints) => {
-                    for complaint in complaints {
-                        let reason = format!("\n- {}\n  {}", complaint.summary, complaint.detail);
+                Err(diagnostics) => {
+                    for diagnostic in diagnostics {
+                        let reason = format!("\n- {}\n  {}", diagnostic.summary, diagnostic.detail);
                         reasons += &reason;
                     }
                 }
@@ -201,24 +201,24 @@ impl Evaluator<'_> {
             "Call to function \"try\" failed: no expression succeeded:{reasons}\n\nAt least one expression \
              must produce a successful result."
         );
-        self.fail(whole.start(), CALL_ERROR, detail)
+        self.fail(call_expr.start(), CALL_ERROR, detail)
     }
 
     fn convert(
         &mut self,
         arguments: &Arguments<'_>,
-        whole: &Expression,
+        call_expr: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let [expression, kind] = arguments.list else {
             let detail = "Function \"convert\" expects 2 argument(s): a value and a type.";
-            return self.fail(whole.span, CALL_ERROR, detail);
+            return self.fail(call_expr.span, CALL_ERROR, detail);
         };
-        let kind = read_type(kind, true, &mut self.complaints).ok_or(Failed)?;
+        let kind = read_type(kind, true, &mut self.diagnostics).ok_or(ErrorReported)?;
         let value = self.evaluate(expression, scope)?;
-        self.spend(value.nodes(), whole.span)?;
-        convert(&value, &kind).or_else(|why| {
-            let detail = format!("Invalid value for \"value\" parameter: {why}.");
+        self.spend(value.nodes(), call_expr.span)?;
+        convert(&value, &kind).or_else(|reason| {
+            let detail = format!("Invalid value for \"value\" parameter: {reason}.");
             self.fail(expression.start(), "Invalid function argument", detail)
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
-use super::{Evaluator, Failed, Scope};
+use super::{ErrorReported, Evaluator, Scope};
 use crate::source::Span;
 use crate::syntax::Expression;
 use crate::syntax::ast::For;
@@ -17,7 +17,7 @@ impl Evaluator<'_> {
         &mut self,
         collection: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Vec<(Value, Value)>, Failed> {
+    ) -> Result<Vec<(Value, Value)>, ErrorReported> {
         let value = self.evaluate(collection, scope)?;
         if value.is_null() {
             return self.fail(
@@ -37,12 +37,12 @@ impl Evaluator<'_> {
         }
     }
 
-    pub(super) fn for_each(
+    pub(super) fn for_expr(
         &mut self,
         parts: &For,
         span: Span,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let pairs = self.collection(&parts.collection, scope)?;
         let mut built = Built::default();
         let mut failed = false;
@@ -56,7 +56,7 @@ impl Evaluator<'_> {
             failed |= self.for_one(parts, &inner, &mut built).is_err();
         }
         if failed {
-            return Err(Failed);
+            return Err(ErrorReported);
         }
         if parts.result_key.is_none() {
             return self.sized(Value::tuple(built.items), span);
@@ -69,7 +69,12 @@ impl Evaluator<'_> {
         self.sized(Value::object(entries), span)
     }
 
-    fn for_one(&mut self, parts: &For, scope: &Scope<'_>, built: &mut Built) -> Result<(), Failed> {
+    fn for_one(
+        &mut self,
+        parts: &For,
+        scope: &Scope<'_>,
+        built: &mut Built,
+    ) -> Result<(), ErrorReported> {
         if let Some(condition) = &parts.condition
             && !self.for_condition(condition, scope)?
         {
@@ -87,38 +92,42 @@ impl Evaluator<'_> {
             return Ok(());
         }
         match built.entries.entry(name) {
-            Entry::Vacant(place) => {
-                place.insert(value);
+            Entry::Vacant(entry) => {
+                entry.insert(value);
                 Ok(())
             }
-            Entry::Occupied(place) => {
+            Entry::Occupied(entry) => {
                 let detail = format!(
                     "Two different items produced the key \"{}\" in this 'for' expression. If duplicates are \
                      expected, use the ellipsis (...) after the value expression to enable grouping by key.",
-                    place.key()
+                    entry.key()
                 );
                 self.fail(key.span, "Duplicate object key", detail)
             }
         }
     }
 
-    fn for_condition(&mut self, condition: &Expression, scope: &Scope<'_>) -> Result<bool, Failed> {
+    fn for_condition(
+        &mut self,
+        condition: &Expression,
+        scope: &Scope<'_>,
+    ) -> Result<bool, ErrorReported> {
         const SUMMARY: &str = "Invalid 'for' condition";
         let value = self.evaluate(condition, scope)?;
         match convert(&value, &Type::Bool) {
-            Ok(Value::Bool(truth)) => Ok(truth),
+            Ok(Value::Bool(flag)) => Ok(flag),
             Ok(_) => {
                 self.fail(condition.span, SUMMARY, "The value of the 'if' clause must not be null.")
             }
-            Err(why) => self.fail(
+            Err(reason) => self.fail(
                 condition.span,
                 SUMMARY,
-                format!("The 'if' clause value is invalid: {why}."),
+                format!("The 'if' clause value is invalid: {reason}."),
             ),
         }
     }
 
-    fn for_key(&mut self, key: &Expression, scope: &Scope<'_>) -> Result<Rc<str>, Failed> {
+    fn for_key(&mut self, key: &Expression, scope: &Scope<'_>) -> Result<Rc<str>, ErrorReported> {
         const SUMMARY: &str = "Invalid object key";
         let value = self.evaluate(key, scope)?;
         self.spend(value.nodes(), key.span)?;
@@ -128,8 +137,8 @@ impl Evaluator<'_> {
                 let detail = "Key expression in 'for' expression must not produce a null value.";
                 self.fail(key.span, SUMMARY, detail)
             }
-            Err(why) => {
-                let detail = format!("The key expression produced an invalid result: {why}.");
+            Err(reason) => {
+                let detail = format!("The key expression produced an invalid result: {reason}.");
                 self.fail(key.span, SUMMARY, detail)
             }
         }

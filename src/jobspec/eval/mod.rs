@@ -22,7 +22,7 @@ use std::rc::Rc;
 pub(crate) use scope::Scope;
 pub(crate) use traversal::did_you_mean;
 
-use super::error::Complaints;
+use super::error::Diagnostics;
 use super::host::Host;
 use super::source::Span;
 use super::syntax::{Expression, Node, ObjectKey};
@@ -35,16 +35,16 @@ const FUEL: usize = 3_000_000;
 
 /// Evaluation failed, and a diagnostic has been reported.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Failed;
+pub(crate) struct ErrorReported;
 
 /// Evaluation state: host, diagnostics and remaining fuel.
 pub(crate) struct Evaluator<'h> {
     /// Source of files and randomness.
     pub host: &'h dyn Host,
-    pub complaints: Complaints,
+    pub diagnostics: Diagnostics,
     fuel: usize,
     out_of_fuel: bool,
-    names: Names,
+    name_policy: UnknownNamePolicy,
 }
 
 impl std::fmt::Debug for Evaluator<'_> {
@@ -55,28 +55,34 @@ impl std::fmt::Debug for Evaluator<'_> {
 
 /// Treatment of undeclared names and function calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Names {
+pub(crate) enum UnknownNamePolicy {
     /// Undeclared names stay as text and functions are allowed. Used in jobs.
-    Open,
+    Defer,
     /// Names and function calls are errors. Used in variable values.
-    Closed,
+    Reject,
 }
 
 impl<'h> Evaluator<'h> {
-    pub(crate) fn new(host: &'h dyn Host, complaints: Complaints) -> Self {
-        Self { host, complaints, fuel: FUEL, out_of_fuel: false, names: Names::Open }
+    pub(crate) fn new(host: &'h dyn Host, diagnostics: Diagnostics) -> Self {
+        Self {
+            host,
+            diagnostics,
+            fuel: FUEL,
+            out_of_fuel: false,
+            name_policy: UnknownNamePolicy::Defer,
+        }
     }
 
     /// Evaluates an expression under a different name policy.
     pub(crate) fn evaluate_with(
         &mut self,
-        names: Names,
+        name_policy: UnknownNamePolicy,
         expression: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
-        let before = std::mem::replace(&mut self.names, names);
+    ) -> Result<Value, ErrorReported> {
+        let before = std::mem::replace(&mut self.name_policy, name_policy);
         let value = self.evaluate(expression, scope);
-        self.names = before;
+        self.name_policy = before;
         value
     }
 
@@ -84,7 +90,7 @@ impl<'h> Evaluator<'h> {
         &mut self,
         expression: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         self.spend(1, expression.span)?;
         match &expression.node {
             Node::Literal(value) => Ok(value.clone()),
@@ -101,7 +107,7 @@ impl<'h> Evaluator<'h> {
                 self.index(&collection?, &key, *brackets)
             }
             Node::Splat { source, each, marker } => self.splat(source, each, *marker, scope),
-            Node::Element => scope.element().cloned().ok_or(Failed),
+            Node::Element => scope.element().cloned().ok_or(ErrorReported),
             Node::Call { name, arguments, expand, close, .. } => {
                 let arguments = call::Arguments { list: arguments, expand: *expand, close: *close };
                 self.call(name, &arguments, expression, scope)
@@ -114,11 +120,11 @@ impl<'h> Evaluator<'h> {
             Node::Conditional(condition, yes, no) => self.conditional(condition, yes, no, scope),
             Node::Tuple(items) => {
                 let items: Vec<_> = items.iter().map(|item| self.evaluate(item, scope)).collect();
-                let items: Result<Vec<Value>, Failed> = items.into_iter().collect();
+                let items: Result<Vec<Value>, ErrorReported> = items.into_iter().collect();
                 self.sized(Value::tuple(items?), expression.span)
             }
             Node::Object(items) => self.object(items, expression.span, scope),
-            Node::For(parts) => self.for_each(parts, expression.span, scope),
+            Node::For(parts) => self.for_expr(parts, expression.span, scope),
         }
     }
 
@@ -128,13 +134,13 @@ impl<'h> Evaluator<'h> {
         span: Span,
         summary: &str,
         detail: impl Into<String>,
-    ) -> Result<T, Failed> {
-        self.complaints.add(span, summary, detail);
-        Err(Failed)
+    ) -> Result<T, ErrorReported> {
+        self.diagnostics.add(span, summary, detail);
+        Err(ErrorReported)
     }
 
     /// Consumes fuel, and fails once it is exhausted.
-    pub(crate) fn spend(&mut self, steps: usize, span: Span) -> Result<(), Failed> {
+    pub(crate) fn spend(&mut self, steps: usize, span: Span) -> Result<(), ErrorReported> {
         if let Some(rest) = self.fuel.checked_sub(steps) {
             self.fuel = rest;
             Ok(())
@@ -145,9 +151,9 @@ impl<'h> Evaluator<'h> {
                     "Evaluating this file takes more than {FUEL} steps. Reduce the size of \
                      its loops."
                 );
-                self.complaints.add(span, "Evaluation takes too long", detail);
+                self.diagnostics.add(span, "Evaluation takes too long", detail);
             }
-            Err(Failed)
+            Err(ErrorReported)
         }
     }
 
@@ -156,7 +162,7 @@ impl<'h> Evaluator<'h> {
         &mut self,
         value: Result<Value, TooLarge>,
         span: Span,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         match value {
             Ok(value) => Ok(value),
             Err(too_large) => self.fail(span, "Value too large", format!("{too_large}.")),
@@ -168,7 +174,7 @@ impl<'h> Evaluator<'h> {
         items: &[(ObjectKey, Expression)],
         span: Span,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let mut entries = BTreeMap::new();
         let mut failed = false;
         for (key, value) in items {
@@ -180,7 +186,7 @@ impl<'h> Evaluator<'h> {
                 _ => failed = true,
             }
         }
-        if failed { Err(Failed) } else { self.sized(Value::object(entries), span) }
+        if failed { Err(ErrorReported) } else { self.sized(Value::object(entries), span) }
     }
 
     fn object_key(
@@ -188,7 +194,7 @@ impl<'h> Evaluator<'h> {
         key: &ObjectKey,
         value: Span,
         scope: &Scope<'_>,
-    ) -> Result<Rc<str>, Failed> {
+    ) -> Result<Rc<str>, ErrorReported> {
         match key {
             ObjectKey::Name(name) => Ok(Rc::clone(&name.text)),
             ObjectKey::Ambiguous(span) => self.fail(
@@ -205,11 +211,11 @@ impl<'h> Evaluator<'h> {
                 }
                 match convert(&name, &Type::String) {
                     Ok(Value::String(text)) => Ok(text),
-                    Ok(_) => Err(Failed),
-                    Err(why) => self.fail(
+                    Ok(_) => Err(ErrorReported),
+                    Err(reason) => self.fail(
                         expression.span,
                         "Incorrect key type",
-                        format!("Can't use this value as a key: {why}."),
+                        format!("Can't use this value as a key: {reason}."),
                     ),
                 }
             }
@@ -222,35 +228,35 @@ impl<'h> Evaluator<'h> {
         yes: &Expression,
         no: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let chosen = self.condition(condition, scope);
         // Evaluate both branches, because the result type depends on both.
-        let mark = self.complaints.len();
+        let mark = self.diagnostics.len();
         let (yes_value, no_value) = (self.evaluate(yes, scope), self.evaluate(no, scope));
         let chosen = chosen?;
-        let (mine, other) = if chosen { (yes_value, no_value) } else { (no_value, yes_value) };
+        let (taken, other) = if chosen { (yes_value, no_value) } else { (no_value, yes_value) };
         let Ok(other) = other else {
             // Discard errors from the branch not taken.
-            if mine.is_ok() && !self.out_of_fuel {
-                self.complaints.split_off(mark);
+            if taken.is_ok() && !self.out_of_fuel {
+                self.diagnostics.split_off(mark);
             }
-            return mine;
+            return taken;
         };
-        let mine = mine?;
-        self.spend(mine.nodes() + other.nodes(), condition.span)?;
-        let (mine_type, other_type) = (mine.kind(), other.kind());
-        if mine_type == other_type {
-            return Ok(mine);
+        let taken = taken?;
+        self.spend(taken.nodes() + other.nodes(), condition.span)?;
+        let (taken_type, other_type) = (taken.kind(), other.kind());
+        if taken_type == other_type {
+            return Ok(taken);
         }
         let common = if other.is_null() && other_type == Type::Any {
-            Some(mine_type)
+            Some(taken_type)
         } else {
-            unify([&mine_type, &other_type])
+            unify([&taken_type, &other_type])
         };
-        if let Some(Ok(value)) = common.map(|common| convert(&mine, &common)) {
+        if let Some(Ok(value)) = common.map(|common| convert(&taken, &common)) {
             Ok(value)
         } else {
-            let (t, f) = if chosen { (&mine, &other) } else { (&other, &mine) };
+            let (t, f) = if chosen { (&taken, &other) } else { (&other, &taken) };
             let detail = format!(
                 "The true and false result expressions must have consistent types. The 'true' value is {}, \
                  but the 'false' value is {}.",
@@ -262,7 +268,11 @@ impl<'h> Evaluator<'h> {
         }
     }
 
-    fn condition(&mut self, condition: &Expression, scope: &Scope<'_>) -> Result<bool, Failed> {
+    fn condition(
+        &mut self,
+        condition: &Expression,
+        scope: &Scope<'_>,
+    ) -> Result<bool, ErrorReported> {
         let value = self.evaluate(condition, scope)?;
         if value.is_null() {
             return self.fail(
@@ -272,7 +282,7 @@ impl<'h> Evaluator<'h> {
             );
         }
         match convert(&value, &Type::Bool) {
-            Ok(Value::Bool(truth)) => Ok(truth),
+            Ok(Value::Bool(flag)) => Ok(flag),
             _ => self.fail(
                 condition.span,
                 "Incorrect condition type",

@@ -1,6 +1,6 @@
 //! Evaluates unary and binary operators. Pure: no I/O, clock or randomness.
 
-use super::{Evaluator, Failed, Scope};
+use super::{ErrorReported, Evaluator, Scope};
 use crate::source::Span;
 use crate::syntax::{Expression, Operator};
 use crate::value::convert::convert;
@@ -11,7 +11,7 @@ impl Evaluator<'_> {
         &mut self,
         operand: &Expression,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let value = self.evaluate(operand, scope)?;
         let value = self.operand(&value, &Type::Number, "unary", operand.span)?;
         match value {
@@ -20,11 +20,15 @@ impl Evaluator<'_> {
         }
     }
 
-    pub(super) fn not(&mut self, operand: &Expression, scope: &Scope<'_>) -> Result<Value, Failed> {
+    pub(super) fn not(
+        &mut self,
+        operand: &Expression,
+        scope: &Scope<'_>,
+    ) -> Result<Value, ErrorReported> {
         let value = self.evaluate(operand, scope)?;
         let value = self.operand(&value, &Type::Bool, "unary", operand.span)?;
         match value {
-            Value::Bool(truth) => Ok(Value::Bool(!truth)),
+            Value::Bool(flag) => Ok(Value::Bool(!flag)),
             _ => self.null_operand(operand.span),
         }
     }
@@ -35,14 +39,14 @@ impl Evaluator<'_> {
         kind: &Type,
         side: &str,
         span: Span,
-    ) -> Result<Value, Failed> {
-        convert(value, kind).or_else(|why| {
-            let detail = format!("Unsuitable value for {side} operand: {why}.");
+    ) -> Result<Value, ErrorReported> {
+        convert(value, kind).or_else(|reason| {
+            let detail = format!("Unsuitable value for {side} operand: {reason}.");
             self.fail(span, "Invalid operand", detail)
         })
     }
 
-    fn null_operand<T>(&mut self, span: Span) -> Result<T, Failed> {
+    fn null_operand<T>(&mut self, span: Span) -> Result<T, ErrorReported> {
         self.fail(span, "Operation failed", "Error during operation: argument must not be null.")
     }
 
@@ -53,7 +57,7 @@ impl Evaluator<'_> {
         right: &Expression,
         span: Span,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let a = self.evaluate(left, scope);
         let b = self.evaluate(right, scope);
         let (a, b) = (a?, b?);
@@ -84,8 +88,7 @@ impl Evaluator<'_> {
                     self.spend(value.nodes(), span)?;
                     Ok(value)
                 } else {
-                    let detail =
-                        "Error during operation: the result is undefined for these infinite \
+                    let detail = "Error during operation: the result is undefined for these infinite \
                          or zero operands.";
                     self.fail(span, "Operation failed", detail)
                 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{Evaluator, Failed, Scope};
+use super::{ErrorReported, Evaluator, Scope};
 use crate::source::Span;
 use crate::syntax::{Expression, Name, Node, Part};
 use crate::value::convert::convert;
@@ -17,7 +17,7 @@ impl Evaluator<'_> {
         parts: &[Part],
         span: Span,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let mut out = String::new();
         let done = self.parts(parts, &mut out, scope);
         if out.len() > MAX_BYTES {
@@ -31,11 +31,16 @@ impl Evaluator<'_> {
         Ok(Value::string(out))
     }
 
-    fn parts(&mut self, parts: &[Part], out: &mut String, scope: &Scope<'_>) -> Result<(), Failed> {
+    fn parts(
+        &mut self,
+        parts: &[Part],
+        out: &mut String,
+        scope: &Scope<'_>,
+    ) -> Result<(), ErrorReported> {
         let mut failed = false;
         for (index, part) in parts.iter().enumerate() {
             if out.len() > MAX_BYTES {
-                return Err(Failed);
+                return Err(ErrorReported);
             }
             let done = match part {
                 Part::Text(text, span) => {
@@ -47,14 +52,14 @@ impl Evaluator<'_> {
                 }
                 Part::If { condition, yes, no } => self
                     .condition(condition, scope)
-                    .and_then(|truth| self.parts(if truth { yes } else { no }, out, scope)),
+                    .and_then(|flag| self.parts(if flag { yes } else { no }, out, scope)),
                 Part::For { key, value, collection, body } => {
                     self.template_for((key.as_ref(), value), collection, body, out, scope)
                 }
             };
             failed |= done.is_err();
         }
-        if failed { Err(Failed) } else { Ok(()) }
+        if failed { Err(ErrorReported) } else { Ok(()) }
     }
 
     fn part(
@@ -64,11 +69,11 @@ impl Evaluator<'_> {
         next: Option<&Part>,
         out: &mut String,
         scope: &Scope<'_>,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ErrorReported> {
         const SUMMARY: &str = "Invalid template interpolation value";
         if let Node::Traversal { root, .. } = &expression.node
             && scope.get(&root.text).is_none()
-            && self.names == super::Names::Open
+            && self.name_policy == super::UnknownNamePolicy::Defer
         {
             out.push_str("${");
             out.push_str(text);
@@ -88,9 +93,10 @@ impl Evaluator<'_> {
                 out.push_str(&text);
                 self.spend(text.len() / 64, expression.span)
             }
-            Ok(_) => Err(Failed),
-            Err(why) => {
-                let detail = format!("Cannot include the given value in a string template: {why}.");
+            Ok(_) => Err(ErrorReported),
+            Err(reason) => {
+                let detail =
+                    format!("Cannot include the given value in a string template: {reason}.");
                 self.fail(expression.span, SUMMARY, detail)
             }
         }
@@ -103,7 +109,7 @@ impl Evaluator<'_> {
         body: &[Part],
         out: &mut String,
         scope: &Scope<'_>,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ErrorReported> {
         let pairs = self.collection(collection, scope)?;
         for (k, v) in pairs {
             self.spend(1, collection.span)?;

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use super::{Evaluator, Failed, Names, Scope};
+use super::{ErrorReported, Evaluator, Scope, UnknownNamePolicy};
 use crate::source::Span;
 use crate::syntax::{Expression, Name, Step};
 use crate::value::convert::convert;
@@ -16,8 +16,8 @@ impl Evaluator<'_> {
         steps: &[Step],
         text: &Rc<str>,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
-        if self.names == Names::Closed {
+    ) -> Result<Value, ErrorReported> {
+        if self.name_policy == UnknownNamePolicy::Reject {
             let detail = "Variables may not be used here.";
             return self.fail(root.span, "Variables not allowed", detail);
         }
@@ -28,7 +28,11 @@ impl Evaluator<'_> {
         }
     }
 
-    pub(super) fn walk(&mut self, mut value: Value, steps: &[Step]) -> Result<Value, Failed> {
+    pub(super) fn walk(
+        &mut self,
+        mut value: Value,
+        steps: &[Step],
+    ) -> Result<Value, ErrorReported> {
         for step in steps {
             value = match step {
                 Step::Attribute(name) => self.attribute(&value, name)?,
@@ -38,7 +42,7 @@ impl Evaluator<'_> {
         Ok(value)
     }
 
-    fn attribute(&mut self, value: &Value, name: &Name) -> Result<Value, Failed> {
+    fn attribute(&mut self, value: &Value, name: &Name) -> Result<Value, ErrorReported> {
         const UNSUPPORTED: &str = "Unsupported attribute";
         let found = match value {
             Value::Null(_) => {
@@ -84,7 +88,7 @@ impl Evaluator<'_> {
         value: &Value,
         key: &Value,
         span: Span,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         match lookup(value, key) {
             Ok(found) => Ok(found),
             Err(detail) => self.fail(span, "Invalid index", detail),
@@ -97,7 +101,7 @@ impl Evaluator<'_> {
         each: &Expression,
         marker: Span,
         scope: &Scope<'_>,
-    ) -> Result<Value, Failed> {
+    ) -> Result<Value, ErrorReported> {
         let source = self.evaluate(source, scope)?;
         let items = match (&source, source.items()) {
             // As in Nomad, a splat of null is empty, and any other non-sequence is wrapped in a
@@ -113,10 +117,10 @@ impl Evaluator<'_> {
             inner.set_element(item);
             match self.evaluate(each, &inner) {
                 Ok(value) => results.push(value),
-                Err(Failed) => failed = true,
+                Err(ErrorReported) => failed = true,
             }
         }
-        if failed { Err(Failed) } else { self.sized(Value::tuple(results), marker) }
+        if failed { Err(ErrorReported) } else { self.sized(Value::tuple(results), marker) }
     }
 }
 
@@ -135,9 +139,9 @@ fn lookup(value: &Value, key: &Value) -> Result<Value, String> {
             let number = match convert(key, &Type::Number) {
                 Ok(Value::Number(number)) => number,
                 Ok(_) => return Err(UNKNOWN.to_owned()),
-                Err(why) => return Err(format!("{UNKNOWN}: {why}.")),
+                Err(reason) => return Err(format!("{UNKNOWN}: {reason}.")),
             };
-            if !number.is_whole() {
+            if !number.is_integer() {
                 return Err(format!(
                     "{UNKNOWN}: indexing a sequence requires a whole number, but the given index has a \
                      fractional part."
@@ -157,7 +161,7 @@ fn lookup(value: &Value, key: &Value) -> Result<Value, String> {
             let name = match convert(key, &Type::String) {
                 Ok(Value::String(name)) => name,
                 Ok(_) => return Err(UNKNOWN.to_owned()),
-                Err(why) => return Err(format!("{UNKNOWN}: {why}.")),
+                Err(reason) => return Err(format!("{UNKNOWN}: {reason}.")),
             };
             let found = value.entries().and_then(|entries| entries.get(&name));
             found.cloned().ok_or_else(|| format!("{UNKNOWN}."))

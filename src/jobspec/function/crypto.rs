@@ -9,21 +9,22 @@ use sha1::Sha1;
 use sha2::{Sha256, Sha512};
 use uuid::Uuid;
 
-use super::{Call, Function, Outcome, Problem, fixed, made, number, open, text};
+use super::{Call, CallError, Function, Outcome, fixed, number, string_result, text, variadic};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    open("bcrypt", &[text("str")], number("cost"), bcrypt).costs(|call| {
+    variadic("bcrypt", &[text("str")], number("cost"), bcrypt).with_cost(|call| {
         let doublings = call.number(1).to_usize().unwrap_or(10).clamp(10, 16);
         16 << doublings
     }),
-    fixed("md5", &[text("str")], |call| made(hex(&Md5::digest(call.text(0))))),
-    fixed("rsadecrypt", &[text("ciphertext"), text("privatekey")], rsa_decrypt).costs(|_| 100_000),
-    fixed("sha1", &[text("str")], |call| made(hex(&Sha1::digest(call.text(0))))),
-    fixed("sha256", &[text("str")], |call| made(hex(&Sha256::digest(call.text(0))))),
-    fixed("sha512", &[text("str")], |call| made(hex(&Sha512::digest(call.text(0))))),
+    fixed("md5", &[text("str")], |call| string_result(hex(&Md5::digest(call.text(0))))),
+    fixed("rsadecrypt", &[text("ciphertext"), text("privatekey")], rsa_decrypt)
+        .with_cost(|_| 100_000),
+    fixed("sha1", &[text("str")], |call| string_result(hex(&Sha1::digest(call.text(0))))),
+    fixed("sha256", &[text("str")], |call| string_result(hex(&Sha256::digest(call.text(0))))),
+    fixed("sha512", &[text("str")], |call| string_result(hex(&Sha512::digest(call.text(0))))),
     fixed("uuidv4", &[], |call| {
         let bytes = call.host.random();
-        made(uuid::Builder::from_random_bytes(bytes).into_uuid().to_string())
+        string_result(uuid::Builder::from_random_bytes(bytes).into_uuid().to_string())
     }),
     fixed("uuidv5", &[text("namespace"), text("name")], uuid_v5),
 ];
@@ -43,16 +44,16 @@ fn bcrypt(call: &Call<'_>) -> Outcome {
     let cost = match call.arguments.len() {
         1 => 10,
         2 => call.whole(1)?,
-        _ => return Err(Problem::whole("bcrypt() takes no more than two arguments")),
+        _ => return Err(CallError::whole("bcrypt() takes no more than two arguments")),
     };
     // As in Go, a cost below the minimum selects the default.
     let cost = if cost < 4 { 10 } else { cost };
     let allowed = u32::try_from(cost).ok().filter(|_| cost <= MAX_COST).ok_or_else(|| {
-        Problem::Whole(format!("cost {cost} is outside the allowed range of 4 to {MAX_COST}"))
+        CallError::Other(format!("cost {cost} is outside the allowed range of 4 to {MAX_COST}"))
     })?;
     let hash = bcrypt::hash_with_salt(call.text(0), allowed, call.host.random())
-        .map_err(|error| Problem::Whole(error.to_string()))?;
-    made(hash.format_for_version(bcrypt::Version::TwoA))
+        .map_err(|error| CallError::Other(error.to_string()))?;
+    string_result(hash.format_for_version(bcrypt::Version::TwoA))
 }
 
 fn uuid_v5(call: &Call<'_>) -> Outcome {
@@ -62,27 +63,27 @@ fn uuid_v5(call: &Call<'_>) -> Outcome {
         "oid" => Uuid::NAMESPACE_OID,
         "x500" => Uuid::NAMESPACE_X500,
         other => Uuid::parse_str(other).map_err(|error| {
-            Problem::Whole(format!("uuidv5() doesn't support namespace {other} ({error})"))
+            CallError::Other(format!("uuidv5() doesn't support namespace {other} ({error})"))
         })?,
     };
-    made(Uuid::new_v5(&namespace, call.text(1).as_bytes()).to_string())
+    string_result(Uuid::new_v5(&namespace, call.text(1).as_bytes()).to_string())
 }
 
 fn rsa_decrypt(call: &Call<'_>) -> Outcome {
     let secret = STANDARD.decode(call.text(0)).map_err(|_| {
         let given = call.text(0);
-        Problem::Whole(format!(
+        CallError::Other(format!(
             "failed to decode input {given:?}: cipher text must be base64-encoded"
         ))
     })?;
     let key = rsa_key(call.text(1))
-        .ok_or_else(|| Problem::whole("failed to parse key: no RSA private key found"))?;
+        .ok_or_else(|| CallError::whole("failed to parse key: no RSA private key found"))?;
     let plain = key
         .decrypt(&secret)
-        .ok_or_else(|| Problem::whole("failed to decrypt: wrong key or text"))?;
+        .ok_or_else(|| CallError::whole("failed to decrypt: wrong key or text"))?;
     let text =
-        String::from_utf8(plain).map_err(|_| Problem::whole("the result is not valid UTF-8"))?;
-    made(text)
+        String::from_utf8(plain).map_err(|_| CallError::whole("the result is not valid UTF-8"))?;
+    string_result(text)
 }
 
 struct RsaKey {

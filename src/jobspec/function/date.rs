@@ -4,7 +4,7 @@ use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use stead_model::duration;
 
-use super::{Call, Function, Outcome, Problem, fixed, made, text};
+use super::{Call, CallError, Function, Outcome, fixed, string_result, text};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("formatdate", &[text("format"), text("time")], format_date),
@@ -13,47 +13,47 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 /// Local date and time with its UTC offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Moment {
-    clock: DateTime,
+struct OffsetDateTime {
+    local: DateTime,
     /// Minutes east of UTC.
     offset: i64,
 }
 
-impl Moment {
+impl OffsetDateTime {
     fn parse(text: &str) -> Result<Self, String> {
-        let refuse = |why: &str| Err(format!("not a valid RFC3339 timestamp: {why}"));
-        let digits = |from: usize, to: usize, what: &str| -> Result<i16, String> {
+        let invalid = |reason: &str| Err(format!("not a valid RFC3339 timestamp: {reason}"));
+        let digits = |from: usize, to: usize, field_name: &str| -> Result<i16, String> {
             let part = text.get(from..to.min(text.len())).unwrap_or(text);
             if part.len() == to - from && part.bytes().all(|b| b.is_ascii_digit()) {
                 return Ok(part.parse().unwrap_or(0));
             }
             let part = text.get(from..).unwrap_or("");
             let part = part.split(['-', 'T', ':', '.', 'Z', '+']).next().unwrap_or(part);
-            Err(format!("not a valid RFC3339 timestamp: cannot use {part:?} as {what}"))
+            Err(format!("not a valid RFC3339 timestamp: cannot use {part:?} as {field_name}"))
         };
         let sign = |at: usize, sign: u8| text.as_bytes().get(at) == Some(&sign);
         let year = digits(0, 4, "year")?;
         if !sign(4, b'-') {
-            return refuse("missing required separator '-' after year");
+            return invalid("missing required separator '-' after year");
         }
         let month = digits(5, 7, "month")?;
         if !sign(7, b'-') {
-            return refuse("missing required separator '-' after month");
+            return invalid("missing required separator '-' after month");
         }
         let day = digits(8, 10, "day of month")?;
         if !sign(10, b'T') {
-            return refuse("missing required time introducer 'T'");
+            return invalid("missing required time introducer 'T'");
         }
         let hour = digits(11, 13, "hour")?;
         let minute = if sign(13, b':') {
             digits(14, 16, "minute")?
         } else {
-            return refuse("missing minutes");
+            return invalid("missing minutes");
         };
         let second = if sign(16, b':') {
             digits(17, 19, "second")?
         } else {
-            return refuse("missing seconds");
+            return invalid("missing seconds");
         };
         let rest = text.get(19..).unwrap_or("");
         let fraction = rest
@@ -66,14 +66,14 @@ impl Moment {
             (0, rest)
         };
         let Some(offset) = offset(rest) else {
-            return refuse("missing or invalid UTC offset at the end");
+            return invalid("missing or invalid UTC offset at the end");
         };
         // All fields except the year have two digits.
         let [month, day, hour, minute, second] =
             [month, day, hour, minute, second].map(|part| i8::try_from(part).unwrap_or(i8::MAX));
         match DateTime::new(year, month, day, hour, minute, second, nanos) {
-            Ok(clock) => Ok(Self { clock, offset }),
-            Err(_) => refuse("a field is out of range"),
+            Ok(local) => Ok(Self { local, offset }),
+            Err(_) => invalid("a field is out of range"),
         }
     }
 
@@ -104,23 +104,25 @@ fn offset(text: &str) -> Option<i64> {
 }
 
 fn time_add(call: &Call<'_>) -> Outcome {
-    let moment = Moment::parse(call.text(0)).map_err(Problem::Whole)?;
-    let added = duration::parse(call.text(1)).map_err(|why| Problem::Whole(why.to_string()))?;
-    let clock = moment.clock.checked_add(SignedDuration::from_nanos(added.0));
-    let clock = clock.map_err(|_| Problem::Whole("the year is out of range".to_owned()))?;
-    let zone = if moment.offset == 0 { "Z".to_owned() } else { moment.zone(":") };
-    made(format!("{}{zone}", clock.strftime("%Y-%m-%dT%H:%M:%S")))
+    let time = OffsetDateTime::parse(call.text(0)).map_err(CallError::Other)?;
+    let added =
+        duration::parse(call.text(1)).map_err(|reason| CallError::Other(reason.to_string()))?;
+    let local = time.local.checked_add(SignedDuration::from_nanos(added.0));
+    let local = local.map_err(|_| CallError::Other("the year is out of range".to_owned()))?;
+    let zone = if time.offset == 0 { "Z".to_owned() } else { time.zone(":") };
+    string_result(format!("{}{zone}", local.strftime("%Y-%m-%dT%H:%M:%S")))
 }
 
 fn format_date(call: &Call<'_>) -> Outcome {
     let pattern = call.text(0);
-    let moment = Moment::parse(call.text(1)).map_err(|why| Problem::Argument(1, why))?;
+    let time =
+        OffsetDateTime::parse(call.text(1)).map_err(|reason| CallError::Argument(1, reason))?;
     let mut out = String::new();
     let mut rest = pattern;
     while let Some(first) = rest.chars().next() {
         if first == '\'' {
             let (literal, after) = quoted(rest)
-                .ok_or_else(|| Problem::Argument(0, "unterminated literal '".to_owned()))?;
+                .ok_or_else(|| CallError::Argument(0, "unterminated literal '".to_owned()))?;
             out.push_str(&literal);
             rest = after;
             continue;
@@ -128,8 +130,8 @@ fn format_date(call: &Call<'_>) -> Outcome {
         let length = rest.find(|c| c != first).unwrap_or(rest.len());
         let (verb, after) = rest.split_at(length);
         if first.is_ascii_alphabetic() {
-            let piece = field(&moment, verb).map_err(|why| {
-                Problem::Argument(0, format!("invalid date format verb {verb:?}{why}"))
+            let piece = field(&time, verb).map_err(|reason| {
+                CallError::Argument(0, format!("invalid date format verb {verb:?}{reason}"))
             })?;
             out.push_str(&piece);
         } else {
@@ -138,7 +140,7 @@ fn format_date(call: &Call<'_>) -> Outcome {
         rest = after;
         super::check_length(out.len())?;
     }
-    made(out)
+    string_result(out)
 }
 
 /// Parses a single-quoted literal, in which a doubled quote is an escape. Also returns the
@@ -161,7 +163,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
 }
 
 /// Formats one verb of the pattern. The error is a suffix for the message.
-fn field(moment: &Moment, verb: &str) -> Result<String, &'static str> {
+fn field(time: &OffsetDateTime, verb: &str) -> Result<String, &'static str> {
     let pattern = match verb {
         "YY" => "%y",
         "YYYY" => "%Y",
@@ -183,10 +185,10 @@ fn field(moment: &Moment, verb: &str) -> Result<String, &'static str> {
         "mm" => "%M",
         "s" => "%-S",
         "ss" => "%S",
-        "Z" if moment.offset == 0 => "Z",
-        "ZZZ" if moment.offset == 0 => "UTC",
-        "Z" | "ZZZZZ" => return Ok(moment.zone(":")),
-        "ZZZ" | "ZZZZ" => return Ok(moment.zone("")),
+        "Z" if time.offset == 0 => "Z",
+        "ZZZ" if time.offset == 0 => "UTC",
+        "Z" | "ZZZZZ" => return Ok(time.zone(":")),
+        "ZZZ" | "ZZZZ" => return Ok(time.zone("")),
         _ if verb.starts_with('Y') => return Err(": year must either be \"YY\" or \"YYYY\""),
         _ if verb.starts_with('M') => {
             return Err(": month must be \"M\", \"MM\", \"MMM\", or \"MMMM\"");
@@ -206,5 +208,5 @@ fn field(moment: &Moment, verb: &str) -> Result<String, &'static str> {
         _ if verb.starts_with('Z') => return Err(": timezone must be Z, ZZZ, ZZZZ or ZZZZZ"),
         _ => return Err(""),
     };
-    Ok(moment.clock.strftime(pattern).to_string())
+    Ok(time.local.strftime(pattern).to_string())
 }

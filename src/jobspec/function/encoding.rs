@@ -7,29 +7,29 @@ use std::rc::Rc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Call, Function, Outcome, Problem, fixed, json, made, nullable, text, yaml};
+use super::{Call, CallError, Function, Outcome, fixed, json, nullable, string_result, text, yaml};
 use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("base64decode", &[text("str")], base64_decode),
-    fixed("base64encode", &[text("str")], |call| made(STANDARD.encode(call.text(0)))),
+    fixed("base64encode", &[text("str")], |call| string_result(STANDARD.encode(call.text(0)))),
     fixed("csvdecode", &[text("str")], csv_decode),
     fixed("jsondecode", &[text("str")], |call| json::decode(call.text(0))),
-    fixed("jsonencode", &[nullable("val")], |call| made(json::encode(call.value(0))?)),
-    fixed("urlencode", &[text("str")], |call| made(url_encode(call.text(0)))),
+    fixed("jsonencode", &[nullable("val")], |call| string_result(json::encode(call.value(0))?)),
+    fixed("urlencode", &[text("str")], |call| string_result(url_encode(call.text(0)))),
     fixed("yamldecode", &[text("src")], |call| yaml::decode(call.text(0))),
-    fixed("yamlencode", &[nullable("value")], |call| made(yaml::encode(call.value(0))?)),
+    fixed("yamlencode", &[nullable("value")], |call| string_result(yaml::encode(call.value(0))?)),
 ];
 
 fn base64_decode(call: &Call<'_>) -> Outcome {
     let encoded = call.text(0);
     let bytes = STANDARD
         .decode(encoded.replace(['\n', '\r'], ""))
-        .map_err(|_| Problem::Whole(format!("failed to decode base64 data '{encoded}'")))?;
+        .map_err(|_| CallError::Other(format!("failed to decode base64 data '{encoded}'")))?;
     let decoded = String::from_utf8(bytes).map_err(|_| {
-        Problem::whole("the result of decoding the provided string is not valid UTF-8")
+        CallError::whole("the result of decoding the provided string is not valid UTF-8")
     })?;
-    made(decoded)
+    string_result(decoded)
 }
 
 /// Percent-encodes for a query string, with `+` for a space.
@@ -56,21 +56,21 @@ fn csv_decode(call: &Call<'_>) -> Outcome {
     let mut records = reader.records();
     let bad = |error: &csv::Error| {
         let line = error.position().map_or(1, csv::Position::line);
-        let why = match error.kind() {
+        let reason = match error.kind() {
             csv::ErrorKind::UnequalLengths { .. } => "wrong number of fields".to_owned(),
             _ => error.to_string(),
         };
-        Problem::Whole(format!("CSV parse error on line {line}: {why}"))
+        CallError::Other(format!("CSV parse error on line {line}: {reason}"))
     };
     let header = match records.next() {
-        None => return Err(Problem::whole("missing header line")),
+        None => return Err(CallError::whole("missing header line")),
         Some(header) => header.map_err(|error| bad(&error))?,
     };
     let mut columns: Vec<Rc<str>> = Vec::new();
     let mut known = BTreeSet::new();
     for name in &header {
         if !known.insert(name) {
-            return Err(Problem::Whole(format!("duplicate column name {name:?}")));
+            return Err(CallError::Other(format!("duplicate column name {name:?}")));
         }
         columns.push(name.into());
     }

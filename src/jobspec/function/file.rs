@@ -7,7 +7,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Call, Function, Outcome, Problem, check_length, fixed, made, text};
+use super::{Call, CallError, Function, Outcome, check_length, fixed, string_result, text};
 use crate::host::{Entry, ReadError};
 use crate::value::{Type, Value};
 
@@ -16,66 +16,68 @@ pub(super) const FUNCTIONS: &[Function] = &[
         allowed(call)?;
         let path = call.text(0);
         if path.starts_with('/') {
-            return made(clean(path));
+            return string_result(clean(path));
         }
-        let here =
-            call.host.working_directory().ok_or_else(|| Problem::whole("no working directory"))?;
-        made(clean(&format!("{here}/{path}")))
+        let here = call
+            .host
+            .working_directory()
+            .ok_or_else(|| CallError::whole("no working directory"))?;
+        string_result(clean(&format!("{here}/{path}")))
     }),
     fixed("basename", &[text("path")], |call| {
         allowed(call)?;
-        made(base(call.text(0)))
+        string_result(base(call.text(0)))
     }),
     fixed("dirname", &[text("path")], |call| {
         allowed(call)?;
         let path = call.text(0);
-        made(clean(path.rfind('/').map_or("", |slash| &path[..=slash])))
+        string_result(clean(path.rfind('/').map_or("", |slash| &path[..=slash])))
     }),
     fixed("file", &[text("path")], |call| {
         let bytes = read(call)?;
         let text = String::from_utf8(bytes).map_err(|_| {
-            Problem::Whole(format!(
+            CallError::Other(format!(
                 "contents of {} are not valid UTF-8; use the filebase64 function to obtain the Base64 encoded \
                  contents",
                 call.text(0)
             ))
         })?;
-        made(text)
+        string_result(text)
     }),
-    fixed("filebase64", &[text("path")], |call| made(STANDARD.encode(read(call)?))),
+    fixed("filebase64", &[text("path")], |call| string_result(STANDARD.encode(read(call)?))),
     fixed("fileexists", &[text("path")], exists),
     fixed("fileset", &[text("path"), text("pattern")], file_set),
     fixed("pathexpand", &[text("path")], |call| {
         allowed(call)?;
-        made(expand(call, call.text(0))?)
+        string_result(expand(call, call.text(0))?)
     }),
 ];
 
-fn allowed(call: &Call<'_>) -> Result<(), Problem> {
+fn allowed(call: &Call<'_>) -> Result<(), CallError> {
     if call.host.allows_files() {
         Ok(())
     } else {
-        Err(Problem::whole("filesystem function disabled"))
+        Err(CallError::whole("filesystem function disabled"))
     }
 }
 
-fn expand(call: &Call<'_>, path: &str) -> Result<String, Problem> {
+fn expand(call: &Call<'_>, path: &str) -> Result<String, CallError> {
     let Some(rest) = path.strip_prefix('~') else { return Ok(path.to_owned()) };
     if !rest.is_empty() && !rest.starts_with('/') {
-        return Err(Problem::whole("cannot expand user-specific home dir"));
+        return Err(CallError::whole("cannot expand user-specific home dir"));
     }
-    let home = call.host.home().ok_or_else(|| Problem::whole("the home directory is unknown"))?;
+    let home = call.host.home().ok_or_else(|| CallError::whole("the home directory is unknown"))?;
     Ok(if rest.is_empty() { home } else { clean(&format!("{home}/{rest}")) })
 }
 
-fn read(call: &Call<'_>) -> Result<Vec<u8>, Problem> {
+fn read(call: &Call<'_>) -> Result<Vec<u8>, CallError> {
     allowed(call)?;
     let path = clean(&expand(call, call.text(0))?);
     let bytes = call.host.read(&path).map_err(|error| {
-        Problem::Whole(match error {
+        CallError::Other(match error {
             ReadError::Missing => format!("no file exists at {path}"),
             ReadError::TooLarge => format!("{path} exceeds the 4 MiB limit for included files"),
-            ReadError::Other(why) => format!("failed to read {path}: {why}"),
+            ReadError::Other(reason) => format!("failed to read {path}: {reason}"),
         })
     })?;
     check_length(bytes.len())?;
@@ -89,7 +91,7 @@ fn exists(call: &Call<'_>) -> Outcome {
         Entry::Missing => Ok(Value::Bool(false)),
         Entry::File => Ok(Value::Bool(true)),
         Entry::Other(mode) => {
-            Err(Problem::Whole(format!("{path} is not a regular file, but {mode:?}")))
+            Err(CallError::Other(format!("{path} is not a regular file, but {mode:?}")))
         }
     }
 }
@@ -97,13 +99,14 @@ fn exists(call: &Call<'_>) -> Outcome {
 fn file_set(call: &Call<'_>) -> Outcome {
     allowed(call)?;
     let (folder, pattern) = (expand(call, call.text(0))?, call.text(1));
-    let bad =
-        |why: &str| Problem::Whole(format!("failed to glob pattern ({folder}/{pattern}): {why}"));
+    let bad = |reason: &str| {
+        CallError::Other(format!("failed to glob pattern ({folder}/{pattern}): {reason}"))
+    };
     let patterns = alternatives(pattern, 0).map_err(bad)?;
     for pattern in &patterns {
         check_pattern(pattern).map_err(bad)?;
     }
-    let files = call.host.walk(&clean(&folder)).map_err(|why| bad(&why))?;
+    let files = call.host.walk(&clean(&folder)).map_err(|reason| bad(&reason))?;
     let found: Vec<Value> = files
         .into_iter()
         .filter(|path| {
@@ -145,8 +148,8 @@ fn alternatives(pattern: &str, depth: usize) -> Result<Vec<String>, &'static str
     for pair in cuts.windows(2) {
         let [from, to] = pair else { continue };
         let middle = &pattern[from + 1..*to];
-        let spelled = format!("{}{middle}{}", &pattern[..open], &pattern[close + 1..]);
-        out.extend(alternatives(&spelled, depth + 1)?);
+        let expanded = format!("{}{middle}{}", &pattern[..open], &pattern[close + 1..]);
+        out.extend(alternatives(&expanded, depth + 1)?);
         if out.len() > 256 {
             return Err("too many alternatives");
         }

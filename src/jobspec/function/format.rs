@@ -3,16 +3,16 @@
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
-use super::{Call, Function, MAX_TEXT, Outcome, Problem, json, nullable, open, text};
+use super::{Call, CallError, Function, MAX_STRING_BYTES, Outcome, json, nullable, text, variadic};
 use crate::value::convert::convert;
 use crate::value::decimal::{cut, place_point, rounds_up};
 use crate::value::{Number, Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    open("format", &[text("format")], nullable("args"), |call| {
+    variadic("format", &[text("format")], nullable("args"), |call| {
         Ok(Value::string(format(call.text(0), &call.arguments[1..])?))
     }),
-    open("formatlist", &[text("format")], nullable("args"), format_list),
+    variadic("formatlist", &[text("format")], nullable("args"), format_list),
 ];
 
 /// Maximum width and precision of a verb.
@@ -25,7 +25,7 @@ fn format_list(call: &Call<'_>) -> Outcome {
         let Some(items) = argument.items() else { continue };
         match length {
             Some((first, expected)) if expected != items.len() => {
-                return Err(Problem::Argument(
+                return Err(CallError::Argument(
                     index + 1,
                     format!(
                         "argument {} has length {}, which is inconsistent with argument {} of length {expected}",
@@ -70,7 +70,7 @@ struct Verb {
     offset: usize,
 }
 
-fn format(pattern: &str, arguments: &[Value]) -> Result<String, Problem> {
+fn format(pattern: &str, arguments: &[Value]) -> Result<String, CallError> {
     let mut out = String::new();
     let (mut at, mut next, mut used) = (0, 0, 0);
     while at < pattern.len() {
@@ -92,7 +92,7 @@ fn format(pattern: &str, arguments: &[Value]) -> Result<String, Problem> {
         next = index + 1;
         used = used.max(next);
         let Some(argument) = arguments.get(index) else {
-            return Err(Problem::Whole(format!(
+            return Err(CallError::Other(format!(
                 "not enough arguments for {:?} at {}: need index {} but have {} total",
                 verb.raw,
                 verb.offset,
@@ -100,21 +100,21 @@ fn format(pattern: &str, arguments: &[Value]) -> Result<String, Problem> {
                 arguments.len()
             )));
         };
-        let piece = one(&verb, argument)?;
+        let piece = format_value(&verb, argument)?;
         out.push_str(&piece);
-        if out.len() > MAX_TEXT {
-            return Err(Problem::whole("the result is too long"));
+        if out.len() > MAX_STRING_BYTES {
+            return Err(CallError::whole("the result is too long"));
         }
     }
     if used < arguments.len() {
         let noun = if used == 1 { "only 1 used" } else { &format!("only {used} used") };
-        let why = format!("too many arguments; {noun} by format string");
-        return Err(Problem::Argument(used + 1, why));
+        let reason = format!("too many arguments; {noun} by format string");
+        return Err(CallError::Argument(used + 1, reason));
     }
     Ok(out)
 }
 
-fn verb(pattern: &str, offset: usize) -> Result<Verb, Problem> {
+fn verb(pattern: &str, offset: usize) -> Result<Verb, CallError> {
     let mut verb = Verb { offset, ..Verb::default() };
     let bytes = pattern.as_bytes();
     let mut at = offset + 1;
@@ -138,18 +138,18 @@ fn verb(pattern: &str, offset: usize) -> Result<Verb, Problem> {
         at += 1;
         verb.index = number(&mut at).and_then(|index| index.checked_sub(1));
         if verb.index.is_none() || bytes.get(at) != Some(&b']') {
-            return Err(Problem::Whole(format!("invalid argument index at offset {offset}")));
+            return Err(CallError::Other(format!("invalid argument index at offset {offset}")));
         }
         at += 1;
     }
     if verb.width > MAX_WIDTH || verb.precision.is_some_and(|precision| precision > MAX_WIDTH) {
-        return Err(Problem::Whole(format!("width and precision are limited to {MAX_WIDTH}")));
+        return Err(CallError::Other(format!("width and precision are limited to {MAX_WIDTH}")));
     }
     let Some(letter) = pattern[at..].chars().next() else {
-        return Err(Problem::Whole(format!("invalid format string starting at offset {at}")));
+        return Err(CallError::Other(format!("invalid format string starting at offset {at}")));
     };
     if !letter.is_ascii_alphabetic() {
-        return Err(Problem::Whole(format!(
+        return Err(CallError::Other(format!(
             "unrecognized format character {letter:?} at offset {at}"
         )));
     }
@@ -158,25 +158,28 @@ fn verb(pattern: &str, offset: usize) -> Result<Verb, Problem> {
     Ok(verb)
 }
 
-fn one(verb: &Verb, value: &Value) -> Result<String, Problem> {
-    let unsupported = |why: &str| {
-        Problem::Whole(format!("unsupported value for {:?} at {}: {why}", verb.raw, verb.offset))
+fn format_value(verb: &Verb, value: &Value) -> Result<String, CallError> {
+    let unsupported = |reason: &str| {
+        CallError::Other(format!(
+            "unsupported value for {:?} at {}: {reason}",
+            verb.raw, verb.offset
+        ))
     };
     let converted = |to: &Type| {
-        let value = convert(value, to).map_err(|why| unsupported(&why))?;
+        let value = convert(value, to).map_err(|reason| unsupported(&reason))?;
         if value.is_null() { Err(unsupported("null value cannot be formatted")) } else { Ok(value) }
     };
     match verb.letter {
         'v' if !verb.has(b'#')
             && matches!(value, Value::String(_) | Value::Number(_) | Value::Bool(_)) =>
         {
-            let text = convert(value, &Type::String).map_err(|why| unsupported(&why))?;
+            let text = convert(value, &Type::String).map_err(|reason| unsupported(&reason))?;
             Ok(pad(verb, text.as_str().unwrap_or("")))
         }
         'v' => Ok(pad(verb, &json::encode(value)?)),
         't' => {
-            let truth = converted(&Type::Bool)?.as_bool().unwrap_or(false);
-            Ok(pad(verb, if truth { "true" } else { "false" }))
+            let flag = converted(&Type::Bool)?.as_bool().unwrap_or(false);
+            Ok(pad(verb, if flag { "true" } else { "false" }))
         }
         's' => {
             let text = converted(&Type::String)?;
@@ -190,7 +193,7 @@ fn one(verb: &Verb, value: &Value) -> Result<String, Problem> {
         }
         'b' | 'd' | 'o' | 'x' | 'X' => {
             let number = converted(&Type::Number)?;
-            let number = number.as_number().filter(|number| number.is_whole());
+            let number = number.as_number().filter(|number| number.is_integer());
             let number = number.ok_or_else(|| unsupported("an integer is required"))?;
             Ok(signed(verb, number.has_sign(), &integer(verb, number)))
         }
@@ -200,7 +203,7 @@ fn one(verb: &Verb, value: &Value) -> Result<String, Problem> {
             let digits = if number.is_finite() { float(verb, &number) } else { "Inf".to_owned() };
             Ok(signed(verb, number.has_sign(), &digits))
         }
-        other => Err(Problem::Whole(format!(
+        other => Err(CallError::Other(format!(
             "unsupported format verb {other:?} in {:?} at offset {}",
             verb.raw, verb.offset
         ))),

@@ -3,24 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, check_length};
+use super::{CallError, check_length};
 use crate::json::{self, Json, JsonNode};
 use crate::value::Value;
 
 /// Encodes as Go does, with sorted keys and with `<`, `>` and `&` escaped.
-pub(crate) fn encode(value: &Value) -> Result<String, Problem> {
+pub(crate) fn encode(value: &Value) -> Result<String, CallError> {
     let mut out = String::new();
     write(value, &mut out)?;
     check_length(out.len())?;
     Ok(out)
 }
 
-fn write(value: &Value, out: &mut String) -> Result<(), Problem> {
+fn write(value: &Value, out: &mut String) -> Result<(), CallError> {
     match value {
         Value::Null(_) => out.push_str("null"),
-        Value::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
+        Value::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
         Value::Number(number) if number.is_finite() => out.push_str(&number.to_string()),
-        Value::Number(_) => return Err(Problem::whole("cannot serialize infinity as JSON")),
+        Value::Number(_) => return Err(CallError::whole("cannot serialize infinity as JSON")),
         Value::String(text) => write_string(text, out),
         Value::List(..) | Value::Set(..) | Value::Tuple(_) => {
             out.push('[');
@@ -69,19 +69,19 @@ fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-pub(crate) fn decode(text: &str) -> Result<Value, Problem> {
-    let json = json::parse(text).map_err(|error| Problem::Whole(error.summary()))?;
+pub(crate) fn decode(text: &str) -> Result<Value, CallError> {
+    let json = json::parse(text).map_err(|error| CallError::Other(error.summary()))?;
     value(&json)
 }
 
-fn value(json: &Json) -> Result<Value, Problem> {
+fn value(json: &Json) -> Result<Value, CallError> {
     Ok(match &json.node {
         JsonNode::Null => Value::NULL,
-        JsonNode::Bool(truth) => Value::Bool(*truth),
+        JsonNode::Bool(flag) => Value::Bool(*flag),
         JsonNode::Number(number) => Value::Number(number.clone()),
         JsonNode::String(text) => Value::string(text.as_str()),
         JsonNode::Array(items) => {
-            let items: Result<Vec<Value>, Problem> = items.iter().map(value).collect();
+            let items: Result<Vec<Value>, CallError> = items.iter().map(value).collect();
             Value::tuple(items?)?
         }
         JsonNode::Object(members) => {

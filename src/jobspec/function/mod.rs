@@ -26,30 +26,30 @@ use super::value::convert::convert;
 use super::value::{Number, TooLarge, Type, Value};
 
 /// Maximum length of a string result, in bytes.
-const MAX_TEXT: usize = 4 << 20;
+const MAX_STRING_BYTES: usize = 4 << 20;
 
 /// Failure of a function call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Problem {
+pub(crate) enum CallError {
     /// The argument at this index is invalid.
     Argument(usize, String),
     /// The failure is not tied to one argument.
-    Whole(String),
+    Other(String),
 }
 
-impl Problem {
+impl CallError {
     fn whole(text: impl Into<String>) -> Self {
-        Self::Whole(text.into())
+        Self::Other(text.into())
     }
 }
 
-impl From<TooLarge> for Problem {
+impl From<TooLarge> for CallError {
     fn from(too_large: TooLarge) -> Self {
-        Self::Whole(too_large.to_string())
+        Self::Other(too_large.to_string())
     }
 }
 
-type Outcome = Result<Value, Problem>;
+type Outcome = Result<Value, CallError>;
 
 /// Context of one call.
 pub(crate) struct Call<'a> {
@@ -79,9 +79,9 @@ impl Call<'_> {
     }
 
     /// Returns the argument as an `i64`, or an error if it is fractional or out of range.
-    fn whole(&self, index: usize) -> Result<i64, Problem> {
+    fn whole(&self, index: usize) -> Result<i64, CallError> {
         self.number(index).to_i64().ok_or_else(|| {
-            Problem::Whole(format!(
+            CallError::Other(format!(
                 "value must be a whole number, between {} and {}",
                 i64::MIN,
                 i64::MAX
@@ -96,7 +96,7 @@ impl Call<'_> {
 
 /// Type that a parameter accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Accepts {
+pub(crate) enum ParamType {
     /// Any value. Null is accepted only by a nullable parameter.
     Any,
     /// A string, or a value convertible to one.
@@ -115,40 +115,40 @@ pub(crate) enum Accepts {
 pub(crate) struct Parameter {
     /// Name used in errors.
     pub name: &'static str,
-    accepts: Accepts,
+    accepts: ParamType,
     null: bool,
 }
 
-const fn parameter(name: &'static str, accepts: Accepts) -> Parameter {
+const fn parameter(name: &'static str, accepts: ParamType) -> Parameter {
     Parameter { name, accepts, null: false }
 }
 
 const fn any(name: &'static str) -> Parameter {
-    parameter(name, Accepts::Any)
+    parameter(name, ParamType::Any)
 }
 
 const fn nullable(name: &'static str) -> Parameter {
-    Parameter { name, accepts: Accepts::Any, null: true }
+    Parameter { name, accepts: ParamType::Any, null: true }
 }
 
 const fn text(name: &'static str) -> Parameter {
-    parameter(name, Accepts::Text)
+    parameter(name, ParamType::Text)
 }
 
 const fn number(name: &'static str) -> Parameter {
-    parameter(name, Accepts::Number)
+    parameter(name, ParamType::Number)
 }
 
 const fn list(name: &'static str) -> Parameter {
-    parameter(name, Accepts::List)
+    parameter(name, ParamType::List)
 }
 
 const fn texts(name: &'static str) -> Parameter {
-    parameter(name, Accepts::Texts)
+    parameter(name, ParamType::Texts)
 }
 
 const fn set_of(name: &'static str) -> Parameter {
-    parameter(name, Accepts::Set)
+    parameter(name, ParamType::Set)
 }
 
 /// Signature and implementation of a function.
@@ -172,7 +172,7 @@ const fn fixed(
     Function { name, parameters, rest: None, run, cost: |_| 1 }
 }
 
-const fn open(
+const fn variadic(
     name: &'static str,
     parameters: &'static [Parameter],
     rest: Parameter,
@@ -183,7 +183,7 @@ const fn open(
 
 impl Function {
     /// Sets the fuel cost.
-    const fn costs(mut self, cost: fn(&Call<'_>) -> usize) -> Self {
+    const fn with_cost(mut self, cost: fn(&Call<'_>) -> usize) -> Self {
         self.cost = cost;
         self
     }
@@ -203,20 +203,20 @@ impl Function {
                 Err("argument must not be null".to_owned())
             };
         }
-        let demand = match parameter.accepts {
-            Accepts::Any => return Ok(value.clone()),
-            Accepts::Text => Type::String,
-            Accepts::Number => Type::Number,
-            Accepts::List => Type::List(Rc::new(Type::Any)),
-            Accepts::Texts => Type::string_list(),
-            Accepts::Set => Type::Set(Rc::new(Type::Any)),
+        let target = match parameter.accepts {
+            ParamType::Any => return Ok(value.clone()),
+            ParamType::Text => Type::String,
+            ParamType::Number => Type::Number,
+            ParamType::List => Type::List(Rc::new(Type::Any)),
+            ParamType::Texts => Type::string_list(),
+            ParamType::Set => Type::Set(Rc::new(Type::Any)),
         };
-        convert(value, &demand)
+        convert(value, &target)
     }
 }
 
 /// Function tables of all submodules.
-const SUBJECTS: &[&[Function]] = &[
+const TABLES: &[&[Function]] = &[
     number::FUNCTIONS,
     string::FUNCTIONS,
     format::FUNCTIONS,
@@ -230,23 +230,25 @@ const SUBJECTS: &[&[Function]] = &[
 ];
 
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
-    SUBJECTS.iter().flat_map(|subject| subject.iter()).find(|function| function.name == name)
+    TABLES.iter().flat_map(|table| table.iter()).find(|function| function.name == name)
 }
 
 /// Returns the names of all functions.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    SUBJECTS.iter().flat_map(|subject| subject.iter()).map(|function| function.name)
+    TABLES.iter().flat_map(|table| table.iter()).map(|function| function.name)
 }
 
 /// Wraps a string result after checking its length.
-fn made(text: String) -> Outcome {
+fn string_result(text: String) -> Outcome {
     check_length(text.len())?;
     Ok(Value::string(text))
 }
 
-fn check_length(length: usize) -> Result<(), Problem> {
-    if length > MAX_TEXT {
-        return Err(Problem::Whole(format!("the result would be longer than {MAX_TEXT} bytes")));
+fn check_length(length: usize) -> Result<(), CallError> {
+    if length > MAX_STRING_BYTES {
+        return Err(CallError::Other(format!(
+            "the result would be longer than {MAX_STRING_BYTES} bytes"
+        )));
     }
     Ok(())
 }

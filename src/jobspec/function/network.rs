@@ -2,14 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::{Call, Function, Outcome, Problem, fixed, made, number, open, text};
+use super::{Call, CallError, Function, Outcome, fixed, number, string_result, text, variadic};
 use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("cidrhost", &[text("prefix"), number("hostnum")], host),
     fixed("cidrnetmask", &[text("prefix")], netmask),
     fixed("cidrsubnet", &[text("prefix"), number("newbits"), number("netnum")], subnet),
-    open("cidrsubnets", &[text("prefix")], number("newbits"), subnets),
+    variadic("cidrsubnets", &[text("prefix")], number("newbits"), subnets),
 ];
 
 /// A network prefix: base address, prefix length, and address width in bits.
@@ -21,9 +21,9 @@ struct Prefix {
 }
 
 impl Prefix {
-    fn parse(text: &str) -> Result<Self, Problem> {
+    fn parse(text: &str) -> Result<Self, CallError> {
         let invalid =
-            || Problem::Whole(format!("invalid CIDR expression: invalid CIDR address: {text}"));
+            || CallError::Other(format!("invalid CIDR expression: invalid CIDR address: {text}"));
         let (address, length) = text.split_once('/').ok_or_else(invalid)?;
         let address: IpAddr = address.parse().map_err(|_| invalid())?;
         if length.is_empty() || !length.bytes().all(|b| b.is_ascii_digit()) {
@@ -40,7 +40,7 @@ impl Prefix {
         Ok(Self { base: value & mask(length, bits), length, bits })
     }
 
-    fn room(self) -> u32 {
+    fn host_bits(self) -> u32 {
         self.bits - self.length
     }
 
@@ -66,58 +66,58 @@ fn mask(length: u32, bits: u32) -> u128 {
 
 fn host(call: &Call<'_>) -> Outcome {
     let prefix = Prefix::parse(call.text(0))?;
-    let wanted = call
+    let requested = call
         .number(1)
         .to_i128()
-        .ok_or_else(|| Problem::whole("the host number must be a whole number"))?;
-    let size = 1u128.checked_shl(prefix.room());
-    let host = if wanted < 0 {
+        .ok_or_else(|| CallError::whole("the host number must be a whole number"))?;
+    let size = 1u128.checked_shl(prefix.host_bits());
+    let host = if requested < 0 {
         // A negative host number counts from the end.
-        let back = wanted.unsigned_abs();
+        let back = requested.unsigned_abs();
         match size {
             Some(size) if back <= size => Some(size - back),
             Some(_) => None,
             None => Some(back.wrapping_neg()),
         }
     } else {
-        Some(wanted.unsigned_abs()).filter(|host| size.is_none_or(|size| *host < size))
+        Some(requested.unsigned_abs()).filter(|host| size.is_none_or(|size| *host < size))
     };
     let Some(host) = host else {
-        return Err(Problem::Whole(format!(
-            "prefix of {} does not accommodate a host numbered {wanted}",
+        return Err(CallError::Other(format!(
+            "prefix of {} does not accommodate a host numbered {requested}",
             prefix.length
         )));
     };
-    made(prefix.address(prefix.base | host).to_string())
+    string_result(prefix.address(prefix.base | host).to_string())
 }
 
 fn netmask(call: &Call<'_>) -> Outcome {
     let prefix = Prefix::parse(call.text(0))?;
-    made(prefix.address(mask(prefix.length, prefix.bits)).to_string())
+    string_result(prefix.address(mask(prefix.length, prefix.bits)).to_string())
 }
 
 fn subnet(call: &Call<'_>) -> Outcome {
     let prefix = Prefix::parse(call.text(0))?;
     let new_bits = u32::try_from(call.whole(1)?)
-        .map_err(|_| Problem::whole("the number of new bits must not be negative"))?;
+        .map_err(|_| CallError::whole("the number of new bits must not be negative"))?;
     let length = prefix.length.saturating_add(new_bits);
     if length > prefix.bits {
-        return Err(Problem::Whole(format!(
+        return Err(CallError::Other(format!(
             "insufficient address space to extend prefix of {} by {new_bits}",
             prefix.length
         )));
     }
-    let wanted = call.number(2).to_i128().and_then(|number| u128::try_from(number).ok());
+    let requested = call.number(2).to_i128().and_then(|number| u128::try_from(number).ok());
     let fits =
-        wanted.filter(|number| 1u128.checked_shl(new_bits).is_none_or(|size| *number < size));
+        requested.filter(|number| 1u128.checked_shl(new_bits).is_none_or(|size| *number < size));
     let Some(number) = fits else {
-        return Err(Problem::Whole(format!(
+        return Err(CallError::Other(format!(
             "prefix extension of {new_bits} does not accommodate a subnet numbered {}",
             call.number(2)
         )));
     };
     let shifted = number.checked_shl(prefix.bits - length).unwrap_or(0);
-    made(Prefix { base: prefix.base | shifted, length, ..prefix }.text())
+    string_result(Prefix { base: prefix.base | shifted, length, ..prefix }.text())
 }
 
 fn subnets(call: &Call<'_>) -> Outcome {
@@ -126,26 +126,26 @@ fn subnets(call: &Call<'_>) -> Outcome {
     // Offset of the next free address; `None` once the address space is exhausted.
     let mut next: Option<u128> = Some(0);
     for index in 1..call.arguments.len() {
-        let refuse = |why: String| Err(Problem::Argument(index, why));
+        let invalid = |reason: String| Err(CallError::Argument(index, reason));
         let new_bits = match u32::try_from(call.whole(index)?) {
             Ok(new_bits) if new_bits > 0 => new_bits,
-            _ => return refuse("must extend prefix by at least one bit".to_owned()),
+            _ => return invalid("must extend prefix by at least one bit".to_owned()),
         };
         let length = prefix.length.saturating_add(new_bits);
         if length > prefix.bits {
             let version = if prefix.bits == 32 { 4 } else { 6 };
-            return refuse(format!(
+            return invalid(format!(
                 "would extend prefix to {length} bits, which is too long for an IPv{version} address"
             ));
         }
-        let room = prefix.bits - length;
-        let step = 1u128.checked_shl(room).unwrap_or(0);
+        let host_bits = prefix.bits - length;
+        let step = 1u128.checked_shl(host_bits).unwrap_or(0);
         let aligned = next.and_then(|next| Some(next.checked_add(step - 1)? & !(step - 1)));
         let fits = aligned.filter(|at| {
-            prefix.room() >= 128 || *at < 1u128.checked_shl(prefix.room()).unwrap_or(0)
+            prefix.host_bits() >= 128 || *at < 1u128.checked_shl(prefix.host_bits()).unwrap_or(0)
         });
         let Some(at) = fits else {
-            return refuse(
+            return invalid(
                 "not enough remaining address space for a subnet of this size".to_owned(),
             );
         };

@@ -1,6 +1,6 @@
 //! Set functions. Pure: no I/O, clock or randomness.
 
-use super::{Call, Function, Outcome, Problem, any, open, set_of};
+use super::{Call, CallError, Function, Outcome, any, set_of, variadic};
 use crate::value::convert::convert;
 use crate::value::types::unify;
 use crate::value::{Type, Value, order};
@@ -9,7 +9,7 @@ use crate::value::{Type, Value, order};
 const MAX_PRODUCT: usize = 20_000;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    open("setintersection", &[set_of("first_set")], set_of("other_sets"), |call| {
+    variadic("setintersection", &[set_of("first_set")], set_of("other_sets"), |call| {
         combine(call, |mut sets| {
             let mut kept = sets.next().unwrap_or_default();
             for set in sets {
@@ -20,8 +20,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
             kept
         })
     }),
-    open("setproduct", &[], any("sets"), product),
-    open("setunion", &[set_of("first_set")], set_of("other_sets"), |call| {
+    variadic("setproduct", &[], any("sets"), product),
+    variadic("setunion", &[set_of("first_set")], set_of("other_sets"), |call| {
         combine(call, |sets| sets.flatten().collect())
     }),
 ];
@@ -39,28 +39,28 @@ fn combine(call: &Call<'_>, join: fn(std::vec::IntoIter<Vec<Value>>) -> Vec<Valu
         Type::Any
     } else {
         unify(&kinds)
-            .ok_or_else(|| Problem::whole("given sets must all have compatible element types"))?
+            .ok_or_else(|| CallError::whole("given sets must all have compatible element types"))?
     };
     let mut sets = Vec::new();
     for (index, set) in call.arguments.iter().enumerate() {
         let items: Result<Vec<Value>, String> =
             set.items().unwrap_or_default().iter().map(|item| convert(item, &of)).collect();
-        sets.push(items.map_err(|why| Problem::Argument(index, why))?);
+        sets.push(items.map_err(|reason| CallError::Argument(index, reason))?);
     }
     Ok(Value::set(of, join(sets.into_iter()))?)
 }
 
 fn product(call: &Call<'_>) -> Outcome {
     if call.arguments.len() < 2 {
-        return Err(Problem::whole("at least two arguments are required"));
+        return Err(CallError::whole("at least two arguments are required"));
     }
     let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     for (index, set) in call.arguments.iter().enumerate() {
         let Some(items) = set.items() else {
-            return Err(Problem::Argument(index, "a set or a list is required".to_owned()));
+            return Err(CallError::Argument(index, "a set or a list is required".to_owned()));
         };
         if rows.len().saturating_mul(items.len()) > MAX_PRODUCT {
-            return Err(Problem::Whole(format!("more than {MAX_PRODUCT} combinations")));
+            return Err(CallError::Other(format!("more than {MAX_PRODUCT} combinations")));
         }
         rows = rows
             .iter()

@@ -5,22 +5,22 @@ use regex::RegexBuilder;
 use unicode_segmentation::UnicodeSegmentation as _;
 
 use super::{
-    Call, Function, MAX_TEXT, Outcome, Problem, check_length, fixed, made, number, open, text,
-    texts,
+    Call, CallError, Function, MAX_STRING_BYTES, Outcome, check_length, fixed, number,
+    string_result, text, texts, variadic,
 };
 use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("chomp", &[text("str")], |call| {
-        made(call.text(0).trim_end_matches(['\r', '\n']).to_owned())
+        string_result(call.text(0).trim_end_matches(['\r', '\n']).to_owned())
     }),
     fixed("indent", &[number("spaces"), text("str")], indent),
-    open("join", &[text("separator")], texts("lists"), join),
+    variadic("join", &[text("separator")], texts("lists"), join),
     fixed("lower", &[text("str")], |call| {
-        made(each_letter(call.text(0), |c| c.to_lowercase().next().unwrap_or(c)))
+        string_result(map_chars(call.text(0), |c| c.to_lowercase().next().unwrap_or(c)))
     }),
     fixed("regex_replace", &[text("str"), text("pattern"), text("replace")], regex_replace)
-        .costs(|call| 1000 + 50 * call.text(1).len()),
+        .with_cost(|call| 1000 + 50 * call.text(1).len()),
     fixed("replace", &[text("str"), text("substr"), text("replace")], replace),
     fixed("reverse", &[text("str")], reverse),
     fixed("split", &[text("separator"), text("str")], split),
@@ -31,19 +31,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("title", &[text("str")], title),
     fixed("trim", &[text("str"), text("cutset")], |call| {
         let cutset: Vec<char> = call.text(1).chars().collect();
-        made(call.text(0).trim_matches(cutset.as_slice()).to_owned())
+        string_result(call.text(0).trim_matches(cutset.as_slice()).to_owned())
     }),
     fixed("trimprefix", &[text("str"), text("prefix")], |call| {
         let whole = call.text(0);
-        made(whole.strip_prefix(call.text(1)).unwrap_or(whole).to_owned())
+        string_result(whole.strip_prefix(call.text(1)).unwrap_or(whole).to_owned())
     }),
-    fixed("trimspace", &[text("str")], |call| made(call.text(0).trim().to_owned())),
+    fixed("trimspace", &[text("str")], |call| string_result(call.text(0).trim().to_owned())),
     fixed("trimsuffix", &[text("str"), text("suffix")], |call| {
         let whole = call.text(0);
-        made(whole.strip_suffix(call.text(1)).unwrap_or(whole).to_owned())
+        string_result(whole.strip_suffix(call.text(1)).unwrap_or(whole).to_owned())
     }),
     fixed("upper", &[text("str")], |call| {
-        made(each_letter(call.text(0), |c| single(c.to_uppercase(), c)))
+        string_result(map_chars(call.text(0), |c| single(c.to_uppercase(), c)))
     }),
 ];
 
@@ -56,66 +56,66 @@ fn single(mut mapped: impl Iterator<Item = char>, original: char) -> char {
     }
 }
 
-fn each_letter(text: &str, map: impl Fn(char) -> char) -> String {
+fn map_chars(text: &str, map: impl Fn(char) -> char) -> String {
     text.chars().map(map).collect()
 }
 
 fn indent(call: &Call<'_>) -> Outcome {
     let spaces = usize::try_from(call.whole(0)?)
-        .map_err(|_| Problem::whole("the number of spaces must not be negative"))?;
+        .map_err(|_| CallError::whole("the number of spaces must not be negative"))?;
     let text = call.text(1);
     check_length(text.matches('\n').count().saturating_mul(spaces).saturating_add(text.len()))?;
-    made(text.replace('\n', &format!("\n{}", " ".repeat(spaces))))
+    string_result(text.replace('\n', &format!("\n{}", " ".repeat(spaces))))
 }
 
 fn join(call: &Call<'_>) -> Outcome {
     let separator = call.text(0);
     if call.arguments.len() < 2 {
-        return Err(Problem::whole("at least one list is required"));
+        return Err(CallError::whole("at least one list is required"));
     }
     let mut parts = Vec::new();
     for index in 1..call.arguments.len() {
         for (at, item) in call.items(index).iter().enumerate() {
             let Some(part) = item.as_str() else {
-                let why = format!("element {at} is null; cannot concatenate null values");
-                return Err(Problem::Argument(index, why));
+                let reason = format!("element {at} is null; cannot concatenate null values");
+                return Err(CallError::Argument(index, reason));
             };
             parts.push(part);
         }
     }
     let length: usize = parts.iter().map(|part| part.len()).sum();
     check_length(length.saturating_add(separator.len().saturating_mul(parts.len())))?;
-    made(parts.join(separator))
+    string_result(parts.join(separator))
 }
 
 fn regex_replace(call: &Call<'_>) -> Outcome {
     let built = RegexBuilder::new(call.text(1)).size_limit(1 << 20).build();
     let regex = built.map_err(|error| {
         let last = error.to_string().lines().last().unwrap_or_default().trim().to_owned();
-        Problem::Whole(format!("error parsing regexp: {last}: `{}`", call.text(1)))
+        CallError::Other(format!("error parsing regexp: {last}: `{}`", call.text(1)))
     })?;
-    let (whole, replacement) = (call.text(0), call.text(2));
+    let (input, replacement) = (call.text(0), call.text(2));
     let (mut out, mut end) = (String::new(), 0);
-    for found in regex.captures_iter(whole) {
+    for found in regex.captures_iter(input) {
         let Some(range) = found.get(0).map(|found| found.range()) else { continue };
-        out.push_str(&whole[end..range.start]);
+        out.push_str(&input[end..range.start]);
         found.expand(replacement, &mut out);
         check_length(out.len())?;
         end = range.end;
     }
-    out.push_str(&whole[end..]);
-    made(out)
+    out.push_str(&input[end..]);
+    string_result(out)
 }
 
 fn replace(call: &Call<'_>) -> Outcome {
     let (text, from, to) = (call.text(0), call.text(1), call.text(2));
     let found = text.matches(from).count();
     check_length(found.saturating_mul(to.len()).saturating_add(text.len()))?;
-    made(text.replace(from, to))
+    string_result(text.replace(from, to))
 }
 
 fn reverse(call: &Call<'_>) -> Outcome {
-    made(call.text(0).graphemes(true).rev().collect())
+    string_result(call.text(0).graphemes(true).rev().collect())
 }
 
 fn split(call: &Call<'_>) -> Outcome {
@@ -136,26 +136,29 @@ fn substr(call: &Call<'_>) -> Outcome {
     let end = if length < 0 { total } else { start.saturating_add(length).min(total) };
     let (start, end) = (usize::try_from(start), usize::try_from(end));
     let range = start.unwrap_or(0)..end.unwrap_or(0);
-    made(letters.get(range).unwrap_or_default().concat())
+    string_result(letters.get(range).unwrap_or_default().concat())
 }
 
 /// Capitalizes each letter that follows a character other than a letter, digit or underscore.
 fn title(call: &Call<'_>) -> Outcome {
-    let mut behind = ' ';
-    let titled = each_letter_after(call.text(0), &mut behind);
-    debug_assert!(titled.len() <= MAX_TEXT * 2, "title case must preserve the number of characters");
-    made(titled)
+    let mut previous = ' ';
+    let titled = capitalize_words(call.text(0), &mut previous);
+    debug_assert!(
+        titled.len() <= MAX_STRING_BYTES * 2,
+        "title case must preserve the number of characters"
+    );
+    string_result(titled)
 }
 
-fn each_letter_after(text: &str, behind: &mut char) -> String {
+fn capitalize_words(text: &str, previous: &mut char) -> String {
     text.chars()
         .map(|c| {
-            let starts = if behind.is_ascii() {
-                !behind.is_ascii_alphanumeric() && *behind != '_'
+            let starts = if previous.is_ascii() {
+                !previous.is_ascii_alphanumeric() && *previous != '_'
             } else {
-                behind.is_whitespace()
+                previous.is_whitespace()
             };
-            *behind = c;
+            *previous = c;
             if starts { single(c.to_uppercase(), c) } else { c }
         })
         .collect()

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
-use super::{Problem, check_length, json};
+use super::{CallError, check_length, json};
 use crate::value::{Number, Value};
 
 /// Maximum nesting depth.
@@ -15,7 +15,7 @@ const MAX_DEPTH: usize = 60;
 const MAX_NODES: usize = 100_000;
 
 /// Decodes a text that holds exactly one document.
-pub(super) fn decode(text: &str) -> Result<Value, Problem> {
+pub(super) fn decode(text: &str) -> Result<Value, CallError> {
     let mut reader =
         Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
     let start = "on line 1, column 1: missing start of document";
@@ -23,7 +23,7 @@ pub(super) fn decode(text: &str) -> Result<Value, Problem> {
         match reader.next()? {
             Event::StreamStart | Event::Nothing => {}
             Event::DocumentStart(_) => break,
-            _ => return Err(Problem::whole(start)),
+            _ => return Err(CallError::whole(start)),
         }
     }
     let event = reader.next()?;
@@ -32,7 +32,7 @@ pub(super) fn decode(text: &str) -> Result<Value, Problem> {
         match reader.next()? {
             Event::DocumentEnd | Event::Nothing => {}
             Event::StreamEnd => return Ok(value),
-            _ => return Err(Problem::whole("unexpected extra content after value")),
+            _ => return Err(CallError::whole("unexpected extra content after value")),
         }
     }
 }
@@ -44,24 +44,24 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, Problem> {
+    fn next(&mut self) -> Result<Event<'a>, CallError> {
         match self.parser.next_event() {
             Some(Ok((event, _))) => Ok(event),
-            Some(Err(error)) => Err(Problem::Whole(error.to_string())),
+            Some(Err(error)) => Err(CallError::Other(error.to_string())),
             None => Ok(Event::StreamEnd),
         }
     }
 
-    fn value(&mut self, event: Event<'a>, depth: usize) -> Result<Value, Problem> {
+    fn value(&mut self, event: Event<'a>, depth: usize) -> Result<Value, CallError> {
         self.nodes += 1;
         if depth > MAX_DEPTH || self.nodes > MAX_NODES {
-            return Err(Problem::whole("the text is nested too deeply or too long"));
+            return Err(CallError::whole("the text is nested too deeply or too long"));
         }
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
                 let value = self.anchors.get(&anchor).cloned();
                 let value =
-                    value.ok_or_else(|| Problem::whole("an alias has no anchor before it"))?;
+                    value.ok_or_else(|| CallError::whole("an alias has no anchor before it"))?;
                 self.nodes += value.nodes();
                 return Ok(value);
             }
@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
             }
             Event::SequenceStart(anchor, _) => (self.sequence(depth)?, anchor),
             Event::MappingStart(anchor, _) => (self.mapping(depth)?, anchor),
-            _ => return Err(Problem::whole("missing start of document")),
+            _ => return Err(CallError::whole("missing start of document")),
         };
         if anchor > 0 {
             self.anchors.insert(anchor, value.clone());
@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    fn sequence(&mut self, depth: usize) -> Result<Value, Problem> {
+    fn sequence(&mut self, depth: usize) -> Result<Value, CallError> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn mapping(&mut self, depth: usize) -> Result<Value, Problem> {
+    fn mapping(&mut self, depth: usize) -> Result<Value, CallError> {
         let mut entries: BTreeMap<Rc<str>, Value> = BTreeMap::new();
         let mut merged: BTreeMap<Rc<str>, Value> = BTreeMap::new();
         loop {
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
             let merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text.as_ref() == "<<");
             let name = match &event {
                 Event::Scalar(text, ..) => Rc::from(text.as_ref()),
-                _ => return Err(Problem::whole("mapping keys must be scalars")),
+                _ => return Err(CallError::whole("mapping keys must be scalars")),
             };
             let event = self.next()?;
             let value = self.value(event, depth + 1)?;
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
             let sources = value.items().map_or_else(|| vec![value.clone()], <[Value]>::to_vec);
             for source in sources {
                 let Some(inner) = source.entries() else {
-                    return Err(Problem::whole(
+                    return Err(CallError::whole(
                         "map merge requires map or sequence of maps as the value",
                     ));
                 };
@@ -194,7 +194,7 @@ fn is_date(text: &str) -> bool {
 }
 
 /// Encodes as Go does, with quoted strings and unindented sequences.
-pub(super) fn encode(value: &Value) -> Result<String, Problem> {
+pub(super) fn encode(value: &Value) -> Result<String, CallError> {
     let mut out = String::new();
     block(value, 0, &mut out)?;
     if !out.ends_with('\n') {
@@ -208,7 +208,7 @@ pub(super) fn encode(value: &Value) -> Result<String, Problem> {
     Ok(out)
 }
 
-fn block(value: &Value, indent: usize, out: &mut String) -> Result<(), Problem> {
+fn block(value: &Value, indent: usize, out: &mut String) -> Result<(), CallError> {
     check_length(out.len())?;
     match value {
         Value::String(text) => string(text, indent, out)?,
@@ -265,7 +265,7 @@ fn start_line(indent: usize, out: &mut String) {
 }
 
 /// Writes a multi-line string as a literal block where that is safe, and any other string quoted.
-fn string(text: &str, indent: usize, out: &mut String) -> Result<(), Problem> {
+fn string(text: &str, indent: usize, out: &mut String) -> Result<(), CallError> {
     let literal = text.contains('\n')
         && !text.starts_with([' ', '\n', '\t'])
         && text.chars().all(|c| c == '\n' || !c.is_control())

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::{Json, JsonNode, Member};
-use crate::error::Complaints;
-use crate::schema::{JOB, Table};
+use crate::error::Diagnostics;
+use crate::schema::{BlockSchema, JOB};
 use crate::source::{FileId, Span};
 use crate::syntax::{self, Attribute, Block, Body, Expression, Input, Name, Node, ObjectKey};
 use crate::value::Value;
 
 /// Interpretation of JSON strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Strings {
+pub(crate) enum StringMode {
     /// Strings are templates, as in a job.
     Templates,
     /// Strings are literal, as in variable values.
@@ -22,8 +22,8 @@ pub(crate) enum Strings {
 
 /// Role of an object member in a body.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Meaning {
-    Attribute(Strings),
+pub(crate) enum MemberKind {
+    Attribute(StringMode),
     /// An attribute whose string holds an expression, such as a type or an iterator name.
     Code,
     /// Blocks with the given number of labels and content.
@@ -34,17 +34,17 @@ pub(crate) enum Meaning {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Content {
     /// The fields of a schema, and `dynamic` blocks.
-    Table(&'static Table),
+    Table(&'static BlockSchema),
     /// Attributes only.
-    Attributes(Strings),
+    Attributes(StringMode),
     /// A whole job file: `job`, `variable`, `variables` and `locals`.
     File,
     /// A variable declaration.
     Variable,
     /// A `dynamic` block whose label has not been read yet. The label names a block of this schema.
-    Dynamic(&'static Table),
+    Dynamic(&'static BlockSchema),
     /// The body of a `dynamic` block. `None` means that the generated blocks hold only attributes.
-    Generator(Option<&'static Table>),
+    Generator(Option<&'static BlockSchema>),
 }
 
 /// State while reading the nested objects that hold a block's labels.
@@ -60,15 +60,15 @@ struct Labelled {
 pub(crate) struct Reader<'c> {
     /// File to which the spans refer.
     pub file: FileId,
-    pub complaints: &'c mut Complaints,
+    pub diagnostics: &'c mut Diagnostics,
 }
 
 impl Reader<'_> {
     pub(crate) fn span(&self, json: &Json) -> Span {
-        self.place(json.start, json.end)
+        self.range_span(json.start, json.end)
     }
 
-    fn place(&self, start: usize, end: usize) -> Span {
+    fn range_span(&self, start: usize, end: usize) -> Span {
         let at = |offset| u32::try_from(offset).unwrap_or(u32::MAX);
         Span { file: self.file, start: at(start), end: at(end) }
     }
@@ -77,19 +77,19 @@ impl Reader<'_> {
     pub(crate) fn body(&mut self, json: &Json, content: Content) -> Body {
         let mut body = Body { from_json: true, ..Body::empty(self.span(json).at_start()) };
         self.fill(json, content, &mut body);
-        self.refuse_repeated(&mut body);
+        self.reject_duplicates(&mut body);
         body
     }
 
     /// Reports duplicate attributes and keeps the first of each.
-    fn refuse_repeated(&mut self, body: &mut Body) {
+    fn reject_duplicates(&mut self, body: &mut Body) {
         let mut names = BTreeSet::new();
-        let complaints = &mut *self.complaints;
+        let diagnostics = &mut *self.diagnostics;
         body.attributes.retain(|attribute| {
             let new = names.insert(Rc::clone(&attribute.name.text));
             if !new {
                 let detail = format!("The argument \"{}\" was already set.", attribute.name.text);
-                complaints.add(attribute.name.span, "Attribute redefined", detail);
+                diagnostics.add(attribute.name.span, "Attribute redefined", detail);
             }
             new
         });
@@ -110,7 +110,7 @@ impl Reader<'_> {
             JsonNode::Null => {}
             JsonNode::Bool(_) | JsonNode::Number(_) | JsonNode::String(_) => {
                 let detail = "A JSON object is required here, to hold arguments and blocks.";
-                self.complaints.add(self.span(json), "Incorrect JSON value type", detail);
+                self.diagnostics.add(self.span(json), "Incorrect JSON value type", detail);
             }
         }
     }
@@ -121,34 +121,34 @@ impl Reader<'_> {
         if member.name == "//" {
             return;
         }
-        match meaning(content, &member.name) {
-            Some(Meaning::Blocks(labels, inner)) => {
+        match member_kind(content, &member.name) {
+            Some(MemberKind::Blocks(labels, inner)) => {
                 let mut labelled =
                     Labelled { kind: name, labels, found: Vec::new(), content: inner };
                 self.blocks(&mut labelled, &member.value, body);
             }
-            Some(Meaning::Code) => self.code(name, &member.value, body),
-            Some(Meaning::Attribute(strings)) => self.attribute(name, &member.value, strings, body),
-            None => self.attribute(name, &member.value, Strings::Plain, body),
+            Some(MemberKind::Code) => self.code(name, &member.value, body),
+            Some(MemberKind::Attribute(mode)) => self.attribute(name, &member.value, mode, body),
+            None => self.attribute(name, &member.value, StringMode::Plain, body),
         }
     }
 
     fn name(&self, member: &Member) -> Name {
-        Name { text: member.name.as_str().into(), span: self.place(member.start, member.end) }
+        Name { text: member.name.as_str().into(), span: self.range_span(member.start, member.end) }
     }
 
-    fn attribute(&mut self, name: Name, json: &Json, strings: Strings, body: &mut Body) {
-        let value = self.expression(json, strings);
+    fn attribute(&mut self, name: Name, json: &Json, mode: StringMode, body: &mut Body) {
+        let value = self.expression(json, mode);
         body.attributes.push(Attribute { name, value });
     }
 
     fn code(&mut self, name: Name, json: &Json, body: &mut Body) {
         let JsonNode::String(text) = &json.node else {
-            return self.attribute(name, json, Strings::Plain, body);
+            return self.attribute(name, json, StringMode::Plain, body);
         };
         let base = u32::try_from(json.start + 1).unwrap_or(0);
         let input = Input { text, file: self.file, base };
-        if let Some(value) = syntax::expression(input, self.complaints) {
+        if let Some(value) = syntax::expression(input, self.diagnostics) {
             body.attributes.push(Attribute { name, value });
         }
     }
@@ -171,7 +171,7 @@ impl Reader<'_> {
                 }
             }
             JsonNode::Object(_) => {
-                let inner = self.body(json, specific(labelled.content, &labelled.found));
+                let inner = self.body(json, resolve_dynamic(labelled.content, &labelled.found));
                 let open = self.span(json).at_start();
                 let (kind, labels) = (labelled.kind.clone(), labelled.found.clone());
                 body.blocks.push(Block { kind, labels, open, body: inner });
@@ -181,36 +181,36 @@ impl Reader<'_> {
                     "Either a JSON object or a JSON array is required, to define \"{}\" blocks.",
                     labelled.kind.text
                 );
-                self.complaints.add(self.span(json), "Incorrect JSON value type", detail);
+                self.diagnostics.add(self.span(json), "Incorrect JSON value type", detail);
             }
         }
     }
 
     /// Converts a JSON value to an expression.
-    pub(crate) fn expression(&mut self, json: &Json, strings: Strings) -> Expression {
+    pub(crate) fn expression(&mut self, json: &Json, mode: StringMode) -> Expression {
         let span = self.span(json);
         let node = match &json.node {
             JsonNode::Null => Node::Literal(Value::NULL),
-            JsonNode::Bool(truth) => Node::Literal(Value::Bool(*truth)),
+            JsonNode::Bool(flag) => Node::Literal(Value::Bool(*flag)),
             JsonNode::Number(number) => Node::Literal(Value::Number(number.clone())),
             JsonNode::String(text)
-                if strings == Strings::Templates && text.contains(['$', '%']) =>
+                if mode == StringMode::Templates && text.contains(['$', '%']) =>
             {
                 let base = u32::try_from(json.start + 1).unwrap_or(0);
                 let input = Input { text, file: self.file, base };
-                match syntax::template(input, self.complaints) {
+                match syntax::template(input, self.diagnostics) {
                     Some(expression) => return Expression { span, ..expression },
                     None => Node::Literal(Value::NULL),
                 }
             }
             JsonNode::String(text) => Node::Literal(Value::string(text.as_str())),
             JsonNode::Array(items) => {
-                Node::Tuple(items.iter().map(|item| self.expression(item, strings)).collect())
+                Node::Tuple(items.iter().map(|item| self.expression(item, mode)).collect())
             }
             JsonNode::Object(members) => {
                 let items = members.iter().map(|member| {
-                    let key = self.key(member, strings);
-                    (key, self.expression(&member.value, strings))
+                    let key = self.key(member, mode);
+                    (key, self.expression(&member.value, mode))
                 });
                 Node::Object(items.collect())
             }
@@ -218,22 +218,22 @@ impl Reader<'_> {
         Expression { node, span, height: 1 }
     }
 
-    fn key(&mut self, member: &Member, strings: Strings) -> ObjectKey {
-        if strings == Strings::Plain || !member.name.contains(['$', '%']) {
+    fn key(&mut self, member: &Member, mode: StringMode) -> ObjectKey {
+        if mode == StringMode::Plain || !member.name.contains(['$', '%']) {
             return ObjectKey::Name(self.name(member));
         }
         let node = JsonNode::String(member.name.clone());
         let json = Json { node, start: member.start, end: member.end };
-        ObjectKey::Expression(self.expression(&json, strings))
+        ObjectKey::Expression(self.expression(&json, mode))
     }
 }
 
-fn meaning(content: Content, name: &str) -> Option<Meaning> {
-    const TEMPLATES: Meaning = Meaning::Attribute(Strings::Templates);
+fn member_kind(content: Content, name: &str) -> Option<MemberKind> {
+    const TEMPLATES: MemberKind = MemberKind::Attribute(StringMode::Templates);
     match content {
-        Content::Attributes(strings) => Some(Meaning::Attribute(strings)),
+        Content::Attributes(mode) => Some(MemberKind::Attribute(mode)),
         Content::Table(table) if name == "dynamic" && table.find("dynamic").is_none() => {
-            Some(Meaning::Blocks(1, Content::Dynamic(table)))
+            Some(MemberKind::Blocks(1, Content::Dynamic(table)))
         }
         Content::Table(table) => {
             let kind = table.find(name)?.kind;
@@ -241,34 +241,34 @@ fn meaning(content: Content, name: &str) -> Option<Meaning> {
                 return Some(TEMPLATES);
             }
             Some(match kind.table() {
-                Some(inner) => Meaning::Blocks(kind.labels(), Content::Table(inner)),
-                None => Meaning::Blocks(0, Content::Attributes(Strings::Templates)),
+                Some(inner) => MemberKind::Blocks(kind.labels(), Content::Table(inner)),
+                None => MemberKind::Blocks(0, Content::Attributes(StringMode::Templates)),
             })
         }
         Content::File => Some(match name {
-            "job" => Meaning::Blocks(1, Content::Table(&JOB)),
-            "variable" => Meaning::Blocks(1, Content::Variable),
-            "variables" => Meaning::Blocks(0, Content::Attributes(Strings::Plain)),
-            "locals" => Meaning::Blocks(0, Content::Attributes(Strings::Templates)),
+            "job" => MemberKind::Blocks(1, Content::Table(&JOB)),
+            "variable" => MemberKind::Blocks(1, Content::Variable),
+            "variables" => MemberKind::Blocks(0, Content::Attributes(StringMode::Plain)),
+            "locals" => MemberKind::Blocks(0, Content::Attributes(StringMode::Templates)),
             _ => return None,
         }),
         Content::Variable => Some(match name {
-            "type" => Meaning::Code,
-            "validation" => Meaning::Blocks(0, Content::Attributes(Strings::Templates)),
-            _ => Meaning::Attribute(Strings::Plain),
+            "type" => MemberKind::Code,
+            "validation" => MemberKind::Blocks(0, Content::Attributes(StringMode::Templates)),
+            _ => MemberKind::Attribute(StringMode::Plain),
         }),
         Content::Dynamic(_) => None,
         Content::Generator(table) => Some(match (name, table) {
-            ("content", Some(table)) => Meaning::Blocks(0, Content::Table(table)),
-            ("content", None) => Meaning::Blocks(0, Content::Attributes(Strings::Templates)),
-            ("iterator", _) => Meaning::Code,
+            ("content", Some(table)) => MemberKind::Blocks(0, Content::Table(table)),
+            ("content", None) => MemberKind::Blocks(0, Content::Attributes(StringMode::Templates)),
+            ("iterator", _) => MemberKind::Code,
             _ => TEMPLATES,
         }),
     }
 }
 
 /// Resolves the content of a `dynamic` block from its label.
-fn specific(content: Content, labels: &[Name]) -> Content {
+fn resolve_dynamic(content: Content, labels: &[Name]) -> Content {
     match (content, labels.last()) {
         (Content::Dynamic(table), Some(label)) => {
             Content::Generator(table.find(&label.text).and_then(|field| field.kind.table()))

@@ -63,7 +63,7 @@ impl JsonError {
 pub(crate) fn parse(text: &str) -> Result<Json, JsonError> {
     let mut reader = Reader { text, at: 0, depth: 0 };
     let json = reader.value()?;
-    reader.spaces();
+    reader.skip_whitespace();
     if reader.at < text.len() {
         return reader.fail("Extraneous data", "Extra characters appear after the JSON value.");
     }
@@ -81,7 +81,7 @@ impl Reader<'_> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    fn spaces(&mut self) {
+    fn skip_whitespace(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\r' | b'\n')) {
             self.at += 1;
         }
@@ -93,7 +93,7 @@ impl Reader<'_> {
     }
 
     fn value(&mut self) -> Result<Json, JsonError> {
-        self.spaces();
+        self.skip_whitespace();
         let start = self.at;
         let node = match self.peek() {
             Some(b'{') => self.nested(Self::object)?,
@@ -109,8 +109,10 @@ impl Reader<'_> {
             }
             Some(_) => return self.fail("Invalid JSON value", "A JSON value must start here."),
             None => {
-                return self
-                    .fail("Missing JSON value", "Expected a JSON value, but found the end of the input.");
+                return self.fail(
+                    "Missing JSON value",
+                    "Expected a JSON value, but found the end of the input.",
+                );
             }
         };
         Ok(Json { node, start, end: self.at })
@@ -134,7 +136,7 @@ impl Reader<'_> {
         self.at += 1;
         let mut members: Vec<Member> = Vec::new();
         loop {
-            self.spaces();
+            self.skip_whitespace();
             let start = self.at;
             match self.peek() {
                 Some(b'}') if members.is_empty() => break,
@@ -159,7 +161,7 @@ impl Reader<'_> {
             }
             let name = self.string()?;
             let end = self.at;
-            self.spaces();
+            self.skip_whitespace();
             if self.peek() != Some(b':') {
                 return self.fail(
                     "Missing property value colon",
@@ -181,7 +183,7 @@ impl Reader<'_> {
         self.at += 1;
         let mut items = Vec::new();
         loop {
-            self.spaces();
+            self.skip_whitespace();
             if self.peek() == Some(b']') {
                 if items.is_empty() {
                     break;
@@ -203,15 +205,15 @@ impl Reader<'_> {
         Ok(JsonNode::Array(items))
     }
 
-    fn unclosed<T>(&self, what: &str, bracket: char) -> Result<T, JsonError> {
-        let detail = format!("The input ends before the {what} is closed with {bracket:?}.");
+    fn unclosed<T>(&self, container: &str, bracket: char) -> Result<T, JsonError> {
+        let detail = format!("The input ends before the {container} is closed with {bracket:?}.");
         self.fail("Unclosed JSON value", detail)
     }
 
     /// Consumes a comma and returns whether another element follows. The closing bracket is not
     /// consumed.
-    fn comma(&mut self, what: &'static str, close: char) -> Result<bool, JsonError> {
-        self.spaces();
+    fn comma(&mut self, container: &'static str, close: char) -> Result<bool, JsonError> {
+        self.skip_whitespace();
         match self.peek() {
             Some(b',') => {
                 self.at += 1;
@@ -219,10 +221,10 @@ impl Reader<'_> {
             }
             Some(byte) if char::from(byte) == close => Ok(false),
             Some(_) => {
-                let detail = format!("A comma must separate the elements of an {what}.");
+                let detail = format!("A comma must separate the elements of an {container}.");
                 self.fail("Missing comma", detail)
             }
-            None => self.unclosed(what, close),
+            None => self.unclosed(container, close),
         }
     }
 

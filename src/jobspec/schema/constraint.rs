@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::Kind::{Label, LooseBool, LooseNumber, LooseText, Many, MaybeWhole, Text, Whole};
-use super::{Field, INT8, Object, Table, UINT8, field, table};
+use super::Kind::{Int, Label, LooseBool, LooseNumber, LooseText, Many, MaybeInt, Text};
+use super::{BlockSchema, Field, INT8, Object, UINT8, field, table};
 
 const COMMON: [Field; 3] = [
     field("attribute", "LTarget", LooseText),
@@ -11,7 +11,7 @@ const COMMON: [Field; 3] = [
     field("operator", "Operand", LooseText),
 ];
 
-pub(super) static CONSTRAINT: Table = Table {
+pub(super) static CONSTRAINT: BlockSchema = BlockSchema {
     fields: &[
         COMMON[0],
         COMMON[1],
@@ -45,7 +45,7 @@ pub(super) static CONSTRAINT: Table = Table {
     }),
 };
 
-pub(super) static AFFINITY: Table = Table {
+pub(super) static AFFINITY: BlockSchema = BlockSchema {
     fields: &[
         COMMON[0],
         COMMON[1],
@@ -94,11 +94,11 @@ fn take(object: &mut Object, name: &str) -> String {
     }
 }
 
-pub(super) static SPREAD: Table = table(&[
+pub(super) static SPREAD: BlockSchema = table(&[
     field("attribute", "Attribute", Text),
-    field("weight", "Weight", MaybeWhole(INT8)),
+    field("weight", "Weight", MaybeInt(INT8)),
     field("target", "SpreadTarget", Many(&SPREAD_TARGET)),
 ]);
 
-static SPREAD_TARGET: Table =
-    table(&[field("", "Value", Label(0)), field("percent", "Percent", Whole(UINT8))]);
+static SPREAD_TARGET: BlockSchema =
+    table(&[field("", "Value", Label(0)), field("percent", "Percent", Int(UINT8))]);

@@ -1,8 +1,8 @@
 //! Schema of the `group` block and its volumes. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
-    Bool, GroupScaling, Label, Many, MaybeBool, MaybeDuration, MaybeWhole, Named, One, Text,
-    TextBlockOrMap, Texts,
+    Bool, GroupScaling, Label, Many, MaybeBool, MaybeDuration, MaybeInt, Named, One, Text,
+    TextBlockOrMap, TextList,
 };
 use super::constraint::{AFFINITY, CONSTRAINT, SPREAD};
 use super::policy::{
@@ -11,11 +11,11 @@ use super::policy::{
 use super::resources::NETWORK;
 use super::service::SERVICE;
 use super::task::TASK;
-use super::{INT, Table, field, table};
+use super::{BlockSchema, INT, field, table};
 
-pub(crate) static GROUP: Table = table(&[
+pub(crate) static GROUP: BlockSchema = table(&[
     field("", "Name", Label(0)),
-    field("count", "Count", MaybeWhole(INT)),
+    field("count", "Count", MaybeInt(INT)),
     field("constraint", "Constraints", Many(&CONSTRAINT)),
     field("affinity", "Affinities", Many(&AFFINITY)),
     field("task", "Tasks", Many(&TASK)),
@@ -42,7 +42,7 @@ pub(crate) static GROUP: Table = table(&[
     field("secret", "@Secrets", Many(&SECRET)),
 ]);
 
-static VOLUME: Table = table(&[
+static VOLUME: BlockSchema = table(&[
     field("", "Name", Label(0)),
     field("type", "Type", Text),
     field("source", "Source", Text),
@@ -54,5 +54,5 @@ static VOLUME: Table = table(&[
     field("per_alloc", "PerAlloc", Bool),
 ]);
 
-static MOUNT_OPTIONS: Table =
-    table(&[field("fs_type", "FSType", Text), field("mount_flags", "MountFlags", Texts)]);
+static MOUNT_OPTIONS: BlockSchema =
+    table(&[field("fs_type", "FSType", Text), field("mount_flags", "MountFlags", TextList)]);

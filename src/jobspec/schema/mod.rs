@@ -21,7 +21,7 @@ pub(crate) use policy::SCALING;
 
 /// Schema of a block's body.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct BlockSchema {
     /// Attributes and blocks, in API order.
     pub fields: &'static [Field],
     /// Post-processes the decoded object.
@@ -56,17 +56,17 @@ pub(crate) enum Kind {
     /// Null by default.
     MaybeBool,
     /// Integer in a range, zero by default.
-    Whole(Range),
+    Int(Range),
     /// Integer in a range, null by default.
-    MaybeWhole(Range),
+    MaybeInt(Range),
     /// Nanoseconds or a string such as `1h30m`, zero by default.
     Duration,
     /// Duration, null by default.
     MaybeDuration,
     /// List of strings, null by default.
-    Texts,
+    TextList,
     /// List of integers in a range, null by default.
-    Wholes(Range),
+    IntList(Range),
     /// Map of strings, written as an attribute.
     TextMap,
     /// Map of strings, written as a block.
@@ -74,17 +74,17 @@ pub(crate) enum Kind {
     /// Map of strings, written as a block or an attribute.
     TextBlockOrMap,
     /// Map of string lists, written as a block.
-    TextsBlock,
+    TextListBlock,
     /// Block without a schema.
-    Free,
+    Schemaless,
     /// At most one block, null by default.
-    One(&'static Table),
+    One(&'static BlockSchema),
     /// At most one block, omitted from the output by default.
-    Rare(&'static Table),
+    OneOrAbsent(&'static BlockSchema),
     /// Any number of blocks, decoded to a list; null by default.
-    Many(&'static Table),
+    Many(&'static BlockSchema),
     /// Any number of blocks, decoded to a map by label; null by default.
-    Named(&'static Table),
+    Named(&'static BlockSchema),
     /// The scaling policy of a group, null by default.
     GroupScaling,
     /// Any number of scaling policies of a task, decoded to a list; null by default.
@@ -119,15 +119,15 @@ const fn required(name: &'static str, json: &'static str, kind: Kind) -> Field {
 }
 
 /// Returns a field that exists only in API JSON.
-const fn hidden(json: &'static str, kind: Kind) -> Field {
+const fn api_only(json: &'static str, kind: Kind) -> Field {
     field("", json, kind)
 }
 
-const fn table(fields: &'static [Field]) -> Table {
-    Table { fields, finish: None }
+const fn table(fields: &'static [Field]) -> BlockSchema {
+    BlockSchema { fields, finish: None }
 }
 
-impl Table {
+impl BlockSchema {
     /// Looks up a field by its HCL name.
     pub(crate) fn find(&self, name: &str) -> Option<&Field> {
         self.fields.iter().find(|field| !field.name.is_empty() && field.name == name)
@@ -145,10 +145,10 @@ impl Kind {
         match self {
             Self::TextBlock
             | Self::TextBlockOrMap
-            | Self::TextsBlock
-            | Self::Free
+            | Self::TextListBlock
+            | Self::Schemaless
             | Self::One(_)
-            | Self::Rare(_)
+            | Self::OneOrAbsent(_)
             | Self::Many(_)
             | Self::Named(_)
             | Self::GroupScaling
@@ -158,12 +158,12 @@ impl Kind {
             | Self::MaybeText
             | Self::Bool
             | Self::MaybeBool
-            | Self::Whole(_)
-            | Self::MaybeWhole(_)
+            | Self::Int(_)
+            | Self::MaybeInt(_)
             | Self::Duration
             | Self::MaybeDuration
-            | Self::Texts
-            | Self::Wholes(_)
+            | Self::TextList
+            | Self::IntList(_)
             | Self::TextMap
             | Self::LooseText
             | Self::LooseNumber
@@ -182,16 +182,17 @@ impl Kind {
     pub(crate) fn labels(self) -> usize {
         match self {
             Self::TaskScaling => 1,
-            _ => self.table().map_or(0, Table::labels),
+            _ => self.table().map_or(0, BlockSchema::labels),
         }
     }
 
     /// Returns the schema of a nested block.
-    pub(crate) fn table(self) -> Option<&'static Table> {
+    pub(crate) fn table(self) -> Option<&'static BlockSchema> {
         match self {
-            Self::One(table) | Self::Rare(table) | Self::Many(table) | Self::Named(table) => {
-                Some(table)
-            }
+            Self::One(table)
+            | Self::OneOrAbsent(table)
+            | Self::Many(table)
+            | Self::Named(table) => Some(table),
             Self::GroupScaling | Self::TaskScaling => Some(&SCALING),
             _ => None,
         }

@@ -2,33 +2,33 @@
 //! `identity`. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
-    Bool, Duration, Free, Label, Many, MaybeBool, MaybeDuration, MaybeText, MaybeWhole, One, Text,
-    TextBlock, TextMap, Texts, Whole,
+    Bool, Duration, Int, Label, Many, MaybeBool, MaybeDuration, MaybeInt, MaybeText, One,
+    Schemaless, Text, TextBlock, TextList, TextMap,
 };
-use super::{INT, Table, UINT64, field, hidden, table};
+use super::{BlockSchema, INT, UINT64, api_only, field, table};
 
-pub(super) static UPDATE: Table = table(&[
+pub(super) static UPDATE: BlockSchema = table(&[
     field("stagger", "Stagger", MaybeDuration),
-    field("max_parallel", "MaxParallel", MaybeWhole(INT)),
+    field("max_parallel", "MaxParallel", MaybeInt(INT)),
     field("health_check", "HealthCheck", MaybeText),
     field("min_healthy_time", "MinHealthyTime", MaybeDuration),
     field("healthy_deadline", "HealthyDeadline", MaybeDuration),
     field("progress_deadline", "ProgressDeadline", MaybeDuration),
-    field("canary", "Canary", MaybeWhole(INT)),
+    field("canary", "Canary", MaybeInt(INT)),
     field("auto_revert", "AutoRevert", MaybeBool),
     field("auto_promote", "AutoPromote", MaybeBool),
 ]);
 
-pub(super) static RESTART: Table = table(&[
+pub(super) static RESTART: BlockSchema = table(&[
     field("interval", "Interval", MaybeDuration),
-    field("attempts", "Attempts", MaybeWhole(INT)),
+    field("attempts", "Attempts", MaybeInt(INT)),
     field("delay", "Delay", MaybeDuration),
     field("mode", "Mode", MaybeText),
     field("render_templates", "RenderTemplates", MaybeBool),
 ]);
 
-pub(super) static RESCHEDULE: Table = table(&[
-    field("attempts", "Attempts", MaybeWhole(INT)),
+pub(super) static RESCHEDULE: BlockSchema = table(&[
+    field("attempts", "Attempts", MaybeInt(INT)),
     field("interval", "Interval", MaybeDuration),
     field("delay", "Delay", MaybeDuration),
     field("delay_function", "DelayFunction", MaybeText),
@@ -36,76 +36,76 @@ pub(super) static RESCHEDULE: Table = table(&[
     field("unlimited", "Unlimited", MaybeBool),
 ]);
 
-pub(super) static MIGRATE: Table = table(&[
-    field("max_parallel", "MaxParallel", MaybeWhole(INT)),
+pub(super) static MIGRATE: BlockSchema = table(&[
+    field("max_parallel", "MaxParallel", MaybeInt(INT)),
     field("health_check", "HealthCheck", MaybeText),
     field("min_healthy_time", "MinHealthyTime", MaybeDuration),
     field("healthy_deadline", "HealthyDeadline", MaybeDuration),
 ]);
 
-pub(super) static DISCONNECT: Table = table(&[
+pub(super) static DISCONNECT: BlockSchema = table(&[
     field("lost_after", "LostAfter", MaybeDuration),
     field("stop_on_client_after", "StopOnClientAfter", MaybeDuration),
     field("replace", "Replace", MaybeBool),
     field("reconcile", "Reconcile", MaybeText),
 ]);
 
-pub(super) static EPHEMERAL_DISK: Table = table(&[
+pub(super) static EPHEMERAL_DISK: BlockSchema = table(&[
     field("sticky", "Sticky", MaybeBool),
     field("migrate", "Migrate", MaybeBool),
-    field("size", "SizeMB", MaybeWhole(INT)),
+    field("size", "SizeMB", MaybeInt(INT)),
 ]);
 
-pub(super) static PERIODIC: Table = table(&[
+pub(super) static PERIODIC: BlockSchema = table(&[
     field("enabled", "Enabled", MaybeBool),
     field("cron", "Spec", MaybeText),
-    field("crons", "Specs", Texts),
-    hidden("SpecType", MaybeText),
+    field("crons", "Specs", TextList),
+    api_only("SpecType", MaybeText),
     field("prohibit_overlap", "ProhibitOverlap", MaybeBool),
     field("time_zone", "TimeZone", MaybeText),
 ]);
 
-pub(super) static PARAMETERIZED: Table = table(&[
+pub(super) static PARAMETERIZED: BlockSchema = table(&[
     field("payload", "Payload", Text),
-    field("meta_required", "MetaRequired", Texts),
-    field("meta_optional", "MetaOptional", Texts),
+    field("meta_required", "MetaRequired", TextList),
+    field("meta_optional", "MetaOptional", TextList),
 ]);
 
-pub(super) static MULTIREGION: Table = table(&[
+pub(super) static MULTIREGION: BlockSchema = table(&[
     field("strategy", "Strategy", One(&MULTIREGION_STRATEGY)),
     field("region", "Regions", Many(&MULTIREGION_REGION)),
 ]);
 
-static MULTIREGION_STRATEGY: Table = table(&[
-    field("max_parallel", "MaxParallel", MaybeWhole(INT)),
+static MULTIREGION_STRATEGY: BlockSchema = table(&[
+    field("max_parallel", "MaxParallel", MaybeInt(INT)),
     field("on_failure", "OnFailure", MaybeText),
 ]);
 
-static MULTIREGION_REGION: Table = table(&[
+static MULTIREGION_REGION: BlockSchema = table(&[
     field("", "Name", Label(0)),
-    field("count", "Count", MaybeWhole(INT)),
-    field("datacenters", "Datacenters", Texts),
+    field("count", "Count", MaybeInt(INT)),
+    field("datacenters", "Datacenters", TextList),
     field("node_pool", "NodePool", Text),
     field("meta", "Meta", TextBlock),
 ]);
 
 /// The `scaling` block of a group or task.
-pub(crate) static SCALING: Table = table(&[
-    field("min", "Min", MaybeWhole(INT)),
-    field("max", "Max", MaybeWhole(INT)),
-    field("policy", "Policy", Free),
+pub(crate) static SCALING: BlockSchema = table(&[
+    field("min", "Min", MaybeInt(INT)),
+    field("max", "Max", MaybeInt(INT)),
+    field("policy", "Policy", Schemaless),
     field("enabled", "Enabled", MaybeBool),
     field("type", "Type", Text),
-    hidden("ID", Text),
-    hidden("Namespace", Text),
-    hidden("Target", TextMap),
-    hidden("CreateIndex", Whole(UINT64)),
-    hidden("ModifyIndex", Whole(UINT64)),
+    api_only("ID", Text),
+    api_only("Namespace", Text),
+    api_only("Target", TextMap),
+    api_only("CreateIndex", Int(UINT64)),
+    api_only("ModifyIndex", Int(UINT64)),
 ]);
 
-pub(super) static IDENTITY: Table = table(&[
+pub(super) static IDENTITY: BlockSchema = table(&[
     field("name", "Name", Text),
-    field("aud", "Audience", Texts),
+    field("aud", "Audience", TextList),
     field("change_mode", "ChangeMode", Text),
     field("change_signal", "ChangeSignal", Text),
     field("env", "Env", Bool),
@@ -113,11 +113,11 @@ pub(super) static IDENTITY: Table = table(&[
     field("filepath", "Filepath", Text),
     field("service_name", "ServiceName", Text),
     field("ttl", "TTL", Duration),
-    field("extra_claims", "ExtraClaims", Texts),
+    field("extra_claims", "ExtraClaims", TextList),
 ]);
 
-pub(super) static VAULT: Table = table(&[
-    field("policies", "Policies", Texts),
+pub(super) static VAULT: BlockSchema = table(&[
+    field("policies", "Policies", TextList),
     field("role", "Role", Text),
     field("namespace", "Namespace", MaybeText),
     field("cluster", "Cluster", Text),
@@ -128,16 +128,16 @@ pub(super) static VAULT: Table = table(&[
     field("allow_token_expiration", "AllowTokenExpiration", MaybeBool),
 ]);
 
-pub(super) static CONSUL: Table = table(&[
+pub(super) static CONSUL: BlockSchema = table(&[
     field("namespace", "Namespace", Text),
     field("cluster", "Cluster", Text),
     field("partition", "Partition", Text),
 ]);
 
-pub(super) static SECRET: Table = table(&[
+pub(super) static SECRET: BlockSchema = table(&[
     field("", "Name", Label(0)),
     field("provider", "Provider", Text),
     field("path", "Path", Text),
-    field("config", "Config", Free),
+    field("config", "Config", Schemaless),
     field("env", "Env", TextBlock),
 ]);

@@ -1,16 +1,16 @@
 //! Schema of the `service` and `check` blocks. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
-    Bool, Duration, Many, MaybeDuration, One, Text, TextBlock, Texts, TextsBlock, Whole,
+    Bool, Duration, Int, Many, MaybeDuration, One, Text, TextBlock, TextList, TextListBlock,
 };
 use super::connect::CONNECT;
 use super::policy::IDENTITY;
-use super::{INT, Table, field, table};
+use super::{BlockSchema, INT, field, table};
 
-pub(super) static SERVICE: Table = table(&[
+pub(super) static SERVICE: BlockSchema = table(&[
     field("name", "Name", Text),
-    field("tags", "Tags", Texts),
-    field("canary_tags", "CanaryTags", Texts),
+    field("tags", "Tags", TextList),
+    field("canary_tags", "CanaryTags", TextList),
     field("enable_tag_override", "EnableTagOverride", Bool),
     field("port", "PortLabel", Text),
     field("address_mode", "AddressMode", Text),
@@ -30,11 +30,11 @@ pub(super) static SERVICE: Table = table(&[
     field("kind", "Kind", Text),
 ]);
 
-static CHECK: Table = table(&[
+static CHECK: BlockSchema = table(&[
     field("name", "Name", Text),
     field("type", "Type", Text),
     field("command", "Command", Text),
-    field("args", "Args", Texts),
+    field("args", "Args", TextList),
     field("path", "Path", Text),
     field("protocol", "Protocol", Text),
     field("port", "PortLabel", Text),
@@ -47,24 +47,24 @@ static CHECK: Table = table(&[
     field("notes", "Notes", Text),
     field("tls_server_name", "TLSServerName", Text),
     field("tls_skip_verify", "TLSSkipVerify", Bool),
-    field("header", "Header", TextsBlock),
+    field("header", "Header", TextListBlock),
     field("method", "Method", Text),
     field("check_restart", "CheckRestart", One(&CHECK_RESTART)),
     field("grpc_service", "GRPCService", Text),
     field("grpc_use_tls", "GRPCUseTLS", Bool),
     field("task", "TaskName", Text),
-    field("success_before_passing", "SuccessBeforePassing", Whole(INT)),
-    field("failures_before_critical", "FailuresBeforeCritical", Whole(INT)),
-    field("failures_before_warning", "FailuresBeforeWarning", Whole(INT)),
+    field("success_before_passing", "SuccessBeforePassing", Int(INT)),
+    field("failures_before_critical", "FailuresBeforeCritical", Int(INT)),
+    field("failures_before_warning", "FailuresBeforeWarning", Int(INT)),
     field("body", "Body", Text),
     field("on_update", "OnUpdate", Text),
 ]);
 
-static CHECK_RESTART: Table = table(&[
-    field("limit", "Limit", Whole(INT)),
+static CHECK_RESTART: BlockSchema = table(&[
+    field("limit", "Limit", Int(INT)),
     field("grace", "Grace", MaybeDuration),
     field("ignore_warnings", "IgnoreWarnings", Bool),
 ]);
 
-static WEIGHTS: Table =
-    table(&[field("passing", "Passing", Whole(INT)), field("warning", "Warning", Whole(INT))]);
+static WEIGHTS: BlockSchema =
+    table(&[field("passing", "Passing", Int(INT)), field("warning", "Warning", Int(INT))]);

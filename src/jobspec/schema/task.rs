@@ -1,21 +1,21 @@
 //! Schema of the `task` block and the blocks specific to tasks. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
-    Bool, Duration, Free, Label, Many, MaybeBool, MaybeDuration, MaybeText, MaybeWhole, One, Rare,
-    TaskScaling, Text, TextBlock, TextBlockOrMap, Texts,
+    Bool, Duration, Label, Many, MaybeBool, MaybeDuration, MaybeInt, MaybeText, One, OneOrAbsent,
+    Schemaless, TaskScaling, Text, TextBlock, TextBlockOrMap, TextList,
 };
 use super::constraint::{AFFINITY, CONSTRAINT};
 use super::policy::{CONSUL, IDENTITY, RESTART, SECRET, VAULT};
 use super::resources::RESOURCES;
 use super::service::SERVICE;
-use super::{INT, Table, field, hidden, required, table};
+use super::{BlockSchema, INT, api_only, field, required, table};
 
-pub(super) static TASK: Table = table(&[
+pub(super) static TASK: BlockSchema = table(&[
     field("", "Name", Label(0)),
     field("driver", "Driver", Text),
     field("user", "User", Text),
     field("lifecycle", "Lifecycle", One(&LIFECYCLE)),
-    field("config", "Config", Free),
+    field("config", "Config", Schemaless),
     field("constraint", "Constraints", Many(&CONSTRAINT)),
     field("affinity", "Affinities", Many(&AFFINITY)),
     field("env", "Env", TextBlockOrMap),
@@ -31,30 +31,30 @@ pub(super) static TASK: Table = table(&[
     field("template", "Templates", Many(&TEMPLATE)),
     field("dispatch_payload", "DispatchPayload", One(&DISPATCH_PAYLOAD)),
     field("volume_mount", "VolumeMounts", Many(&VOLUME_MOUNT)),
-    field("csi_plugin", "CSIPluginConfig", Rare(&CSI_PLUGIN)),
+    field("csi_plugin", "CSIPluginConfig", OneOrAbsent(&CSI_PLUGIN)),
     field("leader", "Leader", Bool),
     field("shutdown_delay", "ShutdownDelay", Duration),
     field("kill_signal", "KillSignal", Text),
     field("kind", "Kind", Text),
     field("scaling", "ScalingPolicies", TaskScaling),
     field("secret", "Secrets", Many(&SECRET)),
-    hidden("Identity", One(&IDENTITY)),
+    api_only("Identity", One(&IDENTITY)),
     field("identity", "Identities", Many(&IDENTITY)),
     field("action", "Actions", Many(&ACTION)),
     field("schedule", "Schedule", One(&SCHEDULE)),
 ]);
 
-static LIFECYCLE: Table =
+static LIFECYCLE: BlockSchema =
     table(&[required("hook", "Hook", Text), field("sidecar", "Sidecar", Bool)]);
 
-pub(super) static LOGS: Table = table(&[
-    field("max_files", "MaxFiles", MaybeWhole(INT)),
-    field("max_file_size", "MaxFileSizeMB", MaybeWhole(INT)),
+pub(super) static LOGS: BlockSchema = table(&[
+    field("max_files", "MaxFiles", MaybeInt(INT)),
+    field("max_file_size", "MaxFileSizeMB", MaybeInt(INT)),
     field("enabled", "Enabled", MaybeBool),
     field("disabled", "Disabled", MaybeBool),
 ]);
 
-static ARTIFACT: Table = table(&[
+static ARTIFACT: BlockSchema = table(&[
     field("source", "GetterSource", MaybeText),
     field("options", "GetterOptions", TextBlock),
     field("headers", "GetterHeaders", TextBlock),
@@ -64,7 +64,7 @@ static ARTIFACT: Table = table(&[
     field("chown", "Chown", Bool),
 ]);
 
-static TEMPLATE: Table = table(&[
+static TEMPLATE: BlockSchema = table(&[
     field("source", "SourcePath", MaybeText),
     field("destination", "DestPath", MaybeText),
     field("data", "EmbeddedTmpl", MaybeText),
@@ -74,8 +74,8 @@ static TEMPLATE: Table = table(&[
     field("once", "Once", MaybeBool),
     field("splay", "Splay", MaybeDuration),
     field("perms", "Perms", MaybeText),
-    field("uid", "Uid", MaybeWhole(INT)),
-    field("gid", "Gid", MaybeWhole(INT)),
+    field("uid", "Uid", MaybeInt(INT)),
+    field("gid", "Gid", MaybeInt(INT)),
     field("left_delimiter", "LeftDelim", MaybeText),
     field("right_delimiter", "RightDelim", MaybeText),
     field("env", "Envvars", MaybeBool),
@@ -84,20 +84,20 @@ static TEMPLATE: Table = table(&[
     field("error_on_missing_key", "ErrMissingKey", MaybeBool),
 ]);
 
-static CHANGE_SCRIPT: Table = table(&[
+static CHANGE_SCRIPT: BlockSchema = table(&[
     required("command", "Command", MaybeText),
-    field("args", "Args", Texts),
+    field("args", "Args", TextList),
     field("timeout", "Timeout", MaybeDuration),
     field("fail_on_error", "FailOnError", MaybeBool),
     field("run_on_first_render", "RunOnFirstRender", Bool),
 ]);
 
-static WAIT: Table =
+static WAIT: BlockSchema =
     table(&[field("min", "Min", MaybeDuration), field("max", "Max", MaybeDuration)]);
 
-static DISPATCH_PAYLOAD: Table = table(&[field("file", "File", Text)]);
+static DISPATCH_PAYLOAD: BlockSchema = table(&[field("file", "File", Text)]);
 
-pub(super) static VOLUME_MOUNT: Table = table(&[
+pub(super) static VOLUME_MOUNT: BlockSchema = table(&[
     field("volume", "Volume", MaybeText),
     field("destination", "Destination", MaybeText),
     field("read_only", "ReadOnly", MaybeBool),
@@ -105,7 +105,7 @@ pub(super) static VOLUME_MOUNT: Table = table(&[
     field("selinux_label", "SELinuxLabel", MaybeText),
 ]);
 
-static CSI_PLUGIN: Table = table(&[
+static CSI_PLUGIN: BlockSchema = table(&[
     field("id", "ID", Text),
     field("type", "Type", Text),
     field("mount_dir", "MountDir", Text),
@@ -113,15 +113,15 @@ static CSI_PLUGIN: Table = table(&[
     field("health_timeout", "HealthTimeout", Duration),
 ]);
 
-static ACTION: Table = table(&[
+static ACTION: BlockSchema = table(&[
     field("", "Name", Label(0)),
     required("command", "Command", Text),
-    field("args", "Args", Texts),
+    field("args", "Args", TextList),
 ]);
 
-static SCHEDULE: Table = table(&[field("cron", "Cron", One(&SCHEDULE_CRON))]);
+static SCHEDULE: BlockSchema = table(&[field("cron", "Cron", One(&SCHEDULE_CRON))]);
 
-static SCHEDULE_CRON: Table = table(&[
+static SCHEDULE_CRON: BlockSchema = table(&[
     field("start", "Start", Text),
     field("end", "End", Text),
     field("timezone", "Timezone", Text),

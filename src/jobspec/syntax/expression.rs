@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::ast::{Expression, For, Name, Node, ObjectKey, Operator, Step};
-use super::parser::{Parser, Read};
+use super::parser::{ParseResult, Parser};
 use super::token::{Kind, Token};
 use crate::source::Span;
 use crate::value::{Number, Value};
@@ -29,7 +29,7 @@ const OPEN_END: &str =
     "before the end of the file. This may be caused by incorrect nesting elsewhere in this file.";
 
 impl Parser<'_, '_> {
-    pub(super) fn whole_expression(&mut self) -> Read<Expression> {
+    pub(super) fn whole_expression(&mut self) -> ParseResult<Expression> {
         let expression = self.with_newlines(false, Self::expression)?;
         self.with_newlines(false, |parser| {
             let next = parser.peek();
@@ -43,11 +43,11 @@ impl Parser<'_, '_> {
         Ok(expression)
     }
 
-    pub(super) fn expression(&mut self) -> Read<Expression> {
+    pub(super) fn expression(&mut self) -> ParseResult<Expression> {
         self.deeper(Self::conditional)
     }
 
-    pub(super) fn node(&mut self, span: Span, node: Node) -> Read<Expression> {
+    pub(super) fn node(&mut self, span: Span, node: Node) -> ParseResult<Expression> {
         let height = 1 + highest_child(&node);
         if height > MAX_HEIGHT {
             let detail =
@@ -57,7 +57,7 @@ impl Parser<'_, '_> {
         Ok(Expression { node, span, height })
     }
 
-    fn conditional(&mut self) -> Read<Expression> {
+    fn conditional(&mut self) -> ParseResult<Expression> {
         let condition = self.binary(0)?;
         if !self.accept("?") {
             return Ok(condition);
@@ -74,7 +74,7 @@ impl Parser<'_, '_> {
         self.node(span, Node::Conditional(Box::new(condition), Box::new(yes), Box::new(no)))
     }
 
-    fn binary(&mut self, level: usize) -> Read<Expression> {
+    fn binary(&mut self, level: usize) -> ParseResult<Expression> {
         let Some(operators) = LEVELS.get(level) else { return self.with_steps() };
         let mut left = self.binary(level + 1)?;
         loop {
@@ -88,12 +88,12 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn with_steps(&mut self) -> Read<Expression> {
+    fn with_steps(&mut self) -> ParseResult<Expression> {
         let term = self.term()?;
         self.steps(term)
     }
 
-    fn term(&mut self) -> Read<Expression> {
+    fn term(&mut self) -> ParseResult<Expression> {
         let start = self.peek();
         match start.kind {
             Kind::Number => self.number(),
@@ -126,7 +126,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn number(&mut self) -> Read<Expression> {
+    fn number(&mut self) -> ParseResult<Expression> {
         let token = self.read();
         if let Some(number) = Number::parse(self.text(token)) {
             self.node(token.span, Node::Literal(Value::Number(number)))
@@ -136,7 +136,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn word(&mut self) -> Read<Expression> {
+    fn word(&mut self) -> ParseResult<Expression> {
         let token = self.read();
         let mut name = self.name(token);
         while self.peek().is("::") {
@@ -165,7 +165,7 @@ impl Parser<'_, '_> {
         self.node(token.span, node)
     }
 
-    fn call(&mut self, name: Name) -> Read<Expression> {
+    fn call(&mut self, name: Name) -> ParseResult<Expression> {
         let open = self.read().span;
         self.with_newlines(false, |parser| {
             let (mut arguments, mut expand) = (Vec::new(), false);
@@ -200,7 +200,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    fn parenthesis(&mut self) -> Read<Expression> {
+    fn parenthesis(&mut self) -> ParseResult<Expression> {
         let open = self.read();
         self.with_newlines(false, |parser| {
             let inner = parser.expression()?;
@@ -218,7 +218,7 @@ impl Parser<'_, '_> {
         next.kind == Kind::Identifier && self.text(next) == "for"
     }
 
-    fn brackets(&mut self) -> Read<Expression> {
+    fn brackets(&mut self) -> ParseResult<Expression> {
         let open = self.read();
         self.with_newlines(false, |parser| {
             if parser.is_for() {
@@ -247,7 +247,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    fn unterminated<T>(&mut self, open: Token, what: &str) -> Read<T> {
+    fn unterminated<T>(&mut self, open: Token, what: &str) -> ParseResult<T> {
         let summary = format!("Unterminated {what} constructor expression");
         self.stop(
             open.span,
@@ -256,7 +256,7 @@ impl Parser<'_, '_> {
         )
     }
 
-    fn braces(&mut self) -> Read<Expression> {
+    fn braces(&mut self) -> ParseResult<Expression> {
         let open = self.read();
         if self.with_newlines(false, |parser| Ok(parser.is_for()))? {
             return self.with_newlines(false, |parser| parser.for_expression(open, "}"));
@@ -278,7 +278,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    fn object_item(&mut self, open: Token) -> Read<(ObjectKey, Expression)> {
+    fn object_item(&mut self, open: Token) -> ParseResult<(ObjectKey, Expression)> {
         let start = self.peek();
         let key = self.expression()?;
         let key = match key.node {
@@ -313,11 +313,11 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn bad_for<T>(&mut self, span: Span, detail: &str) -> Read<T> {
+    fn bad_for<T>(&mut self, span: Span, detail: &str) -> ParseResult<T> {
         self.stop(span, "Invalid 'for' expression", detail)
     }
 
-    fn for_expression(&mut self, open: Token, close: &str) -> Read<Expression> {
+    fn for_expression(&mut self, open: Token, close: &str) -> ParseResult<Expression> {
         self.read();
         let (key, value) = self.for_names()?;
         let collection = self.expression()?;
@@ -360,7 +360,7 @@ impl Parser<'_, '_> {
         self.node(span, Node::For(Box::new(parts)))
     }
 
-    pub(super) fn for_names(&mut self) -> Read<(Option<Name>, Name)> {
+    pub(super) fn for_names(&mut self) -> ParseResult<(Option<Name>, Name)> {
         let first = self.read();
         if first.kind != Kind::Identifier {
             return self.bad_for(first.span, "For expression requires variable name after 'for'.");
@@ -383,7 +383,7 @@ impl Parser<'_, '_> {
         Ok((key, value))
     }
 
-    fn steps(&mut self, mut source: Expression) -> Read<Expression> {
+    fn steps(&mut self, mut source: Expression) -> ParseResult<Expression> {
         loop {
             let next = self.peek();
             if next.is(".") {
@@ -398,7 +398,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn dot(&mut self, source: Expression, dot: Token) -> Read<Expression> {
+    fn dot(&mut self, source: Expression, dot: Token) -> ParseResult<Expression> {
         let next = self.read();
         match next.kind {
             Kind::Identifier => {
@@ -439,7 +439,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn bracket(&mut self, source: Expression, open: Token) -> Read<Expression> {
+    fn bracket(&mut self, source: Expression, open: Token) -> ParseResult<Expression> {
         if self.peek().is("*") {
             let star = self.read();
             let close = self.close_bracket()?;
@@ -461,7 +461,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn close_bracket(&mut self) -> Read<Token> {
+    fn close_bracket(&mut self) -> ParseResult<Token> {
         let next = self.peek();
         if self.accept("]") {
             return Ok(next);
@@ -470,13 +470,18 @@ impl Parser<'_, '_> {
         self.stop(next.span, "Missing close bracket on index", detail)
     }
 
-    fn splat(&mut self, source: Expression, each: Expression, marker: Span) -> Read<Expression> {
+    fn splat(
+        &mut self,
+        source: Expression,
+        each: Expression,
+        marker: Span,
+    ) -> ParseResult<Expression> {
         let span = source.span.to(marker).to(each.span);
         let (source, each) = (Box::new(source), Box::new(each));
         self.node(span, Node::Splat { source, each, marker })
     }
 
-    fn step(&mut self, source: Expression, step: Step, end: Span) -> Read<Expression> {
+    fn step(&mut self, source: Expression, step: Step, end: Span) -> ParseResult<Expression> {
         let span = source.span.to(end);
         let node = match source.node {
             Node::Traversal { root, mut steps, .. } => {

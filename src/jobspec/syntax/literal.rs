@@ -1,10 +1,10 @@
 //! Escape sequences in quoted strings and heredocs. Pure: no I/O, clock or randomness.
 
 use super::scan::Input;
-use crate::error::Complaints;
+use crate::error::Diagnostics;
 use crate::source::Span;
 
-pub(super) fn quoted(input: Input<'_>, span: Span, complaints: &mut Complaints) -> String {
+pub(super) fn quoted(input: Input<'_>, span: Span, complaints: &mut Diagnostics) -> String {
     let raw = input.slice(span);
     let mut out = String::with_capacity(raw.len());
     let mut at = 0;
@@ -66,7 +66,7 @@ fn escape(rest: &str) -> (Option<char>, usize) {
     (simple, 1 + selector.len_utf8())
 }
 
-fn complain(rest: &str, span: Span, complaints: &mut Complaints) {
+fn complain(rest: &str, span: Span, complaints: &mut Diagnostics) {
     let selector = rest[1..].chars().next();
     let detail = match selector {
         Some('u') => {

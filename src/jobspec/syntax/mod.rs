@@ -16,24 +16,24 @@ pub(crate) use ast::{
 use parser::Parser;
 pub(crate) use scan::Input;
 
-use super::error::Complaints;
+use super::error::Diagnostics;
 
 /// Parses a file. Returns `None` after reporting an error that leaves no tree.
-pub(crate) fn file(input: Input<'_>, complaints: &mut Complaints) -> Option<Body> {
-    let tokens = scan::code(input, complaints)?;
-    Parser::new(input, &tokens, complaints).file().ok()
+pub(crate) fn file(input: Input<'_>, diagnostics: &mut Diagnostics) -> Option<Body> {
+    let tokens = scan::code(input, diagnostics)?;
+    Parser::new(input, &tokens, diagnostics).file().ok()
 }
 
 /// Parses a single expression.
-pub(crate) fn expression(input: Input<'_>, complaints: &mut Complaints) -> Option<Expression> {
-    let tokens = scan::code(input, complaints)?;
-    Parser::new(input, &tokens, complaints).whole_expression().ok()
+pub(crate) fn expression(input: Input<'_>, diagnostics: &mut Diagnostics) -> Option<Expression> {
+    let tokens = scan::code(input, diagnostics)?;
+    Parser::new(input, &tokens, diagnostics).whole_expression().ok()
 }
 
 /// Parses a template without surrounding quotes.
-pub(crate) fn template(input: Input<'_>, complaints: &mut Complaints) -> Option<Expression> {
-    let tokens = scan::template(input, complaints)?;
-    Parser::new(input, &tokens, complaints).bare_template().ok()
+pub(crate) fn template(input: Input<'_>, diagnostics: &mut Diagnostics) -> Option<Expression> {
+    let tokens = scan::template(input, diagnostics)?;
+    Parser::new(input, &tokens, diagnostics).bare_template().ok()
 }
 
 /// Returns whether `text` is a valid identifier.

@@ -7,15 +7,15 @@ use super::ast::{Attribute, Block, Body, Name};
 use super::literal;
 use super::scan::Input;
 use super::token::{Kind, Token};
-use crate::error::Complaints;
+use crate::error::Diagnostics;
 use crate::source::Span;
 
 pub(super) const MAX_DEPTH: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stopped;
+pub(super) struct ParseAborted;
 
-pub(super) type Read<T> = Result<T, Stopped>;
+pub(super) type ParseResult<T> = Result<T, ParseAborted>;
 
 type Names = BTreeMap<Rc<str>, Span>;
 
@@ -25,14 +25,14 @@ pub(super) struct Parser<'a, 'c> {
     at: usize,
     newlines: Vec<bool>,
     pub(super) depth: usize,
-    pub(super) complaints: &'c mut Complaints,
+    pub(super) complaints: &'c mut Diagnostics,
 }
 
 impl<'a, 'c> Parser<'a, 'c> {
     pub(super) fn new(
         input: Input<'a>,
         tokens: &'a [Token],
-        complaints: &'c mut Complaints,
+        complaints: &'c mut Diagnostics,
     ) -> Self {
         Self { input, tokens, at: 0, newlines: vec![true], depth: 0, complaints }
     }
@@ -70,15 +70,18 @@ impl<'a, 'c> Parser<'a, 'c> {
     pub(super) fn with_newlines<T>(
         &mut self,
         newlines: bool,
-        inner: impl FnOnce(&mut Self) -> Read<T>,
-    ) -> Read<T> {
+        inner: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         self.newlines.push(newlines);
         let result = inner(self);
         self.newlines.pop();
         result
     }
 
-    pub(super) fn deeper<T>(&mut self, inner: impl FnOnce(&mut Self) -> Read<T>) -> Read<T> {
+    pub(super) fn deeper<T>(
+        &mut self,
+        inner: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         if self.depth >= MAX_DEPTH {
             let span = self.peek().span;
             let detail = format!("The maximum nesting depth is {MAX_DEPTH} levels.");
@@ -95,9 +98,9 @@ impl<'a, 'c> Parser<'a, 'c> {
         span: Span,
         summary: &str,
         detail: impl Into<String>,
-    ) -> Read<T> {
+    ) -> ParseResult<T> {
         self.complaints.add(span, summary, detail);
-        Err(Stopped)
+        Err(ParseAborted)
     }
 
     pub(super) fn text(&self, token: Token) -> &str {
@@ -108,7 +111,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         Name { text: self.text(token).into(), span: token.span }
     }
 
-    pub(super) fn file(&mut self) -> Read<Body> {
+    pub(super) fn file(&mut self) -> ParseResult<Body> {
         let missing = self.input.span(0, 0);
         let body = self.body(missing)?;
         let next = self.peek();
@@ -119,7 +122,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         Ok(body)
     }
 
-    fn body(&mut self, missing: Span) -> Read<Body> {
+    fn body(&mut self, missing: Span) -> ParseResult<Body> {
         let mut body = Body::empty(missing);
         let mut names = BTreeMap::new();
         loop {
@@ -142,7 +145,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         }
     }
 
-    fn item(&mut self, body: &mut Body, names: &mut Names) -> Read<()> {
+    fn item(&mut self, body: &mut Body, names: &mut Names) -> ParseResult<()> {
         let token = self.read();
         let name = self.name(token);
         match self.peek().kind {
@@ -191,7 +194,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         self.input.text.get(..start).map_or(0, |before| before.matches('\n').count()) + 1
     }
 
-    fn end_of_line(&mut self, summary: &str, detail: &str) -> Read<()> {
+    fn end_of_line(&mut self, summary: &str, detail: &str) -> ParseResult<()> {
         let next = self.peek();
         match next.kind {
             Kind::Newline => {
@@ -203,7 +206,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         }
     }
 
-    fn block(&mut self, kind: Name) -> Read<Block> {
+    fn block(&mut self, kind: Name) -> ParseResult<Block> {
         let mut labels = Vec::new();
         let open = loop {
             let next = self.peek();
@@ -221,7 +224,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         Ok(Block { kind, labels, open, body })
     }
 
-    fn block_body(&mut self, open: Span, missing: Span) -> Read<Body> {
+    fn block_body(&mut self, open: Span, missing: Span) -> ParseResult<Body> {
         let one_line = self.peek().kind == Kind::Identifier;
         let body = if one_line { self.one_line_body(missing)? } else { self.body(missing)? };
         if !self.accept("}") {
@@ -236,7 +239,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         Ok(body)
     }
 
-    fn one_line_body(&mut self, missing: Span) -> Read<Body> {
+    fn one_line_body(&mut self, missing: Span) -> ParseResult<Body> {
         let token = self.read();
         let name = self.name(token);
         if !self.accept("=") {
@@ -258,7 +261,7 @@ impl<'a, 'c> Parser<'a, 'c> {
         Ok(Body { attributes: vec![Attribute { name, value }], ..Body::empty(missing) })
     }
 
-    fn label(&mut self) -> Read<Name> {
+    fn label(&mut self) -> ParseResult<Name> {
         let open = self.read();
         let mut text = String::new();
         loop {

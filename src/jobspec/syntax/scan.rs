@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::token::{Kind, Token};
-use crate::error::Complaints;
+use crate::error::Diagnostics;
 use crate::source::{FileId, Span};
 
 const MAX_DEPTH: usize = 64;
@@ -29,11 +29,11 @@ impl Input<'_> {
     }
 }
 
-pub(crate) fn code(input: Input<'_>, complaints: &mut Complaints) -> Option<Vec<Token>> {
+pub(crate) fn code(input: Input<'_>, complaints: &mut Diagnostics) -> Option<Vec<Token>> {
     Scanner::new(input, complaints, State::Code { braces: 0, nested: false }).run()
 }
 
-pub(crate) fn template(input: Input<'_>, complaints: &mut Complaints) -> Option<Vec<Token>> {
+pub(crate) fn template(input: Input<'_>, complaints: &mut Diagnostics) -> Option<Vec<Token>> {
     Scanner::new(input, complaints, State::Bare).run()
 }
 
@@ -50,7 +50,7 @@ struct Scanner<'a, 'c> {
     at: usize,
     tokens: Vec<Token>,
     states: Vec<State>,
-    complaints: &'c mut Complaints,
+    complaints: &'c mut Diagnostics,
     failed: bool,
     no_comment_ends: bool,
 }
@@ -61,7 +61,7 @@ const SIGNS: &[&str] = &[
 ];
 
 impl<'a, 'c> Scanner<'a, 'c> {
-    fn new(input: Input<'a>, complaints: &'c mut Complaints, state: State) -> Self {
+    fn new(input: Input<'a>, complaints: &'c mut Diagnostics, state: State) -> Self {
         Self {
             input,
             at: 0,

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::ast::{Expression, Name, Node, Part};
 use super::literal;
-use super::parser::{Parser, Read};
+use super::parser::{ParseResult, Parser};
 use super::token::{Kind, Token};
 use crate::source::Span;
 use crate::value::Value;
@@ -28,7 +28,7 @@ enum Ending {
 }
 
 impl Parser<'_, '_> {
-    pub(super) fn string(&mut self) -> Read<Expression> {
+    pub(super) fn string(&mut self) -> ParseResult<Expression> {
         let open = self.read();
         let (end, flush) = match open.kind {
             Kind::OpenHeredoc => (Kind::CloseHeredoc, self.text(open).starts_with("<<-")),
@@ -41,7 +41,7 @@ impl Parser<'_, '_> {
         self.assemble_expression(pieces, open.span.to(close.span), close)
     }
 
-    pub(super) fn bare_template(&mut self) -> Read<Expression> {
+    pub(super) fn bare_template(&mut self) -> ParseResult<Expression> {
         let start = self.peek().span.at_start();
         let (pieces, close) = self.pieces(Kind::End)?;
         self.assemble_expression(pieces, start.to(close.span), close)
@@ -52,7 +52,7 @@ impl Parser<'_, '_> {
         pieces: Vec<Piece>,
         span: Span,
         close: Token,
-    ) -> Read<Expression> {
+    ) -> ParseResult<Expression> {
         let only_text = pieces.iter().all(|piece| matches!(piece, Piece::Text { .. }));
         if only_text {
             let text: String = pieces
@@ -83,7 +83,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn pieces(&mut self, end: Kind) -> Read<(Vec<Piece>, Token)> {
+    fn pieces(&mut self, end: Kind) -> ParseResult<(Vec<Piece>, Token)> {
         let mut pieces: Vec<Piece> = Vec::new();
         let mut cut_next = false;
         loop {
@@ -122,7 +122,7 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn sequence(&mut self, open: Token) -> Read<(Piece, Token)> {
+    fn sequence(&mut self, open: Token) -> ParseResult<(Piece, Token)> {
         if open.kind == Kind::OpenControl {
             return self.control(open);
         }
@@ -146,7 +146,7 @@ impl Parser<'_, '_> {
         Ok((Piece::Value(value, text), close))
     }
 
-    fn control(&mut self, open: Token) -> Read<(Piece, Token)> {
+    fn control(&mut self, open: Token) -> ParseResult<(Piece, Token)> {
         let keyword = self.read();
         if keyword.kind != Kind::Identifier {
             let detail = "A template keyword (\"if\", \"for\", etc) is expected at the beginning of a %{ \
@@ -197,7 +197,7 @@ impl Parser<'_, '_> {
         parts: &mut Vec<Part>,
         opener: &mut Option<(&'static str, Span)>,
         close: Token,
-    ) -> Read<Ending> {
+    ) -> ParseResult<Ending> {
         while let Some(piece) = pieces.next() {
             match piece {
                 Piece::Text { text, span } => parts.push(Part::Text(text.into(), span)),
@@ -229,7 +229,7 @@ impl Parser<'_, '_> {
         word: &str,
         span: Span,
         opener: Option<(&'static str, Span)>,
-    ) -> Read<Ending> {
+    ) -> ParseResult<Ending> {
         let fits = match opener {
             Some(("if", _)) => ending != Ending::EndFor,
             Some(("else", _)) => ending == Ending::EndIf,
@@ -255,7 +255,7 @@ impl Parser<'_, '_> {
         condition: Expression,
         span: Span,
         close: Token,
-    ) -> Read<Part> {
+    ) -> ParseResult<Part> {
         let (mut yes, mut no) = (Vec::new(), Vec::new());
         let mut ending = self.assemble(pieces, &mut yes, &mut Some(("if", span)), close)?;
         if ending == Ending::Else {
@@ -265,7 +265,13 @@ impl Parser<'_, '_> {
         Ok(Part::If { condition, yes, no })
     }
 
-    fn expect(&mut self, found: Ending, want: Ending, opener: Span, close: Token) -> Read<()> {
+    fn expect(
+        &mut self,
+        found: Ending,
+        want: Ending,
+        opener: Span,
+        close: Token,
+    ) -> ParseResult<()> {
         if found == want {
             return Ok(());
         }

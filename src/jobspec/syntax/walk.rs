@@ -8,7 +8,7 @@ pub(crate) struct Reference<'e> {
     pub root: &'e Name,
     pub steps: &'e [Step],
     /// The complete traversal expression.
-    pub whole: &'e Expression,
+    pub traversal: &'e Expression,
 }
 
 /// Returns all references in an expression, including those to its own `for` variables.
@@ -22,7 +22,7 @@ fn visit<'e>(expression: &'e Expression, found: &mut Vec<Reference<'e>>) {
     match &expression.node {
         Node::Literal(_) | Node::Element => {}
         Node::Traversal { root, steps, .. } => {
-            found.push(Reference { root, steps, whole: expression });
+            found.push(Reference { root, steps, traversal: expression });
         }
         Node::Template(parts) => visit_parts(parts, found),
         Node::Wrapped(inner)

@@ -7,11 +7,11 @@ use super::types::unify;
 use super::{Number, Type, Value};
 
 /// Reason for a failed conversion, worded to follow a colon.
-pub(crate) type Mismatch = String;
+pub(crate) type ConversionError = String;
 
 /// Converts `value` to type `to`. Strings convert to and from numbers and booleans, tuples to lists
 /// and sets, and objects to maps. `Any` leaves the value unchanged.
-pub(crate) fn convert(value: &Value, to: &Type) -> Result<Value, Mismatch> {
+pub(crate) fn convert(value: &Value, to: &Type) -> Result<Value, ConversionError> {
     if let Value::Null(_) = value {
         return Ok(Value::Null(to.clone()));
     }
@@ -21,7 +21,7 @@ pub(crate) fn convert(value: &Value, to: &Type) -> Result<Value, Mismatch> {
         | (Value::Number(_), Type::Number)
         | (Value::Bool(_), Type::Bool) => Ok(value.clone()),
         (Value::Number(number), Type::String) => Ok(Value::string(number.to_string())),
-        (Value::Bool(truth), Type::String) => Ok(Value::string(truth.to_string())),
+        (Value::Bool(flag), Type::String) => Ok(Value::string(flag.to_string())),
         (Value::String(text), Type::Number) => Number::parse(text)
             .filter(|_| !text.starts_with('+'))
             .map(Value::Number)
@@ -30,13 +30,13 @@ pub(crate) fn convert(value: &Value, to: &Type) -> Result<Value, Mismatch> {
         (_, Type::List(of)) => to_sequence(value, of, to, false),
         (_, Type::Set(of)) => to_sequence(value, of, to, true),
         (_, Type::Map(of)) => to_map(value, of, to),
-        (_, Type::Tuple(places)) => to_tuple(value, places),
+        (_, Type::Tuple(element_types)) => to_tuple(value, element_types),
         (_, Type::Object(shape)) => to_object(value, shape),
         (_, Type::String | Type::Number | Type::Bool) => Err(required(to, value)),
     }
 }
 
-fn to_bool(text: &str) -> Result<Value, Mismatch> {
+fn to_bool(text: &str) -> Result<Value, ConversionError> {
     match text {
         "true" | "1" => Ok(Value::Bool(true)),
         "false" | "0" => Ok(Value::Bool(false)),
@@ -50,24 +50,26 @@ fn to_bool(text: &str) -> Result<Value, Mismatch> {
     }
 }
 
-fn required(to: &Type, value: &Value) -> Mismatch {
+fn required(to: &Type, value: &Value) -> ConversionError {
     format!("{} required, but have {}", to.name(), value.kind_name())
 }
 
-fn to_sequence(value: &Value, of: &Type, to: &Type, set: bool) -> Result<Value, Mismatch> {
+fn to_sequence(value: &Value, of: &Type, to: &Type, set: bool) -> Result<Value, ConversionError> {
     let Some(items) = value.items() else { return Err(required(to, value)) };
     let of = element_type(items, of)?;
-    let items: Result<Vec<Value>, Mismatch> = items
+    let items: Result<Vec<Value>, ConversionError> = items
         .iter()
         .enumerate()
-        .map(|(index, item)| convert(item, &of).map_err(|why| format!("element {index}: {why}")))
+        .map(|(index, item)| {
+            convert(item, &of).map_err(|reason| format!("element {index}: {reason}"))
+        })
         .collect();
-    let made = if set { Value::set(of, items?) } else { Value::list(of, items?) };
-    made.map_err(|too_large| too_large.to_string())
+    let built = if set { Value::set(of, items?) } else { Value::list(of, items?) };
+    built.map_err(|too_large| too_large.to_string())
 }
 
 /// Returns `of`, or the unified type of the elements if `of` is `Any`.
-fn element_type(items: &[Value], of: &Type) -> Result<Type, Mismatch> {
+fn element_type(items: &[Value], of: &Type) -> Result<Type, ConversionError> {
     if *of != Type::Any || items.is_empty() {
         return Ok(of.clone());
     }
@@ -75,7 +77,7 @@ fn element_type(items: &[Value], of: &Type) -> Result<Type, Mismatch> {
     unify(&kinds).ok_or_else(|| "all list elements must have the same type".to_owned())
 }
 
-fn to_map(value: &Value, of: &Type, to: &Type) -> Result<Value, Mismatch> {
+fn to_map(value: &Value, of: &Type, to: &Type) -> Result<Value, ConversionError> {
     let Some(entries) = value.entries() else {
         return Err(if value.items().is_some() {
             format!("{} required", to.name())
@@ -91,27 +93,27 @@ fn to_map(value: &Value, of: &Type, to: &Type) -> Result<Value, Mismatch> {
     };
     let mut out = BTreeMap::new();
     for (name, item) in entries {
-        let item = convert(item, &of).map_err(|why| format!("element \"{name}\": {why}"))?;
+        let item = convert(item, &of).map_err(|reason| format!("element \"{name}\": {reason}"))?;
         out.insert(Rc::clone(name), item);
     }
     Value::map(of, out).map_err(|too_large| too_large.to_string())
 }
 
-fn to_tuple(value: &Value, places: &[Type]) -> Result<Value, Mismatch> {
-    let items = value.items().filter(|items| items.len() == places.len());
+fn to_tuple(value: &Value, element_types: &[Type]) -> Result<Value, ConversionError> {
+    let items = value.items().filter(|items| items.len() == element_types.len());
     let Some(items) = items else { return Err("tuple required".to_owned()) };
-    let items: Result<Vec<Value>, Mismatch> = items
+    let items: Result<Vec<Value>, ConversionError> = items
         .iter()
-        .zip(places)
+        .zip(element_types)
         .enumerate()
         .map(|(index, (item, kind))| {
-            convert(item, kind).map_err(|why| format!("element {index}: {why}"))
+            convert(item, kind).map_err(|reason| format!("element {index}: {reason}"))
         })
         .collect();
     Value::tuple(items?).map_err(|too_large| too_large.to_string())
 }
 
-fn to_object(value: &Value, shape: &BTreeMap<Rc<str>, Type>) -> Result<Value, Mismatch> {
+fn to_object(value: &Value, shape: &BTreeMap<Rc<str>, Type>) -> Result<Value, ConversionError> {
     let Some(entries) = value.entries() else {
         return Err(format!("object required, but have {}", value.kind_name()));
     };
@@ -128,7 +130,8 @@ fn to_object(value: &Value, shape: &BTreeMap<Rc<str>, Type>) -> Result<Value, Mi
     let mut out = BTreeMap::new();
     for (name, kind) in shape {
         let item = entries.get(name).unwrap_or(&Value::NULL);
-        let item = convert(item, kind).map_err(|why| format!("attribute \"{name}\": {why}"))?;
+        let item =
+            convert(item, kind).map_err(|reason| format!("attribute \"{name}\": {reason}"))?;
         out.insert(Rc::clone(name), item);
     }
     Value::object(out).map_err(|too_large| too_large.to_string())

@@ -67,7 +67,7 @@ pub(crate) struct Sequence {
 
 /// Entries of a map or object, sorted by key.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct Entries {
     entries: BTreeMap<Rc<str>, Value>,
     size: Size,
 }
@@ -85,11 +85,11 @@ pub(crate) enum Value {
     /// Sorted, distinct elements of a single type.
     Set(Rc<Type>, Rc<Sequence>),
     /// Entries of a single type.
-    Map(Rc<Type>, Rc<Table>),
+    Map(Rc<Type>, Rc<Entries>),
     /// Elements of any types.
     Tuple(Rc<Sequence>),
     /// Entries of any types.
-    Object(Rc<Table>),
+    Object(Rc<Entries>),
 }
 
 impl Value {
@@ -267,7 +267,7 @@ impl Sequence {
     }
 }
 
-impl Table {
+impl Entries {
     fn equals(&self, other: &Self) -> bool {
         self.entries.keys().eq(other.entries.keys())
             && self.entries.values().zip(other.entries.values()).all(|(a, b)| a.equals(b))
@@ -279,13 +279,13 @@ fn sequence(items: Vec<Value>) -> Result<Rc<Sequence>, TooLarge> {
     Ok(Rc::new(Sequence { items, size }))
 }
 
-fn table(entries: BTreeMap<Rc<str>, Value>) -> Result<Rc<Table>, TooLarge> {
+fn table(entries: BTreeMap<Rc<str>, Value>) -> Result<Rc<Entries>, TooLarge> {
     let mut size = Size::of(entries.values())?;
     size.bytes += entries.keys().map(|name| name.len()).sum::<usize>();
     if size.bytes > MAX_BYTES {
         return Err(TooLarge);
     }
-    Ok(Rc::new(Table { entries, size }))
+    Ok(Rc::new(Entries { entries, size }))
 }
 
 /// Total order of set elements: strings by bytes, numbers by value, collections lexicographically.

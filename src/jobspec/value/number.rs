@@ -17,8 +17,15 @@ const EXPONENT_LIMIT: i64 = 1 << 12;
 #[derive(Debug, Clone)]
 pub(crate) enum Number {
     /// `mantissa * 2^exponent`. The mantissa is odd or zero, and at most `precision` bits long.
-    Finite { negative: bool, mantissa: BigUint, exponent: i64, precision: u64 },
-    Infinite { negative: bool },
+    Finite {
+        negative: bool,
+        mantissa: BigUint,
+        exponent: i64,
+        precision: u64,
+    },
+    Infinite {
+        negative: bool,
+    },
 }
 
 use Number::{Finite, Infinite};
@@ -259,7 +266,7 @@ impl Number {
     #[must_use]
     pub(crate) fn floor(&self) -> Self {
         let cut = self.trunc();
-        if self.is_negative() && !self.is_whole() {
+        if self.is_negative() && !self.is_integer() {
             cut.sub(&Self::from(1i64)).unwrap_or(cut)
         } else {
             cut
@@ -285,7 +292,7 @@ impl Number {
     }
 
     /// Returns whether the number is a finite integer.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_integer(&self) -> bool {
         matches!(self, Finite { exponent, .. } if *exponent >= 0)
     }
 
@@ -447,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_print_as_they_are_read() {
+    fn decimals_round_trip() {
         for text in
             ["0", "1", "-1", "0.1", "1.5", "1000", "0.000001", "123456789012345678901234567890"]
         {
@@ -476,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn rests_are_cut_towards_zero() {
+    fn remainder_truncates_towards_zero() {
         let rem = |a: &str, b: &str| number(a).rem(&number(b)).unwrap().to_string();
         assert_eq!(rem("-10", "3"), "-1");
         assert_eq!(rem("10.5", "3"), "1.5");
@@ -484,14 +491,14 @@ mod tests {
     }
 
     #[test]
-    fn floor_and_ceil_go_the_right_way() {
+    fn floor_and_ceil_round_in_the_right_direction() {
         assert_eq!(number("-1.1").floor().to_string(), "-2");
         assert_eq!(number("-1.1").ceil().to_string(), "-1");
         assert_eq!(number("1.1").ceil().to_string(), "2");
     }
 
     #[test]
-    fn monstrous_exponents_are_refused() {
+    fn huge_exponents_are_rejected() {
         assert!(Number::parse("1e999999999").is_none());
         let mut big = number("1e1000");
         for _ in 0..10 {

@@ -71,18 +71,18 @@ fn unify_two(a: &Type, b: &Type) -> Option<Type> {
         (Type::Set(a), Type::Set(b)) => Some(Type::Set(Rc::new(unify_two(a, b)?))),
         (Type::Map(a), Type::Map(b)) => Some(Type::Map(Rc::new(unify_two(a, b)?))),
         (Type::Tuple(a), Type::Tuple(b)) if a.len() == b.len() => {
-            let places: Option<Vec<Type>> =
+            let elements: Option<Vec<Type>> =
                 a.iter().zip(b.iter()).map(|(a, b)| unify_two(a, b)).collect();
-            match places {
-                Some(places) => Some(Type::Tuple(Rc::new(places))),
+            match elements {
+                Some(elements) => Some(Type::Tuple(Rc::new(elements))),
                 None => Some(Type::List(Rc::new(unify(a.iter().chain(b.iter()))?))),
             }
         }
         (Type::Tuple(a), Type::Tuple(b)) => {
             Some(Type::List(Rc::new(unify(a.iter().chain(b.iter())).unwrap_or(Type::Any))))
         }
-        (Type::Tuple(places), Type::List(of)) | (Type::List(of), Type::Tuple(places)) => {
-            let of = unify(places.iter().chain([of.as_ref()]))?;
+        (Type::Tuple(elements), Type::List(of)) | (Type::List(of), Type::Tuple(elements)) => {
+            let of = unify(elements.iter().chain([of.as_ref()]))?;
             Some(Type::List(Rc::new(of)))
         }
         (Type::Tuple(_) | Type::List(_), Type::Set(of))

@@ -19,7 +19,7 @@ use std::fmt;
 use std::hint::black_box;
 use std::sync::Arc;
 
-pub use access::{Access, Denied, Own, Right};
+pub use access::{Acl, Denied, Permission, WorkloadScope};
 pub use rules::{Capability, Level, Rules};
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +108,7 @@ pub struct JobAcl {
 impl JobAcl {
     /// Whether the selector matches this task.
     pub fn has(&self, namespace: &str, [job, group, task]: [&str; 3]) -> bool {
-        let is = |meant: &str, name| meant.is_empty() || meant == name;
+        let is = |selector: &str, name| selector.is_empty() || selector == name;
         self.namespace == namespace
             && is(&self.job_id, job)
             && is(&self.group, group)
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_of_a_job_is_for_all_its_tasks() {
+    fn job_acl_matches_all_tasks_of_the_job() {
         let of = |job: &str, group: &str| JobAcl {
             namespace: "team".into(),
             job_id: job.into(),

@@ -15,46 +15,46 @@ use crate::error::NetworkError;
 use crate::{dns, netns};
 
 /// A DNS header with no question. Any DNS server responds to it with an error.
-const NOTHING: [u8; 12] = [0; 12];
+const EMPTY_QUERY: [u8; 12] = [0; 12];
 /// Timeout of each attempt. The first one usually succeeds.
-const WAITS_MS: [u64; 4] = [20, 100, 400, 1500];
+const PROBE_TIMEOUTS_MS: [u64; 4] = [20, 100, 400, 1500];
 /// Retry interval when the actor's mailbox is full.
-const BUSY: Duration = Duration::from_millis(50);
+const MAILBOX_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether tasks can reach the agent's DNS server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Dns {
+pub(super) enum DnsReachability {
     /// Not probed yet.
     #[default]
-    Untried,
+    Unknown,
     /// Queries go to the agent.
-    Reached,
+    Reachable,
     /// A firewall drops the queries, so they go to a host resolver.
     Blocked,
 }
 
 /// State of the DNS probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Try {
+pub(super) enum ProbeState {
     #[default]
     None,
-    UnderWay,
+    Running,
     /// The ruleset changed during the probe, so its result may be stale.
-    Outdated,
+    Stale,
 }
 
 impl Actor {
     /// Starts a DNS probe. The result arrives as [`Request::DnsProbed`].
-    pub(super) fn try_dns(&mut self) {
-        if self.dns_try != Try::None {
-            self.dns_try = Try::Outdated;
+    pub(super) fn probe_dns(&mut self) {
+        if self.dns_probe != ProbeState::None {
+            self.dns_probe = ProbeState::Stale;
             return;
         }
         let mut names = self.allocs.values().filter(|alloc| alloc.plan.address().is_some());
         let name = names.next().and_then(|alloc| alloc.plan.netns()).map(str::to_owned);
         let (Some(port), Some(name)) = (self.config.dns_port, name) else { return };
-        if self.dns == Dns::Untried
-            && let Err(error) = self.lead_dns(&[port])
+        if self.dns == DnsReachability::Unknown
+            && let Err(error) = self.redirect_dns(&[port])
         {
             // Socket-owned tables need Linux 5.12. A persistent table would keep redirecting after
             // the agent exits.
@@ -74,68 +74,70 @@ impl Actor {
         });
         let socket = socket.and_then(tokio::net::UdpSocket::from_std);
         let (Ok(socket), Some(tasks)) = (socket, &self.watching) else { return };
-        self.dns_try = Try::UnderWay;
-        let (owner, stop) = (Weak::clone(&self.mailbox), tasks.stop_token());
+        self.dns_probe = ProbeState::Running;
+        let (mailbox, stop) = (Weak::clone(&self.mailbox), tasks.stop_token());
         tasks.spawn("dns probe", async move {
-            let tried = async {
+            let probe = async {
                 let is_answered = is_answered(&socket).await;
-                while is_full(&owner, Request::DnsTried(is_answered)) {
-                    tokio::time::sleep(BUSY).await;
+                while is_full(&mailbox, Request::DnsProbed(is_answered)) {
+                    tokio::time::sleep(MAILBOX_RETRY_INTERVAL).await;
                 }
             };
             // Cancel-safe: the next agent runs its own probe.
-            stop.run_until_cancelled(tried).await.unwrap_or_default();
+            stop.run_until_cancelled(probe).await.unwrap_or_default();
         });
     }
 
     /// Redirects tasks' queries according to the probe's result.
-    pub(super) fn dns_tried(&mut self, is_answered: bool) {
-        if std::mem::take(&mut self.dns_try) == Try::Outdated && !is_answered {
-            self.try_dns();
+    pub(super) fn on_dns_probed(&mut self, is_answered: bool) {
+        if std::mem::take(&mut self.dns_probe) == ProbeState::Stale && !is_answered {
+            self.probe_dns();
             return;
         }
-        let found = if is_answered { Dns::Reached } else { Dns::Blocked };
-        let Some(port) = self.config.dns_port.filter(|_| self.dns != found) else { return };
-        self.dns = found;
-        let led = match found {
-            Dns::Reached => self.lead_dns(&[port, dns::PORT]),
-            Dns::Blocked | Dns::Untried => {
+        let reachability =
+            if is_answered { DnsReachability::Reachable } else { DnsReachability::Blocked };
+        let Some(port) = self.config.dns_port.filter(|_| self.dns != reachability) else { return };
+        self.dns = reachability;
+        let redirected = match reachability {
+            DnsReachability::Reachable => self.redirect_dns(&[port, dns::PORT]),
+            DnsReachability::Blocked | DnsReachability::Unknown => {
                 tracing::warn!("network: {}", dns::advice(&self.config.bridge, port));
-                self.lead_dns(&[port])
+                self.redirect_dns(&[port])
             }
         };
-        led.unwrap_or_else(|error| log(&error));
+        redirected.unwrap_or_else(|error| log(&error));
         // A client that reuses its source port would otherwise stay pinned to the previous
         // resolver.
-        self.redirected.note(std::iter::once(dns::PORT), clock::monotonic());
+        self.changed_ports.schedule(std::iter::once(dns::PORT), clock::monotonic());
     }
 
     /// Redirects these gateway ports to the agent's DNS server for as long as the agent runs.
-    fn lead_dns(&mut self, ports: &[u16]) -> Result<(), NetworkError> {
-        let Some(own) = self.config.dns_port else { return Ok(()) };
+    fn redirect_dns(&mut self, ports: &[u16]) -> Result<(), NetworkError> {
+        let Some(agent_port) = self.config.dns_port else { return Ok(()) };
         let gateway = self.config.settings.subnet_v4.gateway();
-        let lead = |port: &u16| dns::redirect((gateway, *port), (Ipv4Addr::LOCALHOST, own));
-        let elements: Vec<_> = ports.iter().flat_map(lead).collect();
+        let redirect =
+            |port: &u16| dns::redirect((gateway, *port), (Ipv4Addr::LOCALHOST, agent_port));
+        let elements: Vec<_> = ports.iter().flat_map(redirect).collect();
         let name = dns::own_table_name(&self.config.bridge);
         let table = dns::own_table(&self.config.bridge);
-        let replaced = self.nat.replace_own(&name, &table, &elements);
+        let replaced = self.nftables.replace_owned(&name, &table, &elements);
         replaced.map_err(|source| NetworkError::Rules { table: name, action: "replace", source })
     }
 }
 
 /// Sends `request` to the actor if it is still running. Returns `true` if its mailbox is full.
-fn is_full(owner: &Weak<SyncSender<Request>>, request: Request) -> bool {
-    let told = owner.upgrade().map(|owner| owner.try_send(request));
-    matches!(told, Some(Err(TrySendError::Full(_))))
+fn is_full(mailbox: &Weak<SyncSender<Request>>, request: Request) -> bool {
+    let sent = mailbox.upgrade().map(|mailbox| mailbox.try_send(request));
+    matches!(sent, Some(Err(TrySendError::Full(_))))
 }
 
 async fn is_answered(socket: &tokio::net::UdpSocket) -> bool {
-    for wait in WAITS_MS {
-        let asked = async {
-            socket.send(&NOTHING).await?;
+    for wait in PROBE_TIMEOUTS_MS {
+        let query = async {
+            socket.send(&EMPTY_QUERY).await?;
             socket.recv(&mut [0; 64]).await
         };
-        if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_millis(wait), asked).await {
+        if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_millis(wait), query).await {
             return true;
         }
     }

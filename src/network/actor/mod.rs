@@ -21,23 +21,23 @@ use std::sync::Weak;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
-use dns::{Dns, Try};
+use dns::{DnsReachability, ProbeState};
 use stead_sys::clock;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use super::bridge::Bridge;
-use super::bridge_lock::Claim;
-use super::conntrack::Redirected;
+use super::bridge_lock::BridgeLock;
+use super::conntrack::ChangedPorts;
 use super::error::NetworkError;
 use super::forward_probe::Probe;
-use super::link::{Link, Links};
-use super::nftables::{Foreign, Nat};
+use super::link::{Link, RouteSocket};
+use super::nftables::{ExternalChange, Nftables};
 use super::plan::Leases;
-use super::rules::{self, Reach};
+use super::rules::{self, ForwardingMode};
 use super::sysctl::{self, Sysctls};
-use super::types::{NetworkPlan, NetworkRequest, Published};
+use super::types::{NetworkPlan, NetworkRequest, PortBindings};
 use super::{NetworkConfig, NetworkStatus, netns};
 
 /// Interface name inside a namespace, as in Nomad.
@@ -45,9 +45,9 @@ pub(crate) const INTERFACE: &str = "eth0";
 
 /// Time allowed for the kernel to remove a deleted namespace's links before they are deleted
 /// explicitly.
-const LINGER: Duration = Duration::from_secs(1);
+const LINK_REMOVAL_GRACE: Duration = Duration::from_secs(1);
 /// Time allowed for a port's sockets to close.
-const CLOSE: Duration = Duration::from_secs(2);
+const SOCKET_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Reply<T> = oneshot::Sender<Result<T, NetworkError>>;
 
@@ -55,12 +55,12 @@ type Reply<T> = oneshot::Sender<Result<T, NetworkError>>;
 #[derive(Debug)]
 pub(crate) enum Request {
     SetUp(Box<NetworkRequest>, Reply<NetworkStatus>),
-    Follow(Vec<Vec<IpAddr>>, Vec<Published>, Reply<Vec<(String, NetworkError)>>),
+    Follow(Vec<Vec<IpAddr>>, Vec<PortBindings>, Reply<Vec<(String, NetworkError)>>),
     TearDown(String, Reply<()>),
     RemoveAll(Reply<()>),
-    Changed(Foreign),
+    Changed(ExternalChange),
     /// Result of a DNS probe: whether the agent responded to a query from a task's namespace.
-    DnsTried(bool),
+    DnsProbed(bool),
     Close(oneshot::Sender<()>),
 }
 
@@ -69,7 +69,7 @@ pub(crate) enum Request {
 struct Alloc {
     plan: NetworkPlan,
     /// Tokio tasks that own its reserved ports.
-    ports: Option<Tasks>,
+    ports: Option<TaskSet>,
     /// Created by this agent, not recovered.
     is_new: bool,
 }
@@ -78,44 +78,44 @@ struct Alloc {
 pub(crate) struct Actor {
     config: NetworkConfig,
     runtime: Handle,
-    stop: Stop,
+    stop: CancellationToken,
     /// The actor's own mailbox, for background tasks. Weak, so that dropping the last handle stops
     /// the actor.
     mailbox: Weak<SyncSender<Request>>,
-    links: Links,
+    links: RouteSocket,
     /// The bridge as last verified.
     bridge: Option<Link>,
     /// Lock on the bridge and the table.
-    claim: Option<Claim>,
-    nat: Nat,
+    bridge_lock: Option<BridgeLock>,
+    nftables: Nftables,
     sysctls: Sysctls,
     leases: Leases,
     allocs: BTreeMap<String, Alloc>,
     with_v6: bool,
     /// Background tasks that watch the table. `Some` while the table is installed.
-    watching: Option<Tasks>,
-    reach: watch::Sender<Reach>,
+    watching: Option<TaskSet>,
+    reach: watch::Sender<ForwardingMode>,
     /// Links that the kernel should remove, with their deadlines, earliest first.
     lingering: Vec<(Instant, String)>,
     /// Ports that another process has bound, one plan per port. They are retried at
     /// `reserve_retry_at`.
-    unheld: Vec<NetworkPlan>,
-    hold_at: Option<Instant>,
+    unreserved: Vec<NetworkPlan>,
+    reserve_retry_at: Option<Instant>,
     /// The forwarding probe in progress.
     probe: Option<Probe>,
-    redirected: Redirected,
+    changed_ports: ChangedPorts,
     probed_at: Option<Instant>,
-    dns: Dns,
-    dns_try: Try,
+    dns: DnsReachability,
+    dns_probe: ProbeState,
 }
 
 impl Actor {
     pub(crate) fn open(
         mut config: NetworkConfig,
         runtime: Handle,
-        stop: Stop,
+        stop: CancellationToken,
         mailbox: Weak<SyncSender<Request>>,
-        reach: watch::Sender<Reach>,
+        reach: watch::Sender<ForwardingMode>,
     ) -> Result<Self, NetworkError> {
         let failed = |action| move |source| NetworkError::Open { action, source };
         if !is_link_name(&config.bridge) {
@@ -131,23 +131,24 @@ impl Actor {
             runtime,
             stop,
             mailbox,
-            links: Links::open().map_err(failed("open an rtnetlink socket"))?,
+            links: RouteSocket::open().map_err(failed("open an rtnetlink socket"))?,
             bridge: None,
-            claim: None,
-            nat: Nat::open(rules::table_name(&config.bridge)).map_err(failed("open an nfnetlink socket"))?,
+            bridge_lock: None,
+            nftables: Nftables::open(rules::table_name(&config.bridge))
+                .map_err(failed("open an nfnetlink socket"))?,
             sysctls: Sysctls::open(file).map_err(failed("read the record of changed sysctls"))?,
             allocs: BTreeMap::new(),
             with_v6,
             watching: None,
             reach,
             lingering: Vec::new(),
-            unheld: Vec::new(),
-            hold_at: None,
+            unreserved: Vec::new(),
+            reserve_retry_at: None,
             probe: None,
-            redirected: Redirected::default(),
+            changed_ports: ChangedPorts::default(),
             probed_at: None,
-            dns: Dns::default(),
-            dns_try: Try::default(),
+            dns: DnsReachability::default(),
+            dns_probe: ProbeState::default(),
             config,
         })
     }
@@ -168,25 +169,26 @@ impl Actor {
                     closed = Some(reply);
                     break;
                 }
-                Ok(request) => self.serve(request),
+                Ok(request) => self.handle(request),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             let now = clock::monotonic();
             self.remove_lingering(now);
-            self.hold_what_is_free(now);
-            self.look_at_probe(now);
-            self.redirected.begin(now);
+            self.retry_reservations(now);
+            self.poll_probe(now);
+            self.changed_ports.flush_if_due(now);
         }
         let tasks = self.allocs.into_values().filter_map(|alloc| alloc.ports);
-        let all =
-            tasks.chain(self.watching).map(|tasks| async move { tasks.shutdown(CLOSE).await });
+        let all = tasks
+            .chain(self.watching)
+            .map(|tasks| async move { tasks.shutdown(SOCKET_CLOSE_TIMEOUT).await });
         drop(runtime.block_on(futures::future::join_all(all)));
-        self.redirected.finish();
+        self.changed_ports.finish();
         // Release the lock before replying, so that the next `open` can acquire it.
-        drop(self.claim);
+        drop(self.bridge_lock);
         // Closing this socket deletes the DNS table.
-        drop(self.nat);
+        drop(self.nftables);
         if let Some(reply) = closed {
             // The caller may have been cancelled.
             reply.send(()).unwrap_or_default();
@@ -197,24 +199,28 @@ impl Actor {
     fn next_due(&self) -> Option<Instant> {
         let link = self.lingering.first().map(|(due, _)| *due);
         let probe = self.probe.as_ref().map(Probe::due);
-        link.into_iter().chain(probe).chain(self.hold_at).chain(self.redirected.due()).min()
+        link.into_iter()
+            .chain(probe)
+            .chain(self.reserve_retry_at)
+            .chain(self.changed_ports.due())
+            .min()
     }
 
-    fn serve(&mut self, request: Request) {
+    fn handle(&mut self, request: Request) {
         match request {
             Request::SetUp(request, reply) => {
                 let status = self.set_up(&request);
                 let bridged = status.as_ref().is_ok_and(|status| status.address.is_some());
-                if let Err(left) = reply.send(status) {
+                if let Err(unsent) = reply.send(status) {
                     // The caller was cancelled, so nothing will use or tear down a new network. A
                     // network that already existed has tasks in it.
-                    if let Some(status) = left.ok().filter(|status| status.is_new) {
+                    if let Some(status) = unsent.ok().filter(|status| status.is_new) {
                         self.tear_down(&status.plan.alloc_id).unwrap_or_else(|error| log(&error));
                     }
                 } else if bridged {
-                    self.probe_sometimes();
-                    if self.dns != Dns::Reached {
-                        self.try_dns();
+                    self.probe_if_stale();
+                    if self.dns != DnsReachability::Reachable {
+                        self.probe_dns();
                     }
                 }
             }
@@ -226,8 +232,8 @@ impl Actor {
                 reply.send(self.tear_down(&alloc_id)).unwrap_or_default();
             }
             Request::RemoveAll(reply) => reply.send(self.remove_all()).unwrap_or_default(),
-            Request::Changed(foreign) => self.changed(foreign),
-            Request::DnsTried(is_answered) => self.dns_tried(is_answered),
+            Request::Changed(change) => self.on_external_change(change),
+            Request::DnsProbed(responded) => self.on_dns_probed(responded),
             Request::Close(_) => {}
         }
     }

@@ -9,13 +9,13 @@ use super::setup::serve_ports;
 use super::{Actor, Alloc, log};
 use crate::error::NetworkError;
 use crate::link::Link;
-use crate::port_reservation::{self, Held};
-use crate::types::{Attachment, NetworkPlan, Published};
+use crate::port_reservation::{self, ReservedPort};
+use crate::types::{Attachment, NetworkPlan, PortBindings};
 use crate::{Restored, netns, rules};
 
 /// Retry interval for a port that another process has bound. The kernel has no notification for a
 /// freed port.
-const HOLD_AGAIN: Duration = Duration::from_secs(2);
+const RESERVE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Actor {
     /// Recovers the networks in `plans` and removes orphaned namespaces and links.
@@ -27,7 +27,7 @@ impl Actor {
             links.into_iter().map(|link| (link.name.clone(), link)).collect();
         for plan in plans {
             let id = plan.alloc_id.clone();
-            if self.is_there(&plan, &links) && self.leases.take(&plan) {
+            if self.still_exists(&plan, &links) && self.leases.take(&plan) {
                 restored.adopted.push(id.clone());
                 self.allocs.insert(id, Alloc { plan, ports: None, is_new: false });
             } else {
@@ -39,28 +39,28 @@ impl Actor {
         if self.may_clean() {
             self.remove_leftovers(&mut restored);
             let table = rules::table_name(&self.config.bridge);
-            if !bridged && let Err(source) = self.nat.delete(&table) {
+            if !bridged && let Err(source) = self.nftables.delete(&table) {
                 let action = "delete the stale table";
                 restored.failures.push(NetworkError::Rules { table, action, source });
             }
         }
         if bridged {
             self.ensure_bridge()?;
-            self.hold_again(&mut restored);
-            self.probe_reach();
-            self.try_dns();
+            self.reserve_recovered_ports(&mut restored);
+            self.probe_forwarding();
+            self.probe_dns();
         }
         Ok(restored)
     }
 
     /// Returns whether this agent can lock the bridge and therefore remove leftovers.
     pub(super) fn may_clean(&mut self) -> bool {
-        nix::unistd::geteuid().is_root() && self.claim_bridge().is_ok()
+        nix::unistd::geteuid().is_root() && self.lock_bridge().is_ok()
     }
 
     /// Returns whether the namespace and link of `plan` still exist. `links` can miss entries that
     /// changed during the dump.
-    fn is_there(&mut self, plan: &NetworkPlan, links: &HashMap<String, Link>) -> bool {
+    fn still_exists(&mut self, plan: &NetworkPlan, links: &HashMap<String, Link>) -> bool {
         let namespace = plan.netns().is_none_or(|name| netns::open(&self.netns_path(name)).is_ok());
         match &plan.attachment {
             Attachment::Host | Attachment::None { .. } => namespace,
@@ -92,7 +92,7 @@ impl Actor {
                 }
             }
         }
-        for name in self.unwanted_links() {
+        for name in self.orphaned_links() {
             match self.links.delete(&name) {
                 Ok(()) => restored.removed.push(name),
                 Err(source) => {
@@ -104,10 +104,10 @@ impl Actor {
     }
 
     /// Returns the bridge's `vs…` ports that belong to no allocation.
-    fn unwanted_links(&mut self) -> Vec<String> {
+    fn orphaned_links(&mut self) -> Vec<String> {
         let links = self.links.all().unwrap_or_default();
         let bridge = links.iter().find(|link| link.name == self.config.bridge).map(|l| l.index);
-        let wanted = |link: &Link| {
+        let is_used = |link: &Link| {
             self.allocs.values().any(|alloc| {
                 matches!(&alloc.plan.attachment, Attachment::Bridge { veth, .. } if *veth == link.name)
             })
@@ -115,7 +115,7 @@ impl Actor {
         let ours = |link: &&Link| link.master == bridge && link.name.starts_with("vs");
         let mut found = Vec::new();
         if bridge.is_some() {
-            found.extend(links.iter().filter(ours).filter(|l| !wanted(l)).map(|l| l.name.clone()));
+            found.extend(links.iter().filter(ours).filter(|l| !is_used(l)).map(|l| l.name.clone()));
         }
         found
     }
@@ -123,53 +123,59 @@ impl Actor {
     /// Reserves the recovered allocations' ports. Another process may have bound one while no agent
     /// was running. DNAT still redirects incoming traffic, so the allocation keeps running, the
     /// conflict is reported and the bind is retried.
-    pub(super) fn hold_again(&mut self, restored: &mut Restored) {
+    pub(super) fn reserve_recovered_ports(&mut self, restored: &mut Restored) {
         let plans = self.allocs.values().flat_map(|alloc| alloc.plan.each_address());
         for plan in plans.collect::<Vec<_>>() {
-            if let Err(error) = self.hold_more(&plan) {
+            if let Err(error) = self.reserve_additional(&plan) {
                 restored.unheld.push((plan.alloc_id.clone(), error));
-                self.hold_later(plan);
+                self.schedule_reserve_retry(plan);
             }
         }
     }
 
     /// Reserves the ports of `plan` in addition to those the allocation already has.
-    fn hold_more(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
+    fn reserve_additional(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         if plan.address().is_none() || plan.ports.is_empty() {
             return Ok(());
         }
-        let held = self.bind(plan)?;
-        self.keep_held(plan, held)
+        let reserved = self.bind(plan)?;
+        self.serve_reserved(plan, reserved)
     }
 
-    fn hold_later(&mut self, plan: NetworkPlan) {
-        if !self.unheld.contains(&plan) {
-            self.unheld.push(plan);
+    fn schedule_reserve_retry(&mut self, plan: NetworkPlan) {
+        if !self.unreserved.contains(&plan) {
+            self.unreserved.push(plan);
         }
-        self.hold_at.get_or_insert_with(|| clock::monotonic() + HOLD_AGAIN);
+        self.reserve_retry_at.get_or_insert_with(|| clock::monotonic() + RESERVE_RETRY_INTERVAL);
     }
 
     /// Retries the failed reservations if the retry is due.
-    pub(super) fn hold_what_is_free(&mut self, now: Instant) {
-        if self.hold_at.take_if(|due| *due <= now).is_none() {
+    pub(super) fn retry_reservations(&mut self, now: Instant) {
+        if self.reserve_retry_at.take_if(|due| *due <= now).is_none() {
             return;
         }
-        for plan in std::mem::take(&mut self.unheld) {
+        for plan in std::mem::take(&mut self.unreserved) {
             match port_reservation::bind_all(&plan, self.with_v6) {
-                Ok(held) => match self.keep_held(&plan, held) {
-                    Ok(()) => tracing::info!(alloc = %plan.alloc_id, "reserved a published port that was previously in use"),
+                Ok(reserved) => match self.serve_reserved(&plan, reserved) {
+                    Ok(()) => {
+                        tracing::info!(alloc = %plan.alloc_id, "reserved a published port that was previously in use");
+                    }
                     Err(error) => log(&error),
                 },
-                Err(_) => self.hold_later(plan),
+                Err(_) => self.schedule_reserve_retry(plan),
             }
         }
     }
 
-    fn keep_held(&mut self, plan: &NetworkPlan, held: Vec<Held>) -> Result<(), NetworkError> {
+    fn serve_reserved(
+        &mut self,
+        plan: &NetworkPlan,
+        reserved: Vec<ReservedPort>,
+    ) -> Result<(), NetworkError> {
         let id = &plan.alloc_id;
         let known = self.allocs.get(id).and_then(|alloc| alloc.ports.clone());
         let tasks = known.unwrap_or_else(|| self.port_tasks());
-        serve_ports(plan, held, &tasks)?;
+        serve_ports(plan, reserved, &tasks)?;
         if let Some(alloc) = self.allocs.get_mut(id) {
             alloc.ports = Some(tasks);
         }
@@ -180,13 +186,13 @@ impl Actor {
     /// Returns the ports that are already in use.
     pub(super) fn follow(
         &mut self,
-        published: &[Published],
+        published: &[PortBindings],
     ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
         let mut moved = Vec::new();
-        for one in published {
-            let Some(alloc) = self.allocs.get_mut(&one.alloc_id) else { continue };
-            if let Some(gained) = alloc.plan.follow(one, &self.config.settings) {
-                self.leases.ports.release(&one.alloc_id);
+        for bindings in published {
+            let Some(alloc) = self.allocs.get_mut(&bindings.alloc_id) else { continue };
+            if let Some(gained) = alloc.plan.follow(bindings, &self.config.settings) {
+                self.leases.ports.release(&bindings.alloc_id);
                 self.leases.ports.claim(&alloc.plan);
                 moved.push(gained);
             }
@@ -196,17 +202,17 @@ impl Actor {
         }
         let replaced = self.replace_table(None);
         let each = moved.iter().flat_map(NetworkPlan::each_address);
-        let hold = |plan: NetworkPlan| match self.hold_more(&plan) {
+        let reserve = |plan: NetworkPlan| match self.reserve_additional(&plan) {
             // The node had this address before, and this agent's socket is still bound.
             Err(NetworkError::PortHeld { holder, .. }) if holder.is_own() => None,
             Err(error) => {
-                let unheld = (plan.alloc_id.clone(), error);
-                self.hold_later(plan);
-                Some(unheld)
+                let conflict = (plan.alloc_id.clone(), error);
+                self.schedule_reserve_retry(plan);
+                Some(conflict)
             }
             Ok(()) => None,
         };
-        let unheld = each.filter_map(hold).collect();
-        replaced.map(|()| unheld)
+        let conflict = each.filter_map(reserve).collect();
+        replaced.map(|()| conflict)
     }
 }

@@ -5,22 +5,22 @@ use std::time::Instant;
 
 use stead_sys::clock;
 
-use super::dns::{Dns, Try};
-use super::{Actor, Alloc, CLOSE, LINGER, bridge, log};
+use super::dns::{DnsReachability, ProbeState};
+use super::{Actor, Alloc, LINK_REMOVAL_GRACE, SOCKET_CLOSE_TIMEOUT, bridge, log};
 use crate::error::NetworkError;
 use crate::types::{Attachment, NetworkPlan};
 use crate::{dns, iptables, netns, plan, rules};
 
 impl Actor {
     pub(super) fn tear_down(&mut self, alloc_id: &str) -> Result<(), NetworkError> {
-        self.unheld.retain(|plan| plan.alloc_id != alloc_id);
+        self.unreserved.retain(|plan| plan.alloc_id != alloc_id);
         let failures = match self.allocs.remove(alloc_id) {
             Some(alloc) => {
                 let Alloc { plan, ports, is_new } = alloc;
                 if let Some(ports) = ports {
-                    self.runtime.block_on(ports.shutdown(CLOSE));
+                    self.runtime.block_on(ports.shutdown(SOCKET_CLOSE_TIMEOUT));
                 }
-                let failures = self.unmake(&plan);
+                let failures = self.remove_resources(&plan);
                 if failures.is_empty() {
                     self.leases.release(&plan);
                 } else {
@@ -29,7 +29,7 @@ impl Actor {
                 }
                 failures
             }
-            None => self.unmake_unknown(alloc_id),
+            None => self.remove_unknown(alloc_id),
         };
         if failures.is_empty() {
             return Ok(());
@@ -38,25 +38,25 @@ impl Actor {
     }
 
     /// Removes everything [`Self::set_up`] created, except the leases and sockets.
-    pub(super) fn unmake(&mut self, plan: &NetworkPlan) -> Vec<NetworkError> {
+    pub(super) fn remove_resources(&mut self, plan: &NetworkPlan) -> Vec<NetworkError> {
         let mut failures = Vec::new();
         let elements = rules::elements(plan);
-        if self.nat.remove(&elements).is_err() {
+        if self.nftables.remove(&elements).is_err() {
             // Deleting a missing element fails the transaction. Rebuild the table from the plans.
             failures.extend(self.replace_table(None).err());
         }
         if let Some(name) = plan.netns() {
             failures.extend(self.delete_namespace(name).err());
         }
-        self.note_redirected(plan);
+        self.schedule_flush(plan);
         if let Attachment::Bridge { veth, .. } = &plan.attachment {
-            self.lingering.push((clock::monotonic() + LINGER, veth.clone()));
+            self.lingering.push((clock::monotonic() + LINK_REMOVAL_GRACE, veth.clone()));
         }
         failures
     }
 
     /// Removes anything left by an allocation that this actor has no record of.
-    pub(super) fn unmake_unknown(&mut self, alloc_id: &str) -> Vec<NetworkError> {
+    pub(super) fn remove_unknown(&mut self, alloc_id: &str) -> Vec<NetworkError> {
         let Ok(name) = plan::checked_id(alloc_id) else { return Vec::new() };
         let mut failures = Vec::new();
         failures.extend(self.delete_namespace(&name).err());
@@ -99,7 +99,7 @@ impl Actor {
             return Ok(());
         }
         if let Some(tasks) = self.watching.take() {
-            self.runtime.block_on(tasks.shutdown(CLOSE));
+            self.runtime.block_on(tasks.shutdown(SOCKET_CLOSE_TIMEOUT));
         }
         self.bridge = None;
         let mut failures = Vec::new();
@@ -110,11 +110,11 @@ impl Actor {
         }
         let name = &self.config.bridge;
         for table in [rules::table_name(name), dns::own_table_name(name)] {
-            if let Err(source) = self.nat.delete(&table) {
+            if let Err(source) = self.nftables.delete(&table) {
                 failures.push(NetworkError::Rules { table, action: "delete", source });
             }
         }
-        (self.dns, self.dns_try) = (Dns::default(), Try::default());
+        (self.dns, self.dns_probe) = (DnsReachability::default(), ProbeState::default());
         let Self { config, links, sysctls, .. } = self;
         iptables::withdraw(&config.bridge);
         failures.extend(bridge(config).remove(links, sysctls));

@@ -14,17 +14,17 @@ use nix::sys::socket::{
     recv, send, setsockopt, socket,
 };
 use nix::sys::time::{TimeVal, TimeValLike as _};
-use wire::{Message, Reply, half};
+use wire::{Message, Reply, as_u16};
 
-const REQUEST: u16 = half(libc::NLM_F_REQUEST);
-const ACK: u16 = half(libc::NLM_F_ACK);
-const DUMP: u16 = half(libc::NLM_F_DUMP);
-const INTERRUPTED: u16 = half(libc::NLM_F_DUMP_INTR);
+const REQUEST: u16 = as_u16(libc::NLM_F_REQUEST);
+const ACK: u16 = as_u16(libc::NLM_F_ACK);
+const DUMP: u16 = as_u16(libc::NLM_F_DUMP);
+const INTERRUPTED: u16 = as_u16(libc::NLM_F_DUMP_INTR);
 
 /// Maximum size of one datagram of a dump.
-const BUFFER: usize = 32 * 1024;
+const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
 /// The kernel responds within microseconds. The timeout only keeps a bug from blocking forever.
-const ANSWER_SECONDS: i64 = 10;
+const RESPONSE_TIMEOUT_SECS: i64 = 10;
 
 /// Netlink protocol.
 #[derive(Debug, Clone, Copy)]
@@ -47,9 +47,9 @@ pub(crate) struct Netlink {
 
 impl Netlink {
     pub(crate) fn open(protocol: Protocol) -> io::Result<Self> {
-        let fd = bound(protocol, 0, SockFlag::SOCK_CLOEXEC)?;
-        setsockopt(&fd, ReceiveTimeout, &TimeVal::seconds(ANSWER_SECONDS))?;
-        Ok(Self { fd, sequence: 0, is_interrupted: false, buffer: vec![0; BUFFER] })
+        let fd = bind_socket(protocol, 0, SockFlag::SOCK_CLOEXEC)?;
+        setsockopt(&fd, ReceiveTimeout, &TimeVal::seconds(RESPONSE_TIMEOUT_SECS))?;
+        Ok(Self { fd, sequence: 0, is_interrupted: false, buffer: vec![0; RECEIVE_BUFFER_BYTES] })
     }
 
     /// Returns the port ID that identifies this socket in notifications.
@@ -59,22 +59,26 @@ impl Netlink {
 
     /// Sends one message and waits for the acknowledgement.
     pub(crate) fn request(&mut self, message: Message) -> io::Result<()> {
-        self.ask(message, ACK, |_| ())
+        self.call(message, ACK, |_| ())
     }
 
     /// Requests a dump and passes each object to `on_reply`.
-    pub(crate) fn dump(&mut self, message: Message, see: impl FnMut(&Reply<'_>)) -> io::Result<()> {
-        self.ask(message, DUMP, see)
+    pub(crate) fn dump(
+        &mut self,
+        message: Message,
+        on_reply: impl FnMut(&Reply<'_>),
+    ) -> io::Result<()> {
+        self.call(message, DUMP, on_reply)
     }
 
     /// Like [`Self::dump`], but fails if objects changed during the dump, because some may then be
     /// missing (netlink(7)).
-    pub(crate) fn dump_whole(
+    pub(crate) fn dump_consistent(
         &mut self,
         message: Message,
-        see: impl FnMut(&Reply<'_>),
+        on_reply: impl FnMut(&Reply<'_>),
     ) -> io::Result<()> {
-        self.dump(message, see)?;
+        self.dump(message, on_reply)?;
         if self.is_interrupted {
             Err(io::Error::other("the objects changed during the netlink dump"))
         } else {
@@ -83,25 +87,29 @@ impl Netlink {
     }
 
     /// Requests one object.
-    pub(crate) fn get(&mut self, message: Message, see: impl FnMut(&Reply<'_>)) -> io::Result<()> {
-        self.ask(message, ACK, see)
+    pub(crate) fn get(
+        &mut self,
+        message: Message,
+        on_reply: impl FnMut(&Reply<'_>),
+    ) -> io::Result<()> {
+        self.call(message, ACK, on_reply)
     }
 
-    fn ask(
+    fn call(
         &mut self,
         mut message: Message,
         flags: u16,
-        mut see: impl FnMut(&Reply<'_>),
+        mut on_reply: impl FnMut(&Reply<'_>),
     ) -> io::Result<()> {
         message.flag(REQUEST | flags);
         self.sequence = self.sequence.wrapping_add(1);
         self.send(&message.finish(self.sequence))?;
-        self.receive(self.sequence, &mut see)
+        self.receive(self.sequence, &mut on_reply)
     }
 
     /// Sends `messages` in one datagram. nfnetlink applies those between batch begin and end
     /// messages as one transaction. Returns the first error.
-    pub(crate) fn transact(&mut self, messages: Vec<Message>, asks_ack: usize) -> io::Result<()> {
+    pub(crate) fn transact(&mut self, messages: Vec<Message>, ack_index: usize) -> io::Result<()> {
         // Thousands of acknowledgements would overflow the receive buffer, so only one message
         // requests one. Errors are always reported, and arrive before it.
         let mut datagram = Vec::new();
@@ -109,7 +117,7 @@ impl Netlink {
         for (number, mut message) in messages.into_iter().enumerate() {
             self.sequence = self.sequence.wrapping_add(1);
             message.flag(REQUEST);
-            if number == asks_ack {
+            if number == ack_index {
                 message.flag(ACK);
                 last = self.sequence;
             }
@@ -135,7 +143,7 @@ impl Netlink {
 
     /// Reads until the message with sequence number `until` is acknowledged or rejected, or its
     /// dump is complete.
-    fn receive(&mut self, until: u32, see: &mut impl FnMut(&Reply<'_>)) -> io::Result<()> {
+    fn receive(&mut self, until: u32, on_reply: &mut impl FnMut(&Reply<'_>)) -> io::Result<()> {
         let mut failure = None;
         self.is_interrupted = false;
         loop {
@@ -159,7 +167,7 @@ impl Netlink {
                         // one.
                         failure = Some(error);
                     }
-                    None if reply.sequence == until => see(&reply),
+                    None if reply.sequence == until => on_reply(&reply),
                     // A late response to a request that timed out.
                     None => {}
                 }
@@ -176,7 +184,7 @@ impl Notifications {
     pub(crate) fn nftables() -> io::Result<Self> {
         let group = 1 << (libc::NFNLGRP_NFTABLES - 1);
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        Ok(Self(bound(Protocol::Netfilter, group, flags)?))
+        Ok(Self(bind_socket(Protocol::Netfilter, group, flags)?))
     }
 
     /// Returns the next datagram, or `None` if none is queued.
@@ -201,7 +209,7 @@ impl std::os::fd::AsRawFd for Notifications {
     }
 }
 
-fn bound(protocol: Protocol, groups: u32, flags: SockFlag) -> io::Result<OwnedFd> {
+fn bind_socket(protocol: Protocol, groups: u32, flags: SockFlag) -> io::Result<OwnedFd> {
     let protocol = match protocol {
         Protocol::Route => SockProtocol::NetlinkRoute,
         Protocol::Netfilter => SockProtocol::NetlinkNetFilter,

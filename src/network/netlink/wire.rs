@@ -12,7 +12,7 @@
     clippy::cast_sign_loss,
     reason = "libc defines these constants as i32, but message types and flags are small and positive"
 )]
-pub(crate) const fn half(constant: i32) -> u16 {
+pub(crate) const fn as_u16(constant: i32) -> u16 {
     constant as u16
 }
 
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn message_round_trips() {
         let mut attributes_ = Attributes::default();
         attributes_.text(3, "eth0").nested(18, |inner| {
             inner.u32(1, 7).bytes(2, &[1, 2, 3]);
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_datagram_breaks_the_reader(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn parser_accepts_arbitrary_datagrams(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             for reply in replies(&bytes) {
                 reply.errno();
                 for (_, value) in reply.attributes(4) {

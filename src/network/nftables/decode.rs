@@ -6,31 +6,31 @@ use std::net::IpAddr;
 use crate::netlink::wire::{Reply, attributes, text};
 use crate::rules::{Element, Family, Map};
 
-fn find(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
-    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
+fn find(bytes: &[u8], wanted_kind: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(kind, _)| *kind == wanted_kind).map(|(_, value)| value)
 }
 
 /// Returns an attribute of the object in `reply`.
-fn part<'a>(reply: &Reply<'a>, wanted: u16) -> Option<&'a [u8]> {
-    find(reply.body.get(4..)?, wanted)
+fn attribute<'a>(reply: &Reply<'a>, wanted_kind: u16) -> Option<&'a [u8]> {
+    find(reply.body.get(4..)?, wanted_kind)
 }
 
 /// Returns a counter's packet count.
 pub(super) fn packets(counter: &Reply<'_>) -> Option<u64> {
-    let data = part(counter, 4)?;
+    let data = attribute(counter, 4)?;
     find(data, 2)?.first_chunk().copied().map(u64::from_be_bytes)
 }
 
 /// Returns the chain's name if it belongs to `table`.
 pub(super) fn chain(reply: &Reply<'_>, table: &str) -> Option<String> {
-    part(reply, 1).filter(|name| text(name) == table)?;
-    part(reply, 3).map(text)
+    attribute(reply, 1).filter(|name| text(name) == table)?;
+    attribute(reply, 3).map(text)
 }
 
 /// Decodes the elements of `map`. Yields `None` for an element in a format that stead does not
 /// write.
 pub(super) fn elements(reply: &Reply<'_>, map: Map) -> impl Iterator<Item = Option<Element>> {
-    attributes(part(reply, 3).unwrap_or_default()).map(move |(_, one)| element(one, map))
+    attributes(attribute(reply, 3).unwrap_or_default()).map(move |(_, one)| element(one, map))
 }
 
 fn element(bytes: &[u8], map: Map) -> Option<Element> {

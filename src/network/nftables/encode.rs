@@ -3,18 +3,18 @@
 
 use std::net::IpAddr;
 
-use crate::netlink::wire::{Attributes, Message, half};
+use crate::netlink::wire::{Attributes, Message, as_u16};
 use crate::rules::{Chain, Element, Expression, Family, Hook, Map, Table};
 use crate::types::Protocol;
 
-const CREATE: u16 = half(libc::NLM_F_CREATE);
-const APPEND: u16 = half(libc::NLM_F_APPEND);
-const SUBSYSTEM: u16 = half(libc::NFNL_SUBSYS_NFTABLES) << 8;
+const CREATE: u16 = as_u16(libc::NLM_F_CREATE);
+const APPEND: u16 = as_u16(libc::NLM_F_APPEND);
+const SUBSYSTEM: u16 = as_u16(libc::NFNL_SUBSYS_NFTABLES) << 8;
 /// `NFPROTO_INET`: IPv4 and IPv6 in one table.
 const INET: u8 = 1;
 
 /// Maximum elements per message, which keeps the element list attribute below 64 KiB.
-const CHUNK: usize = 500;
+const MAX_ELEMENTS_PER_MESSAGE: usize = 500;
 
 // `NFTA_*` attribute numbers. The first attribute of every object is its table's name.
 const TABLE_NAME: u16 = 1;
@@ -41,7 +41,7 @@ const REG32_01: u32 = libc::NFT_REG32_00 as u32 + 1;
 const REG32_04: u32 = libc::NFT_REG32_00 as u32 + 4;
 
 fn kind(message: i32) -> u16 {
-    SUBSYSTEM | half(message)
+    SUBSYSTEM | as_u16(message)
 }
 
 fn object(table: &str, message: i32, flags: u16, fill: impl FnOnce(&mut Attributes)) -> Message {
@@ -53,8 +53,8 @@ fn object(table: &str, message: i32, flags: u16, fill: impl FnOnce(&mut Attribut
 
 /// Builds a batch begin or end message.
 fn batch(message: i32) -> Message {
-    let [high, low] = half(libc::NFNL_SUBSYS_NFTABLES).to_be_bytes();
-    Message::new(half(message), 0, &[0, 0, high, low], &Attributes::default())
+    let [high, low] = as_u16(libc::NFNL_SUBSYS_NFTABLES).to_be_bytes();
+    Message::new(as_u16(message), 0, &[0, 0, high, low], &Attributes::default())
 }
 
 /// Wraps `changes` in batch begin and end messages.
@@ -68,7 +68,7 @@ pub(super) fn transaction(changes: Vec<Message>) -> Vec<Message> {
 
 /// Lifetime of a table.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Lasts {
+pub(super) enum TableLifetime {
     UntilDeleted,
     /// Deleted when the socket that added it closes (`NFT_TABLE_F_OWNER`).
     WhileConnected,
@@ -80,10 +80,10 @@ pub(super) fn add_table(table: &str) -> Message {
 }
 
 /// Like [`add_table`], but also sets the flags, which reactivates a dormant table.
-pub(super) fn put_table(table: &str, lasts: Lasts) -> Message {
-    let flags = match lasts {
-        Lasts::UntilDeleted => 0,
-        Lasts::WhileConnected => TABLE_HAS_OWNER,
+pub(super) fn put_table(table: &str, lifetime: TableLifetime) -> Message {
+    let flags = match lifetime {
+        TableLifetime::UntilDeleted => 0,
+        TableLifetime::WhileConnected => TABLE_HAS_OWNER,
     };
     object(table, libc::NFT_MSG_NEWTABLE, CREATE, |a| {
         a.be32(TABLE_FLAGS, flags);
@@ -121,11 +121,11 @@ pub(super) fn get_elements(table: &str, map: Map) -> Message {
 
 /// Adds the counters, maps, chains and rules to a table that has no rules. Existing objects are
 /// kept.
-pub(super) fn fill_table(table: &str, wanted: &Table) -> Vec<Message> {
+pub(super) fn fill_table(table: &str, desired: &Table) -> Vec<Message> {
     let mut messages: Vec<Message> =
-        wanted.counters.iter().map(|name| add_counter(table, name)).collect();
-    messages.extend(wanted.maps.iter().zip(1..).map(|(map, id)| add_map(table, *map, id)));
-    for chain in &wanted.chains {
+        desired.counters.iter().map(|name| add_counter(table, name)).collect();
+    messages.extend(desired.maps.iter().zip(1..).map(|(map, id)| add_map(table, *map, id)));
+    for chain in &desired.chains {
         messages.push(add_chain(table, chain));
         messages.extend(chain.rules.iter().map(|rule| add_rule(table, chain.name, rule)));
     }
@@ -203,7 +203,7 @@ fn change_elements(
     map: Map,
     elements: &[Element],
 ) -> Vec<Message> {
-    let chunks = elements.chunks(CHUNK);
+    let chunks = elements.chunks(MAX_ELEMENTS_PER_MESSAGE);
     chunks
         .map(|chunk| {
             object(table, message, flags, |a| {
@@ -278,7 +278,7 @@ fn encode(list: &mut Attributes, expression: &Expression) {
         Expression::Local => {
             // Result 3 is the address type, and flag 2 selects the destination. Type 2 is
             // `RTN_LOCAL`.
-            named(list, "fib", |d| {
+            add_expression(list, "fib", |d| {
                 d.be32(1, REG_1).be32(2, 3).be32(3, 2);
             });
             equal(list, &2_u32.to_ne_bytes());
@@ -287,8 +287,8 @@ fn encode(list: &mut Attributes, expression: &Expression) {
         Expression::Redirected => connection_has(list, libc::NFT_CT_STATUS, 1 << 5),
         Expression::Established => connection_has(list, libc::NFT_CT_STATE, 1 << 1 | 1 << 2),
         Expression::Redirect(map) => redirect(list, *map),
-        Expression::Masquerade => named(list, "masq", |_| ()),
-        Expression::Count(name) => named(list, "objref", |d| {
+        Expression::Masquerade => add_expression(list, "masq", |_| ()),
+        Expression::Count(name) => add_expression(list, "objref", |d| {
             d.be32(1, COUNTER_OBJECT).text(2, name);
         }),
         Expression::Accept => verdict(list, libc::NF_ACCEPT),
@@ -297,20 +297,20 @@ fn encode(list: &mut Attributes, expression: &Expression) {
     }
 }
 
-fn named(list: &mut Attributes, name: &str, fill: impl FnOnce(&mut Attributes)) {
+fn add_expression(list: &mut Attributes, name: &str, fill: impl FnOnce(&mut Attributes)) {
     list.nested(LIST_ELEMENT, |e| {
         e.text(1, name).nested(2, fill);
     });
 }
 
 fn meta(list: &mut Attributes, key: i32) {
-    named(list, "meta", |d| {
+    add_expression(list, "meta", |d| {
         d.be32(1, REG_1).be32(2, key.cast_unsigned());
     });
 }
 
 fn compare(list: &mut Attributes, operator: i32, value: &[u8]) {
-    named(list, "cmp", |d| {
+    add_expression(list, "cmp", |d| {
         d.be32(1, REG_1).be32(2, operator.cast_unsigned()).nested(3, |v| {
             v.bytes(DATA_VALUE, value);
         });
@@ -333,7 +333,7 @@ fn compare_link(list: &mut Attributes, key: i32, link: &str, operator: i32) {
 
 /// `base` 1 is the network header, 2 the transport header.
 fn payload(list: &mut Attributes, register: u32, base: u32, offset: u32, length: u32) {
-    named(list, "payload", |d| {
+    add_expression(list, "payload", |d| {
         d.be32(1, register).be32(2, base).be32(3, offset).be32(4, length);
     });
 }
@@ -344,7 +344,7 @@ fn destination_port(list: &mut Attributes, register: u32) {
 
 fn mask(list: &mut Attributes, mask: &[u8]) {
     let length = u32::try_from(mask.len()).expect("a mask has at most 16 bytes");
-    named(list, "bitwise", |d| {
+    add_expression(list, "bitwise", |d| {
         d.be32(1, REG_1).be32(2, REG_1).be32(3, length);
         d.nested(4, |v| {
             v.bytes(DATA_VALUE, mask);
@@ -365,7 +365,7 @@ fn in_network(list: &mut Attributes, offset: u32, network: IpAddr, bits: IpAddr)
 }
 
 fn connection_has(list: &mut Attributes, key: i32, bits: u32) {
-    named(list, "ct", |d| {
+    add_expression(list, "ct", |d| {
         d.be32(1, REG_1).be32(2, key.cast_unsigned());
     });
     mask(list, &bits.to_ne_bytes());
@@ -383,18 +383,18 @@ fn redirect(list: &mut Attributes, map: Map) {
     } else {
         destination_port(list, REG_1);
     }
-    named(list, "lookup", |d| {
+    add_expression(list, "lookup", |d| {
         d.text(1, map.name()).be32(2, REG_1).be32(3, REG_1);
     });
     // Type 1 is DNAT. The lookup leaves the address and then the port in the registers.
     let family = u32::from(family_number(map.family));
-    named(list, "nat", |d| {
+    add_expression(list, "nat", |d| {
         d.be32(1, 1).be32(2, family).be32(3, REG_1).be32(5, after_address);
     });
 }
 
 fn verdict(list: &mut Attributes, code: i32) {
-    named(list, "immediate", |d| {
+    add_expression(list, "immediate", |d| {
         d.be32(1, REG_VERDICT).nested(2, |v| {
             v.nested(DATA_VERDICT, |c| {
                 c.be32(VERDICT_CODE, code.cast_unsigned());

@@ -13,7 +13,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 
-use encode::Lasts;
+use encode::TableLifetime;
 
 use super::netlink::wire::Message;
 use super::netlink::{Netlink, Protocol};
@@ -21,12 +21,12 @@ use super::rules::{self, Element, Table};
 
 /// An nftables connection.
 #[derive(Debug)]
-pub(crate) struct Nat {
+pub(crate) struct Nftables {
     netlink: Netlink,
     table: String,
 }
 
-impl Nat {
+impl Nftables {
     /// `table` is the name of the persistent table.
     pub(crate) fn open(table: String) -> io::Result<Self> {
         Ok(Self { netlink: Netlink::open(Protocol::Netfilter)?, table })
@@ -40,48 +40,51 @@ impl Nat {
     /// Replaces the persistent table's contents. A port published both before and after stays
     /// reachable throughout.
     pub(crate) fn replace(&mut self, table: &Table, elements: &[Element]) -> io::Result<()> {
-        self.put(&self.table.clone(), Lasts::UntilDeleted, table, elements)
+        self.put(&self.table.clone(), TableLifetime::UntilDeleted, table, elements)
     }
 
     /// Like [`Self::replace`], for a table that the kernel deletes when this connection closes,
     /// even if the process is killed. Needs Linux 5.12.
-    pub(crate) fn replace_own(
+    pub(crate) fn replace_owned(
         &mut self,
         name: &str,
         table: &Table,
         elements: &[Element],
     ) -> io::Result<()> {
-        self.put(name, Lasts::WhileConnected, table, elements)
+        self.put(name, TableLifetime::WhileConnected, table, elements)
     }
 
     fn put(
         &mut self,
         name: &str,
-        lasts: Lasts,
+        lifetime: TableLifetime,
         table: &Table,
         elements: &[Element],
     ) -> io::Result<()> {
-        let found = self.read(name, table);
-        let amended =
-            found.and_then(|found| self.commit(amendment(name, lasts, &found, table, elements)));
-        amended.or_else(|error| {
+        let current = self.read(name, table);
+        let updated = current.and_then(|current| {
+            self.commit(in_place_update(name, lifetime, &current, table, elements))
+        });
+        updated.or_else(|error| {
             tracing::debug!(%error, table = name, "network: failed to update the table in place; recreating it");
-            self.commit(replacement(name, lasts, table, elements))
+            self.commit(replacement(name, lifetime, table, elements))
         })
     }
 
     /// Reads the table's chains and elements. Fails if any map of `desired` is missing.
-    fn read(&mut self, name: &str, wanted: &Table) -> io::Result<Found> {
+    fn read(&mut self, name: &str, desired: &Table) -> io::Result<TableContents> {
         let (mut chains, mut elements) = (Vec::new(), Vec::new());
-        for map in &wanted.maps {
-            let ask = encode::get_elements(name, *map);
-            self.netlink.dump_whole(ask, |reply| elements.extend(decode::elements(reply, *map)))?;
+        for map in &desired.maps {
+            let request = encode::get_elements(name, *map);
+            self.netlink
+                .dump_consistent(request, |reply| elements.extend(decode::elements(reply, *map)))?;
         }
-        let ask = encode::get_chains(name);
-        self.netlink.dump_whole(ask, |reply| chains.extend(decode::chain(reply, name)))?;
+        let request = encode::get_chains(name);
+        self.netlink.dump_consistent(request, |reply| chains.extend(decode::chain(reply, name)))?;
         let elements = elements.into_iter().collect::<Option<_>>();
-        let elements = elements.ok_or_else(|| io::Error::other("a map element has an unexpected format"))?;
-        Ok(Found { chains, elements })
+        let elements =
+            elements.ok_or_else(|| io::Error::other("a map element has an unexpected format"))?;
+        Ok(TableContents { chains, elements })
     }
 
     /// Adds map elements.
@@ -102,8 +105,8 @@ impl Nat {
     /// Returns a counter's packet count.
     pub(crate) fn count(&mut self, counter: &str) -> io::Result<u64> {
         let mut packets = None;
-        let ask = encode::get_counter(&self.table, counter);
-        self.netlink.get(ask, |reply| packets = decode::packets(reply))?;
+        let request = encode::get_counter(&self.table, counter);
+        self.netlink.get(request, |reply| packets = decode::packets(reply))?;
         packets.ok_or_else(|| io::Error::other("the kernel's response has no packet count"))
     }
 
@@ -117,35 +120,43 @@ impl Nat {
 }
 
 /// Chains and map elements of a table in the kernel.
-struct Found {
+struct TableContents {
     chains: Vec<String>,
     elements: BTreeSet<Element>,
 }
 
 /// Builds the messages that update `current` to `table` in place. Common chains and elements are
 /// kept, and all rules are rewritten.
-fn amendment(
+fn in_place_update(
     name: &str,
-    lasts: Lasts,
-    found: &Found,
+    lifetime: TableLifetime,
+    current: &TableContents,
     table: &Table,
     elements: &[Element],
 ) -> Vec<Message> {
-    let mut messages = vec![encode::put_table(name, lasts), encode::delete_rules(name)];
-    let is_unwanted = |chain: &&String| table.chains.iter().all(|wanted| wanted.name != *chain);
-    let unwanted = found.chains.iter().filter(is_unwanted);
+    let mut messages = vec![encode::put_table(name, lifetime), encode::delete_rules(name)];
+    let is_unwanted = |chain: &&String| table.chains.iter().all(|desired| desired.name != *chain);
+    let unwanted = current.chains.iter().filter(is_unwanted);
     messages.extend(unwanted.map(|chain| encode::delete_chain(name, chain)));
     messages.extend(encode::fill_table(name, table));
-    let wanted: BTreeSet<Element> = elements.iter().copied().collect();
-    messages.extend(by_map(name, found.elements.difference(&wanted), encode::delete_elements));
-    messages.extend(by_map(name, wanted.difference(&found.elements), encode::add_elements));
+    let desired: BTreeSet<Element> = elements.iter().copied().collect();
+    messages.extend(by_map(name, current.elements.difference(&desired), encode::delete_elements));
+    messages.extend(by_map(name, desired.difference(&current.elements), encode::add_elements));
     messages
 }
 
-fn replacement(name: &str, lasts: Lasts, table: &Table, elements: &[Element]) -> Vec<Message> {
+fn replacement(
+    name: &str,
+    lifetime: TableLifetime,
+    table: &Table,
+    elements: &[Element],
+) -> Vec<Message> {
     // Deleting a missing table fails, so add it first.
-    let mut messages =
-        vec![encode::add_table(name), encode::delete_table(name), encode::put_table(name, lasts)];
+    let mut messages = vec![
+        encode::add_table(name),
+        encode::delete_table(name),
+        encode::put_table(name, lifetime),
+    ];
     messages.extend(encode::fill_table(name, table));
     messages.extend(by_map(name, elements, encode::add_elements));
     messages
@@ -164,14 +175,14 @@ fn by_map<'a>(
 
 /// Summary of the nftables changes made by other programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Foreign {
+pub(crate) struct ExternalChange {
     /// stead's table was changed.
     pub(crate) ours: bool,
     /// Any table was changed.
     pub(crate) any: bool,
 }
 
-impl Foreign {
+impl ExternalChange {
     /// Parses a datagram of notifications, ignoring those from `own_port` (see [`Nftables::port`]).
     /// Only the table name of each change is inspected.
     pub(crate) fn read(datagram: &[u8], own_port: u32, table: &str) -> Self {
@@ -183,15 +194,16 @@ impl Foreign {
             seen.any = true;
             let kind = i32::from(reply.kind & 0xff);
             // The first attribute is the table name, except in generation messages.
-            let named = reply.attributes(4).find(|(attribute, _)| *attribute == 1);
+            let table_attribute = reply.attributes(4).find(|(attribute, _)| *attribute == 1);
             seen.ours |= kind != libc::NFT_MSG_NEWGEN
-                && named.is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(table.as_bytes()));
+                && table_attribute
+                    .is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(table.as_bytes()));
         }
         seen
     }
 
     /// Merges two summaries.
-    pub(crate) fn and(self, other: Self) -> Self {
+    pub(crate) fn merge(self, other: Self) -> Self {
         Self { ours: self.ours || other.ours, any: self.any || other.any }
     }
 }

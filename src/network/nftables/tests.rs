@@ -6,14 +6,14 @@ use stead_sys::command::command;
 
 use super::*;
 use crate::ipam::Subnet4;
-use crate::link::Links;
+use crate::link::RouteSocket;
 use crate::plan::{Leases, Settings, plan};
-use crate::rules::{Reach, TableInput};
+use crate::rules::{ForwardingMode, TableInput};
 use crate::types::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
 use crate::{dns, netns};
 
 /// Builds a plan with `ports` published ports.
-fn crowded(ports: u16) -> NetworkPlan {
+fn plan_with_ports(ports: u16) -> NetworkPlan {
     let settings = Settings {
         subnet_v4: Subnet4::DEFAULT,
         subnet_v6: Some("fd00::/64".parse().unwrap()),
@@ -26,30 +26,30 @@ fn crowded(ports: u16) -> NetworkPlan {
         to: 0,
         protocols: Protocols::Both,
     };
-    let asked = |ports| NetworkRequest {
+    let request = |ports| NetworkRequest {
         alloc_id: "crowded".to_owned(),
         mode: Mode::Bridge,
         hostname: None,
         dns: None,
         ports,
     };
-    let mut whole = plan(&asked(Vec::new()), &Leases::new(&settings), &settings).unwrap();
+    let mut combined = plan(&request(Vec::new()), &Leases::new(&settings), &settings).unwrap();
     for number in 1..=ports {
-        let one = plan(&asked(vec![port(number)]), &Leases::new(&settings), &settings).unwrap();
-        whole.ports.extend(one.ports);
+        let one = plan(&request(vec![port(number)]), &Leases::new(&settings), &settings).unwrap();
+        combined.ports.extend(one.ports);
     }
-    whole
+    combined
 }
 
-fn apart(test: fn(Nat)) {
+fn in_new_namespace(test: fn(Nftables)) {
     if nix::unistd::geteuid().is_root() {
-        netns::apart(move || Nat::open("stead".to_owned()).map(test)).unwrap();
+        netns::in_new_namespace(move || Nftables::open("stead".to_owned()).map(test)).unwrap();
     } else {
         eprintln!("skipped: {} needs root", std::thread::current().name().unwrap_or_default());
     }
 }
 
-fn table(reach: Reach) -> Table {
+fn table(reach: ForwardingMode) -> Table {
     let subnet_v6 = Some("fd00::/64".parse().unwrap());
     rules::table(&TableInput { bridge: "stead0", subnet_v4: Subnet4::DEFAULT, subnet_v6, reach })
 }
@@ -65,78 +65,81 @@ fn nft(arguments: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_table_of_twenty_thousand_elements_is_replaced_at_once_and_a_bad_change_changes_nothing() {
-    apart(|mut nat| {
-        let table = table(Reach::Forwarded);
-        let (many, few) = (crowded(5000), crowded(2));
+fn large_table_is_replaced_atomically_and_failed_changes_roll_back() {
+    in_new_namespace(|mut nftables| {
+        let table = table(ForwardingMode::Forwarded);
+        let (many, few) = (plan_with_ports(5000), plan_with_ports(2));
         for _ in 0..2 {
-            nat.replace(&table, &rules::elements(&many)).unwrap();
+            nftables.replace(&table, &rules::elements(&many)).unwrap();
         }
-        assert_eq!(nat.count(rules::ProbeTarget::of(rules::Family::V4).seen).unwrap(), 0);
+        assert_eq!(nftables.count(rules::ProbeTarget::of(rules::Family::V4).seen).unwrap(), 0);
 
         let elements = rules::elements(&few);
-        nat.replace(&table, &elements).unwrap();
-        nat.remove(&elements[..1]).unwrap();
+        nftables.replace(&table, &elements).unwrap();
+        nftables.remove(&elements[..1]).unwrap();
         // The first element is already gone, so the transaction fails and the others remain.
-        assert!(nat.remove(&elements).is_err());
-        nat.remove(&elements[1..]).unwrap();
-        nat.add(&elements).unwrap();
-        nat.delete("stead").unwrap();
-        nat.delete("stead").unwrap();
-        assert!(nat.add(&elements).is_err());
+        assert!(nftables.remove(&elements).is_err());
+        nftables.remove(&elements[1..]).unwrap();
+        nftables.add(&elements).unwrap();
+        nftables.delete("stead").unwrap();
+        nftables.delete("stead").unwrap();
+        assert!(nftables.add(&elements).is_err());
     });
 }
 
 #[test]
 fn no_connection_is_refused_while_the_table_is_replaced() {
-    apart(|mut nat| {
-        Links::open().unwrap().up(1).unwrap();
+    in_new_namespace(|mut nftables| {
+        RouteSocket::open().unwrap().up(1).unwrap();
         let server = TcpListener::bind("127.0.0.2:81").unwrap();
         let elements = dns::redirect(([127, 0, 0, 1].into(), 80), ([127, 0, 0, 2].into(), 81));
-        let mut replace = || nat.replace(&table(Reach::Forwarded), &elements).unwrap();
+        let mut replace =
+            || nftables.replace(&table(ForwardingMode::Forwarded), &elements).unwrap();
         replace();
         std::thread::scope(|scope| {
             let replacing = scope.spawn(|| (0..2000).for_each(|_| replace()));
             while !replacing.is_finished() {
-                let visitor = TcpStream::connect("127.0.0.1:80").unwrap();
-                drop((server.accept().unwrap(), visitor));
+                let client = TcpStream::connect("127.0.0.1:80").unwrap();
+                drop((server.accept().unwrap(), client));
             }
         });
     });
 }
 
 #[test]
-fn a_table_is_changed_in_place_to_what_a_new_one_would_be() {
-    apart(|mut nat| {
+fn in_place_update_equals_a_fresh_table() {
+    in_new_namespace(|mut nftables| {
         let handle =
             || nft(&["-a", "list ruleset"]).into_iter().find(|line| line.starts_with("table"));
-        let mut moved = rules::elements(&crowded(3));
+        let mut moved = rules::elements(&plan_with_ports(3));
         moved[0].target_port += 1;
         moved.extend(dns::redirect(([10, 0, 0, 1].into(), 53), ([10, 0, 0, 2].into(), 53)));
         let steps = [
-            (Reach::Proxied, moved),
-            (Reach::Forwarded, rules::elements(&crowded(2000))),
-            (Reach::ForwardedV4, rules::elements(&crowded(1))),
+            (ForwardingMode::Proxied, moved),
+            (ForwardingMode::Forwarded, rules::elements(&plan_with_ports(2000))),
+            (ForwardingMode::ForwardedV4, rules::elements(&plan_with_ports(1))),
         ];
-        nat.replace(&table(Reach::Forwarded), &rules::elements(&crowded(2))).unwrap();
+        nftables
+            .replace(&table(ForwardingMode::Forwarded), &rules::elements(&plan_with_ports(2)))
+            .unwrap();
         for (reach, elements) in steps {
             let before = handle();
-            nat.replace(&table(reach), &elements).unwrap();
+            nftables.replace(&table(reach), &elements).unwrap();
             assert_eq!(handle(), before, "{reach:?}");
             let amended = nft(&["list ruleset"]);
-            nat.delete("stead").unwrap();
-            nat.replace(&table(reach), &elements).unwrap();
+            nftables.delete("stead").unwrap();
+            nftables.replace(&table(reach), &elements).unwrap();
             assert_eq!(amended, nft(&["list ruleset"]), "{reach:?}");
         }
     });
 }
 
 #[test]
-fn what_others_did_to_the_table_is_undone() {
-    apart(|mut nat| {
-        let elements = rules::elements(&crowded(2));
-        nat.replace(&table(Reach::Forwarded), &elements).unwrap();
-        let wanted = nft(&["list ruleset"]);
+fn external_changes_are_reverted() {
+    in_new_namespace(|mut nftables| {
+        let elements = rules::elements(&plan_with_ports(2));
+        nftables.replace(&table(ForwardingMode::Forwarded), &elements).unwrap();
+        let expected = nft(&["list ruleset"]);
         for change in [
             "add table inet stead { flags dormant; }",
             "add chain inet stead forward { policy drop; }",
@@ -149,9 +152,9 @@ fn what_others_did_to_the_table_is_undone() {
             "flush table inet stead; delete map inet stead tcp4",
         ] {
             nft(&[change]);
-            assert_ne!(nft(&["list ruleset"]), wanted, "{change}");
-            nat.replace(&table(Reach::Forwarded), &elements).unwrap();
-            assert_eq!(nft(&["list ruleset"]), wanted, "{change}");
+            assert_ne!(nft(&["list ruleset"]), expected, "{change}");
+            nftables.replace(&table(ForwardingMode::Forwarded), &elements).unwrap();
+            assert_eq!(nft(&["list ruleset"]), expected, "{change}");
         }
     });
 }

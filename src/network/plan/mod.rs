@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use super::ipam::{Pool, Subnet4, Subnet6};
 use super::ports::Ports;
 use super::types::{
-    Attachment, Mode, NetworkPlan, NetworkRequest, PlannedPort, PortRequest, Protocol, Published,
-    Scope,
+    Attachment, BindScope, Mode, NetworkPlan, NetworkRequest, PlannedPort, PortBindings,
+    PortRequest, Protocol,
 };
 
 /// Network settings from the node's configuration.
@@ -133,7 +133,7 @@ pub fn plan(
         let mut own = Ports::default();
         for port in &request.ports {
             let planned = planned_port(port, request.mode, [&own, &leases.ports], settings)?;
-            refuse_conflicts(&planned, &own, &leases.ports)?;
+            check_conflicts(&planned, &own, &leases.ports)?;
             plan.ports.push(planned);
             own = Ports::default();
             own.claim(&plan);
@@ -143,8 +143,8 @@ pub fn plan(
 }
 
 pub(crate) fn checked_id(id: &str) -> Result<String, PlanError> {
-    let fits = (1..=64).contains(&id.len()) && !id.starts_with('-');
-    if fits && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
+    let valid_shape = (1..=64).contains(&id.len()) && !id.starts_with('-');
+    if valid_shape && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         Ok(id.to_owned())
     } else {
         Err(PlanError::AllocId(id.chars().take(80).collect()))
@@ -185,8 +185,8 @@ fn planned_port(
     }
     let to = if port.to == 0 { port.host_port } else { port.to };
     let scope = match mode {
-        Mode::Host if !port.host_ip.is_unspecified() => Scope::At(vec![port.host_ip]),
-        Mode::Host | Mode::None => Scope::Every,
+        Mode::Host if !port.host_ip.is_unspecified() => BindScope::At(vec![port.host_ip]),
+        Mode::Host | Mode::None => BindScope::Every,
         Mode::Bridge => published_scope(port, taken, settings),
     };
     Ok(PlannedPort {
@@ -204,8 +204,10 @@ impl NetworkPlan {
         let mut each = Vec::new();
         for port in &self.ports {
             let scopes = match &port.scope {
-                Scope::At(addresses) => addresses.iter().map(|one| Scope::At(vec![*one])).collect(),
-                Scope::Every => vec![Scope::Every],
+                BindScope::At(addresses) => {
+                    addresses.iter().map(|candidate| BindScope::At(vec![*candidate])).collect()
+                }
+                BindScope::Every => vec![BindScope::Every],
             };
             for scope in scopes {
                 let port = PlannedPort { scope, ..port.clone() };
@@ -218,30 +220,30 @@ impl NetworkPlan {
     /// Stops publishing port `number` on a loopback `address`, if it is also published on another
     /// address. Returns whether anything changed.
     pub fn leave_loopback(&mut self, number: u16, address: IpAddr) -> bool {
-        let mut has_left = false;
+        let mut changed = false;
         for port in self.ports.iter_mut().filter(|port| port.host_port == number) {
-            let Scope::At(addresses) = &mut port.scope else { continue };
-            if address.is_loopback() && addresses.iter().any(|one| !one.is_loopback()) {
+            let BindScope::At(addresses) = &mut port.scope else { continue };
+            if address.is_loopback() && addresses.iter().any(|candidate| !candidate.is_loopback()) {
                 let before = addresses.len();
-                addresses.retain(|one| *one != address);
-                has_left |= addresses.len() < before;
+                addresses.retain(|candidate| *candidate != address);
+                changed |= addresses.len() < before;
             }
         }
-        has_left
+        changed
     }
 
     /// Moves address-specific ports to the node's current addresses. Returns a plan with only the
     /// added addresses, or `None` if nothing changed.
-    pub fn follow(&mut self, published: &Published, settings: &Settings) -> Option<Self> {
+    pub fn follow(&mut self, published: &PortBindings, settings: &Settings) -> Option<Self> {
         self.address()?;
-        let (mut is_new, mut gained) = (false, Vec::new());
+        let (mut is_new, mut added) = (false, Vec::new());
         for port in &mut self.ports {
             let now = published.ports.iter().find(|(label, _)| *label == port.label);
-            let (Scope::At(before), Some((_, host_ip))) = (&port.scope, now) else { continue };
+            let (BindScope::At(before), Some((_, host_ip))) = (&port.scope, now) else { continue };
             if host_ip.is_unspecified() {
                 continue;
             }
-            let mut addresses = together(*host_ip, settings);
+            let mut addresses = host_network_addresses(*host_ip, settings);
             // Keep the same loopback addresses, which exclude those that were in use at setup.
             let loopback = before.iter().filter(|address| address.is_loopback());
             for address in loopback {
@@ -253,16 +255,16 @@ impl NetworkPlan {
                 addresses.iter().filter(|address| !before.contains(address)).copied().collect();
             is_new |= addresses != *before;
             if !fresh.is_empty() {
-                gained.push(PlannedPort { scope: Scope::At(fresh), ..port.clone() });
+                added.push(PlannedPort { scope: BindScope::At(fresh), ..port.clone() });
             }
-            port.scope = Scope::At(addresses);
+            port.scope = BindScope::At(addresses);
         }
-        is_new.then(|| Self { ports: gained, ..self.clone() })
+        is_new.then(|| Self { ports: added, ..self.clone() })
     }
 }
 
 /// Returns the addresses in the same host network as `host_ip`.
-fn together(host_ip: IpAddr, settings: &Settings) -> Vec<IpAddr> {
+fn host_network_addresses(host_ip: IpAddr, settings: &Settings) -> Vec<IpAddr> {
     let network = settings.host_networks.iter().find(|network| network.contains(&host_ip));
     let mut addresses = network.cloned().unwrap_or_else(|| vec![host_ip]);
     if settings.subnet_v6.is_none() {
@@ -274,17 +276,17 @@ fn together(host_ip: IpAddr, settings: &Settings) -> Vec<IpAddr> {
 /// Returns the addresses to publish a bridge port on: its host network plus loopback, so that a
 /// port reachable from the LAN is also reachable locally. Loopback is skipped if another allocation
 /// already publishes the same port there.
-fn published_scope(port: &PortRequest, taken: [&Ports; 2], settings: &Settings) -> Scope {
+fn published_scope(port: &PortRequest, taken: [&Ports; 2], settings: &Settings) -> BindScope {
     const LOOPBACK: [IpAddr; 2] =
         [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
     if port.host_ip.is_unspecified() {
-        return Scope::Every;
+        return BindScope::Every;
     }
-    let mut addresses = together(port.host_ip, settings);
+    let mut addresses = host_network_addresses(port.host_ip, settings);
     for loopback in LOOPBACK {
-        let alone = Scope::At(vec![loopback]);
+        let loopback_scope = BindScope::At(vec![loopback]);
         let is_taken = port.protocols.each().iter().any(|protocol| {
-            taken.iter().any(|t| t.owner(*protocol, port.host_port, &alone).is_some())
+            taken.iter().any(|t| t.owner(*protocol, port.host_port, &loopback_scope).is_some())
         });
         if !addresses.contains(&loopback) && (!is_taken || port.host_ip.is_loopback()) {
             addresses.push(loopback);
@@ -293,10 +295,10 @@ fn published_scope(port: &PortRequest, taken: [&Ports; 2], settings: &Settings) 
     if settings.subnet_v6.is_none() {
         addresses.retain(|address| address.is_ipv4() || *address == port.host_ip);
     }
-    Scope::At(addresses)
+    BindScope::At(addresses)
 }
 
-fn refuse_conflicts(port: &PlannedPort, own: &Ports, others: &Ports) -> Result<(), PlanError> {
+fn check_conflicts(port: &PlannedPort, own: &Ports, others: &Ports) -> Result<(), PlanError> {
     for protocol in port.protocols.each() {
         if own.owner(*protocol, port.host_port, &port.scope).is_some() {
             return Err(PlanError::PortTwice {

@@ -12,32 +12,32 @@ use super::file::LogFile;
 use super::{LogError, lock};
 
 /// Approximate pages between checkpoints: half of the preallocated WAL (see `file.rs`).
-const EVERY_PAGES: u64 = 400;
+const CHECKPOINT_PAGES: u64 = 400;
 /// Minimum interval between checkpoints in a burst. Each one delays commits by several fsyncs.
-const REST: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Pages that force a checkpoint within `MIN_INTERVAL`. The WAL grows once for them, by about 2.5
 /// MiB.
-const MOST_PAGES: u64 = 1400;
+const MAX_PAGES: u64 = 1400;
 
 #[derive(Debug)]
 pub(super) struct Checkpointer {
     shared: Arc<Shared>,
     /// Time of the last checkpoint request. `pages` counts the pages written since.
-    ordered: Instant,
+    requested_at: Instant,
     pages: u64,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
     is_behind: AtomicBool,
-    order: Mutex<Order>,
+    command: Mutex<Command>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
-enum Order {
+enum Command {
     #[default]
-    Rest,
+    Idle,
     Copy,
     Close,
 }
@@ -45,25 +45,26 @@ enum Order {
 impl Checkpointer {
     pub(super) fn start(file: LogFile) -> Result<Self, LogError> {
         let shared = Arc::new(Shared::default());
-        let own = Arc::clone(&shared);
+        let worker = Arc::clone(&shared);
         // Never joined: the thread holds nothing that must be flushed, and exits promptly on
         // `Close`.
         drop(
             std::thread::Builder::new()
                 .name("raft-checkpoint".to_owned())
-                .spawn(move || own.work(&file))
+                .spawn(move || worker.work(&file))
                 .map_err(|source| LogError::Thread { source })?,
         );
-        Ok(Self { shared, ordered: clock::monotonic(), pages: 0 })
+        Ok(Self { shared, requested_at: clock::monotonic(), pages: 0 })
     }
 
     /// Records that the WAL grew by about `pages`, and requests a checkpoint if one is due.
-    pub(super) fn grew(&mut self, pages: u64) {
+    pub(super) fn on_written(&mut self, pages: u64) {
         self.pages += pages;
-        let due = if self.ordered.elapsed() < REST { MOST_PAGES } else { EVERY_PAGES };
+        let due =
+            if self.requested_at.elapsed() < MIN_INTERVAL { MAX_PAGES } else { CHECKPOINT_PAGES };
         if self.pages >= due {
-            (self.ordered, self.pages) = (clock::monotonic(), 0);
-            self.order(Order::Copy);
+            (self.requested_at, self.pages) = (clock::monotonic(), 0);
+            self.command(Command::Copy);
         }
     }
 
@@ -74,21 +75,21 @@ impl Checkpointer {
             && self.shared.is_behind.swap(false, Ordering::Relaxed)
     }
 
-    fn order(&self, order: Order) {
-        *lock(&self.shared.order) = order;
+    fn command(&self, command: Command) {
+        *lock(&self.shared.command) = command;
         self.shared.changed.notify_one();
     }
 }
 
 impl Drop for Checkpointer {
     fn drop(&mut self) {
-        self.order(Order::Close);
+        self.command(Command::Close);
     }
 }
 
 impl Shared {
     fn work(&self, file: &LogFile) {
-        while self.next() == Order::Copy {
+        while self.next() == Command::Copy {
             match file.checkpoint() {
                 Ok((pages, copied)) => {
                     tracing::trace!(pages, copied, "raft.db checkpoint");
@@ -100,14 +101,14 @@ impl Shared {
         }
     }
 
-    fn next(&self) -> Order {
-        let mut order = lock(&self.order);
-        while *order == Order::Rest {
-            order = self.changed.wait(order).unwrap_or_else(std::sync::PoisonError::into_inner);
+    fn next(&self) -> Command {
+        let mut command = lock(&self.command);
+        while *command == Command::Idle {
+            command = self.changed.wait(command).unwrap_or_else(std::sync::PoisonError::into_inner);
         }
-        let taken = *order;
-        if taken == Order::Copy {
-            *order = Order::Rest;
+        let taken = *command;
+        if taken == Command::Copy {
+            *command = Command::Idle;
         }
         taken
     }

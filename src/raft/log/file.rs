@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, OptionalExtension as _, params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stead_sys::fs::stretch_wal;
+use stead_sys::fs::preallocate_wal;
 
 use super::Text;
-use super::force_membership::{LOST, Lost, TOLD};
-use crate::format::{Ballot, Circle, EntryKind, FORMAT, LineError, Position, entry_of};
+use super::force_membership::{FENCED_KEY, REMOVED_KEY, RemovedPeers};
+use crate::format::{
+    DecodeError, EntryKind, FORMAT, MembershipConfig, StoredLogId, StoredVote, decode_entry,
+};
 use crate::types::{Entry, LogId, Vote};
 
 /// Purged rows deleted per transaction, so that no transaction is slow.
-const TRASH_ROWS: u64 = 256;
+const PURGE_BATCH_ROWS: u64 = 256;
 
 /// Preallocated size of the write-ahead log.
 const WAL_BYTES: u64 = 3 << 20;
@@ -81,28 +83,28 @@ pub(super) enum ReadError {
     #[error("raft log entry {index} has unknown kind {kind}")]
     Kind { index: u64, kind: i64 },
     #[error("invalid raft log")]
-    Line(#[source] LineError),
+    Decode(#[source] DecodeError),
 }
 
 /// A row of the `log` table.
 #[derive(Debug)]
 pub(super) struct Row {
-    pub(super) position: Position,
+    pub(super) position: StoredLogId,
     pub(super) kind: EntryKind,
     pub(super) text: Text,
 }
 
 /// Metadata loaded when the log is opened.
 #[derive(Debug)]
-pub(super) struct Head {
+pub(super) struct LogMeta {
     pub(super) node: u64,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
-    pub(super) lost: Lost,
+    pub(super) lost: RemovedPeers,
     /// Rows below this index are purged but may not be deleted yet.
-    pub(super) trash: u64,
+    pub(super) purge_before: u64,
 }
 
 /// A connection to `raft.db`.
@@ -114,18 +116,18 @@ pub(super) struct LogFile {
 
 impl LogFile {
     /// Returns the last membership entry and its index.
-    pub(super) fn circle(&self) -> Result<Option<(u64, Circle)>, LogError> {
+    pub(super) fn membership(&self) -> Result<Option<(u64, MembershipConfig)>, LogError> {
         let newest = "SELECT idx, body FROM log WHERE kind = 2 ORDER BY idx DESC LIMIT 1";
-        let found: Option<(i64, String)> = self.ask(|file| {
+        let found: Option<(i64, String)> = self.query(|file| {
             file.query_row(newest, [], |row| Ok((row.get(0)?, row.get(1)?))).optional()
         })?;
         let (index, text) = found.unzip();
-        let circle = self.understood("membership", text)?;
-        Ok(index.map(i64::cast_unsigned).zip(circle))
+        let membership = self.decode("membership", text)?;
+        Ok(index.map(i64::cast_unsigned).zip(membership))
     }
 
     /// Opens or creates the file for its single writer.
-    pub(super) fn open(path: &Path) -> Result<(Self, Head), LogError> {
+    pub(super) fn open(path: &Path) -> Result<(Self, LogMeta), LogError> {
         OpenOptions::new()
             .create(true)
             .append(true)
@@ -142,12 +144,12 @@ impl LogFile {
             )
             .map_err(read)?;
         file.create_tables().map_err(read)?;
-        if let Err(error) = stretch_wal(path, WAL_BYTES) {
+        if let Err(error) = preallocate_wal(path, WAL_BYTES) {
             // The log still works, only more slowly.
             tracing::debug!(%error, "failed to preallocate the write-ahead log of raft.db");
         }
-        let head = file.head()?;
-        Ok((file, head))
+        let meta = file.meta()?;
+        Ok((file, meta))
     }
 
     /// Opens an additional connection to an existing file.
@@ -186,35 +188,35 @@ impl LogFile {
         transaction.commit()
     }
 
-    fn head(&self) -> Result<Head, LogError> {
-        let found: u32 = self.fact("format")?.unwrap_or_default();
+    fn meta(&self) -> Result<LogMeta, LogError> {
+        let found: u32 = self.get("format")?.unwrap_or_default();
         if found > FORMAT {
             return Err(LogError::NewerFormat { path: self.path.clone(), found });
         }
-        let purged: Option<Position> = self.fact("purged")?;
+        let purged: Option<StoredLogId> = self.get("purged")?;
         let read = |source| LogError::Read { path: self.path.clone(), source };
         let last = self.last().map_err(read)?.filter(|last| {
             // Purged rows that are not deleted yet are not part of the log.
             purged.is_none_or(|purged| last.index > purged.index)
         });
-        Ok(Head {
-            node: self.fact("node")?.unwrap_or_default(),
-            vote: self.fact::<Ballot>("vote")?.map(Vote::from),
-            committed: self.fact::<Position>("committed")?.map(LogId::from),
+        Ok(LogMeta {
+            node: self.get("node")?.unwrap_or_default(),
+            vote: self.get::<StoredVote>("vote")?.map(Vote::from),
+            committed: self.get::<StoredLogId>("committed")?.map(LogId::from),
             purged: purged.map(LogId::from),
             last: last.map(LogId::from),
-            lost: Lost {
-                ids: self.fact(LOST)?.unwrap_or_default(),
-                told: self.fact(TOLD)?.unwrap_or_default(),
+            lost: RemovedPeers {
+                ids: self.get(REMOVED_KEY)?.unwrap_or_default(),
+                fenced: self.get(FENCED_KEY)?.unwrap_or_default(),
             },
-            trash: purged.map_or(0, |purged| purged.index.saturating_add(1)),
+            purge_before: purged.map_or(0, |purged| purged.index.saturating_add(1)),
         })
     }
 
-    fn last(&self) -> rusqlite::Result<Option<Position>> {
+    fn last(&self) -> rusqlite::Result<Option<StoredLogId>> {
         self.connection
             .query_row("SELECT term, node, idx FROM log ORDER BY idx DESC LIMIT 1", [], |row| {
-                Ok(Position {
+                Ok(StoredLogId {
                     term: unsigned(row.get(0)?),
                     node: unsigned(row.get(1)?),
                     index: unsigned(row.get(2)?),
@@ -223,17 +225,17 @@ impl LogFile {
             .optional()
     }
 
-    fn fact<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, LogError> {
+    fn get<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, LogError> {
         let text: Option<String> = self
             .connection
             .query_row("SELECT value FROM facts WHERE key = ?1", [key], |row| row.get(0))
             .optional()
             .map_err(|source| LogError::Read { path: self.path.clone(), source })?;
-        self.understood(key, text)
+        self.decode(key, text)
     }
 
     /// Decodes a JSON value stored under `key`.
-    pub(super) fn understood<T: DeserializeOwned>(
+    pub(super) fn decode<T: DeserializeOwned>(
         &self,
         key: &'static str,
         text: Option<String>,
@@ -246,7 +248,7 @@ impl LogFile {
     }
 
     /// Runs arbitrary queries and attaches the path to their error.
-    pub(super) fn ask<T>(
+    pub(super) fn query<T>(
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, LogError> {
@@ -254,11 +256,11 @@ impl LogFile {
     }
 
     /// Returns the ID of the entry at `index` without loading its body.
-    pub(super) fn id_at(&self, index: u64) -> rusqlite::Result<Option<Position>> {
+    pub(super) fn id_at(&self, index: u64) -> rusqlite::Result<Option<StoredLogId>> {
         self.connection
             .prepare_cached("SELECT term, node FROM log WHERE idx = ?1")?
             .query_row([bound(index)], |row| {
-                Ok(Position { term: unsigned(row.get(0)?), node: unsigned(row.get(1)?), index })
+                Ok(StoredLogId { term: unsigned(row.get(0)?), node: unsigned(row.get(1)?), index })
             })
             .optional()
     }
@@ -281,7 +283,7 @@ impl LogFile {
                 2 => EntryKind::Membership,
                 _ => return Err(ReadError::Kind { index: position.index, kind }),
             };
-            found.push(entry_of(position, kind, text).map_err(ReadError::Line)?);
+            found.push(decode_entry(position, kind, text).map_err(ReadError::Decode)?);
         }
         Ok(found)
     }
@@ -306,7 +308,7 @@ impl LogFile {
             "INSERT OR REPLACE INTO log (idx, term, node, kind, body) VALUES (?1, ?2, ?3, ?4, ?5)",
         )?;
         for row in rows {
-            let Position { term, node, index } = row.position;
+            let StoredLogId { term, node, index } = row.position;
             let (kind, text) = (row.kind as i64, row.text.as_str());
             insert.execute(params![signed(index), signed(term), signed(node), kind, text])?;
         }
@@ -337,8 +339,8 @@ impl LogFile {
             .prepare_cached(
                 "DELETE FROM log WHERE idx IN (SELECT idx FROM log WHERE idx < ?1 ORDER BY idx LIMIT ?2)",
             )?
-            .execute(params![signed(before), signed(TRASH_ROWS)])?;
-        Ok(deleted as u64 == TRASH_ROWS)
+            .execute(params![signed(before), signed(PURGE_BATCH_ROWS)])?;
+        Ok(deleted as u64 == PURGE_BATCH_ROWS)
     }
 
     /// Runs a passive checkpoint. Returns the pages in the write-ahead log and the pages copied.
@@ -348,8 +350,8 @@ impl LogFile {
     }
 }
 
-fn entry_columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<(Position, i64, String)> {
-    let position = Position {
+fn entry_columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<(StoredLogId, i64, String)> {
+    let position = StoredLogId {
         index: unsigned(row.get(0)?),
         term: unsigned(row.get(1)?),
         node: unsigned(row.get(2)?),

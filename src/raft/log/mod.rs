@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use file::LogError;
 use file::{LogFile, Row};
-pub(crate) use force_membership::{Left, Lost};
+pub(crate) use force_membership::{OfflineLog, RemovedPeers};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use stead_sys::tasks::blocking;
@@ -26,16 +26,16 @@ pub(crate) use writer::DiskState;
 use writer::{Request, Writer};
 
 use super::batch::Batch;
-use super::format::entry_text;
+use super::format::encode_entry;
 use super::types::{Entry, LogId, Types, Vote};
 
 /// Maximum written entries cached for followers and the state machine.
-const KEPT_ENTRIES: usize = 1024;
+const MAX_CACHED_ENTRIES: usize = 1024;
 /// Maximum total size of the cached entries.
-const KEPT_BYTES: usize = 2 << 20;
+const MAX_CACHED_BYTES: usize = 2 << 20;
 
 /// Size limit of the entries in one `AppendEntries` message.
-const SENT_BYTES: usize = 512 << 10;
+const MAX_APPEND_BYTES: usize = 512 << 10;
 
 /// A server's log. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ struct Shared {
     /// Whether a test keeps this in-memory log across server restarts.
     is_held: bool,
     node: u64,
-    lost: Lost,
+    removed_peers: RemovedPeers,
 }
 
 #[derive(Debug)]
@@ -91,26 +91,26 @@ impl LogStore {
     }
 
     fn without_disk(node: u64, is_held: bool) -> Self {
-        let (view, lost) = (Mutex::default(), Lost::default());
-        Self { shared: Arc::new(Shared { view, disk: None, is_held, node, lost }) }
+        let (view, removed_peers) = (Mutex::default(), RemovedPeers::default());
+        Self { shared: Arc::new(Shared { view, disk: None, is_held, node, removed_peers }) }
     }
 
     /// Opens or creates the log at `path`.
     pub(crate) fn open(path: &Path) -> Result<Self, LogError> {
-        let (file, head) = LogFile::open(path)?;
+        let (file, meta) = LogFile::open(path)?;
         let reader = LogFile::reader(path)?;
         let checkpoints = LogFile::reader(path)?;
         let view = View {
-            last: head.last.or(head.purged),
-            purged: head.purged,
-            vote: head.vote,
-            committed: head.committed,
+            last: meta.last.or(meta.purged),
+            purged: meta.purged,
+            vote: meta.vote,
+            committed: meta.committed,
             ..View::default()
         };
-        let writer = Writer::start(file, checkpoints, head.trash)?;
+        let writer = Writer::start(file, checkpoints, meta.purge_before)?;
         let disk = Some(OnDisk { writer, reader: Mutex::new(reader) });
-        let (view, node, lost) = (Mutex::new(view), head.node, head.lost);
-        let shared = Shared { view, disk, is_held: false, node, lost };
+        let (view, node, removed_peers) = (Mutex::new(view), meta.node, meta.lost);
+        let shared = Shared { view, disk, is_held: false, node, removed_peers };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -120,13 +120,13 @@ impl LogStore {
     }
 
     /// Returns the servers removed by a forced recovery.
-    pub(crate) fn lost(&self) -> &Lost {
-        &self.shared.lost
+    pub(crate) fn removed_peers(&self) -> &RemovedPeers {
+        &self.shared.removed_peers
     }
 
     /// Returns whether the log outlives its server, so that it can be replicated. Its commands then
     /// need a JSON encoding.
-    pub(crate) fn is_kept(&self) -> bool {
+    pub(crate) fn is_durable(&self) -> bool {
         self.shared.disk.is_some() || self.shared.is_held
     }
 
@@ -138,7 +138,7 @@ impl LogStore {
     /// Completes when the log becomes unwritable.
     pub(crate) async fn failed(&self) {
         if let Some(disk) = &self.shared.disk {
-            let mut state = disk.writer.follow_disk();
+            let mut state = disk.writer.subscribe_disk();
             // The sender is dropped only with the log.
             if state.wait_for(|state| *state != DiskState::Good).await.is_ok() {
                 return;
@@ -185,8 +185,9 @@ impl LogStore {
     /// Returns the index and the voters of the last membership entry.
     pub(crate) fn voters(&self) -> io::Result<Option<(u64, BTreeSet<u64>)>> {
         let Some(disk) = &self.shared.disk else { return Ok(None) };
-        let found = lock(&disk.reader).circle().map_err(io::Error::other)?;
-        Ok(found.map(|(index, circle)| (index, circle.voters.into_iter().flatten().collect())))
+        let found = lock(&disk.reader).membership().map_err(io::Error::other)?;
+        Ok(found
+            .map(|(index, membership)| (index, membership.voters.into_iter().flatten().collect())))
     }
 
     /// Returns the ID of the entry at `index`, or `None` if it is purged or absent.
@@ -219,12 +220,12 @@ impl LogStore {
 
     /// Returns the last log ID of each leader between `first` and `last`, oldest first. Each
     /// leader's entries are contiguous, so binary search finds the boundaries.
-    fn ends_of_leaders(&self, first: LogId, last: LogId) -> io::Result<Vec<LogId>> {
+    fn leader_boundaries(&self, first: LogId, last: LogId) -> io::Result<Vec<LogId>> {
         let (mut ends, mut first) = (Vec::new(), first);
         loop {
             let (mut own, mut other) = (first, last);
             while own.leader_id != other.leader_id && other.index > own.index.saturating_add(1) {
-                let middle = self.id_now_at(own.index.midpoint(other.index))?;
+                let middle = self.id_at_blocking(own.index.midpoint(other.index))?;
                 *(if middle.leader_id == own.leader_id { &mut own } else { &mut other }) = middle;
             }
             if own.leader_id == other.leader_id {
@@ -236,7 +237,7 @@ impl LogStore {
         }
     }
 
-    fn id_now_at(&self, index: u64) -> io::Result<LogId> {
+    fn id_at_blocking(&self, index: u64) -> io::Result<LogId> {
         if let Some(entry) = lock(&self.shared.view).entries.get(&index) {
             return Ok(entry.log_id);
         }
@@ -256,45 +257,45 @@ impl LogStore {
 
 impl View {
     fn push(&mut self, entry: Entry) {
-        self.bytes += length(&entry);
+        self.bytes += estimated_size(&entry);
         self.last = Some(entry.log_id);
         if let Some(old) = self.entries.insert(entry.log_id.index, entry) {
-            self.bytes -= length(&old);
+            self.bytes -= estimated_size(&old);
         }
     }
 
     /// Evicts the oldest written entries until the cache is within its limits.
     fn trim(&mut self, written: u64) {
-        while self.entries.len() > KEPT_ENTRIES || self.bytes > KEPT_BYTES {
+        while self.entries.len() > MAX_CACHED_ENTRIES || self.bytes > MAX_CACHED_BYTES {
             let Some(first) = self.entries.first_entry().filter(|e| *e.key() <= written) else {
                 return;
             };
-            self.bytes -= length(&first.remove());
+            self.bytes -= estimated_size(&first.remove());
         }
     }
 
-    fn keep(&mut self, kept: impl RangeBounds<u64>) {
-        self.entries.retain(|index, _| kept.contains(index));
-        self.bytes = self.entries.values().map(length).sum();
+    fn retain(&mut self, range: impl RangeBounds<u64>) {
+        self.entries.retain(|index, _| range.contains(index));
+        self.bytes = self.entries.values().map(estimated_size).sum();
     }
 }
 
 /// Estimates an entry's memory use until it is applied.
-pub(crate) fn length(entry: &Entry) -> usize {
+pub(crate) fn estimated_size(entry: &Entry) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(batch) => 2 * batch.text().len() + 256,
         openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 256,
     }
 }
 
-fn row_of(entry: &Entry) -> Row {
+fn to_row(entry: &Entry) -> Row {
     let (kind, text) = match &entry.payload {
         // Share the JSON instead of copying it, because it may be large.
         openraft::EntryPayload::Normal(batch) => {
             (super::format::EntryKind::Commands, Text::Batch(batch.clone()))
         }
         openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => {
-            let (kind, text) = entry_text(entry);
+            let (kind, text) = encode_entry(entry);
             (kind, Text::Own(text))
         }
     };
@@ -351,12 +352,12 @@ impl RaftLogReader<Types> for LogStore {
     ) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read(start, end).await?;
         let mut bytes = 0;
-        let fits = entries.iter().take_while(|entry| {
-            bytes += length(entry);
-            bytes <= SENT_BYTES
+        let count = entries.iter().take_while(|entry| {
+            bytes += estimated_size(entry);
+            bytes <= MAX_APPEND_BYTES
         });
-        let fits = fits.count().max(1);
-        entries.truncate(fits);
+        let count = count.count().max(1);
+        entries.truncate(count);
         Ok(entries)
     }
 
@@ -369,7 +370,7 @@ impl RaftLogReader<Types> for LogStore {
         range: RangeInclusive<LogId>,
     ) -> Result<Vec<LogId>, io::Error> {
         let (log, (first, last)) = (self.clone(), range.into_inner());
-        blocking(move || log.ends_of_leaders(first, last)).await
+        blocking(move || log.leader_boundaries(first, last)).await
     }
 }
 
@@ -386,8 +387,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let ballot = vote.into();
-        self.done(|done| Request::Vote(ballot, done)).await?;
+        let stored_vote = vote.into();
+        self.done(|done| Request::Vote(stored_vote, done)).await?;
         // Readers see the vote only once it is durable.
         lock(&self.shared.view).vote = Some(*vote);
         Ok(())
@@ -398,7 +399,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         lock(&self.shared.view).committed = committed;
         if let Some(disk) = &self.shared.disk {
-            disk.writer.note_committed(committed);
+            disk.writer.set_committed(committed);
         }
         Ok(())
     }
@@ -423,7 +424,7 @@ impl RaftLogStorage<Types> for LogStore {
         {
             let mut view = lock(&self.shared.view);
             for entry in entries {
-                rows.push(row_of(&entry));
+                rows.push(to_row(&entry));
                 view.push(entry);
             }
             view.trim(disk.writer.last_written());
@@ -436,7 +437,7 @@ impl RaftLogStorage<Types> for LogStore {
         let next = last.map_or(0, |id| id.index.saturating_add(1));
         {
             let mut view = lock(&self.shared.view);
-            view.keep(..next);
+            view.retain(..next);
             // Truncating beyond the end changes nothing.
             if view.last.is_some_and(|known| known.index >= next) {
                 view.last = last.or(view.purged);
@@ -448,7 +449,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         {
             let mut view = lock(&self.shared.view);
-            view.keep(upto.index.saturating_add(1)..);
+            view.retain(upto.index.saturating_add(1)..);
             view.purged = Some(upto);
             view.last = view.last.max(Some(upto));
         }

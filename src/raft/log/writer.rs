@@ -18,34 +18,34 @@ use tokio::sync::{oneshot, watch};
 use super::checkpoint::Checkpointer;
 use super::file::{LogFile, Row};
 use super::{LogError, lock};
-use crate::format::{Ballot, Position};
+use crate::format::{StoredLogId, StoredVote};
 use crate::types::{LogId, Types};
 
 /// Maximum requests per transaction.
-const BATCH: usize = 1024;
+const MAX_BATCH_REQUESTS: usize = 1024;
 /// Entries between writes of the committed log ID.
-const COMMITTED_EVERY: u64 = 4096;
+const COMMITTED_WRITE_INTERVAL: u64 = 4096;
 
 /// Delay between attempts on a full or failing disk.
-const AGAIN: Duration = Duration::from_secs(1);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time the thread spins after a single-command batch that arrived within the same time.
 ///
 /// A sequential client returns this quickly, and waking the thread costs a fifth of each write in a
 /// virtual machine (`benches/api.rs`). InnoDB's log writer does the same. Larger batches amortize
 /// the wake-up and need the CPU.
-const SOON: Duration = Duration::from_micros(500);
+const SPIN_DURATION: Duration = Duration::from_micros(500);
 
 type Done = oneshot::Sender<io::Result<()>>;
 
 /// A request to the writer. Requests are processed in order.
 pub(super) enum Request {
     Append(Vec<Row>, IOFlushed<Types>),
-    Vote(Ballot, Done),
+    Vote(StoredVote, Done),
     /// Deletes all entries at or after this index.
     Truncate(u64, Done),
     /// Marks entries up to this one as covered by the snapshot.
-    Purge(Position, Done),
+    Purge(StoredLogId, Done),
     Committed(Option<LogId>),
     Close,
 }
@@ -88,13 +88,17 @@ impl std::fmt::Debug for Mailbox {
 
 impl Writer {
     /// Starts the thread. Rows below `purge_before` are deleted incrementally.
-    pub(super) fn start(file: LogFile, checkpoints: LogFile, trash: u64) -> Result<Self, LogError> {
+    pub(super) fn start(
+        file: LogFile,
+        checkpoints: LogFile,
+        purge_before: u64,
+    ) -> Result<Self, LogError> {
         let mailbox = Arc::new(Mailbox::default());
         let checkpointer = Checkpointer::start(checkpoints)?;
-        let desk = Desk { file, checkpointer, trash, mailbox: Arc::clone(&mailbox) };
+        let state = WriterState { file, checkpointer, purge_before, mailbox: Arc::clone(&mailbox) };
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
-            .spawn(move || desk.work())
+            .spawn(move || state.work())
             .map_err(|source| LogError::Thread { source })?;
         Ok(Self { mailbox, thread: Mutex::new(Some(thread)) })
     }
@@ -114,11 +118,11 @@ impl Writer {
     }
 
     /// Subscribes to changes of the disk state.
-    pub(super) fn follow_disk(&self) -> watch::Receiver<DiskState> {
+    pub(super) fn subscribe_disk(&self) -> watch::Receiver<DiskState> {
         self.mailbox.disk.subscribe()
     }
 
-    pub(super) fn note_committed(&self, committed: Option<LogId>) {
+    pub(super) fn set_committed(&self, committed: Option<LogId>) {
         lock(&self.mailbox.committed).0 = committed;
     }
 
@@ -145,10 +149,10 @@ impl Drop for Writer {
     }
 }
 
-struct Desk {
+struct WriterState {
     file: LogFile,
     checkpointer: Checkpointer,
-    trash: u64,
+    purge_before: u64,
     mailbox: Arc<Mailbox>,
 }
 
@@ -163,21 +167,24 @@ struct Waiting {
     bytes: usize,
 }
 
-impl Desk {
+impl WriterState {
     fn work(mut self) {
-        let mut is_hurried = false;
+        let mut should_spin = false;
         loop {
             let idle = clock::monotonic();
-            while is_hurried && lock(&self.mailbox.queue).is_empty() && idle.elapsed() < SOON {
+            while should_spin
+                && lock(&self.mailbox.queue).is_empty()
+                && idle.elapsed() < SPIN_DURATION
+            {
                 std::thread::yield_now();
             }
             let batch = self.next_batch();
-            let came_soon = idle.elapsed() < SOON;
+            let came_soon = idle.elapsed() < SPIN_DURATION;
             let closes = batch.iter().any(|request| matches!(request, Request::Close));
             let mut waiting = Waiting::default();
             let written = self.write(batch, &mut waiting);
-            is_hurried = came_soon && waiting.commands == 1;
-            self.tell(waiting, &written);
+            should_spin = came_soon && waiting.commands == 1;
+            self.notify(waiting, &written);
             if closes {
                 break;
             }
@@ -195,18 +202,18 @@ impl Desk {
             queue =
                 self.mailbox.filled.wait(queue).unwrap_or_else(std::sync::PoisonError::into_inner);
         }
-        let count = queue.len().min(BATCH);
+        let count = queue.len().min(MAX_BATCH_REQUESTS);
         queue.drain(..count).collect()
     }
 
     fn write(&mut self, batch: Vec<Request>, waiting: &mut Waiting) -> rusqlite::Result<()> {
         // Collect all callers before anything can fail, so that each one is notified.
         let closes = batch.iter().any(|request| matches!(request, Request::Close));
-        let work: Vec<Work> = batch.into_iter().map(|request| waiting.note(request)).collect();
+        let work: Vec<Work> = batch.into_iter().map(|request| waiting.register(request)).collect();
         let committed = self.due_committed();
         loop {
             let written = self.transact(&work, committed);
-            let state = written.as_ref().err().map_or(Some(DiskState::Good), state_of);
+            let state = written.as_ref().err().map_or(Some(DiskState::Good), disk_state);
             let now = state.unwrap_or(DiskState::Good);
             let is_changed = self.mailbox.disk.send_if_modified(|disk| {
                 let before = std::mem::replace(disk, now);
@@ -225,7 +232,7 @@ impl Desk {
                 // SQLite reuse that space.
                 drop(self.file.checkpoint());
             }
-            if now == DiskState::Good || closes || self.closes_within(AGAIN) {
+            if now == DiskState::Good || closes || self.closes_within(WRITE_RETRY_INTERVAL) {
                 return written;
             }
         }
@@ -241,21 +248,21 @@ impl Desk {
     }
 
     fn transact(&mut self, work: &[Work], committed: Option<LogId>) -> rusqlite::Result<()> {
-        let mut trash = self.trash;
+        let mut purge_before = self.purge_before;
         let result = self.file.transact(|file| {
             for one in work {
-                write_one(file, one, &mut trash)?;
+                write_one(file, one, &mut purge_before)?;
             }
             if let Some(committed) = committed {
-                file.put("committed", &Position::from(committed))?;
+                file.put("committed", &StoredLogId::from(committed))?;
             }
-            if trash > 0 && !file.delete_some_before(trash)? {
-                trash = 0;
+            if purge_before > 0 && !file.delete_some_before(purge_before)? {
+                purge_before = 0;
             }
             Ok(())
         });
         if result.is_ok() {
-            self.trash = trash;
+            self.purge_before = purge_before;
         }
         result
     }
@@ -264,14 +271,14 @@ impl Desk {
     fn due_committed(&self) -> Option<LogId> {
         let mut known = lock(&self.mailbox.committed);
         let committed = known.0?;
-        if committed.index < known.1.saturating_add(COMMITTED_EVERY) {
+        if committed.index < known.1.saturating_add(COMMITTED_WRITE_INTERVAL) {
             return None;
         }
         known.1 = committed.index;
         Some(committed)
     }
 
-    fn tell(&mut self, waiting: Waiting, written: &rusqlite::Result<()>) {
+    fn notify(&mut self, waiting: Waiting, written: &rusqlite::Result<()>) {
         let result = || match written {
             Ok(()) => Ok(()),
             Err(error) => Err(io::Error::other(format!("raft.db: {error}"))),
@@ -279,7 +286,7 @@ impl Desk {
         if written.is_ok() {
             // A large entry takes its own page and also changes the parent page.
             let pages = 1 + waiting.bytes as u64 / 2048;
-            self.checkpointer.grew(pages);
+            self.checkpointer.on_written(pages);
             self.mailbox.transactions.fetch_add(1, Ordering::Relaxed);
             self.mailbox.entries.fetch_add(waiting.rows, Ordering::Relaxed);
             if let Some(last) = waiting.last {
@@ -304,7 +311,7 @@ impl Desk {
 
 /// Maps an error to a disk state, or `None` if a retry cannot help. A retry rewrites the whole
 /// transaction, so pages that the kernel dropped after a failed fsync are not lost.
-fn state_of(error: &rusqlite::Error) -> Option<DiskState> {
+fn disk_state(error: &rusqlite::Error) -> Option<DiskState> {
     use rusqlite::ErrorCode::{CannotOpen, DiskFull, ReadOnly, SystemIoFailure};
     match error.sqlite_error_code()? {
         DiskFull => Some(DiskState::Full),
@@ -316,15 +323,15 @@ fn state_of(error: &rusqlite::Error) -> Option<DiskState> {
 /// A request without its completion channel.
 enum Work {
     Append(Vec<Row>),
-    Vote(Ballot),
+    Vote(StoredVote),
     Truncate(u64),
-    Purge(Position),
-    Committed(Position),
+    Purge(StoredLogId),
+    Committed(StoredLogId),
     Nothing,
 }
 
 impl Waiting {
-    fn note(&mut self, request: Request) -> Work {
+    fn register(&mut self, request: Request) -> Work {
         match request {
             Request::Append(rows, callback) => {
                 self.callbacks.push(callback);
@@ -334,9 +341,9 @@ impl Waiting {
                 self.bytes += rows.iter().map(|row| row.text.as_str().len()).sum::<usize>();
                 Work::Append(rows)
             }
-            Request::Vote(ballot, done) => {
+            Request::Vote(vote, done) => {
                 self.done.push(done);
-                Work::Vote(ballot)
+                Work::Vote(vote)
             }
             Request::Truncate(from, done) => {
                 self.done.push(done);
@@ -355,13 +362,13 @@ impl Waiting {
     }
 }
 
-fn write_one(file: &LogFile, work: &Work, trash: &mut u64) -> rusqlite::Result<()> {
+fn write_one(file: &LogFile, work: &Work, purge_before: &mut u64) -> rusqlite::Result<()> {
     match work {
         Work::Append(rows) => file.append(rows),
-        Work::Vote(ballot) => file.put("vote", ballot),
+        Work::Vote(vote) => file.put("vote", vote),
         Work::Truncate(from) => file.delete_from(*from),
         Work::Purge(upto) => {
-            *trash = upto.index.saturating_add(1);
+            *purge_before = upto.index.saturating_add(1);
             file.put("purged", upto)
         }
         Work::Committed(committed) => file.put("committed", committed),

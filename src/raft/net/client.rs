@@ -19,63 +19,64 @@ use stead_state::{State, Watch};
 use stead_sys::clock;
 use tokio::sync::watch;
 
-use super::divergence::Acked;
+use super::divergence::AckedLogIds;
 use super::wire::{
-    Append, Appended, AskVote, Envelope, GIVEN_UP, GiveVote, Part, PartTaken, Transfer, Transferred,
+    AppendEntriesMsg, AppendEntriesReply, Envelope, InstallSnapshotMsg, InstallSnapshotReply,
+    REMOVED_REPLY, TransferLeaderMsg, TransferLeaderReply, VoteMsg, VoteReply,
 };
 use super::{RpcKind, Transport, TransportError, snapshot};
-use crate::fencing::{Outcast, Why};
-use crate::format::{FORMAT, LineError};
-use crate::log::{LogStore, length};
+use crate::fencing::{Fence, FenceReason};
+use crate::format::{DecodeError, FORMAT};
+use crate::log::{LogStore, estimated_size};
 use crate::members::MemberStatus;
 use crate::types::{LogId, Member, Snapshot, Types, Vote};
 
 /// Timeout of one snapshot chunk.
-const PART_TIMEOUT: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Extra timeout per byte of entries. 200 kB/s allows for a link between two home connections.
-const PER_BYTE: Duration = Duration::from_micros(5);
+const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(5);
 
 /// Creates the RPC client for each peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
-    pub(crate) own: u64,
+    pub(crate) own_id: u64,
     pub(crate) transport: Arc<dyn Transport>,
     /// Source of the cluster ID.
     pub(crate) watch: Watch,
     /// Source of current addresses. openraft keeps using the address that a peer had when its
     /// client was created.
     pub(crate) members: watch::Receiver<Vec<MemberStatus>>,
-    pub(crate) sendings: Sendings,
+    pub(crate) snapshot_progress: SnapshotProgress,
     /// Reachability of each peer, so that a change is logged once.
-    pub(crate) reached: Reached,
+    pub(crate) reached: ReachableSince,
     /// Set when a peer reports that this server was removed.
-    pub(crate) outcast: Arc<Outcast>,
+    pub(crate) fence: Arc<Fence>,
     pub(crate) log: LogStore,
     /// Entries that each peer has acknowledged.
-    pub(crate) acked: Acked,
+    pub(crate) acked: AckedLogIds,
 }
 
 /// Since when each peer has been reachable, or `None` if its last RPC failed. Never held across an
 /// await.
-pub(crate) type Reached = Arc<Mutex<BTreeMap<u64, Option<Timestamp>>>>;
+pub(crate) type ReachableSince = Arc<Mutex<BTreeMap<u64, Option<Timestamp>>>>;
 
 /// Rows sent and total rows of each snapshot transfer, by recipient.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sendings(Arc<Mutex<Sent>>);
+pub(crate) struct SnapshotProgress(Arc<Mutex<Sent>>);
 
 type Sent = BTreeMap<u64, (u64, u64)>;
 
-impl Sendings {
-    pub(crate) fn of(&self, target: u64) -> Option<(u64, u64)> {
+impl SnapshotProgress {
+    pub(crate) fn get(&self, target: u64) -> Option<(u64, u64)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&target).copied()
     }
 
-    fn note(&self, target: u64, rows: Option<(u64, u64)>) {
-        let mut sendings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn record(&self, target: u64, rows: Option<(u64, u64)>) {
+        let mut snapshot_progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match rows {
-            Some(rows) => drop(sendings.insert(target, rows)),
-            None => drop(sendings.remove(&target)),
+            Some(rows) => drop(snapshot_progress.insert(target, rows)),
+            None => drop(snapshot_progress.remove(&target)),
         }
     }
 }
@@ -94,13 +95,13 @@ enum CallError {
     #[error(transparent)]
     Transport(TransportError),
     #[error("failed to encode the request")]
-    Write(#[source] serde_json::Error),
+    Encode(#[source] serde_json::Error),
     #[error("failed to encode a log entry")]
-    Entry(#[source] LineError),
+    Entry(#[source] DecodeError),
     #[error("this server was removed by a forced recovery")]
-    GivenUp,
+    Removed,
     #[error("failed to decode the response")]
-    Answer(#[source] serde_json::Error),
+    Decode(#[source] serde_json::Error),
 }
 
 impl From<CallError> for RPCError<Types> {
@@ -127,34 +128,36 @@ impl Client {
         let envelope = Envelope {
             format: FORMAT,
             cluster: self.network.watch.state().cluster_id().map(str::to_owned),
-            from: self.network.own,
+            from: self.network.own_id,
             to: self.target,
             body,
         };
-        let bytes = serde_json::to_vec(&envelope).map_err(CallError::Write)?;
-        let answer = self
+        let bytes = serde_json::to_vec(&envelope).map_err(CallError::Encode)?;
+        let reply = self
             .network
             .transport
             .call(self.target, &self.address(), kind, Bytes::from(bytes), timeout)
             .await;
-        self.note(answer.as_ref().err());
-        let answer = answer.map_err(CallError::Transport)?;
-        if answer == GIVEN_UP {
-            self.network.outcast.tell(self.target, Why::Recovered);
-            return Err(CallError::GivenUp);
+        self.record(reply.as_ref().err());
+        let reply = reply.map_err(CallError::Transport)?;
+        if reply == REMOVED_REPLY {
+            self.network.fence.set(self.target, FenceReason::Recovered);
+            return Err(CallError::Removed);
         }
-        serde_json::from_slice(&answer).map_err(CallError::Answer)
+        serde_json::from_slice(&reply).map_err(CallError::Decode)
     }
 
     /// Records the peer's reachability and logs changes.
-    fn note(&self, error: Option<&TransportError>) {
+    fn record(&self, error: Option<&TransportError>) {
         let mut reached = self.network.reached.lock().unwrap_or_else(PoisonError::into_inner);
         let known = reached.get(&self.target).copied();
         match error {
             Some(_) if known == Some(None) => return,
             None if known.flatten().is_some() => return,
             Some(error) => tracing::warn!(%error, "peer server is unreachable"),
-            None if known.is_some() => tracing::info!(server = self.target, "peer server is reachable again"),
+            None if known.is_some() => {
+                tracing::info!(server = self.target, "peer server is reachable again");
+            }
             None => {}
         }
         reached.insert(self.target, error.is_none().then(|| Timestamp(clock::unix_nanos())));
@@ -166,36 +169,41 @@ impl Client {
         known.map_or_else(|| self.address.clone(), |known| known.member.address.clone())
     }
 
-    async fn send_snapshot(&self, vote: Vote, taken: Snapshot) -> Result<PartTaken, CallError> {
-        let all = taken.snapshot.row_keys().count() as u64;
-        let sendings = &self.network.sendings;
-        sendings.note(self.target, Some((0, all)));
-        let sent = self.send_parts(vote, taken, |rows| {
-            sendings.note(self.target, Some((rows, all)));
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot_data: Snapshot,
+    ) -> Result<InstallSnapshotReply, CallError> {
+        let all = snapshot_data.snapshot.row_keys().count() as u64;
+        let snapshot_progress = &self.network.snapshot_progress;
+        snapshot_progress.record(self.target, Some((0, all)));
+        let sent = self.send_chunks(vote, snapshot_data, |rows| {
+            snapshot_progress.record(self.target, Some((rows, all)));
         });
         let sent = sent.await;
-        sendings.note(self.target, None);
+        snapshot_progress.record(self.target, None);
         sent
     }
 
-    async fn send_parts(
+    async fn send_chunks(
         &self,
         vote: Vote,
-        taken: Snapshot,
-        told: impl Fn(u64),
-    ) -> Result<PartTaken, CallError> {
+        snapshot_data: Snapshot,
+        on_progress: impl Fn(u64),
+    ) -> Result<InstallSnapshotReply, CallError> {
         let mut rows = 0;
         let sending = stead_sys::ids::random_u64();
-        let mut parts = snapshot::Parts::new(vote, sending, &taken);
+        let mut chunks = snapshot::SnapshotChunks::new(vote, sending, &snapshot_data);
         loop {
-            let part: Part = parts.next_part();
-            let is_last = part.end.is_some();
-            rows += part.rows.len() as u64;
-            let answer: PartTaken = self.call(RpcKind::Snapshot, part, PART_TIMEOUT).await?;
-            told(rows);
+            let chunk: InstallSnapshotMsg = chunks.next_chunk();
+            let is_last = chunk.end.is_some();
+            rows += chunk.rows.len() as u64;
+            let reply: InstallSnapshotReply =
+                self.call(RpcKind::Snapshot, chunk, CHUNK_TIMEOUT).await?;
+            on_progress(rows);
             // A vote before the last chunk means that the peer follows a newer leader.
-            if is_last || answer.vote.is_some() {
-                return Ok(answer);
+            if is_last || reply.vote.is_some() {
+                return Ok(reply);
             }
         }
     }
@@ -209,22 +217,24 @@ impl RaftNetworkV2<Types> for Client {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let known = self.network.acked.by(self.target, &request.vote);
+        let known = self.network.acked.get(self.target, &request.vote);
         let last = self.network.log.last();
-        let body = Append::of(&request, (known, last)).map_err(CallError::Entry)?;
-        let bytes: usize = request.entries.iter().map(length).sum();
-        let way = PER_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
-        let timeout = option.soft_ttl().saturating_add(way);
-        let answer: Appended = self.call(RpcKind::Append, body, timeout).await?;
-        let upto = match &answer {
-            Appended::All => {
+        let body =
+            AppendEntriesMsg::from_request(&request, (known, last)).map_err(CallError::Entry)?;
+        let bytes: usize = request.entries.iter().map(estimated_size).sum();
+        let transfer_time =
+            TIMEOUT_PER_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let timeout = option.soft_ttl().saturating_add(transfer_time);
+        let reply: AppendEntriesReply = self.call(RpcKind::Append, body, timeout).await?;
+        let upto = match &reply {
+            AppendEntriesReply::All => {
                 request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
             }
-            Appended::UpTo(upto) => upto.map(LogId::from),
-            Appended::Conflict | Appended::HigherVote(_) => None,
+            AppendEntriesReply::UpTo(upto) => upto.map(LogId::from),
+            AppendEntriesReply::Conflict | AppendEntriesReply::HigherVote(_) => None,
         };
-        self.network.acked.note(self.target, &request.vote, upto);
-        Ok(answer.into())
+        self.network.acked.record(self.target, &request.vote, upto);
+        Ok(reply.into())
     }
 
     async fn vote(
@@ -232,9 +242,9 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let body = AskVote::from(&request);
-        let answer: GiveVote = self.call(RpcKind::Vote, body, option.soft_ttl()).await?;
-        Ok(answer.into())
+        let body = VoteMsg::from(&request);
+        let reply: VoteReply = self.call(RpcKind::Vote, body, option.soft_ttl()).await?;
+        Ok(reply.into())
     }
 
     async fn pre_vote(
@@ -242,9 +252,9 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let body = AskVote::from(&request);
-        let answer: GiveVote = self.call(RpcKind::PreVote, body, option.soft_ttl()).await?;
-        Ok(answer.into())
+        let body = VoteMsg::from(&request);
+        let reply: VoteReply = self.call(RpcKind::PreVote, body, option.soft_ttl()).await?;
+        Ok(reply.into())
     }
 
     async fn full_snapshot(
@@ -259,7 +269,7 @@ impl RaftNetworkV2<Types> for Client {
             closed = cancel => Err(StreamingError::Closed(closed)),
             // Cancelling leaves a partial snapshot on the peer, which the next transfer replaces.
             sent = self.send_snapshot(vote, snapshot) => match sent {
-                Ok(taken) => Ok(SnapshotResponse::new(taken.vote.map_or(vote, Vote::from))),
+                Ok(snapshot_data) => Ok(SnapshotResponse::new(snapshot_data.vote.map_or(vote, Vote::from))),
                 Err(error) => Err(RPCError::from(error).into()),
             },
         }
@@ -270,18 +280,18 @@ impl RaftNetworkV2<Types> for Client {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let body = Transfer::from(&request);
-        let answer: Transferred =
+        let body = TransferLeaderMsg::from(&request);
+        let reply: TransferLeaderReply =
             self.call(RpcKind::TransferLeader, body, option.soft_ttl()).await?;
-        Ok(match answer {
-            Transferred::Begun => Ok(()),
-            Transferred::VoteChanged { expected, actual } => {
+        Ok(match reply {
+            TransferLeaderReply::Begun => Ok(()),
+            TransferLeaderReply::VoteChanged { expected, actual } => {
                 Err(TransferLeaderError::VoteChanged {
                     expected: expected.into(),
                     actual: actual.into(),
                 })
             }
-            Transferred::NotFlushed { expected, actual } => {
+            TransferLeaderReply::NotFlushed { expected, actual } => {
                 Err(TransferLeaderError::LogNotFlushed {
                     expected: expected.map(LogId::from),
                     actual: actual.map(LogId::from),

@@ -10,25 +10,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::raft::AppendEntriesRequest;
 
-use crate::fencing::Why;
+use crate::fencing::FenceReason;
 use crate::log::LogStore;
 use crate::types::{LogId, Types, Vote};
 
 /// The last entry that each peer acknowledged to this leader. Never held across an await.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Acked(Arc<Mutex<Known>>);
+pub(crate) struct AckedLogIds(Arc<Mutex<AckMap>>);
 
 /// By server ID: the leader's vote and the last acknowledged entry.
-type Known = BTreeMap<u64, (Vote, LogId)>;
+type AckMap = BTreeMap<u64, (Vote, LogId)>;
 
-impl Acked {
+impl AckedLogIds {
     /// Returns the last entry that `server` acknowledged to the leader with `vote`.
-    pub(super) fn by(&self, server: u64, vote: &Vote) -> Option<LogId> {
+    pub(super) fn get(&self, server: u64, vote: &Vote) -> Option<LogId> {
         let acked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        acked.get(&server).filter(|(by, _)| by == vote).map(|(_, last)| *last)
+        acked.get(&server).filter(|(get, _)| get == vote).map(|(_, last)| *last)
     }
 
-    pub(super) fn note(&self, server: u64, vote: &Vote, upto: Option<LogId>) {
+    pub(super) fn record(&self, server: u64, vote: &Vote, upto: Option<LogId>) {
         let Some(upto) = upto else { return };
         let mut acked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = acked.entry(server).or_insert((*vote, upto));
@@ -40,23 +40,22 @@ impl Acked {
 
 /// Returns the reason to fence this server, if `request` reveals a rolled-back disk. The leader
 /// sends the last entry that this server acknowledged, and its own last entry.
-pub(super) async fn fault(
+pub(super) async fn detect(
     log: &LogStore,
     applied: Option<LogId>,
-    (known, leads): (Option<LogId>, Option<LogId>),
+    (known, leader_last): (Option<LogId>, Option<LogId>),
     request: &AppendEntriesRequest<Types>,
-) -> io::Result<Option<Why>> {
+) -> io::Result<Option<FenceReason>> {
     let last = log.last();
     let has = |id: LogId| last.is_some_and(|last| last.index >= id.index);
     if known.is_some_and(|known| !has(known)) {
-        return Ok(Some(Why::Older));
+        return Ok(Some(FenceReason::RolledBack));
     }
     // Applied entries are committed, so every later leader must have them.
-    if leads
-        .zip(applied)
-        .is_some_and(|(leads, applied)| lacks(request.vote.leader_id.term, leads, applied))
-    {
-        return Ok(Some(Why::Newer));
+    if leader_last.zip(applied).is_some_and(|(leader_last, applied)| {
+        lacks(request.vote.leader_id.term, leader_last, applied)
+    }) {
+        return Ok(Some(FenceReason::LeaderRolledBack));
     }
     // If the newest applied entry in the request matches, all earlier ones do too.
     let is_applied = |id: &LogId| applied.is_some_and(|applied| applied.index >= id.index);
@@ -64,42 +63,42 @@ pub(super) async fn fault(
     let newest = request.prev_log_id.into_iter().chain(sent).rfind(is_applied);
     let Some(newest) = newest.filter(|newest| last != Some(*newest)) else { return Ok(None) };
     let own = log.id_at(newest.index).await?;
-    Ok(own.is_some_and(|own| own != newest).then_some(Why::Newer))
+    Ok(own.is_some_and(|own| own != newest).then_some(FenceReason::LeaderRolledBack))
 }
 
 /// Returns whether the leader of `term`, whose log ended at `leader_last`, lacks the entry
 /// `applied`. Entries of its own term do not count: heartbeats travel separately, so later appends
 /// can overtake them.
-fn lacks(term: u64, leads: LogId, applied: LogId) -> bool {
-    applied.leader_id.term < term && leads.index < applied.index
+fn lacks(term: u64, leader_last: LogId, applied: LogId) -> bool {
+    applied.leader_id.term < term && leader_last.index < applied.index
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{Ballot, Position};
+    use crate::format::{StoredLogId, StoredVote};
 
     fn id(term: u64, index: u64) -> LogId {
-        Position { term, node: 1, index }.into()
+        StoredLogId { term, node: 1, index }.into()
     }
 
     fn vote(term: u64) -> Vote {
-        Ballot { term, node: 1, committed: true }.into()
+        StoredVote { term, node: 1, committed: true }.into()
     }
 
     #[test]
-    fn a_new_leader_knows_nothing_of_what_others_have() {
-        let acked = Acked::default();
-        acked.note(2, &vote(3), Some(id(3, 9)));
-        acked.note(2, &vote(3), Some(id(3, 7)));
-        assert_eq!(acked.by(2, &vote(3)), Some(id(3, 9)));
-        assert_eq!((acked.by(2, &vote(4)), acked.by(1, &vote(3))), (None, None));
-        acked.note(2, &vote(4), Some(id(4, 5)));
-        assert_eq!(acked.by(2, &vote(4)), Some(id(4, 5)));
+    fn acks_are_scoped_to_one_leader() {
+        let acked = AckedLogIds::default();
+        acked.record(2, &vote(3), Some(id(3, 9)));
+        acked.record(2, &vote(3), Some(id(3, 7)));
+        assert_eq!(acked.get(2, &vote(3)), Some(id(3, 9)));
+        assert_eq!((acked.get(2, &vote(4)), acked.get(1, &vote(3))), (None, None));
+        acked.record(2, &vote(4), Some(id(4, 5)));
+        assert_eq!(acked.get(2, &vote(4)), Some(id(4, 5)));
     }
 
     #[test]
-    fn a_leader_lacks_only_what_others_wrote_before_it() {
+    fn only_entries_of_earlier_terms_reveal_a_rollback() {
         assert!(lacks(4, id(4, 7), id(3, 9)), "the leader's disk was rolled back");
         assert!(!lacks(4, id(4, 7), id(4, 9)), "the leader appended more after sending this");
         assert!(!lacks(4, id(4, 10), id(3, 9)));

@@ -11,10 +11,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub(crate) use client::{Network, Reached, Sendings};
-pub(crate) use divergence::Acked;
+pub(crate) use client::{Network, ReachableSince, SnapshotProgress};
+pub(crate) use divergence::AckedLogIds;
 use futures::future::BoxFuture;
-pub(crate) use serve::{Desk, serve};
+pub(crate) use serve::{RpcHandler, serve};
 
 /// Type of a Raft RPC. A transport may use a separate path or stream for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -93,9 +93,9 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
 
 /// A transport that fails every call, for a single server.
 #[derive(Debug, Clone, Copy)]
-pub struct Unconnected;
+pub struct NullTransport;
 
-impl Transport for Unconnected {
+impl Transport for NullTransport {
     fn call(
         &self,
         target: u64,

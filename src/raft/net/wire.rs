@@ -10,12 +10,12 @@ use serde_json::value::RawValue;
 use stead_model::StoredRow;
 
 use crate::error::RpcError;
-use crate::format::{Ballot, FORMAT, Line, LineError, Position, SnapshotHead};
-use crate::log::Lost;
+use crate::format::{DecodeError, EncodedEntry, FORMAT, SnapshotHeader, StoredLogId, StoredVote};
+use crate::log::RemovedPeers;
 use crate::types::{LogId, Types, Vote};
 
 /// Response to any RPC from a server that a forced recovery removed.
-pub(super) const GIVEN_UP: &[u8] = b"\"given up\"";
+pub(super) const REMOVED_REPLY: &[u8] = b"\"given up\"";
 
 /// Addressing header of every RPC.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub(super) fn open<T: DeserializeOwned>(
     own: u64,
     cluster: Option<&str>,
     is_member: impl FnOnce(u64) -> bool,
-    lost: &Lost,
+    removed: &RemovedPeers,
 ) -> Result<Envelope<T>, RpcError> {
     // Decode the version-independent envelope before the body.
     let head: Envelope<&RawValue> = parse_borrowed(bytes)?;
@@ -45,8 +45,8 @@ pub(super) fn open<T: DeserializeOwned>(
     if head.to != own {
         return Err(RpcError::Target { wanted: head.to, own });
     }
-    if lost.ids.contains(&head.from) {
-        return Err(RpcError::Lost { from: head.from, told: lost.told.contains(&head.from) });
+    if removed.ids.contains(&head.from) {
+        return Err(RpcError::Lost { from: head.from, told: removed.fenced.contains(&head.from) });
     }
     if let (Some(theirs), Some(ours)) = (&head.cluster, cluster)
         && theirs != ours
@@ -65,36 +65,40 @@ fn parse_borrowed(bytes: &[u8]) -> Result<Envelope<&RawValue>, RpcError> {
 
 /// `AppendEntries` request.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Append {
-    vote: Ballot,
-    previous: Option<Position>,
-    committed: Option<Position>,
-    entries: Vec<Line>,
+pub(super) struct AppendEntriesMsg {
+    vote: StoredVote,
+    previous: Option<StoredLogId>,
+    committed: Option<StoredLogId>,
+    entries: Vec<EncodedEntry>,
     /// The last entry that the recipient acknowledged. Absent on older servers.
     #[serde(default)]
-    pub(super) known: Option<Position>,
+    pub(super) known: Option<StoredLogId>,
     /// The leader's own last entry. Absent on older servers.
     #[serde(default)]
-    pub(super) last: Option<Position>,
+    pub(super) last: Option<StoredLogId>,
 }
 
-impl Append {
-    pub(super) fn of(
+impl AppendEntriesMsg {
+    pub(super) fn from_request(
         request: &AppendEntriesRequest<Types>,
         (known, last): (Option<LogId>, Option<LogId>),
-    ) -> Result<Self, LineError> {
+    ) -> Result<Self, DecodeError> {
         Ok(Self {
-            vote: Ballot::from(&request.vote),
-            previous: request.prev_log_id.map(Position::from),
-            committed: request.leader_commit.map(Position::from),
-            entries: request.entries.iter().map(Line::of).collect::<Result<_, _>>()?,
-            known: known.map(Position::from),
-            last: last.map(Position::from),
+            vote: StoredVote::from(&request.vote),
+            previous: request.prev_log_id.map(StoredLogId::from),
+            committed: request.leader_commit.map(StoredLogId::from),
+            entries: request
+                .entries
+                .iter()
+                .map(EncodedEntry::from_entry)
+                .collect::<Result<_, _>>()?,
+            known: known.map(StoredLogId::from),
+            last: last.map(StoredLogId::from),
         })
     }
 
-    pub(super) fn into_request(self) -> Result<AppendEntriesRequest<Types>, LineError> {
-        let entries = self.entries.into_iter().map(Line::into_entry);
+    pub(super) fn into_request(self) -> Result<AppendEntriesRequest<Types>, DecodeError> {
+        let entries = self.entries.into_iter().map(EncodedEntry::into_entry);
         Ok(AppendEntriesRequest {
             vote: self.vote.into(),
             prev_log_id: self.previous.map(LogId::from),
@@ -106,145 +110,145 @@ impl Append {
 
 /// `AppendEntries` response.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Appended {
+pub(super) enum AppendEntriesReply {
     All,
-    UpTo(Option<Position>),
+    UpTo(Option<StoredLogId>),
     Conflict,
-    HigherVote(Ballot),
+    HigherVote(StoredVote),
 }
 
-impl From<AppendEntriesResponse<Types>> for Appended {
+impl From<AppendEntriesResponse<Types>> for AppendEntriesReply {
     fn from(response: AppendEntriesResponse<Types>) -> Self {
         match response {
             AppendEntriesResponse::Success => Self::All,
-            AppendEntriesResponse::PartialSuccess(upto) => Self::UpTo(upto.map(Position::from)),
+            AppendEntriesResponse::PartialSuccess(upto) => Self::UpTo(upto.map(StoredLogId::from)),
             AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(Ballot::from(&vote)),
+            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(StoredVote::from(&vote)),
         }
     }
 }
 
-impl From<Appended> for AppendEntriesResponse<Types> {
-    fn from(appended: Appended) -> Self {
+impl From<AppendEntriesReply> for AppendEntriesResponse<Types> {
+    fn from(appended: AppendEntriesReply) -> Self {
         match appended {
-            Appended::All => Self::Success,
-            Appended::UpTo(upto) => Self::PartialSuccess(upto.map(LogId::from)),
-            Appended::Conflict => Self::Conflict,
-            Appended::HigherVote(vote) => Self::HigherVote(vote.into()),
+            AppendEntriesReply::All => Self::Success,
+            AppendEntriesReply::UpTo(upto) => Self::PartialSuccess(upto.map(LogId::from)),
+            AppendEntriesReply::Conflict => Self::Conflict,
+            AppendEntriesReply::HigherVote(vote) => Self::HigherVote(vote.into()),
         }
     }
 }
 
 /// `RequestVote` or `PreVote` request.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct AskVote {
-    vote: Ballot,
-    last: Option<Position>,
+pub(super) struct VoteMsg {
+    vote: StoredVote,
+    last: Option<StoredLogId>,
     #[serde(default)]
     is_transfer: bool,
 }
 
-impl From<&VoteRequest<Types>> for AskVote {
+impl From<&VoteRequest<Types>> for VoteMsg {
     fn from(request: &VoteRequest<Types>) -> Self {
         Self {
-            vote: Ballot::from(&request.vote),
-            last: request.last_log_id.map(Position::from),
+            vote: StoredVote::from(&request.vote),
+            last: request.last_log_id.map(StoredLogId::from),
             is_transfer: request.leadership_transfer,
         }
     }
 }
 
-impl From<AskVote> for VoteRequest<Types> {
-    fn from(ask: AskVote) -> Self {
-        let mut request = Self::new(ask.vote.into(), ask.last.map(LogId::from));
-        request.leadership_transfer = ask.is_transfer;
+impl From<VoteMsg> for VoteRequest<Types> {
+    fn from(message: VoteMsg) -> Self {
+        let mut request = Self::new(message.vote.into(), message.last.map(LogId::from));
+        request.leadership_transfer = message.is_transfer;
         request
     }
 }
 
 /// `RequestVote` or `PreVote` response.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct GiveVote {
-    vote: Ballot,
+pub(super) struct VoteReply {
+    vote: StoredVote,
     granted: bool,
-    last: Option<Position>,
+    last: Option<StoredLogId>,
 }
 
-impl From<VoteResponse<Types>> for GiveVote {
+impl From<VoteResponse<Types>> for VoteReply {
     fn from(response: VoteResponse<Types>) -> Self {
         Self {
-            vote: Ballot::from(&response.vote),
+            vote: StoredVote::from(&response.vote),
             granted: response.vote_granted,
-            last: response.last_log_id.map(Position::from),
+            last: response.last_log_id.map(StoredLogId::from),
         }
     }
 }
 
-impl From<GiveVote> for VoteResponse<Types> {
-    fn from(given: GiveVote) -> Self {
-        Self::new(Vote::from(given.vote), given.last.map(LogId::from), given.granted)
+impl From<VoteReply> for VoteResponse<Types> {
+    fn from(reply: VoteReply) -> Self {
+        Self::new(Vote::from(reply.vote), reply.last.map(LogId::from), reply.granted)
     }
 }
 
 /// Request to take over leadership.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Transfer {
-    from: Ballot,
+pub(super) struct TransferLeaderMsg {
+    from: StoredVote,
     to: u64,
-    last: Option<Position>,
+    last: Option<StoredLogId>,
 }
 
-impl From<&TransferLeaderRequest<Types>> for Transfer {
+impl From<&TransferLeaderRequest<Types>> for TransferLeaderMsg {
     fn from(request: &TransferLeaderRequest<Types>) -> Self {
         Self {
-            from: Ballot::from(request.from_leader()),
+            from: StoredVote::from(request.from_leader()),
             to: *request.to_node_id(),
-            last: request.last_log_id().copied().map(Position::from),
+            last: request.last_log_id().copied().map(StoredLogId::from),
         }
     }
 }
 
-impl From<Transfer> for TransferLeaderRequest<Types> {
-    fn from(transfer: Transfer) -> Self {
+impl From<TransferLeaderMsg> for TransferLeaderRequest<Types> {
+    fn from(transfer: TransferLeaderMsg) -> Self {
         Self::new(transfer.from.into(), transfer.to, transfer.last.map(LogId::from))
     }
 }
 
 /// Response to a leadership transfer: started, or the reason why not.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Transferred {
+pub(super) enum TransferLeaderReply {
     Begun,
-    VoteChanged { expected: Ballot, actual: Ballot },
-    NotFlushed { expected: Option<Position>, actual: Option<Position> },
+    VoteChanged { expected: StoredVote, actual: StoredVote },
+    NotFlushed { expected: Option<StoredLogId>, actual: Option<StoredLogId> },
 }
 
 /// One chunk of a snapshot. The last one carries the trailer.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Part {
-    pub(super) vote: Ballot,
+pub(super) struct InstallSnapshotMsg {
+    pub(super) vote: StoredVote,
     /// Random ID of the transfer.
     pub(super) sending: u64,
     pub(super) number: u32,
     pub(super) rows: Vec<StoredRow>,
-    pub(super) end: Option<PartEnd>,
+    pub(super) end: Option<SnapshotTrailer>,
 }
 
 /// Snapshot metadata, sent with the last chunk.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct PartEnd {
-    pub(super) head: SnapshotHead,
+pub(super) struct SnapshotTrailer {
+    pub(super) head: SnapshotHeader,
     pub(super) index: u64,
     pub(super) tables: Vec<(String, u64)>,
 }
 
 /// Response to a snapshot chunk. Carries the recipient's vote after the last one.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct PartTaken {
-    pub(super) vote: Option<Ballot>,
+pub(super) struct InstallSnapshotReply {
+    pub(super) vote: Option<StoredVote>,
 }
 
-impl From<SnapshotResponse<Types>> for PartTaken {
+impl From<SnapshotResponse<Types>> for InstallSnapshotReply {
     fn from(response: SnapshotResponse<Types>) -> Self {
-        Self { vote: Some(Ballot::from(&response.vote)) }
+        Self { vote: Some(StoredVote::from(&response.vote)) }
     }
 }

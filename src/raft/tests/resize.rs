@@ -11,12 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::json;
-use stead_state::{Intent, RowTable};
+use stead_state::{Operation, RowTable};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::handle::{start, without_disk};
 use crate::log::LogStore;
-use crate::resize::{Seat, Step, next};
+use crate::resize::{ServerStatus, Step, next};
 use crate::{
     Bootstrap, Leadership, Member, MemberChange, RaftConfig, RaftHandle, Retention, Role, RpcKind,
     Storage, Timing, Transport, TransportError,
@@ -25,13 +25,13 @@ use crate::{
 /// Number of seeds, unless `STEAD_TEST_SEEDS` overrides it.
 const SEEDS: u64 = 40;
 /// Timeout of any step once the faults have stopped.
-const LONG: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Seeded random generator (`SplitMix64`).
 #[derive(Debug)]
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -46,48 +46,49 @@ impl Dice {
 
 /// The simulated network.
 #[derive(Debug)]
-struct Sea {
+struct SimNetwork {
     there: BTreeMap<u64, RaftHandle>,
-    dice: Dice,
+    rng: Rng,
     /// Percentage of messages that are lost.
     lost: u32,
     /// Messages until one end of a call crashes.
-    fuse: Option<u32>,
+    crash_after: Option<u32>,
     /// Crashes during a joint change, to show that the seeds reach that case.
-    half_way: u32,
+    crashes_mid_change: u32,
 }
 
 /// Delays of a request and its response. `None` means lost.
-type Fate = [Option<Duration>; 2];
+type Delays = [Option<Duration>; 2];
 
-impl Sea {
-    fn fate(&mut self, between: [u64; 2]) -> Fate {
-        self.fuse = match self.fuse {
+impl SimNetwork {
+    fn delays(&mut self, between: [u64; 2]) -> Delays {
+        self.crash_after = match self.crash_after {
             Some(0) => {
-                let dies = between[usize::from(self.dice.below(2) == 0)];
+                let dies = between[usize::from(self.rng.below(2) == 0)];
                 let dead = self.there.remove(&dies);
-                self.half_way += u32::from(dead.is_some_and(|server| server.is_changing()));
+                self.crashes_mid_change +=
+                    u32::from(dead.is_some_and(|server| server.is_changing()));
                 None
             }
             left => left.map(|left| left - 1),
         };
         [(); 2].map(|()| {
-            let is_lost = self.dice.below(100) < self.lost;
+            let is_lost = self.rng.below(100) < self.lost;
             let late = if self.lost == 0 { 2 } else { 60 };
-            let on_its_way = Duration::from_millis(u64::from(self.dice.below(late)));
-            (!is_lost).then_some(on_its_way)
+            let delay = Duration::from_millis(u64::from(self.rng.below(late)));
+            (!is_lost).then_some(delay)
         })
     }
 }
 
 #[derive(Debug)]
 struct Link {
-    sea: Arc<Mutex<Sea>>,
+    network: Arc<Mutex<SimNetwork>>,
     own: u64,
 }
 
-fn lock(sea: &Mutex<Sea>) -> MutexGuard<'_, Sea> {
-    sea.lock().unwrap()
+fn lock(network: &Mutex<SimNetwork>) -> MutexGuard<'_, SimNetwork> {
+    network.lock().unwrap()
 }
 
 impl Transport for Link {
@@ -99,9 +100,9 @@ impl Transport for Link {
         body: Bytes,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (sea, own, address) = (Arc::clone(&self.sea), self.own, address.to_owned());
+        let (network, own, address) = (Arc::clone(&self.network), self.own, address.to_owned());
         Box::pin(async move {
-            let [there, back] = lock(&sea).fate([own, target]);
+            let [there, back] = lock(&network).delays([own, target]);
             let answered = timeout(limit, async {
                 let arrived = async |late: Option<Duration>| match late {
                     Some(late) => sleep(late).await,
@@ -109,8 +110,8 @@ impl Transport for Link {
                 };
                 arrived(there).await;
                 let known = {
-                    let sea = lock(&sea);
-                    sea.there.get(&target).filter(|_| sea.there.contains_key(&own)).cloned()
+                    let network = lock(&network);
+                    network.there.get(&target).filter(|_| network.there.contains_key(&own)).cloned()
                 };
                 let answer = known?.handle_rpc(kind, &body).await;
                 arrived(back).await;
@@ -129,16 +130,16 @@ impl Transport for Link {
 
 struct Server {
     log: LogStore,
-    runs: Option<RaftHandle>,
+    handle: Option<RaftHandle>,
 }
 
-struct World {
-    sea: Arc<Mutex<Sea>>,
+struct Simulation {
+    network: Arc<Mutex<SimNetwork>>,
     servers: BTreeMap<u64, Server>,
-    dice: Dice,
+    rng: Rng,
     /// Keys whose writes were acknowledged.
     written: BTreeSet<String>,
-    asked: u32,
+    proposed: u32,
     to: usize,
 }
 
@@ -146,25 +147,31 @@ fn member(id: u64) -> Member {
     Member { name: format!("s{id}"), address: format!("s{id}.test:4647"), ..Member::default() }
 }
 
-impl World {
+impl Simulation {
     /// Starts four servers. The first bootstraps a single-server cluster.
     async fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let (lost, own) = (dice.below(25), Dice(dice.number()));
-        let sea = Sea { there: BTreeMap::new(), dice: own, lost, fuse: None, half_way: 0 };
-        let server = |id| (id, Server { log: LogStore::held(id), runs: None });
+        let mut rng = Rng(seed);
+        let (lost, own) = (rng.below(25), Rng(rng.number()));
+        let network = SimNetwork {
+            there: BTreeMap::new(),
+            rng: own,
+            lost,
+            crash_after: None,
+            crashes_mid_change: 0,
+        };
+        let server = |id| (id, Server { log: LogStore::held(id), handle: None });
         let servers = (1..=4).map(server).collect();
-        let (sea, written) = (Arc::new(Mutex::new(sea)), BTreeSet::new());
-        let mut world = Self { sea, servers, dice, written, asked: 0, to: 3 };
+        let (network, written) = (Arc::new(Mutex::new(network)), BTreeSet::new());
+        let mut simulation = Self { network, servers, rng, written, proposed: 0, to: 3 };
         for id in 1..=4 {
-            world.start(id).await;
+            simulation.start(id).await;
         }
-        world
+        simulation
     }
 
     async fn start(&mut self, id: u64) {
         let server = self.servers.get_mut(&id).unwrap();
-        if server.runs.is_some() {
+        if server.handle.is_some() {
             return;
         }
         let config = RaftConfig {
@@ -178,48 +185,48 @@ impl World {
                 propose_ms: 1000,
             },
             retention: Retention { snapshot_every: 1_000_000, kept_entries: 1_000_000 },
-            transport: Arc::new(Link { sea: Arc::clone(&self.sea), own: id }),
+            transport: Arc::new(Link { network: Arc::clone(&self.network), own: id }),
         };
-        let runs = start(config, without_disk(server.log.clone())).await.unwrap();
-        lock(&self.sea).there.insert(id, runs.clone());
-        server.runs = Some(runs);
+        let handle = start(config, without_disk(server.log.clone())).await.unwrap();
+        lock(&self.network).there.insert(id, handle.clone());
+        server.handle = Some(handle);
     }
 
     /// Stops a server and keeps only its log.
     async fn kill(&mut self, id: u64) {
-        lock(&self.sea).there.remove(&id);
-        if let Some(runs) = self.servers.get_mut(&id).unwrap().runs.take() {
-            runs.shutdown().await;
+        lock(&self.network).there.remove(&id);
+        if let Some(handle) = self.servers.get_mut(&id).unwrap().handle.take() {
+            handle.shutdown().await;
         }
     }
 
     fn any(&mut self) -> u64 {
-        u64::from(self.dice.below(4)) + 1
+        u64::from(self.rng.below(4)) + 1
     }
 
     /// Returns the server that claims leadership with the highest term.
     fn leader(&self) -> Option<RaftHandle> {
-        let sea = lock(&self.sea);
+        let network = lock(&self.network);
         let term = |server: &RaftHandle| server.leadership().borrow().term();
-        let leading = sea.there.values().filter(|server| term(server).is_some());
+        let leading = network.there.values().filter(|server| term(server).is_some());
         leading.max_by_key(|server| term(server)).cloned()
     }
 
     async fn write(&mut self) {
         let Some(leader) = self.leader() else { return };
-        self.asked += 1;
-        let key = format!("k{}", self.asked);
+        self.proposed += 1;
+        let key = format!("k{}", self.proposed);
         let (table, row) = (RowTable::SchedulerConfig, json!({}));
-        let intent = Intent::PutRow { table, key: key.clone(), row, check_index: None };
+        let intent = Operation::PutRow { table, key: key.clone(), row, check_index: None };
         if leader.propose(intent).await.is_ok() {
             self.written.insert(key);
         }
     }
 
-    async fn trouble(&mut self) {
-        match self.dice.below(12) {
+    async fn inject_fault(&mut self) {
+        match self.rng.below(12) {
             0..=2 => self.write().await,
-            3 | 4 => lock(&self.sea).fuse = Some(self.dice.below(30)),
+            3 | 4 => lock(&self.network).crash_after = Some(self.rng.below(30)),
             5 => {
                 let id = self.any();
                 self.kill(id).await;
@@ -231,30 +238,30 @@ impl World {
             8 => self.to = 4 - self.to,
             _ => {
                 if let Some(leader) = self.leader() {
-                    let (sea, to) = (Arc::clone(&self.sea), self.to);
+                    let (network, to) = (Arc::clone(&self.network), self.to);
                     #[expect(
                         clippy::disallowed_methods,
                         reason = "models a command whose caller may disconnect"
                     )]
-                    let given = tokio::spawn(async move { command(&leader, &sea, to).await });
+                    let given = tokio::spawn(async move { command(&leader, &network, to).await });
                     drop(given);
                 }
             }
         }
-        sleep(Duration::from_millis(u64::from(self.dice.below(500)))).await;
+        sleep(Duration::from_millis(u64::from(self.rng.below(500)))).await;
         let dead: Vec<u64> = {
-            let sea = lock(&self.sea);
-            self.servers.keys().filter(|id| !sea.there.contains_key(id)).copied().collect()
+            let network = lock(&self.network);
+            self.servers.keys().filter(|id| !network.there.contains_key(id)).copied().collect()
         };
         for id in dead {
             self.kill(id).await;
         }
-        self.look();
+        self.assert_voter_count();
     }
 
     /// Asserts that every stable membership has one or three voters.
-    fn look(&self) {
-        for server in lock(&self.sea).there.values().filter(|server| !server.is_changing()) {
+    fn assert_voter_count(&self) {
+        for server in lock(&self.network).there.values().filter(|server| !server.is_changing()) {
             let members = server.members();
             let voters = members.iter().filter(|member| member.role == Role::Voter).count();
             assert!(voters <= 1 || voters == 3, "{members:?}");
@@ -262,42 +269,42 @@ impl World {
     }
 
     /// Stops the faults, then asserts that the resize completes and no acknowledged write is lost.
-    async fn recovers(&mut self) {
+    async fn assert_recovers(&mut self) {
         {
-            let mut sea = lock(&self.sea);
-            (sea.lost, sea.fuse) = (0, None);
+            let mut network = lock(&self.network);
+            (network.lost, network.crash_after) = (0, None);
         }
         for id in 1..=4 {
             self.start(id).await;
         }
         let begun = Instant::now();
         loop {
-            assert!(begun.elapsed() < LONG, "the cluster never reaches {} voters", self.to);
+            assert!(begun.elapsed() < TIMEOUT, "the cluster never reaches {} voters", self.to);
             if let Some(leader) = self.leader()
-                && command(&leader, &self.sea, self.to).await
+                && command(&leader, &self.network, self.to).await
             {
                 break;
             }
             sleep(Duration::from_millis(50)).await;
         }
-        self.look();
+        self.assert_voter_count();
         let leader = self.leader().unwrap();
         let known: BTreeSet<u64> = leader.members().iter().map(|member| member.id).collect();
         for (id, server) in &self.servers {
-            let server = server.runs.as_ref().filter(|_| known.contains(id));
+            let server = server.handle.as_ref().filter(|_| known.contains(id));
             let Some(server) = server else { continue };
             let mut states = server.watch().follow();
             let has_all = states.wait_for(|state| {
                 self.written.iter().all(|key| state.row(RowTable::SchedulerConfig, key).is_some())
             });
-            let found = timeout(LONG, has_all).await.is_ok();
+            let found = timeout(TIMEOUT, has_all).await.is_ok();
             assert!(found, "s{id} lacks acknowledged writes: {:?}", self.written);
         }
     }
 }
 
 /// Runs the steps of `operator grow` on the leader. Returns whether they completed.
-async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
+async fn command(leader: &RaftHandle, network: &Mutex<SimNetwork>, to: usize) -> bool {
     for _ in 0..50 {
         if !matches!(*leader.leadership().borrow(), Leadership::Leader { .. }) {
             return false;
@@ -312,10 +319,10 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
             continue;
         }
         let last = leader.stats().last_log_index;
-        let seat = |status: &crate::MemberStatus| {
+        let server_status = |status: &crate::MemberStatus| {
             let index = progress.get(&status.id).and_then(|progress| progress.index);
-            let is_there = lock(sea).there.contains_key(&status.id);
-            Seat {
+            let is_there = lock(network).there.contains_key(&status.id);
+            ServerStatus {
                 id: status.id,
                 name: status.member.name.clone(),
                 is_voter: status.role == Role::Voter,
@@ -325,8 +332,8 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
                 fault: (!is_there).then(|| "unreachable".to_owned()),
             }
         };
-        let seats: Vec<Seat> = members.iter().map(seat).collect();
-        match next(&seats, leader.is_changing(), to) {
+        let statuses: Vec<ServerStatus> = members.iter().map(server_status).collect();
+        match next(&statuses, leader.is_changing(), to) {
             Step::Change(voters) => {
                 if leader.change_members(MemberChange::Voters(voters)).await.is_err() {
                     return false;
@@ -341,25 +348,25 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
 }
 
 /// Runs one seed. Returns the acknowledged writes and the crashes during a joint change.
-async fn live(seed: u64) -> (usize, u32) {
-    let mut world = World::new(seed).await;
+async fn run_seed(seed: u64) -> (usize, u32) {
+    let mut simulation = Simulation::new(seed).await;
     for _ in 0..20 {
-        world.trouble().await;
+        simulation.inject_fault().await;
     }
-    world.recovers().await;
+    simulation.assert_recovers().await;
     for id in 1..=4 {
-        world.kill(id).await;
+        simulation.kill(id).await;
     }
-    let half_way = lock(&world.sea).half_way;
-    (world.written.len(), half_way)
+    let crashes_mid_change = lock(&simulation.network).crashes_mid_change;
+    (simulation.written.len(), crashes_mid_change)
 }
 
 #[test]
-fn one_or_three_vote_whatever_gets_lost_and_whoever_dies() {
+fn one_or_three_voters_under_message_loss_and_crashes() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let first = number("STEAD_TEST_SEED").unwrap_or(0);
     let seeds = number("STEAD_TEST_SEEDS").unwrap_or(SEEDS);
-    let (mut written, mut half_way) = (0, 0);
+    let (mut written, mut crashes_mid_change) = (0, 0);
     for seed in first..first + seeds {
         let tried = std::panic::catch_unwind(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -367,14 +374,14 @@ fn one_or_three_vote_whatever_gets_lost_and_whoever_dies() {
                 .start_paused(true)
                 .build()
                 .unwrap();
-            runtime.block_on(live(seed))
+            runtime.block_on(run_seed(seed))
         });
-        let Ok(lived) = tried else { panic!("STEAD_TEST_SEED={seed} STEAD_TEST_SEEDS=1") };
-        written += lived.0;
-        half_way += lived.1;
+        let Ok(outcome) = tried else { panic!("STEAD_TEST_SEED={seed} STEAD_TEST_SEEDS=1") };
+        written += outcome.0;
+        crashes_mid_change += outcome.1;
     }
     println!(
-        "{seeds} seeds: {written} writes acknowledged, {half_way} servers died in the middle of a change"
+        "{seeds} seeds: {written} writes acknowledged, {crashes_mid_change} servers died in the middle of a change"
     );
-    assert!(half_way > 0, "no server crashed during a joint change");
+    assert!(crashes_mid_change > 0, "no server crashed during a joint change");
 }

@@ -10,33 +10,36 @@ use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{RaftLogReader as _, StorageError};
 use stead_state::disk::Disk;
-use stead_state::{Command, Intent, State, Watch};
+use stead_state::{Command, Operation, State, Watch};
 
 use crate::batch::Batch;
 use crate::log::LogStore;
-use crate::state_machine::Machine;
-use crate::state_writer::Keeper;
+use crate::state_machine::StateMachine;
+use crate::state_writer::StateWriter;
 use crate::types::{Entry, LeaderId, LogId, Types};
 
 struct OnDisk;
 
-impl StoreBuilder<Types, LogStore, Machine, tempfile::TempDir> for OnDisk {
-    async fn build(&self) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, StateMachine, tempfile::TempDir> for OnDisk {
+    async fn build(
+        &self,
+    ) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let log = LogStore::open(&dir.path().join("raft.db")).unwrap();
         let (disk, loaded) = Disk::open(&dir.path().join("state.db")).unwrap();
         let watch = Watch::new(Arc::new(loaded.state.clone()));
-        let machine = Machine::loaded(loaded, Keeper::start(disk).unwrap(), watch).unwrap();
+        let machine =
+            StateMachine::loaded(loaded, StateWriter::start(disk).unwrap(), watch).unwrap();
         Ok((dir, log, machine))
     }
 }
 
 struct InMemory;
 
-impl StoreBuilder<Types, LogStore, Machine, ()> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, StateMachine, ()> for InMemory {
+    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<Types>> {
         let watch = Watch::new(Arc::new(State::new()));
-        Ok(((), LogStore::in_memory(), Machine::in_memory(watch)))
+        Ok(((), LogStore::in_memory(), StateMachine::in_memory(watch)))
     }
 }
 
@@ -53,7 +56,7 @@ async fn openrafts_suite_passes_in_memory() {
 fn entry(index: u64) -> Entry {
     let command = Command {
         time: stead_model::Timestamp(1),
-        intent: Intent::SetClusterId(format!("{index:>2000}")),
+        intent: Operation::SetClusterId(format!("{index:>2000}")),
     };
     let text = serde_json::to_string(&command).unwrap();
     let log_id = LogId { leader_id: LeaderId::new(1, u64::MAX), index };
@@ -72,7 +75,7 @@ fn indexes(entries: &[Entry]) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn entries_that_left_memory_are_read_from_the_file() {
+async fn evicted_entries_are_read_from_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("raft.db");
     let mut log = LogStore::open(&path).unwrap();
@@ -103,5 +106,8 @@ async fn a_newer_format_is_refused() {
     let file = rusqlite::Connection::open(&path).unwrap();
     file.execute("UPDATE facts SET value = '9' WHERE key = 'format'", []).unwrap();
     let error = LogStore::open(&path).unwrap_err();
-    assert!(error.to_string().contains("has format 9, but this binary supports up to 1"), "{error}");
+    assert!(
+        error.to_string().contains("has format 9, but this binary supports up to 1"),
+        "{error}"
+    );
 }

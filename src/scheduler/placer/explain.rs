@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_model::usage::Shortage;
+use stead_model::usage::ExhaustedDimension;
 use stead_model::{AllocMetric, Node};
 
 use crate::input::Lookup;
@@ -15,7 +15,7 @@ fn add(counts: &mut BTreeMap<String, i64>, key: &str) {
 }
 
 /// Records that a constraint filtered the node.
-pub(super) fn filter(metrics: &mut AllocMetric, node: &Node, reason: &str) {
+pub(super) fn record_filtered(metrics: &mut AllocMetric, node: &Node, reason: &str) {
     metrics.nodes_filtered += 1;
     if !node.node_class.is_empty() {
         add(&mut metrics.class_filtered, &node.node_class);
@@ -25,13 +25,13 @@ pub(super) fn filter(metrics: &mut AllocMetric, node: &Node, reason: &str) {
 
 /// Appended when the port's holder is already stopping. The CLI matches this text and keeps
 /// waiting, so it must not change.
-const ENDS: &str = ", which is ending";
+const HOLDER_STOPPING_SUFFIX: &str = ", which is ending";
 
 /// Records that the node is exhausted. A port conflict names the job that holds the port.
-pub(super) fn exhaust(
+pub(super) fn record_exhausted(
     metrics: &mut AllocMetric,
     node: &Node,
-    shortage: &Shortage,
+    shortage: &ExhaustedDimension,
     lookup: &dyn Lookup,
 ) {
     metrics.nodes_exhausted += 1;
@@ -41,8 +41,8 @@ pub(super) fn exhaust(
     let holder = shortage.holder().and_then(|id| lookup.alloc(id));
     match holder {
         Some(alloc) => {
-            let ends = if alloc.is_server_terminal() { ENDS } else { "" };
-            let dimension = format!("{shortage} (held by job `{}`{ends})", alloc.job_id);
+            let suffix = if alloc.is_server_terminal() { HOLDER_STOPPING_SUFFIX } else { "" };
+            let dimension = format!("{shortage} (held by job `{}`{suffix})", alloc.job_id);
             add(&mut metrics.dimension_exhausted, &dimension);
         }
         None => add(&mut metrics.dimension_exhausted, &shortage.to_string()),

@@ -6,17 +6,17 @@ use stead_model::hash::HashMap;
 use stead_model::job::JobType;
 use stead_model::{Affinity, AllocMetric, Allocation, Job, Node, NodeId, Resources, TaskGroup};
 
-use super::Wish;
-use crate::assign::Ask;
-use crate::constraint::{Compiled, DISTINCT_HOSTS};
-use crate::distinct::{DistinctProperty, wants_distinct_hosts};
+use super::SelectOptions;
+use crate::assign::ResourceAsk;
+use crate::constraint::{ConstraintCache, DISTINCT_HOSTS};
+use crate::distinct::{DistinctProperty, has_distinct_hosts};
 use crate::feasible::Requirements;
 use crate::input::{Config, Lookup, NodeSet};
 use crate::rank::{self, Score};
 use crate::spread::Spreads;
 
 /// Minimum number of candidates to score when the group has a spread or an affinity.
-const WIDE_LIMIT: usize = 100;
+const MIN_CANDIDATES_WITH_SPREAD: usize = 100;
 
 /// Allocation counts per group of the job.
 pub(super) type Counts = Vec<(String, i64)>;
@@ -28,13 +28,13 @@ pub(super) struct Group {
     pub(super) version: u64,
     count: i64,
     pub(super) requirements: Requirements,
-    pub(super) ask: Ask,
+    pub(super) ask: ResourceAsk,
     affinities: Vec<Affinity>,
     spreads: Spreads,
     distinct: Vec<DistinctProperty>,
     hosts: DistinctHosts,
     pub(super) limit: usize,
-    asks: Vec<(String, Resources)>,
+    task_resources: Vec<(String, Resources)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ enum DistinctHosts {
 
 /// Inputs for building a [`Group`].
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Source<'a> {
+pub(super) struct GroupInputs<'a> {
     pub(super) lookup: &'a dyn Lookup,
     pub(super) config: &'a Config,
     pub(super) nodes: &'a NodeSet,
@@ -58,12 +58,12 @@ impl Group {
     /// Builds the state of `group`. `moved` holds the plan's changes per node so far, which the
     /// snapshot lacks.
     pub(super) fn new(
-        source: Source<'_>,
+        source: GroupInputs<'_>,
         job: &Job,
         group: &TaskGroup,
         moved: &HashMap<NodeId, (Arc<Node>, Counts)>,
     ) -> Self {
-        let Source { lookup, config, nodes, allocs, kind } = source;
+        let GroupInputs { lookup, config, nodes, allocs, kind } = source;
         let affinities = rank::affinities(job, group);
         let mut spreads = Spreads::of(job, group, allocs, lookup);
         let per_job = DistinctProperty::among(&job.constraints, None, allocs, lookup);
@@ -78,26 +78,30 @@ impl Group {
                 }
             }
         }
-        let hosts = if wants_distinct_hosts(&job.constraints) {
+        let hosts = if has_distinct_hosts(&job.constraints) {
             DistinctHosts::PerJob
-        } else if wants_distinct_hosts(&group.constraints) {
+        } else if has_distinct_hosts(&group.constraints) {
             DistinctHosts::PerGroup
         } else {
             DistinctHosts::No
         };
-        let wide = !affinities.is_empty() || !spreads.is_empty();
+        let has_preferences = !affinities.is_empty() || !spreads.is_empty();
         Self {
             name: group.name.clone(),
             version: job.version,
             count: group.count,
             requirements: Requirements::of(job, group, nodes),
-            ask: Ask::of(group, config.memory_oversubscription_enabled),
-            limit: limit(kind, nodes.len(), wide, group.count),
+            ask: ResourceAsk::of(group, config.memory_oversubscription_enabled),
+            limit: limit(kind, nodes.len(), has_preferences, group.count),
             affinities,
             spreads,
             distinct,
             hosts,
-            asks: group.tasks.iter().map(|t| (t.name.clone(), t.resources.clone())).collect(),
+            task_resources: group
+                .tasks
+                .iter()
+                .map(|t| (t.name.clone(), t.resources.clone()))
+                .collect(),
         }
     }
 
@@ -110,13 +114,13 @@ impl Group {
 
     /// Checks `distinct_hosts` and `distinct_property`. The error is the reason shown in placement
     /// metrics.
-    pub(super) fn allows(&self, node: &Node, mine: &[(String, i64)]) -> Result<(), String> {
-        let crowded = match self.hosts {
+    pub(super) fn allows(&self, node: &Node, job_counts: &[(String, i64)]) -> Result<(), String> {
+        let conflicts = match self.hosts {
             DistinctHosts::No => false,
-            DistinctHosts::PerGroup => count_of(mine, &self.name) > 0,
-            DistinctHosts::PerJob => mine.iter().any(|(_, count)| *count > 0),
+            DistinctHosts::PerGroup => count_of(job_counts, &self.name) > 0,
+            DistinctHosts::PerJob => job_counts.iter().any(|(_, count)| *count > 0),
         };
-        if crowded {
+        if conflicts {
             return Err(DISTINCT_HOSTS.to_owned());
         }
         self.distinct.iter().try_for_each(|property| property.allows(node))
@@ -126,19 +130,19 @@ impl Group {
     pub(super) fn rank(
         &self,
         node: &Node,
-        mine: &[(String, i64)],
-        wish: &Wish<'_>,
-        compiled: &mut Compiled,
+        job_counts: &[(String, i64)],
+        options: &SelectOptions<'_>,
+        cache: &mut ConstraintCache,
         score: &mut Score,
     ) {
-        let already = count_of(mine, &self.name);
+        let already = count_of(job_counts, &self.name);
         score.count_or_show("job-anti-affinity", rank::anti_affinity(already, self.count));
-        let failed_here = wish.penalised.contains(&node.id);
+        let failed_here = options.penalised.contains(&node.id);
         score.count_or_show("node-reschedule-penalty", if failed_here { -1.0 } else { 0.0 });
         if self.affinities.is_empty() {
             score.show("node-affinity", 0.0);
         } else {
-            score.count("node-affinity", rank::affinity(&self.affinities, node, compiled));
+            score.count("node-affinity", rank::affinity(&self.affinities, node, cache));
         }
         if !self.spreads.is_empty() {
             let spread = self.spreads.score(node);
@@ -148,15 +152,15 @@ impl Group {
 
     /// Adds each task's request for the exhausted dimensions to `metrics`.
     pub(super) fn explain(&self, mut metrics: AllocMetric) -> AllocMetric {
-        let lacks = |what: &str| metrics.dimension_exhausted.contains_key(what);
+        let lacks = |dimension: &str| metrics.dimension_exhausted.contains_key(dimension);
         let (cpu, memory, cores) = (lacks("cpu"), lacks("memory"), lacks("cores"));
         if cpu || memory || cores {
-            for (name, wants) in &self.asks {
+            for (name, requested) in &self.task_resources {
                 let of = |lacks: bool, wanted: i64| if lacks { wanted } else { 0 };
                 let lacking = Resources {
-                    cpu: of(cpu, wants.cpu),
-                    memory_mb: of(memory, wants.memory_mb),
-                    cores: of(cores, wants.cores),
+                    cpu: of(cpu, requested.cpu),
+                    memory_mb: of(memory, requested.memory_mb),
+                    cores: of(cores, requested.cores),
                     ..Resources::default()
                 };
                 metrics.resources_exhausted.insert(name.clone(), lacking);
@@ -167,11 +171,13 @@ impl Group {
 }
 
 /// Returns the number of candidate nodes to score.
-fn limit(kind: JobType, nodes: usize, wide: bool, count: i64) -> usize {
+fn limit(kind: JobType, nodes: usize, has_preferences: bool, count: i64) -> usize {
     let count = usize::try_from(count).unwrap_or(0);
     match kind {
         JobType::System | JobType::Sysbatch => 1,
-        JobType::Service | JobType::Batch if wide => count.max(WIDE_LIMIT),
+        JobType::Service | JobType::Batch if has_preferences => {
+            count.max(MIN_CANDIDATES_WITH_SPREAD)
+        }
         JobType::Batch => 2,
         JobType::Service => {
             let bits = usize::BITS - nodes.saturating_sub(1).leading_zeros();

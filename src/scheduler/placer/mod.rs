@@ -9,27 +9,27 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use explain::{exhaust, filter};
-use group::{Counts, Group, Source, change};
-use node_order::Walk;
+use explain::{record_exhausted, record_filtered};
+use group::{Counts, Group, GroupInputs, change};
+use node_order::NodeOrder;
 use stead_model::hash::{HashMap, HashSet};
 use stead_model::job::JobType;
-use stead_model::usage::{Capacity, NodeUse, Sum};
+use stead_model::usage::{Capacity, NodeUsage, PeakResources};
 use stead_model::{
     AllocId, AllocMetric, AllocatedResources, Allocation, Job, JobKey, Node, NodeId, NodeStatus,
     TaskGroup,
 };
 
-use super::constraint::Compiled;
+use super::constraint::ConstraintCache;
 use super::input::{Config, Input, Lookup, NodeSet, may_host};
 use super::preempt;
 use super::rank::{self, Score};
-use super::rng::Sequence;
+use super::rng::Rng;
 
 /// Maximum number of nodes with a non-positive score that are skipped in search of better ones.
-const MAX_SET_ASIDE: usize = 3;
+const MAX_SKIPPED_NODES: usize = 3;
 /// Number of top scores reported in placement metrics.
-const SCORES_KEPT: usize = 5;
+const MAX_REPORTED_SCORES: usize = 5;
 
 /// Selects nodes for the allocations of one evaluation.
 #[derive(Debug)]
@@ -40,31 +40,31 @@ pub struct Placer<'a> {
     allocs: &'a [Arc<Allocation>],
     kind: JobType,
     pool: String,
-    asker: (JobKey, i64),
+    preemptor: (JobKey, i64),
     /// Allocations that the plan stops or evicts.
-    gone: HashSet<AllocId>,
+    removed: HashSet<AllocId>,
     /// Source of IDs and random choices.
-    pub seed: Sequence,
-    compiled: Compiled,
-    work: HashMap<u32, Work<'a>>,
+    pub seed: Rng,
+    cache: ConstraintCache,
+    proposed: HashMap<u32, ProposedNode<'a>>,
     /// The job's allocation counts by node and group, before the plan.
     present: HashMap<NodeId, Counts>,
     /// The plan's changes to those counts so far.
     moved: HashMap<NodeId, (Arc<Node>, Counts)>,
-    walk: Walk,
+    node_order: NodeOrder,
     groups: Vec<Group>,
 }
 
 /// A node's usage with the plan applied.
 #[derive(Debug, Default)]
-struct Work<'a> {
-    usage: Cow<'a, NodeUse>,
-    mine: Counts,
+struct ProposedNode<'a> {
+    usage: Cow<'a, NodeUsage>,
+    job_counts: Counts,
 }
 
 /// Node preferences for one placement.
 #[derive(Debug, Default)]
-pub struct Wish<'w> {
+pub struct SelectOptions<'w> {
     /// Nodes on which earlier attempts failed.
     pub penalised: &'w [NodeId],
     /// The node to try first, because it has the sticky ephemeral disk.
@@ -73,7 +73,7 @@ pub struct Wish<'w> {
 
 /// The node and resources selected for one allocation.
 #[derive(Debug)]
-pub struct Placed {
+pub struct Placement {
     /// The selected node.
     pub node: Arc<Node>,
     /// The assigned resources.
@@ -92,9 +92,9 @@ struct Candidate {
 
 /// Whether a placement attempt may evict other allocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Manners {
-    Polite,
-    Preempting,
+enum PreemptionMode {
+    Disabled,
+    Enabled,
 }
 
 impl<'a> Placer<'a> {
@@ -104,9 +104,9 @@ impl<'a> Placer<'a> {
         for alloc in input.allocs.iter().filter(|alloc| !alloc.is_terminal()) {
             change(present.entry(alloc.node_id.clone()).or_default(), &alloc.task_group, 1);
         }
-        let mut seed = Sequence::new(seed);
+        let mut seed = Rng::new(seed);
         let count = u32::try_from(input.nodes.len()).unwrap_or(u32::MAX);
-        let walk = Walk::new(count, &mut seed);
+        let node_order = NodeOrder::new(count, &mut seed);
         Self {
             lookup: input.lookup,
             config: input.config,
@@ -114,17 +114,17 @@ impl<'a> Placer<'a> {
             allocs: &input.allocs,
             kind: input.kind(),
             pool: input.job.as_ref().map(|job| job.node_pool.clone()).unwrap_or_default(),
-            asker: (
+            preemptor: (
                 input.eval.job_key(),
                 input.job.as_ref().map_or(input.eval.priority, |job| job.priority),
             ),
-            gone: HashSet::default(),
+            removed: HashSet::default(),
             seed,
-            compiled: Compiled::default(),
-            work: HashMap::default(),
+            cache: ConstraintCache::default(),
+            proposed: HashMap::default(),
             present,
             moved: HashMap::default(),
-            walk,
+            node_order,
             groups: Vec::new(),
         }
     }
@@ -147,20 +147,20 @@ impl<'a> Placer<'a> {
     fn shift(&mut self, alloc: &Allocation, by: i64) {
         let counted = !alloc.is_terminal();
         if by < 0 {
-            self.gone.insert(alloc.id.clone());
+            self.removed.insert(alloc.id.clone());
         } else {
-            self.gone.remove(&alloc.id);
+            self.removed.remove(&alloc.id);
         }
         if let Some(at) = self.nodes.place(&alloc.node_id) {
-            let work = self.work(at);
-            let usage = work.usage.to_mut();
+            let proposed = self.proposed(at);
+            let usage = proposed.usage.to_mut();
             if by < 0 {
                 usage.remove(alloc);
             } else {
                 usage.add(alloc);
             }
             if counted {
-                change(&mut work.mine, &alloc.task_group, by);
+                change(&mut proposed.job_counts, &alloc.task_group, by);
             }
         }
         if counted && let Some(node) = self.lookup.node(&alloc.node_id) {
@@ -178,9 +178,9 @@ impl<'a> Placer<'a> {
 
     /// Releases the resources of a preempted allocation of another job.
     fn evict(&mut self, alloc: &Allocation) {
-        self.gone.insert(alloc.id.clone());
+        self.removed.insert(alloc.id.clone());
         if let Some(at) = self.nodes.place(&alloc.node_id) {
-            self.work(at).usage.to_mut().remove(alloc);
+            self.proposed(at).usage.to_mut().remove(alloc);
         }
     }
 
@@ -193,18 +193,21 @@ impl<'a> Placer<'a> {
         resources: &AllocatedResources,
     ) {
         if let Some(at) = self.nodes.place(&node.id) {
-            let work = self.work(at);
-            work.usage.to_mut().claim(alloc, resources);
-            change(&mut work.mine, group, 1);
+            let proposed = self.proposed(at);
+            proposed.usage.to_mut().claim(alloc, resources);
+            change(&mut proposed.job_counts, group, 1);
         }
         self.count(group, node, 1);
     }
 
-    fn work(&mut self, at: u32) -> &mut Work<'a> {
+    fn proposed(&mut self, at: u32) -> &mut ProposedNode<'a> {
         let (nodes, lookup, present) = (self.nodes, self.lookup, &self.present);
-        self.work.entry(at).or_insert_with(|| {
+        self.proposed.entry(at).or_insert_with(|| {
             let id = nodes.id(at);
-            Work { usage: lookup.usage(id), mine: present.get(id).cloned().unwrap_or_default() }
+            ProposedNode {
+                usage: lookup.usage(id),
+                job_counts: present.get(id).cloned().unwrap_or_default(),
+            }
         })
     }
 
@@ -214,26 +217,27 @@ impl<'a> Placer<'a> {
         &mut self,
         job: &Job,
         group: &TaskGroup,
-        wish: &Wish<'_>,
-    ) -> Result<Placed, Box<AllocMetric>> {
+        options: &SelectOptions<'_>,
+    ) -> Result<Placement, Box<AllocMetric>> {
         let group = self.group(job, group);
-        if let Some(at) = wish.preferred.and_then(|id| self.nodes.place(id)) {
+        if let Some(at) = options.preferred.and_then(|id| self.nodes.place(id)) {
             let mut metrics = self.metrics();
-            if let Some(found) = self.candidate(group, at, wish, Manners::Polite, &mut metrics)
-                && let Some(placed) = self.settle(group, vec![found], &mut metrics)
+            if let Some(found) =
+                self.candidate(group, at, options, PreemptionMode::Disabled, &mut metrics)
+                && let Some(placed) = self.select_best(group, vec![found], &mut metrics)
             {
                 return Ok(placed);
             }
         }
         let mut metrics = self.metrics();
-        let candidates = self.candidates(group, wish, Manners::Polite, &mut metrics);
-        if let Some(placed) = self.settle(group, candidates, &mut metrics) {
+        let candidates = self.candidates(group, options, PreemptionMode::Disabled, &mut metrics);
+        if let Some(placed) = self.select_best(group, candidates, &mut metrics) {
             return Ok(placed);
         }
         if self.may_preempt() && metrics.nodes_exhausted > 0 {
             let mut second = self.metrics();
-            let candidates = self.candidates(group, wish, Manners::Preempting, &mut second);
-            if let Some(placed) = self.settle(group, candidates, &mut second) {
+            let candidates = self.candidates(group, options, PreemptionMode::Enabled, &mut second);
+            if let Some(placed) = self.select_best(group, candidates, &mut second) {
                 return Ok(placed);
             }
         }
@@ -250,16 +254,16 @@ impl<'a> Placer<'a> {
         job: &Job,
         group: &TaskGroup,
         at: u32,
-    ) -> Result<Placed, Box<AllocMetric>> {
+    ) -> Result<Placement, Box<AllocMetric>> {
         let group = self.group(job, group);
         let mut metrics = self.metrics();
-        let wish = Wish::default();
-        let mut found = self.candidate(group, at, &wish, Manners::Polite, &mut metrics);
+        let options = SelectOptions::default();
+        let mut found = self.candidate(group, at, &options, PreemptionMode::Disabled, &mut metrics);
         if found.is_none() && self.may_preempt() && metrics.nodes_exhausted > 0 {
             let mut second = self.metrics();
-            found = self.candidate(group, at, &wish, Manners::Preempting, &mut second);
+            found = self.candidate(group, at, &options, PreemptionMode::Enabled, &mut second);
         }
-        match found.and_then(|found| self.settle(group, vec![found], &mut metrics)) {
+        match found.and_then(|found| self.select_best(group, vec![found], &mut metrics)) {
             Some(placed) => Ok(placed),
             None => Err(Box::new(self.groups[group].explain(metrics))),
         }
@@ -267,25 +271,27 @@ impl<'a> Placer<'a> {
 
     /// Computes the resources for an in-place update of `alloc`, which keeps its ports and cores.
     /// Returns `None` if the new version does not fit on its node.
-    pub fn keep(&mut self, job: &Job, group: &TaskGroup, alloc: &Allocation) -> Option<Placed> {
+    pub fn keep(&mut self, job: &Job, group: &TaskGroup, alloc: &Allocation) -> Option<Placement> {
         let group = self.group(job, group);
         let mut placed = match self.nodes.place(&alloc.node_id) {
             Some(at) => {
                 self.leave(alloc);
                 let mut metrics = self.metrics();
-                let wish = Wish::default();
-                let found = self.candidate(group, at, &wish, Manners::Polite, &mut metrics);
-                let placed = found.and_then(|found| self.settle(group, vec![found], &mut metrics));
+                let options = SelectOptions::default();
+                let found =
+                    self.candidate(group, at, &options, PreemptionMode::Disabled, &mut metrics);
+                let placed =
+                    found.and_then(|found| self.select_best(group, vec![found], &mut metrics));
                 self.stay(alloc);
                 placed?
             }
-            None => self.keep_aside(job, group, alloc)?,
+            None => self.keep_on_ineligible_node(job, group, alloc)?,
         };
-        let had = &alloc.allocated_resources;
-        placed.resources.shared.networks.clone_from(&had.shared.networks);
-        placed.resources.shared.ports.clone_from(&had.shared.ports);
+        let current = &alloc.allocated_resources;
+        placed.resources.shared.networks.clone_from(&current.shared.networks);
+        placed.resources.shared.ports.clone_from(&current.shared.ports);
         for (name, task) in &mut placed.resources.tasks {
-            if let Some(before) = had.tasks.get(name) {
+            if let Some(before) = current.tasks.get(name) {
                 task.networks.clone_from(&before.networks);
                 task.devices.clone_from(&before.devices);
                 task.cpu.clone_from(&before.cpu);
@@ -295,15 +301,20 @@ impl<'a> Placer<'a> {
     }
 
     /// Like [`Placer::keep`], for a node that is ineligible for new placements.
-    fn keep_aside(&mut self, job: &Job, group: usize, alloc: &Allocation) -> Option<Placed> {
+    fn keep_on_ineligible_node(
+        &mut self,
+        job: &Job,
+        group: usize,
+        alloc: &Allocation,
+    ) -> Option<Placement> {
         let node = self.lookup.node(&alloc.node_id)?;
         if node.status != NodeStatus::Ready || !may_host(&node, job) {
             return None;
         }
         let metrics = self.metrics();
-        let Self { groups, compiled, lookup, seed, .. } = self;
+        let Self { groups, cache, lookup, seed, .. } = self;
         let group = groups.get(group)?;
-        if !group.requirements.allow_one(&node, compiled) {
+        if !group.requirements.allow_one(&node, cache) {
             return None;
         }
         let mut usage = lookup.usage(&node.id);
@@ -311,7 +322,7 @@ impl<'a> Placer<'a> {
         let capacity = Capacity::of(&node);
         group.ask.fits(&capacity, &usage).ok()?;
         let resources = group.ask.assign(&capacity, &usage, seed).ok()?;
-        Some(Placed { node, resources, metrics, preempted: Vec::new() })
+        Some(Placement { node, resources, metrics, preempted: Vec::new() })
     }
 
     /// Returns the index of the group's cached state, creating it on first use.
@@ -320,13 +331,13 @@ impl<'a> Placer<'a> {
         if let Some(at) = self.groups.iter().position(known) {
             return at;
         }
-        let made = Group::new(self.source(), job, group, &self.moved);
-        self.groups.push(made);
+        let created = Group::new(self.source(), job, group, &self.moved);
+        self.groups.push(created);
         self.groups.len() - 1
     }
 
-    fn source(&self) -> Source<'a> {
-        Source {
+    fn source(&self) -> GroupInputs<'a> {
+        GroupInputs {
             lookup: self.lookup,
             config: self.config,
             nodes: self.nodes,
@@ -349,30 +360,30 @@ impl<'a> Placer<'a> {
     fn candidates(
         &mut self,
         group: usize,
-        wish: &Wish<'_>,
-        manners: Manners,
+        options: &SelectOptions<'_>,
+        preemption: PreemptionMode,
         metrics: &mut AllocMetric,
     ) -> Vec<Candidate> {
         let limit = self.groups[group].limit;
-        let most = limit.min(self.nodes.len());
-        self.work.reserve(most.saturating_sub(self.work.len()));
-        let (mut found, mut set_aside) = (Vec::with_capacity(most), Vec::new());
-        for _ in 0..self.walk.len() {
+        let max_found = limit.min(self.nodes.len());
+        self.proposed.reserve(max_found.saturating_sub(self.proposed.len()));
+        let (mut found, mut skipped) = (Vec::with_capacity(max_found), Vec::new());
+        for _ in 0..self.node_order.len() {
             if found.len() >= limit {
                 break;
             }
-            let at = self.walk.next();
-            let Some(candidate) = self.candidate(group, at, wish, manners, metrics) else {
+            let at = self.node_order.next();
+            let Some(candidate) = self.candidate(group, at, options, preemption, metrics) else {
                 continue;
             };
-            if candidate.score.mean() <= 0.0 && set_aside.len() < MAX_SET_ASIDE {
-                set_aside.push(candidate);
+            if candidate.score.mean() <= 0.0 && skipped.len() < MAX_SKIPPED_NODES {
+                skipped.push(candidate);
             } else {
                 found.push(candidate);
             }
         }
         let missing = limit.saturating_sub(found.len());
-        found.extend(set_aside.into_iter().take(missing));
+        found.extend(skipped.into_iter().take(missing));
         found
     }
 
@@ -381,41 +392,44 @@ impl<'a> Placer<'a> {
         &mut self,
         group: usize,
         at: u32,
-        wish: &Wish<'_>,
-        manners: Manners,
+        options: &SelectOptions<'_>,
+        preemption: PreemptionMode,
         metrics: &mut AllocMetric,
     ) -> Option<Candidate> {
         metrics.nodes_evaluated += 1;
         let (nodes, lookup) = (self.nodes, self.lookup);
         let node = nodes.node(at);
-        self.work(at);
-        let Self { groups, compiled, work, kind, config, gone, asker, .. } = self;
-        let (group, work) = (groups.get_mut(group)?, work.get(&at)?);
-        if let Err(reason) = group.requirements.allow(nodes, at, compiled) {
-            filter(metrics, node, reason);
+        self.proposed(at);
+        let Self { groups, cache, proposed, kind, config, removed, preemptor, .. } = self;
+        let (group, proposed) = (groups.get_mut(group)?, proposed.get(&at)?);
+        if let Err(reason) = group.requirements.allow(nodes, at, cache) {
+            record_filtered(metrics, node, reason);
             return None;
         }
-        if let Err(reason) = group.allows(node, &work.mine) {
-            filter(metrics, node, &reason);
+        if let Err(reason) = group.allows(node, &proposed.job_counts) {
+            record_filtered(metrics, node, &reason);
             return None;
         }
         let capacity = nodes.capacity(at);
-        let (taken, preempted) = match group.ask.fits(capacity, &work.usage) {
+        let (taken, preempted) = match group.ask.fits(capacity, &proposed.usage) {
             Ok(taken) => (taken, Vec::new()),
             Err(shortage) => {
-                let found = (manners == Manners::Preempting).then(|| {
+                let found = (preemption == PreemptionMode::Enabled).then(|| {
                     let mut others = lookup.allocs_on(&node.id);
-                    others.retain(|alloc| !gone.contains(&alloc.id));
-                    let asker = (&asker.0, asker.1);
-                    preempt::victims(&group.ask, capacity, &work.usage, &others, asker)
+                    others.retain(|alloc| !removed.contains(&alloc.id));
+                    let preemptor = (&preemptor.0, preemptor.1);
+                    preempt::victims(&group.ask, capacity, &proposed.usage, &others, preemptor)
                 });
                 let Some(victims) = found.flatten() else {
-                    exhaust(metrics, node, &shortage, lookup);
+                    record_exhausted(metrics, node, &shortage, lookup);
                     return None;
                 };
                 // As in Nomad, preempted allocations still count towards the bin-packing score.
-                let (usage, sum) = (&work.usage, group.ask.sum());
-                (Sum { cpu: usage.cpu + sum.cpu, memory: usage.memory + sum.memory }, victims)
+                let (usage, sum) = (&proposed.usage, group.ask.sum());
+                (
+                    PeakResources { cpu: usage.cpu + sum.cpu, memory: usage.memory + sum.memory },
+                    victims,
+                )
             }
         };
         let mut score = Score::default();
@@ -424,7 +438,7 @@ impl<'a> Placer<'a> {
         match kind {
             JobType::System | JobType::Sysbatch => {}
             JobType::Service | JobType::Batch => {
-                group.rank(node, &work.mine, wish, compiled, &mut score);
+                group.rank(node, &proposed.job_counts, options, cache, &mut score);
             }
         }
         if !preempted.is_empty() {
@@ -434,12 +448,12 @@ impl<'a> Placer<'a> {
     }
 
     /// Picks the highest-scoring candidate on which ports and cores can be assigned.
-    fn settle(
+    fn select_best(
         &mut self,
         group: usize,
         mut candidates: Vec<Candidate>,
         metrics: &mut AllocMetric,
-    ) -> Option<Placed> {
+    ) -> Option<Placement> {
         let mut order: Vec<usize> = (0..candidates.len()).collect();
         // The sort is stable, so the first candidate found wins a tie.
         order.sort_by(|a, b| candidates[*b].score.mean().total_cmp(&candidates[*a].score.mean()));
@@ -447,11 +461,11 @@ impl<'a> Placer<'a> {
             let candidate = &candidates[*i];
             candidate.score.explain(self.nodes.id(candidate.at))
         };
-        metrics.score_meta_data = order.iter().take(SCORES_KEPT).map(explain).collect();
+        metrics.score_meta_data = order.iter().take(MAX_REPORTED_SCORES).map(explain).collect();
         for best in order {
             let at = candidates[best].at;
             let preempted = std::mem::take(&mut candidates[best].preempted);
-            let mut usage = Cow::Borrowed(&*self.work.get(&at)?.usage);
+            let mut usage = Cow::Borrowed(&*self.proposed.get(&at)?.usage);
             for alloc in &preempted {
                 usage.to_mut().remove(alloc);
             }
@@ -463,9 +477,11 @@ impl<'a> Placer<'a> {
                     }
                     let node = Arc::clone(self.nodes.node(at));
                     let metrics = std::mem::take(metrics);
-                    return Some(Placed { node, resources, metrics, preempted });
+                    return Some(Placement { node, resources, metrics, preempted });
                 }
-                Err(shortage) => exhaust(metrics, self.nodes.node(at), &shortage, self.lookup),
+                Err(shortage) => {
+                    record_exhausted(metrics, self.nodes.node(at), &shortage, self.lookup);
+                }
             }
         }
         None

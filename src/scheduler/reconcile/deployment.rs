@@ -6,7 +6,7 @@ use std::sync::Arc;
 use stead_model::deployment::DeploymentState;
 use stead_model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup};
 
-use super::{Reconciler, Set, status_update};
+use super::{AllocSet, Reconciler, status_update};
 
 pub(super) const STOPPED: &str = "Cancelled because job is stopped";
 pub(super) const NEWER_JOB: &str = "Cancelled due to newer version of job";
@@ -67,11 +67,11 @@ impl Reconciler<'_, '_> {
         job: &Job,
         group: &TaskGroup,
         state: DeploymentState,
-        all: &Set,
+        all: &AllocSet,
         updates: usize,
     ) {
-        let rolls = group.update.as_ref().is_some_and(|update| update.max_parallel > 0);
-        if !rolls || state.desired_total == 0 {
+        let is_rolling = group.update.as_ref().is_some_and(|update| update.max_parallel > 0);
+        if !is_rolling || state.desired_total == 0 {
             return;
         }
         let of_version = |alloc: &&Arc<stead_model::Allocation>| {
@@ -128,7 +128,7 @@ impl Reconciler<'_, '_> {
     }
 
     /// Adds a new or changed deployment to the changes, or marks it successful if it is complete.
-    pub(super) fn settle_deployment(&mut self, complete: bool) {
+    pub(super) fn finish_deployment(&mut self, complete: bool) {
         let Some(mut deployment) = self.deployment.take() else { return };
         if self.deployment_is_new {
             if deployment.requires_promotion() {

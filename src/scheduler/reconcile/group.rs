@@ -6,59 +6,64 @@ use std::sync::Arc;
 use stead_model::deployment::DeploymentState;
 use stead_model::{Allocation, ClientStatus, EvalId, Job, Nanos, TaskGroup, Timestamp};
 
-use super::names::Names;
-use super::set::{self, ByFailure, Set, by_failure, by_node, without};
+use super::names::AllocNameIndex;
+use super::set::{self, AllocSet, ByFailure, by_failure, by_node, without};
 use super::stop::Surplus;
-use super::{FollowUp, Place, Reconciler, reason};
+use super::{FollowUp, PlaceRequest, Reconciler, reason};
 use crate::inplace;
 
 /// Delayed reschedules within this window share one evaluation.
-const BATCHED: Nanos = Nanos::from_secs(5);
+const RESCHEDULE_BATCH_WINDOW: Nanos = Nanos::from_secs(5);
 
 /// A group's allocations, classified by node status and failure.
-struct Sorted {
-    untainted: Set,
-    migrate: Set,
-    lost: Set,
+struct ClassifiedAllocs {
+    untainted: AllocSet,
+    migrate: AllocSet,
+    lost: AllocSet,
     /// Allocations on a down node that may still be running. They are not replaced until
     /// `stop_on_client_after` has stopped them.
-    silent: Set,
-    now: Set,
+    maybe_running: AllocSet,
+    now: AllocSet,
     waits: bool,
 }
 
 impl Reconciler<'_, '_> {
     /// Reconciles one group. Returns whether its part of the deployment is complete.
-    pub(super) fn group(&mut self, job: &Arc<Job>, group: &TaskGroup, mut all: Set) -> bool {
+    pub(super) fn group(&mut self, job: &Arc<Job>, group: &TaskGroup, mut all: AllocSet) -> bool {
         self.changes.desired.entry(group.name.clone()).or_default();
         let (mut state, known) = self.group_state(group);
-        self.drop_old_ended(job, group, &mut all);
-        let mut canaries = self.stale_canaries(group, &mut all);
-        let mut sorted = self.sort(group, &all);
+        self.drop_old_terminal(job, group, &mut all);
+        let mut canaries = self.stop_stale_canaries(group, &mut all);
+        let mut classified = self.classify(group, &all);
 
-        let known_to_names =
-            [&sorted.untainted, &sorted.migrate, &sorted.now, &sorted.lost, &sorted.silent]
-                .into_iter()
-                .flatten();
+        let name_holders = [
+            &classified.untainted,
+            &classified.migrate,
+            &classified.now,
+            &classified.lost,
+            &classified.maybe_running,
+        ]
+        .into_iter()
+        .flatten();
         let mut names =
-            Names::taken_by(&job.id, &group.name, group.count, known_to_names.map(|a| &**a));
+            AllocNameIndex::taken_by(&job.id, &group.name, group.count, name_holders.map(|a| &**a));
         let mut is_canarying = state.desired_canaries > 0 && !state.promoted && known;
         let surplus = Surplus {
-            untainted: &mut sorted.untainted,
-            migrate: &mut sorted.migrate,
-            lost: &sorted.lost,
+            untainted: &mut classified.untainted,
+            migrate: &mut classified.migrate,
+            lost: &classified.lost,
             canaries: &canaries,
             is_canarying,
         };
-        self.surplus(group, &mut names, surplus);
-        self.drop_surplus_failed(group, &mut sorted, &canaries, is_canarying);
+        self.stop_surplus(group, &mut names, surplus);
+        self.drop_surplus_failed(group, &mut classified, &canaries, is_canarying);
 
-        let (mut destructive, in_place) = self.updates(job, group, &sorted.untainted);
+        let (mut destructive, in_place) = self.updates(job, group, &classified.untainted);
         if !known {
             state.desired_total += as_i64(destructive.len() + in_place);
         }
         if is_canarying {
-            without(&mut sorted.untainted, &[&canaries]);
+            without(&mut classified.untainted, &[&canaries]);
         }
         let needs_canaries = needs_canaries(group, &state, destructive.len(), canaries.len());
         if needs_canaries {
@@ -66,23 +71,23 @@ impl Reconciler<'_, '_> {
         }
         canaries.clear();
         is_canarying = state.desired_canaries > 0 && !state.promoted;
-        let mut budget = self.budget(
+        let mut update_limit = self.update_limit(
             group,
-            &sorted.untainted,
-            destructive.len() + sorted.migrate.len(),
+            &classified.untainted,
+            destructive.len() + classified.migrate.len(),
             is_canarying,
         );
 
-        let place = self.missing(job, group, &mut names, &sorted, is_canarying);
+        let place = self.missing(job, group, &mut names, &classified, is_canarying);
         if !known {
             state.desired_total += as_i64(place.len());
         }
         let placing = place.len();
         let ready = !self.paused && !self.failed && !is_canarying;
-        self.replacements(group, place, &sorted, ready, &mut budget);
+        self.replacements(group, place, &classified, ready, &mut update_limit);
         let replacing = destructive.len();
         if ready {
-            let now = budget.min(destructive.len());
+            let now = update_limit.min(destructive.len());
             self.count(&group.name, |d| {
                 d.destructive_update += as_u64(now);
                 d.ignore += as_u64(replacing - now);
@@ -91,30 +96,31 @@ impl Reconciler<'_, '_> {
         } else {
             self.count(&group.name, |d| d.ignore += as_u64(replacing));
         }
-        let migrating = sorted.migrate.len();
-        self.migrations(job, group, sorted.migrate, is_canarying);
+        let migrating = classified.migrate.len();
+        self.migrations(job, group, classified.migrate, is_canarying);
         if !known {
             self.extend_deployment(job, group, state, &all, replacing + in_place);
         }
-        let idle = replacing + in_place + placing + migrating + sorted.now.len() == 0;
-        idle && !sorted.waits && !needs_canaries && self.group_is_complete(group)
+        let idle = replacing + in_place + placing + migrating + classified.now.len() == 0;
+        idle && !classified.waits && !needs_canaries && self.group_is_complete(group)
     }
 
     /// Ignores terminal allocations of an earlier job with the same ID. For batch jobs, also
     /// ignores those of older versions.
-    fn drop_old_ended(&mut self, job: &Job, group: &TaskGroup, all: &mut Set) {
+    fn drop_old_terminal(&mut self, job: &Job, group: &TaskGroup, all: &mut AllocSet) {
         let before = all.len();
         all.retain(|alloc| {
-            let of_another = alloc.job.as_ref().is_some_and(|j| j.create_index < job.create_index);
+            let is_previous_job =
+                alloc.job.as_ref().is_some_and(|j| j.create_index < job.create_index);
             let is_older = self.is_batch && alloc.version() < job.version;
-            !((of_another || is_older) && alloc.is_terminal())
+            !((is_previous_job || is_older) && alloc.is_terminal())
         });
         let dropped = before - all.len();
         self.count(&group.name, |d| d.ignore += as_u64(dropped));
     }
 
     /// Classifies allocations by node status and failure, and schedules delayed follow-ups.
-    fn sort(&mut self, group: &TaskGroup, all: &Set) -> Sorted {
+    fn classify(&mut self, group: &TaskGroup, all: &AllocSet) -> ClassifiedAllocs {
         let by_node = by_node(all.clone(), self.input.lookup, self.now);
         self.count(&group.name, |d| d.ignore += as_u64(by_node.ignore.len()));
         let (untainted, reconnected) =
@@ -132,19 +138,26 @@ impl Reconciler<'_, '_> {
             d.reschedule_now += as_u64(due.len());
             d.reschedule_later += as_u64(later.len());
         });
-        let (silent, lost) = self.outlast(by_node.lost);
-        let waits = !later.is_empty() || !silent.is_empty();
-        self.replace_later(later);
+        let (maybe_running, lost) = self.split_maybe_running(by_node.lost);
+        let waits = !later.is_empty() || !maybe_running.is_empty();
+        self.schedule_reschedules(later);
         let (replaced, kept) = self.disconnect(group, by_node.disconnecting);
         due.extend(replaced);
         untainted.extend(kept);
-        Sorted { untainted, migrate: by_node.migrate, lost, silent, now: due, waits }
+        ClassifiedAllocs {
+            untainted,
+            migrate: by_node.migrate,
+            lost,
+            maybe_running,
+            now: due,
+            waits,
+        }
     }
 
     /// Splits lost allocations into those that may still be running and the rest. The former are
     /// marked `unknown` and re-evaluated once they must have stopped.
-    fn outlast(&mut self, all: Set) -> (Set, Set) {
-        let (mut silent, mut lost) = (Set::new(), Set::new());
+    fn split_maybe_running(&mut self, all: AllocSet) -> (AllocSet, AllocSet) {
+        let (mut maybe_running, mut lost) = (AllocSet::new(), AllocSet::new());
         let mut follow_ups = BTreeSet::new();
         for alloc in all {
             let Some(at) = set::runs_until(&alloc, self.input.lookup, self.now) else {
@@ -160,47 +173,47 @@ impl Reconciler<'_, '_> {
                 reason::UNKNOWN.clone_into(&mut unknown.client_description);
                 self.changes.notes.push(unknown);
             }
-            silent.push(alloc);
+            maybe_running.push(alloc);
         }
-        (silent, lost)
+        (maybe_running, lost)
     }
 
     /// Reschedules failed allocations only up to the group's count, and stops the rest.
     fn drop_surplus_failed(
         &mut self,
         group: &TaskGroup,
-        sorted: &mut Sorted,
-        canaries: &Set,
+        classified: &mut ClassifiedAllocs,
+        canaries: &AllocSet,
         is_canarying: bool,
     ) {
-        let mut have = sorted.untainted.clone();
+        let mut have = classified.untainted.clone();
         if is_canarying {
             without(&mut have, &[canaries]);
         }
-        let wanted = usize::try_from(group.count).unwrap_or(0);
-        let mut room = wanted.saturating_sub(have.len() + sorted.migrate.len());
-        let mut replaced = Set::new();
-        for alloc in std::mem::take(&mut sorted.now) {
+        let desired_count = usize::try_from(group.count).unwrap_or(0);
+        let mut free_slots = desired_count.saturating_sub(have.len() + classified.migrate.len());
+        let mut replaced = AllocSet::new();
+        for alloc in std::mem::take(&mut classified.now) {
             if is_canarying && is_canary(&alloc) {
                 replaced.push(alloc);
-            } else if room > 0 {
-                room -= 1;
+            } else if free_slots > 0 {
+                free_slots -= 1;
                 replaced.push(alloc);
             } else {
                 self.count(&group.name, |d| d.stop += 1);
                 self.stop(alloc, reason::NOT_NEEDED);
             }
         }
-        sorted.now = replaced;
+        classified.now = replaced;
     }
 
     /// Creates evaluations for delayed reschedules, batching those that are close in time.
-    fn replace_later(&mut self, mut later: Vec<(Arc<Allocation>, Timestamp)>) {
+    fn schedule_reschedules(&mut self, mut later: Vec<(Arc<Allocation>, Timestamp)>) {
         later.sort_by_key(|(_, at)| *at);
         let mut batch: Option<(Timestamp, EvalId)> = None;
         for (alloc, at) in later {
             let id = match &batch {
-                Some((from, id)) if at.since(*from) < BATCHED => id.clone(),
+                Some((from, id)) if at.since(*from) < RESCHEDULE_BATCH_WINDOW => id.clone(),
                 Some(_) | None => {
                     let id = self.follow_up(at, FollowUp::Reschedule);
                     batch = Some((at, id.clone()));
@@ -214,8 +227,8 @@ impl Reconciler<'_, '_> {
 
     /// Marks allocations on disconnected nodes as `unknown`. Returns those that get a temporary
     /// replacement, and those that get none and still count as running.
-    fn disconnect(&mut self, group: &TaskGroup, disconnecting: Set) -> (Set, Set) {
-        let (mut replaced, mut kept) = (Set::new(), Set::new());
+    fn disconnect(&mut self, group: &TaskGroup, disconnecting: AllocSet) -> (AllocSet, AllocSet) {
+        let (mut replaced, mut kept) = (AllocSet::new(), AllocSet::new());
         for alloc in disconnecting {
             let Some(after) = set::lost_after(&alloc) else { continue };
             let follow_up = self.follow_up(self.now.plus(after), FollowUp::Disconnect);
@@ -224,9 +237,10 @@ impl Reconciler<'_, '_> {
             unknown.client_status = ClientStatus::Unknown;
             reason::UNKNOWN.clone_into(&mut unknown.client_description);
             unknown.followup_eval_id = follow_up;
-            set::note_status(&mut unknown, self.now);
+            set::record_status(&mut unknown, self.now);
             self.changes.notes.push(unknown);
-            let place = if set::is_replaced_meanwhile(&alloc) { &mut replaced } else { &mut kept };
+            let place =
+                if set::is_replaced_on_disconnect(&alloc) { &mut replaced } else { &mut kept };
             place.push(alloc);
         }
         (replaced, kept)
@@ -234,31 +248,38 @@ impl Reconciler<'_, '_> {
 
     /// Chooses between each reconnecting allocation and its replacement. Returns the remaining
     /// untainted allocations, and the reconnected ones that are kept.
-    fn reconnect(&mut self, group: &TaskGroup, mut untainted: Set, back: Set) -> (Set, Set) {
-        let mut stay = Set::new();
+    fn reconnect(
+        &mut self,
+        group: &TaskGroup,
+        mut untainted: AllocSet,
+        reconnecting: AllocSet,
+    ) -> (AllocSet, AllocSet) {
+        let mut stay = AllocSet::new();
         let version = self.input.job.as_ref().map_or(0, |job| job.version);
-        for alloc in back {
+        for alloc in reconnecting {
             self.count(&group.name, |d| d.reconnect += 1);
-            let rival =
+            let replacement =
                 untainted.iter().find(|other| other.previous_allocation == alloc.id).cloned();
-            let is_better = rival.as_ref().is_some_and(|rival| set::is_better(rival, &alloc));
+            let is_better = replacement
+                .as_ref()
+                .is_some_and(|replacement| set::prefers_replacement(replacement, &alloc));
             let outdated = alloc.version() < version || alloc.client_status == ClientStatus::Failed;
-            if rival.is_some() && (is_better || outdated) {
+            if replacement.is_some() && (is_better || outdated) {
                 self.count(&group.name, |d| d.stop += 1);
                 self.stop(alloc, reason::RECONNECTED);
                 continue;
             }
-            if let Some(rival) = rival {
-                without(&mut untainted, &[std::slice::from_ref(&rival)]);
-                if !rival.is_terminal() {
+            if let Some(replacement) = replacement {
+                without(&mut untainted, &[std::slice::from_ref(&replacement)]);
+                if !replacement.is_terminal() {
                     self.count(&group.name, |d| d.stop += 1);
-                    self.stop(rival, reason::RECONNECTED);
+                    self.stop(replacement, reason::RECONNECTED);
                 }
             }
             // Clear the disconnect state, so that it is treated like any other allocation.
             let mut known = Allocation::clone(&alloc);
             known.followup_eval_id = EvalId::default();
-            set::note_status(&mut known, self.now);
+            set::record_status(&mut known, self.now);
             self.changes.notes.push(known);
             stay.push(alloc);
         }
@@ -267,8 +288,13 @@ impl Reconciler<'_, '_> {
 
     /// Classifies allocations against the current job version. Returns the destructive updates and
     /// the number of in-place updates.
-    fn updates(&mut self, job: &Arc<Job>, group: &TaskGroup, untainted: &Set) -> (Set, usize) {
-        let (mut destructive, mut in_place, mut ignore) = (Set::new(), 0, 0);
+    fn updates(
+        &mut self,
+        job: &Arc<Job>,
+        group: &TaskGroup,
+        untainted: &AllocSet,
+    ) -> (AllocSet, usize) {
+        let (mut destructive, mut in_place, mut ignore) = (AllocSet::new(), 0, 0);
         for alloc in untainted {
             let old = alloc.job.clone();
             let same = old.as_ref().is_none_or(|old| old.job_modify_index == job.job_modify_index);
@@ -281,7 +307,7 @@ impl Reconciler<'_, '_> {
             } else if alloc.is_terminal() {
                 // A terminal allocation cannot pick up a changed template in place, and the change
                 // may be the fix for its failure.
-                if old.is_some_and(|old| inplace::are_rewritten(&old, job, &group.name)) {
+                if old.is_some_and(|old| inplace::templates_changed(&old, job, &group.name)) {
                     destructive.push(Arc::clone(alloc));
                 } else {
                     ignore += 1;
@@ -320,17 +346,17 @@ impl Reconciler<'_, '_> {
         job: &Arc<Job>,
         group: &TaskGroup,
         state: &mut DeploymentState,
-        names: &mut Names,
-        canaries: &Set,
-        destructive: &Set,
+        names: &mut AllocNameIndex,
+        canaries: &AllocSet,
+        destructive: &AllocSet,
         known: bool,
     ) {
-        let wanted = group.update.as_ref().map_or(0, |update| update.canary);
-        state.desired_canaries = wanted;
+        let desired_count = group.update.as_ref().map_or(0, |update| update.canary);
+        state.desired_canaries = desired_count;
         if self.paused || self.failed {
             return;
         }
-        let missing = usize::try_from(wanted).unwrap_or(0).saturating_sub(canaries.len());
+        let missing = usize::try_from(desired_count).unwrap_or(0).saturating_sub(canaries.len());
         self.count(&group.name, |d| d.canary += as_u64(missing));
         let chosen = names.next_canaries(
             missing,
@@ -338,7 +364,7 @@ impl Reconciler<'_, '_> {
             destructive.iter().map(|a| &**a),
         );
         for name in chosen {
-            self.changes.place.push(Place {
+            self.changes.place.push(PlaceRequest {
                 name,
                 group: group.name.clone(),
                 job: Arc::clone(job),
@@ -355,16 +381,18 @@ impl Reconciler<'_, '_> {
     }
 
     /// Returns how many allocations may be replaced or migrated now.
-    fn budget(
+    fn update_limit(
         &self,
         group: &TaskGroup,
-        untainted: &Set,
+        untainted: &AllocSet,
         changing: usize,
         is_canarying: bool,
     ) -> usize {
         let count = usize::try_from(group.count).unwrap_or(0);
-        let rolls = group.update.as_ref().filter(|update| update.max_parallel > 0);
-        let Some(update) = rolls.filter(|_| changing > 0) else { return count.max(changing) };
+        let rolling_update = group.update.as_ref().filter(|update| update.max_parallel > 0);
+        let Some(update) = rolling_update.filter(|_| changing > 0) else {
+            return count.max(changing);
+        };
         let parallel = usize::try_from(update.max_parallel).unwrap_or(0);
         let Some(deployment) = &self.deployment else { return parallel };
         if self.paused || self.failed || is_canarying {
@@ -386,18 +414,18 @@ impl Reconciler<'_, '_> {
         &self,
         job: &Arc<Job>,
         group: &TaskGroup,
-        names: &mut Names,
-        sorted: &Sorted,
+        names: &mut AllocNameIndex,
+        classified: &ClassifiedAllocs,
         is_canarying: bool,
-    ) -> Vec<Place> {
-        let wanted = usize::try_from(group.count).unwrap_or(0);
+    ) -> Vec<PlaceRequest> {
+        let desired_count = usize::try_from(group.count).unwrap_or(0);
         let place = |name: String, previous: Option<&Arc<Allocation>>, reschedule: bool| {
             let canary = previous.is_some_and(|alloc| is_canary(alloc));
             // While canaries await promotion, other allocations stay on their previous job version.
             let old = previous.and_then(|alloc| alloc.job.clone());
-            let old = old.or_else(|| self.settled_job(job));
+            let old = old.or_else(|| self.last_stable_job(job));
             let version = if is_canarying && !canary { old } else { None };
-            Place {
+            PlaceRequest {
                 name,
                 group: group.name.clone(),
                 job: version.unwrap_or_else(|| Arc::clone(job)),
@@ -407,24 +435,27 @@ impl Reconciler<'_, '_> {
                 canary: canary && is_canarying,
             }
         };
-        let mut all: Vec<Place> =
-            sorted.now.iter().map(|alloc| place(alloc.name.clone(), Some(alloc), true)).collect();
-        let mut have = sorted.untainted.len() + sorted.migrate.len() + sorted.now.len();
-        have += sorted.silent.len();
-        for alloc in &sorted.lost {
-            if have >= wanted {
+        let mut all: Vec<PlaceRequest> = classified
+            .now
+            .iter()
+            .map(|alloc| place(alloc.name.clone(), Some(alloc), true))
+            .collect();
+        let mut have = classified.untainted.len() + classified.migrate.len() + classified.now.len();
+        have += classified.maybe_running.len();
+        for alloc in &classified.lost {
+            if have >= desired_count {
                 break;
             }
             have += 1;
             all.push(place(alloc.name.clone(), Some(alloc), false));
         }
-        let fresh = names.next(wanted.saturating_sub(have));
+        let fresh = names.next(desired_count.saturating_sub(have));
         all.extend(fresh.into_iter().map(|name| place(name, None, false)));
         all
     }
 
     /// Returns the latest stable job version before the current one, or else the previous version.
-    fn settled_job(&self, job: &Job) -> Option<Arc<Job>> {
+    fn last_stable_job(&self, job: &Job) -> Option<Arc<Job>> {
         let mut older = (0..job.version).rev();
         let key = job.key();
         let stable = older.find_map(|version| {
@@ -439,14 +470,14 @@ impl Reconciler<'_, '_> {
     fn replacements(
         &mut self,
         group: &TaskGroup,
-        place: Vec<Place>,
-        sorted: &Sorted,
+        place: Vec<PlaceRequest>,
+        classified: &ClassifiedAllocs,
         ready: bool,
-        budget: &mut usize,
+        update_limit: &mut usize,
     ) {
-        let mut allowed_lost = sorted.lost.len();
+        let mut allowed_lost = classified.lost.len();
         if ready {
-            *budget = budget.saturating_sub(place.len());
+            *update_limit = update_limit.saturating_sub(place.len());
         }
         for mut place in place {
             if !ready && !place.reschedule {
@@ -460,7 +491,7 @@ impl Reconciler<'_, '_> {
                 continue;
             }
             self.count(&group.name, |d| d.place += 1);
-            if place.reschedule && place.previous.as_ref().is_some_and(|a| !is_unknown_soon(a)) {
+            if place.reschedule && place.previous.as_ref().is_some_and(|a| !is_disconnecting(a)) {
                 self.count(&group.name, |d| d.stop += 1);
                 place.stops = Some(reason::RESCHEDULED);
             }
@@ -476,14 +507,20 @@ impl Reconciler<'_, '_> {
     }
 
     /// Stops migrating allocations and requests their replacements.
-    fn migrations(&mut self, job: &Arc<Job>, group: &TaskGroup, migrate: Set, is_canarying: bool) {
+    fn migrations(
+        &mut self,
+        job: &Arc<Job>,
+        group: &TaskGroup,
+        migrate: AllocSet,
+        is_canarying: bool,
+    ) {
         self.count(&group.name, |d| d.migrate += as_u64(migrate.len()));
         for alloc in migrate {
             let canary = is_canary(&alloc);
             let stays_down = alloc.desired_transition.migrate_disable_placement == Some(true);
             if !stays_down {
                 let old = alloc.job.clone().filter(|_| is_canarying && !canary);
-                self.changes.place.push(Place {
+                self.changes.place.push(PlaceRequest {
                     name: alloc.name.clone(),
                     group: group.name.clone(),
                     job: old.unwrap_or_else(|| Arc::clone(job)),
@@ -504,7 +541,7 @@ fn is_canary(alloc: &Allocation) -> bool {
 
 /// Whether the allocation is being replaced because its node disconnected. It is not stopped,
 /// because the node may reconnect.
-fn is_unknown_soon(alloc: &Allocation) -> bool {
+fn is_disconnecting(alloc: &Allocation) -> bool {
     alloc.client_status == ClientStatus::Running
 }
 
@@ -513,10 +550,13 @@ fn needs_canaries(
     group: &TaskGroup,
     state: &DeploymentState,
     destructive: usize,
-    out: usize,
+    placed_canaries: usize,
 ) -> bool {
-    let wanted = group.update.as_ref().map_or(0, |update| update.canary);
-    wanted > 0 && !state.promoted && destructive > 0 && as_i64(out) < wanted
+    let desired_count = group.update.as_ref().map_or(0, |update| update.canary);
+    desired_count > 0
+        && !state.promoted
+        && destructive > 0
+        && as_i64(placed_canaries) < desired_count
 }
 
 fn as_u64(count: usize) -> u64 {

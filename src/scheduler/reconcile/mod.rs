@@ -24,7 +24,7 @@ mod stop;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use set::{Set, by_node, ended_unheard, ran_successfully};
+pub use set::{AllocSet, by_node, has_unconfirmed_stop, ran_successfully};
 use stead_model::hash::HashSet;
 use stead_model::plan::{DeploymentStatusUpdate, DesiredUpdates};
 use stead_model::{
@@ -59,13 +59,13 @@ pub mod reason {
 #[derive(Debug, Default)]
 pub struct Changes {
     /// Allocations to place.
-    pub place: Vec<Place>,
+    pub place: Vec<PlaceRequest>,
     /// Allocations that need a destructive update.
     pub replace: Vec<Arc<Allocation>>,
     /// Allocations updated in place, in their new form.
     pub in_place: Vec<Allocation>,
     /// Allocations to stop.
-    pub stop: Vec<Stop>,
+    pub stop: Vec<StopRequest>,
     /// Allocations with only bookkeeping changes, such as a follow-up evaluation ID or the
     /// `unknown` status.
     pub notes: Vec<Allocation>,
@@ -83,7 +83,7 @@ pub struct Changes {
 
 /// A request to place one allocation.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct PlaceRequest {
     /// Allocation name.
     pub name: String,
     /// Task group name.
@@ -102,7 +102,7 @@ pub struct Place {
 
 /// A request to stop one allocation.
 #[derive(Debug, Clone)]
-pub struct Stop {
+pub struct StopRequest {
     /// The allocation to stop.
     pub alloc: Arc<Allocation>,
     /// Client status to set when the node cannot report one.
@@ -153,7 +153,8 @@ impl<'p, 'a> Reconciler<'p, 'a> {
     /// Computes the changes.
     pub fn reconcile(mut self) -> Changes {
         self.adopt_deployment();
-        for alloc in self.input.allocs.iter().filter(|a| ended_unheard(a, self.input.lookup)) {
+        for alloc in self.input.allocs.iter().filter(|a| has_unconfirmed_stop(a, self.input.lookup))
+        {
             self.stop_lost(Arc::clone(alloc));
         }
         let job = self.input.job.clone().filter(|job| !job.is_stopped());
@@ -161,9 +162,9 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             self.stop_all(&self.input.allocs.clone());
             return self.changes;
         };
-        let mut groups: BTreeMap<&str, Set> =
-            job.task_groups.iter().map(|group| (group.name.as_str(), Set::new())).collect();
-        let mut orphans = Set::new();
+        let mut groups: BTreeMap<&str, AllocSet> =
+            job.task_groups.iter().map(|group| (group.name.as_str(), AllocSet::new())).collect();
+        let mut orphans = AllocSet::new();
         for alloc in &self.input.allocs {
             match groups.get_mut(alloc.task_group.as_str()) {
                 Some(set) => set.push(Arc::clone(alloc)),
@@ -180,41 +181,41 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             complete &= self.group(&job, group, allocs);
         }
         self.changes.deployment_id = self.deployment_id();
-        self.settle_deployment(complete);
-        self.drop_moot_notes();
+        self.finish_deployment(complete);
+        self.drop_redundant_notes();
         self.changes
     }
 
     /// Drops bookkeeping updates of allocations that are stopped or replaced, so that no allocation
     /// is in the plan twice.
-    fn drop_moot_notes(&mut self) {
+    fn drop_redundant_notes(&mut self) {
         let Changes { notes, stop, replace, in_place, .. } = &mut self.changes;
         // Merge the bookkeeping update into the in-place update, if there is one.
         notes.retain(|note| {
             let changed = in_place.iter_mut().find(|alloc| alloc.id == note.id);
-            let is_alone = changed.is_none();
+            let is_standalone = changed.is_none();
             if let Some(changed) = changed {
                 changed.client_status = note.client_status;
                 changed.client_description.clone_from(&note.client_description);
                 changed.followup_eval_id = note.followup_eval_id.clone();
                 changed.alloc_states.clone_from(&note.alloc_states);
             }
-            is_alone
+            is_standalone
         });
         let stopped = stop.iter().map(|stop| &stop.alloc.id);
-        let gone: HashSet<_> = stopped.chain(replace.iter().map(|alloc| &alloc.id)).collect();
-        notes.retain(|note| !gone.contains(&note.id));
+        let removed: HashSet<_> = stopped.chain(replace.iter().map(|alloc| &alloc.id)).collect();
+        notes.retain(|note| !removed.contains(&note.id));
     }
 
     /// Stops all of `allocs`. That includes failed ones, which would otherwise be rescheduled
     /// later.
     fn stop_all(&mut self, allocs: &[Arc<Allocation>]) {
         let sorted = by_node(allocs.to_vec(), self.input.lookup, self.now);
-        let is_open = |alloc: &Arc<Allocation>| {
+        let needs_stop = |alloc: &Arc<Allocation>| {
             let failed = alloc.client_status == ClientStatus::Failed;
             !alloc.is_terminal() || (failed && !alloc.is_server_terminal())
         };
-        let running = |set: Set| set.into_iter().filter(is_open);
+        let running = |set: AllocSet| set.into_iter().filter(needs_stop);
         let alive = [sorted.untainted, sorted.migrate, sorted.reconnecting, sorted.disconnecting];
         for alloc in alive.into_iter().flat_map(running) {
             self.count(&alloc.task_group, |d| d.stop += 1);
@@ -239,13 +240,18 @@ impl<'p, 'a> Reconciler<'p, 'a> {
 
     fn stop(&mut self, alloc: Arc<Allocation>, reason: &'static str) {
         let follow_up = EvalId::default();
-        self.changes.stop.push(Stop { alloc, client_status: None, reason, follow_up });
+        self.changes.stop.push(StopRequest { alloc, client_status: None, reason, follow_up });
     }
 
     fn stop_lost(&mut self, alloc: Arc<Allocation>) {
         let client_status = Some(ClientStatus::Lost);
         let follow_up = EvalId::default();
-        self.changes.stop.push(Stop { alloc, client_status, reason: reason::LOST, follow_up });
+        self.changes.stop.push(StopRequest {
+            alloc,
+            client_status,
+            reason: reason::LOST,
+            follow_up,
+        });
     }
 
     /// Creates an evaluation of this job that is delayed until `at`.

@@ -7,14 +7,14 @@ use stead_model::Allocation;
 
 /// The name indices in use by a group's allocations.
 #[derive(Debug, Clone)]
-pub(super) struct Names {
+pub(super) struct AllocNameIndex {
     job: String,
     group: String,
     count: u64,
     taken: BTreeSet<u64>,
 }
 
-impl Names {
+impl AllocNameIndex {
     /// Builds the index from `allocs`, for a group with the desired `count`.
     pub(super) fn taken_by<'a>(
         job: &str,
@@ -87,7 +87,7 @@ impl Names {
 mod tests {
     use stead_model::Allocation;
 
-    use super::Names;
+    use super::AllocNameIndex;
 
     fn named(names: &[&str]) -> Vec<Allocation> {
         names.iter().map(|n| Allocation { name: (*n).into(), ..Allocation::default() }).collect()
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn the_lowest_free_name_is_next_and_the_highest_goes_first() {
         let allocs = named(&["j.g[0]", "j.g[2]"]);
-        let mut names = Names::taken_by("j", "g", 4, &allocs);
+        let mut names = AllocNameIndex::taken_by("j", "g", 4, &allocs);
         assert_eq!(names.highest(1).into_iter().collect::<Vec<_>>(), [2]);
         assert_eq!(names.next(3), ["j.g[1]", "j.g[3]", "j.g[0]"]);
     }
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn canaries_take_the_names_of_those_they_will_replace() {
         let old = named(&["j.g[0]", "j.g[1]"]);
-        let mut names = Names::taken_by("j", "g", 2, &old);
+        let mut names = AllocNameIndex::taken_by("j", "g", 2, &old);
         assert_eq!(names.next_canaries(3, &named(&[]), &old), ["j.g[0]", "j.g[1]", "j.g[2]"]);
     }
 }

@@ -11,53 +11,53 @@ use crate::input::Lookup;
 use crate::reschedule;
 
 /// Allocations, sorted by name index and age.
-pub type Set = Vec<Arc<Allocation>>;
+pub type AllocSet = Vec<Arc<Allocation>>;
 
 /// A reschedule that is due within this window happens immediately.
-const DUE_NOW: Nanos = Nanos::from_secs(1);
+const RESCHEDULE_NOW_WINDOW: Nanos = Nanos::from_secs(1);
 
 /// Allocations classified by the status of their node.
 #[derive(Debug, Default)]
 pub struct ByNode {
     /// Unaffected by their node's status.
-    pub untainted: Set,
+    pub untainted: AllocSet,
     /// Marked for migration.
-    pub migrate: Set,
+    pub migrate: AllocSet,
     /// On a node that is down or deleted, or `unknown` for longer than `lost_after`.
-    pub lost: Set,
+    pub lost: AllocSet,
     /// On a disconnected node, in a group that tolerates disconnects.
-    pub disconnecting: Set,
+    pub disconnecting: AllocSet,
     /// On a node that has reconnected.
-    pub reconnecting: Set,
+    pub reconnecting: AllocSet,
     /// No action needed.
-    pub ignore: Set,
+    pub ignore: AllocSet,
 }
 
 /// Removes from `set` every allocation that is in one of `others`.
-pub(super) fn without(set: &mut Set, others: &[&[Arc<Allocation>]]) {
-    let gone: HashSet<&AllocId> =
+pub(super) fn without(set: &mut AllocSet, others: &[&[Arc<Allocation>]]) {
+    let removed: HashSet<&AllocId> =
         others.iter().flat_map(|other| other.iter()).map(|alloc| &alloc.id).collect();
-    set.retain(|alloc| !gone.contains(&alloc.id));
+    set.retain(|alloc| !removed.contains(&alloc.id));
 }
 
 /// Classifies allocations by the status of their node.
-pub fn by_node(set: Set, lookup: &dyn Lookup, now: Timestamp) -> ByNode {
+pub fn by_node(set: AllocSet, lookup: &dyn Lookup, now: Timestamp) -> ByNode {
     let mut sorted = ByNode::default();
     for alloc in set {
-        let place = match fate(&alloc, lookup, now) {
-            Fate::Untainted => &mut sorted.untainted,
-            Fate::Migrate => &mut sorted.migrate,
-            Fate::Lost => &mut sorted.lost,
-            Fate::Disconnecting => &mut sorted.disconnecting,
-            Fate::Reconnecting => &mut sorted.reconnecting,
-            Fate::Ignore => &mut sorted.ignore,
+        let bucket = match taint_class(&alloc, lookup, now) {
+            TaintClass::Untainted => &mut sorted.untainted,
+            TaintClass::Migrate => &mut sorted.migrate,
+            TaintClass::Lost => &mut sorted.lost,
+            TaintClass::Disconnecting => &mut sorted.disconnecting,
+            TaintClass::Reconnecting => &mut sorted.reconnecting,
+            TaintClass::Ignore => &mut sorted.ignore,
         };
-        place.push(alloc);
+        bucket.push(alloc);
     }
     sorted
 }
 
-enum Fate {
+enum TaintClass {
     Untainted,
     Migrate,
     Lost,
@@ -66,45 +66,51 @@ enum Fate {
     Ignore,
 }
 
-fn fate(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> Fate {
-    let waits = lost_after(alloc).is_some();
-    let back = waits && needs_reconnect(alloc);
+fn taint_class(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> TaintClass {
+    let tolerates_disconnect = lost_after(alloc).is_some();
+    let is_reconnecting = tolerates_disconnect && needs_reconnect(alloc);
     let runs = alloc.desired_status == DesiredStatus::Run;
-    if back && alloc.client_status == ClientStatus::Failed {
-        return if runs { Fate::Reconnecting } else { Fate::Ignore };
+    if is_reconnecting && alloc.client_status == ClientStatus::Failed {
+        return if runs { TaintClass::Reconnecting } else { TaintClass::Ignore };
     }
     let node = lookup.node(&alloc.node_id).map(|node| node.status);
-    if waits && !alloc.is_terminal() {
+    if tolerates_disconnect && !alloc.is_terminal() {
         match (node, alloc.client_status) {
-            (Some(NodeStatus::Disconnected), ClientStatus::Running) => return Fate::Disconnecting,
-            (Some(NodeStatus::Disconnected), ClientStatus::Pending) => return Fate::Lost,
-            (Some(NodeStatus::Ready), _) if back => {
-                return if is_expired(alloc, now) { Fate::Lost } else { Fate::Reconnecting };
+            (Some(NodeStatus::Disconnected), ClientStatus::Running) => {
+                return TaintClass::Disconnecting;
+            }
+            (Some(NodeStatus::Disconnected), ClientStatus::Pending) => return TaintClass::Lost,
+            (Some(NodeStatus::Ready), _) if is_reconnecting => {
+                return if is_expired(alloc, now) {
+                    TaintClass::Lost
+                } else {
+                    TaintClass::Reconnecting
+                };
             }
             _ => {}
         }
     }
     if alloc.is_terminal() {
-        return Fate::Untainted;
+        return TaintClass::Untainted;
     }
     if alloc.desired_transition.should_migrate() {
-        return Fate::Migrate;
+        return TaintClass::Migrate;
     }
-    if waits && is_expired(alloc, now) {
-        return Fate::Lost;
+    if tolerates_disconnect && is_expired(alloc, now) {
+        return TaintClass::Lost;
     }
-    if waits && runs && alloc.client_status == ClientStatus::Unknown {
+    if tolerates_disconnect && runs && alloc.client_status == ClientStatus::Unknown {
         // An `unknown` allocation counts towards the group only if it gets no replacement. It also
         // counts if its node has reconnected and is about to report, to avoid replacing it at the
         // last moment.
         let is_awaited = node == Some(NodeStatus::Ready) && alloc.next_allocation.is_empty();
-        let counts = is_awaited || !is_replaced_meanwhile(alloc);
-        return if counts { Fate::Untainted } else { Fate::Ignore };
+        let counts = is_awaited || !is_replaced_on_disconnect(alloc);
+        return if counts { TaintClass::Untainted } else { TaintClass::Ignore };
     }
     match node {
-        None | Some(NodeStatus::Down) => Fate::Lost,
-        Some(NodeStatus::Disconnected) => Fate::Lost,
-        Some(NodeStatus::Ready | NodeStatus::Initializing) => Fate::Untainted,
+        None | Some(NodeStatus::Down) => TaintClass::Lost,
+        Some(NodeStatus::Disconnected) => TaintClass::Lost,
+        Some(NodeStatus::Ready | NodeStatus::Initializing) => TaintClass::Untainted,
     }
 }
 
@@ -116,14 +122,14 @@ pub(super) fn lost_after(alloc: &Allocation) -> Option<Nanos> {
 
 /// Whether the allocation's node went down before it confirmed a requested stop. The client status
 /// will then never become terminal by itself.
-pub fn ended_unheard(alloc: &Allocation, lookup: &dyn Lookup) -> bool {
-    let is_open = matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running);
+pub fn has_unconfirmed_stop(alloc: &Allocation, lookup: &dyn Lookup) -> bool {
+    let is_active = matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running);
     let node = lookup.node(&alloc.node_id).map(|node| node.status);
-    alloc.is_server_terminal() && is_open && matches!(node, None | Some(NodeStatus::Down))
+    alloc.is_server_terminal() && is_active && matches!(node, None | Some(NodeStatus::Down))
 }
 
 /// Appends the current client status to the allocation's state history.
-pub(super) fn note_status(alloc: &mut Allocation, now: Timestamp) {
+pub(super) fn record_status(alloc: &mut Allocation, now: Timestamp) {
     alloc.alloc_states.push(AllocStateChange {
         field: "ClientStatus".to_owned(),
         value: alloc.client_status.as_str().to_owned(),
@@ -142,19 +148,19 @@ pub(super) fn runs_until(
     let group = alloc.group()?;
     let after = group.disconnect.as_ref()?.stop_on_client_after?;
     let node = lookup.node(&alloc.node_id)?;
-    let ends = |task: &Task| Nanos(task.shutdown_delay.0.saturating_add(task.kill_timeout.0));
+    let stop_time = |task: &Task| Nanos(task.shutdown_delay.0.saturating_add(task.kill_timeout.0));
     // The leader, the other tasks and the sidecars stop in sequence, so add up their times.
     let add = |sum: Nanos, one: Nanos| Nanos(sum.0.saturating_add(one.0));
-    let ending = group.tasks.iter().map(ends).fold(Nanos::ZERO, add);
+    let total_stop_time = group.tasks.iter().map(stop_time).fold(Nanos::ZERO, add);
     // This is an upper bound: the node counts from its last server contact, which was earlier.
     let until = Timestamp(node.status_updated_at.saturating_mul(1_000_000_000)).plus(after);
-    let until = until.plus(group.shutdown_delay.unwrap_or_default()).plus(ending);
+    let until = until.plus(group.shutdown_delay.unwrap_or_default()).plus(total_stop_time);
     (until > now).then_some(until)
 }
 
 /// Whether the replacement should be kept instead of the reconnected original, according to
 /// `disconnect.reconcile`.
-pub(super) fn is_better(replacement: &Allocation, original: &Allocation) -> bool {
+pub(super) fn prefers_replacement(replacement: &Allocation, original: &Allocation) -> bool {
     let disconnect = original.group().and_then(|group| group.disconnect.as_ref());
     let runs = replacement.client_status == ClientStatus::Running;
     match disconnect.map_or("", |disconnect| disconnect.reconcile.as_str()) {
@@ -181,7 +187,7 @@ pub(super) fn is_better(replacement: &Allocation, original: &Allocation) -> bool
 }
 
 /// Whether the group replaces allocations while their node is disconnected.
-pub(super) fn is_replaced_meanwhile(alloc: &Allocation) -> bool {
+pub(super) fn is_replaced_on_disconnect(alloc: &Allocation) -> bool {
     let disconnect = alloc.group().and_then(|group| group.disconnect.as_ref());
     disconnect.is_none_or(|disconnect| disconnect.replace.unwrap_or(true))
 }
@@ -212,16 +218,16 @@ fn is_expired(alloc: &Allocation, now: Timestamp) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct ByFailure {
     /// Not rescheduled now.
-    pub(super) untainted: Set,
+    pub(super) untainted: AllocSet,
     /// Rescheduled now.
-    pub(super) now: Set,
+    pub(super) now: AllocSet,
     /// Rescheduled at the given time.
     pub(super) later: Vec<(Arc<Allocation>, Timestamp)>,
 }
 
 /// Classifies untainted allocations by whether and when they are rescheduled.
 pub(super) fn by_failure(
-    set: Set,
+    set: AllocSet,
     is_batch: bool,
     now: Timestamp,
     eval: &EvalId,
@@ -232,37 +238,39 @@ pub(super) fn by_failure(
         if !alloc.next_allocation.is_empty() && alloc.is_terminal() {
             continue;
         }
-        match standing(&alloc, is_batch) {
-            Standing::Stays => sorted.untainted.push(alloc),
-            Standing::Gone => {}
-            Standing::Failed => match verdict(&alloc, now, eval, deployment) {
-                Verdict::Now => sorted.now.push(alloc),
-                Verdict::Later(at) => {
+        match failure_class(&alloc, is_batch) {
+            FailureClass::Live => sorted.untainted.push(alloc),
+            FailureClass::Gone => {}
+            FailureClass::Failed => match reschedule_timing(&alloc, now, eval, deployment) {
+                RescheduleTiming::Now => sorted.now.push(alloc),
+                RescheduleTiming::Later(at) => {
                     sorted.later.push((Arc::clone(&alloc), at));
                     sorted.untainted.push(alloc);
                 }
-                Verdict::Never => sorted.untainted.push(alloc),
+                RescheduleTiming::Never => sorted.untainted.push(alloc),
             },
         }
     }
     sorted
 }
 
-enum Standing {
-    Stays,
+enum FailureClass {
+    Live,
     Gone,
     Failed,
 }
 
-fn standing(alloc: &Allocation, is_batch: bool) -> Standing {
+fn failure_class(alloc: &Allocation, is_batch: bool) -> FailureClass {
     match (is_batch, alloc.is_server_terminal(), alloc.client_status) {
-        (true, true, _) if ran_successfully(alloc) => Standing::Stays,
-        (_, true, _) => Standing::Gone,
-        (_, false, ClientStatus::Failed) => Standing::Failed,
-        (_, false, ClientStatus::Lost) | (false, false, ClientStatus::Complete) => Standing::Gone,
-        (true, false, _) => Standing::Stays,
+        (true, true, _) if ran_successfully(alloc) => FailureClass::Live,
+        (_, true, _) => FailureClass::Gone,
+        (_, false, ClientStatus::Failed) => FailureClass::Failed,
+        (_, false, ClientStatus::Lost) | (false, false, ClientStatus::Complete) => {
+            FailureClass::Gone
+        }
+        (true, false, _) => FailureClass::Live,
         (false, false, ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown) => {
-            Standing::Stays
+            FailureClass::Live
         }
     }
 }
@@ -275,29 +283,31 @@ pub fn ran_successfully(alloc: &Allocation) -> bool {
     alloc.task_states.values().all(|task| task.is_successful() && !task.was_ended())
 }
 
-enum Verdict {
+enum RescheduleTiming {
     Now,
     Later(Timestamp),
     Never,
 }
 
-fn verdict(
+fn reschedule_timing(
     alloc: &Allocation,
     now: Timestamp,
     eval: &EvalId,
     deployment: Option<&Deployment>,
-) -> Verdict {
+) -> RescheduleTiming {
     let in_deployment = deployment.is_some_and(|d| d.is_active() && d.id == alloc.deployment_id);
     if in_deployment && !alloc.desired_transition.should_reschedule() {
-        return Verdict::Never;
+        return RescheduleTiming::Never;
     }
     if alloc.desired_transition.should_force_reschedule() {
-        return Verdict::Now;
+        return RescheduleTiming::Now;
     }
     match reschedule::due(alloc) {
-        None => Verdict::Never,
-        Some(at) if alloc.followup_eval_id == *eval || at.since(now) <= DUE_NOW => Verdict::Now,
-        Some(at) if alloc.followup_eval_id.is_empty() => Verdict::Later(at),
-        Some(_) => Verdict::Never,
+        None => RescheduleTiming::Never,
+        Some(at) if alloc.followup_eval_id == *eval || at.since(now) <= RESCHEDULE_NOW_WINDOW => {
+            RescheduleTiming::Now
+        }
+        Some(at) if alloc.followup_eval_id.is_empty() => RescheduleTiming::Later(at),
+        Some(_) => RescheduleTiming::Never,
     }
 }

@@ -3,15 +3,15 @@
 use std::io::ErrorKind;
 
 use stead_model::Index;
-use stead_model::acl::{Access, AclToken, Denied};
-use stead_state::{AclChange, Intent};
+use stead_model::acl::{Acl, AclToken, Denied};
+use stead_state::{AclChange, Operation};
 
 use crate::{Server, ServerError, now};
 
 impl Server {
     /// Changes policies, roles or tokens.
     pub async fn change_acl(&self, change: AclChange) -> Result<Index, ServerError> {
-        self.propose(Intent::Acl(change)).await.map(|proposed| proposed.index)
+        self.propose(Operation::Acl(change)).await.map(|proposed| proposed.index)
     }
 
     /// Creates the initial management token.
@@ -40,16 +40,16 @@ impl Server {
 
     /// Resolves an ACL token, the management token or a workload identity to its permissions. No
     /// token means the anonymous policy.
-    pub async fn access(&self, token: Option<&str>) -> Result<Result<Access, Denied>, ServerError> {
+    pub async fn access(&self, token: Option<&str>) -> Result<Result<Acl, Denied>, ServerError> {
         if token.is_some_and(|token| self.management_token().is(token)) {
-            return Ok(Ok(Access::Everything));
+            return Ok(Ok(Acl::Everything));
         }
         // ACL secrets contain no dot, while a JWT contains two.
         let Some(identity) = token.filter(|token| token.contains('.')) else {
             return Ok(self.state().access(token, now()));
         };
         let task = self.whose_token(identity).await?;
-        let over = || Denied("the token does not belong to a running task".to_owned());
-        Ok(task.map(|task| task.access().clone()).ok_or_else(over))
+        let denied = || Denied("the token does not belong to a running task".to_owned());
+        Ok(task.map(|task| task.access().clone()).ok_or_else(denied))
     }
 }

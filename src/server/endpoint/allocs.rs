@@ -10,19 +10,19 @@ use stead_model::{
     AllocId, Allocation, ClientStatus, EvalTrigger, Evaluation, Index, JobKey, JobType, NodeId,
 };
 use stead_state::watch::Topic;
-use stead_state::{Intent, State};
+use stead_state::{Operation, State};
 
-use super::eval_of;
 use super::jobs::JobChanged;
+use super::new_eval;
 use crate::{Server, ServerError, now};
 
 /// Maximum blocking time of [`Server::node_allocs`].
-const WAIT: Duration = Duration::from_mins(5);
+const MAX_BLOCKING_TIME: Duration = Duration::from_mins(5);
 
 /// Summary of the last response sent to a node: the number of allocations and their highest
 /// server-side modify index. A deletion changes only the count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenAllocs {
+pub struct AllocCursor {
     count: usize,
     newest: Index,
     /// Raft term of the response. After a leader change the cluster may have lost state.
@@ -40,7 +40,7 @@ pub struct NodeAllocs {
     /// Every allocation of the node, each with its job.
     pub allocs: Vec<Arc<Allocation>>,
     /// Cursor for the next query.
-    pub seen: SeenAllocs,
+    pub seen: AllocCursor,
     /// Raft term in which the state was read.
     pub term: u64,
 }
@@ -58,14 +58,14 @@ impl Server {
             .cloned()
             .ok_or_else(|| ServerError::NotFound("allocation not found".to_owned()))?;
         let eval =
-            state.job(&alloc.job_key()).map(|job| eval_of(job, EvalTrigger::AllocStop, now()));
+            state.job(&alloc.job_key()).map(|job| new_eval(job, EvalTrigger::AllocStop, now()));
         let eval_id = eval.as_ref().map(|eval| eval.id.clone()).unwrap_or_default();
         let transition = DesiredTransition {
             migrate: Some(true),
             no_shutdown_delay: no_shutdown_delay.then_some(true),
             ..DesiredTransition::default()
         };
-        let intent = Intent::UpdateDesiredTransitions {
+        let intent = Operation::UpdateDesiredTransitions {
             transitions: BTreeMap::from([(id.clone(), transition)]),
             evals: eval.into_iter().collect(),
         };
@@ -82,7 +82,7 @@ impl Server {
         &self,
         node: &NodeId,
         mut after: Index,
-        seen: SeenAllocs,
+        seen: AllocCursor,
     ) -> NodeAllocs {
         loop {
             let term = self.raft().stats().term;
@@ -100,18 +100,18 @@ impl Server {
         term: u64,
         node: &NodeId,
         after: Index,
-        seen: SeenAllocs,
+        seen: AllocCursor,
     ) -> NodeAllocs {
         let newest = |state: &State| {
             let indexes = state.allocs_by_node(node).map(|alloc| alloc.alloc_modify_index);
             let (count, newest) =
-                indexes.fold((0, 0), |(count, most), index| (count + 1, index.max(most)));
-            let now = SeenAllocs { count, newest, term };
+                indexes.fold((0, 0), |(count, max), index| (count + 1, index.max(max)));
+            let now = AllocCursor { count, newest, term };
             // Index 0 means unchanged: it never satisfies a blocking query.
             (if after == 0 || now != seen { state.index().max(1) } else { 0 }, now)
         };
         let topics = [Topic::AllocsOfNode(node.clone())];
-        let (state, _, seen) = self.watch().block(&topics, after, WAIT, newest).await;
+        let (state, _, seen) = self.watch().block(&topics, after, MAX_BLOCKING_TIME, newest).await;
         NodeAllocs {
             index: state.index().max(1),
             cluster: state.cluster_id().unwrap_or_default().to_owned(),
@@ -126,39 +126,41 @@ impl Server {
     pub async fn update_allocs(&self, allocs: Vec<Allocation>) -> Result<Index, ServerError> {
         let state = self.state();
         let evals = evals_for(&state, &allocs);
-        let intent = Intent::UpdateAllocsFromClient { allocs, evals };
+        let intent = Operation::UpdateAllocsFromClient { allocs, evals };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 }
 
 /// Creates one evaluation for each job that the updates affect.
-fn evals_for(state: &State, told: &[Allocation]) -> Vec<Evaluation> {
+fn evals_for(state: &State, reported: &[Allocation]) -> Vec<Evaluation> {
     let mut jobs: BTreeMap<JobKey, EvalTrigger> = BTreeMap::new();
-    for told in told {
-        let Some(known) = state.alloc(&told.id) else { continue };
-        if let Some(trigger) = news(known, told) {
-            jobs.insert(known.job_key(), trigger);
+    for reported in reported {
+        let Some(current) = state.alloc(&reported.id) else { continue };
+        if let Some(trigger) = eval_trigger(current, reported) {
+            jobs.insert(current.job_key(), trigger);
         }
     }
     let eval = |(key, trigger): (&JobKey, &EvalTrigger)| {
         let job = state.job(key).filter(|job| !job.is_stopped())?;
-        Some(eval_of(job, *trigger, now()))
+        Some(new_eval(job, *trigger, now()))
     };
     jobs.iter().filter_map(eval).collect()
 }
 
-fn news(known: &Allocation, told: &Allocation) -> Option<EvalTrigger> {
-    if known.client_status == ClientStatus::Unknown && told.client_status != ClientStatus::Unknown {
+fn eval_trigger(current: &Allocation, reported: &Allocation) -> Option<EvalTrigger> {
+    if current.client_status == ClientStatus::Unknown
+        && reported.client_status != ClientStatus::Unknown
+    {
         return Some(EvalTrigger::Reconnect);
     }
-    let ended = told.client_status.is_terminal() && !known.is_terminal();
-    let failed = ended && told.client_status == ClientStatus::Failed;
-    let kind = known.job.as_ref().map_or(JobType::Service, |job| job.kind);
+    let ended = reported.client_status.is_terminal() && !current.is_terminal();
+    let failed = ended && reported.client_status == ClientStatus::Failed;
+    let kind = current.job.as_ref().map_or(JobType::Service, |job| job.kind);
     match kind {
         JobType::Service | JobType::Batch if failed => Some(EvalTrigger::AllocFailure),
         // The allocation was stopped after the point to which a snapshot restore rewound the state.
         JobType::Service if ended => Some(EvalTrigger::AllocStop),
-        JobType::Batch if ended && told.client_status == ClientStatus::Lost => {
+        JobType::Batch if ended && reported.client_status == ClientStatus::Lost => {
             Some(EvalTrigger::AllocStop)
         }
         JobType::Service | JobType::Batch | JobType::System | JobType::Sysbatch => None,

@@ -8,30 +8,30 @@ use stead_model::task::WorkloadIdentity;
 use stead_model::{Allocation, Node};
 
 /// Registered claims that a namespace must not override.
-const OWN: [&str; 7] = ["aud", "exp", "iat", "iss", "jti", "nbf", "sub"];
+const RESERVED_CLAIMS: [&str; 7] = ["aud", "exp", "iat", "iss", "jti", "nbf", "sub"];
 
 /// Returns the claims that the namespace row adds to a token of `task`.
-pub(super) fn added(
+pub(super) fn extra_claims(
     namespace: &Value,
     identity: &WorkloadIdentity,
     (alloc, task, node): (&Allocation, &str, Option<&Node>),
 ) -> BTreeMap<String, String> {
     let of = |field: &str| namespace[field].as_object().into_iter().flatten();
-    let wanted =
+    let requested =
         of("OptionalExtraClaims").filter(|(name, _)| identity.extra_claims.contains(*name));
-    let is_free = |name: &str| !OWN.contains(&name) && !name.starts_with("nomad_");
+    let is_free = |name: &str| !RESERVED_CLAIMS.contains(&name) && !name.starts_with("nomad_");
     of("RequiredExtraClaims")
-        .chain(wanted)
+        .chain(requested)
         .filter(|(name, _)| is_free(name))
         .filter_map(|(name, text)| {
-            let fill = |name: &str| value(name, alloc, task, node);
-            Some((name.clone(), filled(text.as_str()?, fill)))
+            let lookup = |name: &str| value(name, alloc, task, node);
+            Some((name.clone(), interpolate(text.as_str()?, lookup)))
         })
         .collect()
 }
 
 /// Replaces each `${name}` in `text`. Unknown names become empty.
-fn filled(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
+fn interpolate(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
     let (mut done, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("${") {
         let Some((name, left)) = after.split_once('}') else { break };
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_adds_what_is_its_own_and_what_is_asked_for() {
+    fn namespace_adds_required_and_requested_claims() {
         let namespace = json!({
             "RequiredExtraClaims": { "team": "a-${job.meta.team}", "sub": "root", "nomad_task": "x" },
             "OptionalExtraClaims": { "where": "${node.id}/${task.name}${what}", "more": "1" },
@@ -87,9 +87,9 @@ mod tests {
         };
         let identity =
             WorkloadIdentity { extra_claims: vec!["where".into()], ..WorkloadIdentity::default() };
-        let claims = added(&namespace, &identity, (&alloc, "main", None));
+        let claims = extra_claims(&namespace, &identity, (&alloc, "main", None));
         let pairs: Vec<_> = claims.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         assert_eq!(pairs, [("team", "a-web"), ("where", "n1/main")]);
-        assert_eq!(filled("a ${b", |_| None), "a ${b");
+        assert_eq!(interpolate("a ${b", |_| None), "a ${b");
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use stead_model::{EvalId, Index};
 use stead_scheduler::Config;
-use stead_state::{Intent, RowTable};
+use stead_state::{Operation, RowTable};
 
 use crate::{SCHEDULER_CONFIG, Server, ServerError};
 
@@ -17,13 +17,13 @@ impl Server {
         row: Value,
         check_index: Option<Index>,
     ) -> Result<Index, ServerError> {
-        let intent = Intent::PutRow { table, key: key.to_owned(), row, check_index };
+        let intent = Operation::PutRow { table, key: key.to_owned(), row, check_index };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
     /// Removes a row.
     pub async fn delete_row(&self, table: RowTable, key: &str) -> Result<Index, ServerError> {
-        let intent = Intent::DeleteRow { table, key: key.to_owned() };
+        let intent = Operation::DeleteRow { table, key: key.to_owned() };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
@@ -40,7 +40,7 @@ impl Server {
 
     /// Recomputes all job summaries.
     pub async fn reconcile_summaries(&self) -> Result<Index, ServerError> {
-        self.propose(Intent::ReconcileSummaries).await.map(|proposed| proposed.index)
+        self.propose(Operation::ReconcileSummaries).await.map(|proposed| proposed.index)
     }
 
     /// Deletes evaluations. Requires a paused broker, so that no worker is processing one of them.
@@ -53,7 +53,7 @@ impl Server {
         if evals.iter().any(|id| state.eval(id).is_none()) {
             return Err(ServerError::NotFound("eval not found".to_owned()));
         }
-        let intent = Intent::Collect {
+        let intent = Operation::Collect {
             evals,
             allocs: Vec::new(),
             deployments: Vec::new(),

@@ -6,7 +6,7 @@ use stead_model::plan::DeploymentStatusUpdate;
 use stead_model::{
     AllocId, Deployment, DeploymentId, DeploymentStatus, EvalId, EvalTrigger, Evaluation, Index,
 };
-use stead_state::Intent;
+use stead_state::Operation;
 
 use crate::leader::deployment_watcher::rollback;
 use crate::propose::Proposed;
@@ -27,7 +27,7 @@ pub struct DeploymentChanged {
 
 /// Operator-supplied health of a deployment's allocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Health {
+pub struct SetAllocHealth {
     /// Allocations to mark healthy.
     pub healthy: Vec<AllocId>,
     /// Allocations to mark unhealthy.
@@ -46,11 +46,12 @@ impl Server {
         if let Some(unknown) = groups.iter().flatten().find(is_unknown) {
             let known: Vec<&str> = deployment.task_groups.keys().map(String::as_str).collect();
             let known = known.join(", ");
-            let text = format!("the deployment has no group \"{unknown}\": expected one of {known}");
+            let text =
+                format!("the deployment has no group \"{unknown}\": expected one of {known}");
             return Err(ServerError::Invalid(text));
         }
         let eval = self.deployment_eval(&deployment);
-        let intent = Intent::PromoteDeployment { id: id.clone(), groups, eval };
+        let intent = Operation::PromoteDeployment { id: id.clone(), groups, eval };
         self.propose(intent).await.map(|proposed| changed(&proposed, None))
     }
 
@@ -71,7 +72,7 @@ impl Server {
         let update = update(&deployment, status, text);
         // A paused deployment needs no evaluation.
         let eval = if pause { None } else { self.deployment_eval(&deployment) };
-        let intent = Intent::UpdateDeployment { update, revert: None, eval };
+        let intent = Operation::UpdateDeployment { update, revert: None, eval };
         self.propose(intent).await.map(|proposed| changed(&proposed, None))
     }
 
@@ -93,7 +94,7 @@ impl Server {
         let reverted = revert.as_ref().and(stable).map(|job| job.version);
         let update = update(&deployment, DeploymentStatus::Failed, &text);
         let eval = self.deployment_eval(&deployment);
-        let intent = Intent::UpdateDeployment { update, revert: revert.map(Box::new), eval };
+        let intent = Operation::UpdateDeployment { update, revert: revert.map(Box::new), eval };
         self.propose(intent).await.map(|proposed| changed(&proposed, reverted))
     }
 
@@ -101,16 +102,16 @@ impl Server {
     pub async fn set_deployment_health(
         &self,
         id: &DeploymentId,
-        health: Health,
+        health: SetAllocHealth,
     ) -> Result<DeploymentChanged, ServerError> {
-        let Health { healthy, unhealthy } = health;
+        let SetAllocHealth { healthy, unhealthy } = health;
         if healthy.is_empty() && unhealthy.is_empty() {
             let text = "must specify at least one healthy/unhealthy allocation ID";
             return Err(ServerError::Invalid(text.to_owned()));
         }
         let deployment = self.active_deployment(id, "set health of allocations for a")?;
         let eval = self.deployment_eval(&deployment);
-        let intent = Intent::UpdateDeploymentAllocHealth {
+        let intent = Operation::UpdateDeploymentAllocHealth {
             id: id.clone(),
             healthy,
             unhealthy,
@@ -140,8 +141,8 @@ impl Server {
     /// the deployment.
     pub(crate) fn deployment_eval(&self, deployment: &Deployment) -> Option<Box<Evaluation>> {
         let eval = self.job_eval(&deployment.job_key(), EvalTrigger::DeploymentWatcher)?;
-        let begun = Some(deployment.eval_priority).filter(|priority| *priority > 0);
-        let priority = begun.unwrap_or(eval.priority);
+        let initial = Some(deployment.eval_priority).filter(|priority| *priority > 0);
+        let priority = initial.unwrap_or(eval.priority);
         Some(Box::new(Evaluation { deployment_id: deployment.id.clone(), priority, ..eval }))
     }
 }

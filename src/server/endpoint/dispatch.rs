@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use stead_model::{EvalTrigger, Job, JobKey, Nanos, Timestamp};
-use stead_state::Intent;
+use stead_state::Operation;
 
-use super::eval_of;
 use super::jobs::JobChanged;
+use super::new_eval;
 use crate::dispatch::{Dispatch, dispatched, launched};
 use crate::{Server, ServerError, now};
 
@@ -53,14 +53,14 @@ impl Server {
     pub async fn dispatch_job(
         &self,
         key: &JobKey,
-        with: &Dispatch,
+        request: &Dispatch,
     ) -> Result<Dispatched, ServerError> {
         let missing = || ServerError::NotFound("parameterized job not found".to_owned());
         let parent = self.state().job(key).cloned().ok_or_else(missing)?;
         let unique = stead_sys::ids::uuid();
         let unique = unique.get(..8).unwrap_or(&unique);
-        let job = dispatched(&parent, with, unique, now()).map_err(ServerError::Invalid)?;
-        if let Some(first) = self.dispatched_with(key, &with.idempotency_token) {
+        let job = dispatched(&parent, request, unique, now()).map_err(ServerError::Invalid)?;
+        if let Some(first) = self.find_dispatched(key, &request.idempotency_token) {
             return Ok(first);
         }
         let job_id = job.id.clone();
@@ -68,14 +68,14 @@ impl Server {
             Ok(changed) => Ok(Dispatched { job_id, job_create_index: changed.index, changed }),
             // A concurrent dispatch with the same idempotency token won.
             Err(error @ ServerError::Conflict(_)) => {
-                self.dispatched_with(key, &with.idempotency_token).ok_or(error)
+                self.find_dispatched(key, &request.idempotency_token).ok_or(error)
             }
             Err(error) => Err(error),
         }
     }
 
     /// Returns the child that was already dispatched with this idempotency token.
-    fn dispatched_with(&self, parent: &JobKey, token: &str) -> Option<Dispatched> {
+    fn find_dispatched(&self, parent: &JobKey, token: &str) -> Option<Dispatched> {
         let state = self.state();
         let is_same = |child: &&Arc<Job>| child.dispatch_idempotency_token == *token;
         let first = state.children(parent).filter(|_| !token.is_empty()).find(is_same)?;
@@ -86,16 +86,16 @@ impl Server {
         })
     }
 
-    async fn add_child(&self, job: Job, why: EvalTrigger) -> Result<JobChanged, ServerError> {
+    async fn add_child(&self, job: Job, trigger: EvalTrigger) -> Result<JobChanged, ServerError> {
         // A dispatched job may be periodic itself.
-        let eval = (!job.is_parent()).then(|| Box::new(eval_of(&job, why, now())));
-        let intent = Intent::RegisterJob {
+        let eval = (!job.is_parent()).then(|| Box::new(new_eval(&job, trigger, now())));
+        let intent = Operation::RegisterJob {
             job: Box::new(job),
             submission: None,
             enforce_index: Some(0),
             eval,
             first_plan: None,
         };
-        self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
+        self.propose(intent).await.map(|proposed| JobChanged::from_proposed(&proposed))
     }
 }

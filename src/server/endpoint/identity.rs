@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use stead_model::acl::rules::VariableCapability;
-use stead_model::acl::{Access, Own, Right};
+use stead_model::acl::{Acl, Permission, WorkloadScope};
 use stead_model::jwt::{Algorithm, Claims, Token};
 use stead_model::task::WorkloadIdentity;
 use stead_model::{AllocId, Allocation, Index, NodeId, RootKeyState, Timestamp, VariableKey};
@@ -16,30 +16,30 @@ use crate::secrets::{Keyring, KeyringError, implicit_acl};
 use crate::{Server, ServerError, now};
 
 /// Audience of tokens intended for the cluster's own API.
-const HERE: &str = "nomadproject.io";
+const API_AUDIENCE: &str = "nomadproject.io";
 
 /// A task of a known allocation, with its permissions.
 #[derive(Debug, Clone)]
 pub struct Workload {
     alloc: Arc<Allocation>,
     task: String,
-    access: Access,
+    access: Acl,
 }
 
 impl Workload {
     fn new(state: &State, alloc: Arc<Allocation>, task: &str) -> Self {
         let (namespace, group) = (alloc.namespace.clone(), alloc.task_group.as_str());
         // An allocation without a job has no permissions.
-        let access = alloc.job.as_deref().map_or(Access::nothing(), |job| {
+        let access = alloc.job.as_deref().map_or(Acl::nothing(), |job| {
             let paths = implicit_acl::paths(job, group, task).into();
             let job = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
-            state.access_of_task(Own { namespace, paths }, [job, group, task])
+            state.access_of_task(WorkloadScope { namespace, paths }, [job, group, task])
         });
         Self { alloc, task: task.to_owned(), access }
     }
 
     /// Returns the task's implicit permissions plus those of the policies attached to its job.
-    pub fn access(&self) -> &Access {
+    pub fn access(&self) -> &Acl {
         &self.access
     }
 
@@ -55,7 +55,7 @@ impl Workload {
 
     /// Whether the task may read the variable.
     pub fn may_read(&self, key: &VariableKey) -> bool {
-        self.access.allows(Right::Variable(key, VariableCapability::Read))
+        self.access.allows(Permission::Variable(key, VariableCapability::Read))
     }
 
     /// Like [`Self::may_read`], but returns an error that explains the denial.
@@ -64,8 +64,8 @@ impl Workload {
             return Ok(());
         }
         let own = match &self.access {
-            Access::Limited { own: Some(own), .. } => own.paths.as_slice(),
-            Access::Limited { own: None, .. } | Access::Everything => &[],
+            Acl::Limited { own: Some(own), .. } => own.paths.as_slice(),
+            Acl::Limited { own: None, .. } | Acl::Everything => &[],
         };
         let (task, namespace, paths) = (&self.task, self.namespace(), own.join("`, `"));
         Err(ServerError::Denied(format!(
@@ -94,10 +94,10 @@ impl Workload {
         let region = job.map_or("", |job| job.region.as_str());
         let (task, name) = (&self.task, &identity.name);
         let seconds = now.0 / 1_000_000_000;
-        let ends = seconds.saturating_add(identity.ttl.0 / 1_000_000_000);
+        let expiry = seconds.saturating_add(identity.ttl.0 / 1_000_000_000);
         Claims {
             aud: identity.audience.clone(),
-            exp: (identity.ttl.0 > 0).then_some(ends),
+            exp: (identity.ttl.0 > 0).then_some(expiry),
             iat: seconds,
             iss: issuer,
             jti: stead_sys::ids::uuid(),
@@ -130,8 +130,12 @@ impl Server {
     /// Requests that the task itself sends stay restricted.
     pub fn workload_of_job(&self, alloc: &AllocId, task: &str) -> Result<Workload, ServerError> {
         let workload = self.workload(alloc, task)?;
-        let is_open = !self.has_acl();
-        Ok(if is_open { Workload { access: Access::Everything, ..workload } } else { workload })
+        let is_unrestricted = !self.has_acl();
+        Ok(if is_unrestricted {
+            Workload { access: Acl::Everything, ..workload }
+        } else {
+            workload
+        })
     }
 
     /// Signs a new token for the task's identity `name`.
@@ -148,10 +152,10 @@ impl Server {
         if let Some(namespace) = state.row(RowTable::Namespaces, workload.namespace()) {
             let node = state.node(workload.node()).map(|node| &**node);
             let of = (&*workload.alloc, workload.task.as_str(), node);
-            claims.extra = claims::added(&namespace.value, identity, of);
+            claims.extra = claims::extra_claims(&namespace.value, identity, of);
         }
         let algorithm =
-            if identity.audience == [HERE] { Algorithm::Ed25519 } else { Algorithm::Rsa };
+            if identity.audience == [API_AUDIENCE] { Algorithm::Ed25519 } else { Algorithm::Rsa };
         let root_key = self.active_root_key().await?;
         self.with_keyring(move |keyring| keyring.sign(&root_key, algorithm, &claims)).await
     }
@@ -159,7 +163,8 @@ impl Server {
     /// Resolves a workload identity token to its task. Returns `None` if the token is invalid for
     /// this cluster or the allocation has terminated.
     pub async fn whose_token(&self, token: &str) -> Result<Option<Workload>, ServerError> {
-        let Some(token) = Token::read(token).filter(|token| token.claims.is_for(HERE, now()))
+        let Some(token) =
+            Token::read(token).filter(|token| token.claims.is_for(API_AUDIENCE, now()))
         else {
             return Ok(None);
         };
@@ -236,17 +241,17 @@ mod tests {
     }
 
     #[test]
-    fn a_task_reads_its_own_variables_of_its_own_namespace() {
+    fn task_reads_only_its_own_variables() {
         let (task, key) = (workload(), VariableKey::new);
         assert!(task.check_read(&key("team", "nomad/jobs/web/app")).is_ok());
         for other in [key("default", "nomad/jobs/web"), key("team", "nomad/jobs/web2")] {
-            let refused = task.check_read(&other).unwrap_err().to_string();
-            assert!(refused.contains("`nomad/jobs/web/app/server`"), "{refused}");
+            let error = task.check_read(&other).unwrap_err().to_string();
+            assert!(error.contains("`nomad/jobs/web/app/server`"), "{error}");
         }
     }
 
     #[test]
-    fn a_token_says_who_the_task_is_and_until_when() {
+    fn claims_contain_subject_audience_and_expiry() {
         let task = workload();
         let identity = task.identity("aws").unwrap();
         let claims = task.claims(identity, None, Timestamp(10_000_000_000));

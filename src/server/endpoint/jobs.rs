@@ -10,12 +10,12 @@ use stead_model::{
     AllocMetric, ClientStatus, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Timestamp,
 };
 use stead_scheduler::schedule;
-use stead_state::{Command, Intent, Reply, RowTable, State, apply};
+use stead_state::{Command, Operation, Reply, RowTable, State, apply};
 use stead_sys::error;
 
-use super::eval_of;
+use super::new_eval;
 use crate::propose::Proposed;
-use crate::scheduler_view::Snapshot;
+use crate::scheduler_view::SchedulerView;
 use crate::{Server, ServerError, now, scheduler_config};
 
 /// A request to register a job.
@@ -31,13 +31,13 @@ pub struct RegisterJob {
     /// Overrides the job's priority for the evaluation.
     pub eval_priority: Option<i64>,
     /// Values to preserve from the current version.
-    pub kept: Kept,
+    pub kept: Preserve,
 }
 
 /// Values that a new job version inherits from the current one, because an autoscaler may have
 /// changed them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct Preserve {
     /// Group counts.
     pub counts: bool,
     /// Task resources.
@@ -90,7 +90,7 @@ pub struct DryRun {
 }
 
 impl JobChanged {
-    pub(super) fn of(proposed: &Proposed) -> Self {
+    pub(super) fn from_proposed(proposed: &Proposed) -> Self {
         let (job_modify_index, version, eval_id) = proposed.job();
         Self {
             index: proposed.index,
@@ -104,29 +104,29 @@ impl JobChanged {
 
 impl Server {
     /// Registers a job, creating a new version if its specification changed.
-    pub async fn register_job(&self, wanted: RegisterJob) -> Result<JobChanged, ServerError> {
-        let RegisterJob { mut job, submission, enforce_index, eval_priority, .. } = wanted;
+    pub async fn register_job(&self, request: RegisterJob) -> Result<JobChanged, ServerError> {
+        let RegisterJob { mut job, submission, enforce_index, eval_priority, .. } = request;
         let state = self.state();
         if let Some(existing) = state.job(&job.key()) {
-            keep(&mut job, existing, wanted.kept);
+            preserve(&mut job, existing, request.kept);
         }
         admit(&state, &job)?;
         // Holding the snapshot during the proposal would pin every row that is replaced meanwhile.
         drop(state);
         let eval = (!job.is_parent()).then(|| {
-            let eval = eval_of(&job, EvalTrigger::JobRegister, now());
+            let eval = new_eval(&job, EvalTrigger::JobRegister, now());
             Box::new(Evaluation { priority: eval_priority.unwrap_or(eval.priority), ..eval })
         });
         let job = Arc::new(job);
         let first_plan = eval.as_ref().and_then(|eval| self.plan_ahead(&job, eval)).map(Box::new);
-        let intent = Intent::RegisterJob {
+        let intent = Operation::RegisterJob {
             job: Box::new(Arc::unwrap_or_clone(job)),
             submission: submission.map(Box::new),
             enforce_index,
             eval,
             first_plan,
         };
-        self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
+        self.propose(intent).await.map(|proposed| JobChanged::from_proposed(&proposed))
     }
 
     /// Plans the registration of `job` without changing the state.
@@ -135,11 +135,11 @@ impl Server {
         admit(&state, &job)?;
         let key = job.key();
         let before = state.job(&key).cloned();
-        let mut eval = eval_of(&job, EvalTrigger::JobRegister, now());
+        let mut eval = new_eval(&job, EvalTrigger::JobRegister, now());
         eval.annotate_plan = true;
         // Run the real registration on a private copy of the state.
         let mut would_be = State::clone(&state);
-        let intent = Intent::RegisterJob {
+        let intent = Operation::RegisterJob {
             job: Box::new(job),
             submission: None,
             enforce_index: None,
@@ -147,11 +147,11 @@ impl Server {
             first_plan: None,
         };
         let command = Command { time: now(), intent };
-        if let Reply::Refused(refusal) = apply(&mut would_be, &command, state.index() + 1).reply {
-            return Err(refusal.into());
+        if let Reply::Refused(error) = apply(&mut would_be, &command, state.index() + 1).reply {
+            return Err(error.into());
         }
         let after = would_be.job(&key).cloned().ok_or_else(ServerError::job_not_found)?;
-        let snapshot = Snapshot(Arc::new(would_be));
+        let snapshot = SchedulerView(Arc::new(would_be));
         let config = scheduler_config(&state);
         let job = Some(Arc::clone(&after));
         let input = snapshot.input(&eval, job, &config, &self.inner.node_sets);
@@ -172,19 +172,19 @@ impl Server {
     pub async fn deregister_job(
         &self,
         key: &JobKey,
-        wanted: DeregisterJob,
+        request: DeregisterJob,
     ) -> Result<JobChanged, ServerError> {
         let state = self.state();
         let Some(job) = state.job(key).cloned() else { return Ok(JobChanged::default()) };
-        let mut eval = eval_of(&job, EvalTrigger::JobDeregister, now());
-        eval.priority = wanted.eval_priority.unwrap_or(eval.priority);
-        let intent = Intent::DeregisterJob {
+        let mut eval = new_eval(&job, EvalTrigger::JobDeregister, now());
+        eval.priority = request.eval_priority.unwrap_or(eval.priority);
+        let intent = Operation::DeregisterJob {
             key: key.clone(),
-            purge: wanted.purge,
+            purge: request.purge,
             eval: (!job.is_parent()).then(|| Box::new(eval)),
-            no_shutdown_delay: wanted.no_shutdown_delay,
+            no_shutdown_delay: request.no_shutdown_delay,
         };
-        self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
+        self.propose(intent).await.map(|proposed| JobChanged::from_proposed(&proposed))
     }
 
     /// Creates an evaluation of a job. [`ForceReschedule::Replace`] reschedules failed allocations
@@ -192,7 +192,7 @@ impl Server {
     pub async fn evaluate_job(
         &self,
         key: &JobKey,
-        failed: Failed,
+        failed: ForceReschedule,
     ) -> Result<JobChanged, ServerError> {
         let state = self.state();
         let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
@@ -202,13 +202,13 @@ impl Server {
         if job.is_parent() {
             return Err(ServerError::Invalid("can't evaluate parameterized job".to_owned()));
         }
-        let eval = eval_of(&job, EvalTrigger::JobRegister, now());
+        let eval = new_eval(&job, EvalTrigger::JobRegister, now());
         let (eval_id, job_modify_index) = (eval.id.clone(), job.job_modify_index);
         let force =
             DesiredTransition { force_reschedule: Some(true), ..DesiredTransition::default() };
         let transitions = match failed {
-            Failed::Leave => std::collections::BTreeMap::new(),
-            Failed::Replace => state
+            ForceReschedule::Leave => std::collections::BTreeMap::new(),
+            ForceReschedule::Replace => state
                 .allocs_by_job(key)
                 .filter(|alloc| {
                     alloc.client_status == ClientStatus::Failed
@@ -218,7 +218,7 @@ impl Server {
                 .map(|alloc| (alloc.id.clone(), force.clone()))
                 .collect(),
         };
-        let intent = Intent::UpdateDesiredTransitions { transitions, evals: vec![eval] };
+        let intent = Operation::UpdateDesiredTransitions { transitions, evals: vec![eval] };
         let index = self.propose(intent).await?.index;
         let version = job.version;
         Ok(JobChanged { index, job_modify_index, version, eval_id, eval_create_index: index })
@@ -251,13 +251,13 @@ impl Server {
         };
         let job = Job { stable: false, version_tag: None, submit_time: now(), ..Job::clone(old) };
         let submission = state.job_submission(key, version).map(|s| JobSubmission::clone(s));
-        let wanted = RegisterJob {
+        let request = RegisterJob {
             job,
             submission,
             enforce_index: Some(current.job_modify_index),
             ..RegisterJob::default()
         };
-        self.register_job(wanted).await
+        self.register_job(request).await
     }
 
     /// Marks a job version as stable or unstable.
@@ -267,7 +267,7 @@ impl Server {
         version: u64,
         stable: bool,
     ) -> Result<Index, ServerError> {
-        let intent = Intent::SetJobStability { key: key.clone(), version, stable };
+        let intent = Operation::SetJobStability { key: key.clone(), version, stable };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
@@ -278,7 +278,7 @@ impl Server {
         name: &str,
         tag: Option<(u64, String)>,
     ) -> Result<Index, ServerError> {
-        let intent = Intent::TagJobVersion { key: key.clone(), name: name.to_owned(), tag };
+        let intent = Operation::TagJobVersion { key: key.clone(), name: name.to_owned(), tag };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
@@ -297,25 +297,26 @@ impl Server {
             .ok_or_else(|| ServerError::NotFound(format!("job \"{}\" not found", key.id)))?;
         // A periodic or parameterized parent has nothing to place.
         let count_of_own = count.filter(|_| !job.is_parent());
-        let eval = count_of_own.map(|_| Box::new(eval_of(&job, EvalTrigger::JobScaling, now())));
+        let eval = count_of_own.map(|_| Box::new(new_eval(&job, EvalTrigger::JobScaling, now())));
         let (key, group) = (key.clone(), group.to_owned());
-        let intent = Intent::ScaleJob { key, group, count, event, enforce_index, eval };
-        self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
+        let intent = Operation::ScaleJob { key, group, count, event, enforce_index, eval };
+        self.propose(intent).await.map(|proposed| JobChanged::from_proposed(&proposed))
     }
 }
 
 /// Copies the preserved counts and resources from the existing version.
-fn keep(job: &mut Job, existing: &Job, kept: Kept) {
+fn preserve(job: &mut Job, existing: &Job, kept: Preserve) {
     for group in &mut job.task_groups {
-        let Some(known) = existing.task_groups.iter().find(|known| known.name == group.name) else {
+        let Some(current) = existing.task_groups.iter().find(|current| current.name == group.name)
+        else {
             continue;
         };
         if kept.counts {
-            group.count = known.count;
+            group.count = current.count;
         }
         for task in group.tasks.iter_mut().filter(|_| kept.resources) {
-            if let Some(known) = known.task(&task.name) {
-                task.resources.clone_from(&known.resources);
+            if let Some(current) = current.task(&task.name) {
+                task.resources.clone_from(&current.resources);
             }
         }
     }
@@ -323,7 +324,7 @@ fn keep(job: &mut Job, existing: &Job, kept: Kept) {
 
 /// Treatment of failed allocations when a job is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failed {
+pub enum ForceReschedule {
     /// Follow the reschedule policy.
     Leave,
     /// Reschedule them regardless of the policy.
@@ -342,13 +343,13 @@ fn admit(state: &State, job: &Job) -> Result<(), ServerError> {
             .push(format!("job \"{}\" is in nonexistent node pool \"{}\"", job.id, job.node_pool));
     }
     if !problems.is_empty() {
-        return Err(ServerError::Invalid(error::several(&problems)));
+        return Err(ServerError::Invalid(error::multierror(&problems)));
     }
-    let Some(known) = state.job(&job.key()) else { return Ok(()) };
-    if known.kind != job.kind {
+    let Some(current) = state.job(&job.key()) else { return Ok(()) };
+    if current.kind != job.kind {
         return Err(ServerError::Invalid(format!(
             "cannot update job from type \"{}\" to \"{}\"",
-            known.kind.as_str(),
+            current.kind.as_str(),
             job.kind.as_str()
         )));
     }
@@ -357,10 +358,10 @@ fn admit(state: &State, job: &Job) -> Result<(), ServerError> {
         (false, true) => Err(format!("cannot update non-{word} job to being {word}")),
         (true, true) | (false, false) => Ok(()),
     };
-    change(known.periodic.is_some(), job.periodic.is_some(), "periodic")
+    change(current.periodic.is_some(), job.periodic.is_some(), "periodic")
         .and_then(|()| {
             let parameterized = |job: &Job| job.parameterized_job.is_some();
-            change(parameterized(known), parameterized(job), "parameterized")
+            change(parameterized(current), parameterized(job), "parameterized")
         })
         .map_err(ServerError::Invalid)
 }

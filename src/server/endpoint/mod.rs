@@ -29,7 +29,7 @@ impl Server {
     pub(crate) fn job_eval(&self, key: &JobKey, triggered_by: EvalTrigger) -> Option<Evaluation> {
         let state = self.state();
         let job = state.job(key).filter(|job| !job.is_parent())?;
-        Some(eval_of(job, triggered_by, now()))
+        Some(new_eval(job, triggered_by, now()))
     }
 
     /// Creates an evaluation for each job with allocations on the node, and for each system job
@@ -58,7 +58,7 @@ impl Server {
         };
         jobs.extend(state.jobs().filter(is_system).map(|job| (job.key(), Arc::clone(job))));
         let eval = |job: &Arc<Job>| {
-            let eval = eval_of(job, triggered_by, now);
+            let eval = new_eval(job, triggered_by, now);
             Evaluation { node_id: id.clone(), node_modify_index: node.modify_index, ..eval }
         };
         jobs.values().map(eval).collect()
@@ -66,7 +66,7 @@ impl Server {
 }
 
 /// Creates a pending evaluation of `job`.
-fn eval_of(job: &Job, triggered_by: EvalTrigger, now: Timestamp) -> Evaluation {
+fn new_eval(job: &Job, triggered_by: EvalTrigger, now: Timestamp) -> Evaluation {
     Evaluation {
         id: EvalId::from(stead_sys::ids::uuid()),
         namespace: job.namespace.clone(),

@@ -9,11 +9,11 @@ use stead_model::node::{DrainMetadata, DrainStrategy, Eligibility, NodeEvent};
 use stead_model::{EvalId, EvalTrigger, Evaluation, Index, Nanos, Node, NodeId, NodeStatus};
 use stead_scheduler::feasible::computed_class;
 use stead_state::command::NodeDrain;
-use stead_state::{Intent, State};
+use stead_state::{Operation, State};
 use tokio::sync::oneshot;
 
 use crate::leader::heartbeat;
-use crate::{Reign, Server, ServerError, now};
+use crate::{LeaderEpoch, Server, ServerError, now};
 
 /// The response to a registration or heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,14 +21,14 @@ pub struct NodeLease {
     /// The next heartbeat is due within this time.
     pub ttl: Duration,
     /// The leader's epoch, or the default if its leadership is not confirmed.
-    pub reign: Reign,
+    pub reign: LeaderEpoch,
     /// Whether any other node is ready.
     pub has_neighbours: bool,
 }
 
 impl From<NodeLease> for Lease {
     fn from(lease: NodeLease) -> Self {
-        let NodeLease { ttl, reign: Reign { term, since }, has_neighbours } = lease;
+        let NodeLease { ttl, reign: LeaderEpoch { term, since }, has_neighbours } = lease;
         Self { ttl, has_neighbours, term, since }
     }
 }
@@ -61,20 +61,20 @@ impl Server {
         node.status = NodeStatus::Ready;
         let id = node.id.clone();
         let state = self.state();
-        let known = state.node(&id).cloned();
-        let most = self.inner.config.most_nodes;
-        if known.is_none() && state.nodes().count() >= most {
+        let current = state.node(&id).cloned();
+        let max_nodes = self.inner.config.most_nodes;
+        if current.is_none() && state.nodes().count() >= max_nodes {
             return Err(ServerError::Conflict(format!(
-                "the cluster has reached its limit of {most} nodes; hint: purge nodes that no \
+                "the cluster has reached its limit of {max_nodes} nodes; hint: purge nodes that no \
                  longer exist"
             )));
         }
-        if known.as_ref().is_none_or(|known| differs(known, &node)) {
-            let is_as_before = known.is_some_and(|known| {
-                known.status == NodeStatus::Ready && !hosts_others(&known, &node)
+        if current.as_ref().is_none_or(|current| differs(current, &node)) {
+            let is_unchanged = current.is_some_and(|current| {
+                current.status == NodeStatus::Ready && !feasibility_changed(&current, &node)
             });
-            self.propose(Intent::RegisterNode(Box::new(node))).await?;
-            if !is_as_before {
+            self.propose(Operation::RegisterNode(Box::new(node))).await?;
+            if !is_unchanged {
                 self.evaluate_node_for(&id).await?;
             }
         }
@@ -93,10 +93,10 @@ impl Server {
 
     async fn lease(&self, id: &NodeId) -> Result<NodeLease, ServerError> {
         let loops = self.loops().ok_or(ServerError::NoLeader)?;
-        let (answer, answered) = oneshot::channel();
-        let heard = heartbeat::runner::Event::Heard(id.clone(), answer);
-        loops.nodes.send(heard).await.map_err(|_| ServerError::NoLeader)?;
-        let ttl: Nanos = answered.await.map_err(|_| ServerError::NoLeader)?;
+        let (reply, ttl_reply) = oneshot::channel();
+        let event = heartbeat::runner::Event::Heartbeat(id.clone(), reply);
+        loops.nodes.send(event).await.map_err(|_| ServerError::NoLeader)?;
+        let ttl: Nanos = ttl_reply.await.map_err(|_| ServerError::NoLeader)?;
         // A partitioned leader must not grant a lease, because the majority may be replacing the
         // node's allocations.
         if !self.raft().is_led() {
@@ -106,7 +106,8 @@ impl Server {
         let has_neighbours = state.nodes().any(|node| node.id != *id && node.is_ready());
         // A stalled leader may have been deposed unknowingly. Its old epoch would make the node
         // conclude that the cluster lost state.
-        let reign = if self.raft().is_sure_to_lead() { loops.reign } else { Reign::default() };
+        let reign =
+            if self.raft().is_sure_to_lead() { loops.epoch } else { LeaderEpoch::default() };
         Ok(NodeLease { ttl: ttl.to_std(), reign, has_neighbours })
     }
 
@@ -127,7 +128,7 @@ impl Server {
         let event = message.map(|text| NodeEvent::new("Cluster", text));
         let evals = Self::node_evals(&state, id, EvalTrigger::NodeUpdate);
         let ids = ids_of(&evals);
-        let intent = Intent::UpdateNodeStatus { node: id.clone(), status, event, evals };
+        let intent = Operation::UpdateNodeStatus { node: id.clone(), status, event, evals };
         let index = self.propose(intent).await?.index;
         Ok(NodeChanged::new(index, &ids))
     }
@@ -149,7 +150,7 @@ impl Server {
             Eligibility::Ineligible => "Node marked as ineligible for scheduling",
         };
         let ids = ids_of(&evals);
-        let intent = Intent::UpdateNodeEligibility {
+        let intent = Operation::UpdateNodeEligibility {
             node: id.clone(),
             eligibility,
             event: Some(NodeEvent::new("Cluster", text)),
@@ -190,7 +191,7 @@ impl Server {
         };
         let text = if begins { "Node drain strategy set" } else { "Node drain disabled" };
         let ids = ids_of(&evals);
-        let intent = Intent::UpdateNodeDrain {
+        let intent = Operation::UpdateNodeDrain {
             nodes: BTreeMap::from([(id.clone(), drain)]),
             event: Some(NodeEvent::new("Drain", text)),
             evals,
@@ -214,7 +215,7 @@ impl Server {
             return Ok(NodeChanged::new(state.index(), &[]));
         }
         let ids = ids_of(&evals);
-        let index = self.propose(Intent::UpsertEvals(evals)).await?.index;
+        let index = self.propose(Operation::UpsertEvals(evals)).await?.index;
         Ok(NodeChanged::new(index, &ids))
     }
 
@@ -222,13 +223,13 @@ impl Server {
     pub async fn purge_node(&self, id: &NodeId) -> Result<NodeChanged, ServerError> {
         let state: Arc<State> = self.state();
         let evals = Self::node_evals(&state, id, EvalTrigger::NodeUpdate);
-        let index = self.propose(Intent::DeregisterNodes(vec![id.clone()])).await?.index;
+        let index = self.propose(Operation::DeregisterNodes(vec![id.clone()])).await?.index;
         if evals.is_empty() {
             return Ok(NodeChanged::new(index, &[]));
         }
         let ids = ids_of(&evals);
-        let made = self.propose(Intent::UpsertEvals(evals)).await?.index;
-        Ok(NodeChanged { index, eval_create_index: made, eval_ids: ids })
+        let evals_index = self.propose(Operation::UpsertEvals(evals)).await?.index;
+        Ok(NodeChanged { index, eval_create_index: evals_index, eval_ids: ids })
     }
 }
 
@@ -237,34 +238,34 @@ fn ids_of(evals: &[Evaluation]) -> Vec<EvalId> {
 }
 
 /// Whether the change can affect which jobs are feasible on the node.
-fn hosts_others(known: &Node, told: &Node) -> bool {
-    let works = |node: &Node| -> Vec<(String, bool)> {
+fn feasibility_changed(current: &Node, reported: &Node) -> bool {
+    let driver_health = |node: &Node| -> Vec<(String, bool)> {
         let drivers = node.drivers.iter();
         drivers.map(|(name, driver)| (name.clone(), driver.detected && driver.healthy)).collect()
     };
-    known.computed_class != told.computed_class
-        || known.node_pool != told.node_pool
-        || known.host_volumes != told.host_volumes
-        || works(known) != works(told)
+    current.computed_class != reported.computed_class
+        || current.node_pool != reported.node_pool
+        || current.host_volumes != reported.host_volumes
+        || driver_health(current) != driver_health(reported)
 }
 
 /// Whether a registration differs from the stored node, ignoring the fields that servers own.
-fn differs(known: &Node, told: &Node) -> bool {
-    if known.news(told).next().is_some() {
+fn differs(current: &Node, reported: &Node) -> bool {
+    if current.news(reported).next().is_some() {
         return true;
     }
-    let told = Node {
-        drain_strategy: known.drain_strategy.clone(),
-        scheduling_eligibility: known.scheduling_eligibility,
-        status_description: known.status_description.clone(),
-        status_updated_at: known.status_updated_at,
-        events: known.events.clone(),
-        last_drain: known.last_drain.clone(),
-        last_missed_heartbeat_index: known.last_missed_heartbeat_index,
-        last_alloc_update_index: known.last_alloc_update_index,
-        create_index: known.create_index,
-        modify_index: known.modify_index,
-        ..told.clone()
+    let reported = Node {
+        drain_strategy: current.drain_strategy.clone(),
+        scheduling_eligibility: current.scheduling_eligibility,
+        status_description: current.status_description.clone(),
+        status_updated_at: current.status_updated_at,
+        events: current.events.clone(),
+        last_drain: current.last_drain.clone(),
+        last_missed_heartbeat_index: current.last_missed_heartbeat_index,
+        last_alloc_update_index: current.last_alloc_update_index,
+        create_index: current.create_index,
+        modify_index: current.modify_index,
+        ..reported.clone()
     };
-    told != *known
+    reported != *current
 }

@@ -10,9 +10,9 @@ use stead_raft::{Leadership, MemberChange, MemberStatus, Progress, Role};
 use crate::{Server, ServerError};
 
 /// Timeout for the target of a transfer to become leader.
-const TAKE_OVER: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A server that has not responded for this long is not a transfer target.
-const HEARD: Duration = Duration::from_secs(2);
+const MAX_CONTACT_AGE: Duration = Duration::from_secs(2);
 
 /// Health of a server, as seen by the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct ServerHealth {
     pub behind: u64,
 }
 
-fn unnamed(id: &str) -> ServerError {
+fn unknown_server(id: &str) -> ServerError {
     ServerError::NotFound(format!("id \"{id}\" was not found in the Raft configuration"))
 }
 
@@ -72,14 +72,17 @@ impl Server {
         raft.members().into_iter().map(health).collect()
     }
 
-    fn server_named(&self, id: &str) -> Result<MemberStatus, ServerError> {
+    fn find_server(&self, id: &str) -> Result<MemberStatus, ServerError> {
         let members = self.raft().members();
-        members.into_iter().find(|member| member.id.to_string() == id).ok_or_else(|| unnamed(id))
+        members
+            .into_iter()
+            .find(|member| member.id.to_string() == id)
+            .ok_or_else(|| unknown_server(id))
     }
 
     /// Removes a non-voting server.
     pub async fn remove_server(&self, id: &str) -> Result<(), ServerError> {
-        let server = self.server_named(id)?;
+        let server = self.find_server(id)?;
         let is_voter = |one: &MemberStatus| one.role == Role::Voter;
         if is_voter(&server)
             && self.raft().members().iter().filter(|one| is_voter(one)).count() == 1
@@ -110,13 +113,13 @@ impl Server {
     /// voter's ID.
     pub async fn retire(&self, may_lead: impl Fn(u64) -> bool) {
         let reached = self.raft().progress();
-        let furthest =
-            |member: &MemberStatus| reached.get(&member.id).filter(|p| is_heard(p))?.index;
+        let last_index =
+            |member: &MemberStatus| reached.get(&member.id).filter(|p| is_responsive(p))?.index;
         let others = self.raft().members().into_iter();
         let others = others.filter(|member| {
             member.role == Role::Voter && !member.is_leader && may_lead(member.id)
         });
-        let next = others.filter_map(|member| Some((furthest(&member)?, member.id))).max();
+        let next = others.filter_map(|member| Some((last_index(&member)?, member.id))).max();
         let Some((_, next)) = next.filter(|_| self.is_leading()) else { return };
         if let Err(error) = self.hand_over(&next.to_string()).await {
             tracing::info!(%error, "failed to transfer leadership before shutdown");
@@ -126,16 +129,19 @@ impl Server {
     /// Transfers leadership to server `id` and waits for the transfer. Fails if that server is a
     /// non-voter or is unreachable.
     pub async fn hand_over(&self, id: &str) -> Result<(), ServerError> {
-        let server = self.server_named(id)?;
+        let server = self.find_server(id)?;
         if server.is_leader {
             return Ok(());
         }
         if server.role != Role::Voter {
-            let text = format!("failed to transfer leadership: server `{}` is not a voter", server.member.name);
+            let text = format!(
+                "failed to transfer leadership: server `{}` is not a voter",
+                server.member.name
+            );
             return Err(ServerError::Conflict(text));
         }
         // The leader steps down immediately, even if the target is unreachable, so check first.
-        if self.is_leading() && !self.raft().progress().get(&server.id).is_some_and(is_heard) {
+        if self.is_leading() && !self.raft().progress().get(&server.id).is_some_and(is_responsive) {
             let text = format!(
                 "failed to transfer leadership: server `{}` is unreachable; hint: `stead \
                  operator autopilot health` lists the healthy servers",
@@ -149,15 +155,18 @@ impl Server {
             Leadership::Leader { .. } => false,
             Leadership::Follower { leader } => leader.as_ref().is_some_and(|l| l.id == server.id),
         });
-        if tokio::time::timeout(TAKE_OVER, leads).await.is_ok_and(|led| led.is_ok()) {
+        if tokio::time::timeout(TRANSFER_TIMEOUT, leads).await.is_ok_and(|led| led.is_ok()) {
             return Ok(());
         }
-        let text = format!("failed to transfer leadership: timed out waiting for server `{}`", server.member.name);
+        let text = format!(
+            "failed to transfer leadership: timed out waiting for server `{}`",
+            server.member.name
+        );
         Err(ServerError::Conflict(text))
     }
 }
 
 /// Whether the server responded recently enough to be a transfer target.
-fn is_heard(progress: &Progress) -> bool {
-    progress.silence.is_some_and(|silence| silence < HEARD)
+fn is_responsive(progress: &Progress) -> bool {
+    progress.silence.is_some_and(|silence| silence < MAX_CONTACT_AGE)
 }

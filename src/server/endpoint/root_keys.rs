@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use stead_model::root_key::Rotation;
 use stead_model::{Index, KeyId, RootKey};
-use stead_state::Intent;
+use stead_state::Operation;
 
 use crate::{Server, ServerError, now};
 
@@ -16,13 +16,13 @@ impl Server {
         rotation: Rotation,
     ) -> Result<(Index, RootKey), ServerError> {
         let key = self.inner.config.keyring.make(now());
-        let intent = Intent::RotateRootKey { key: Box::new(key.clone()), rotation };
+        let intent = Operation::RotateRootKey { key: Box::new(key.clone()), rotation };
         self.propose(intent).await.map(|proposed| (proposed.index, key))
     }
 
     /// Removes a root key that no variable uses.
     pub async fn remove_root_key(&self, id: &KeyId) -> Result<Index, ServerError> {
-        self.propose(Intent::RemoveRootKey(id.clone())).await.map(|proposed| proposed.index)
+        self.propose(Operation::RemoveRootKey(id.clone())).await.map(|proposed| proposed.index)
     }
 
     /// Returns the active root key, creating the first one on demand.

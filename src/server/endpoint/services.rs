@@ -2,7 +2,7 @@
 //! deletes entries.
 
 use stead_model::{Index, ServiceKey};
-use stead_state::Intent;
+use stead_state::Operation;
 
 use crate::{Server, ServerError};
 
@@ -15,7 +15,7 @@ impl Server {
             .find(|alloc| alloc.service_registrations().any(|service| service.id == id))
             .map(|alloc| alloc.id.clone())
             .ok_or_else(|| ServerError::NotFound("service registration not found".to_owned()))?;
-        let intent = Intent::DeleteService { alloc: owner, id: id.to_owned() };
+        let intent = Operation::DeleteService { alloc: owner, id: id.to_owned() };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 }

@@ -6,7 +6,7 @@ use stead_model::{
     VariableMetadata,
 };
 use stead_state::command::LockOperation;
-use stead_state::{Intent, Reply, RowTable, State};
+use stead_state::{Operation, Reply, RowTable, State};
 use stead_sys::error;
 
 use crate::secrets::{KeyringError, validate};
@@ -27,7 +27,7 @@ pub struct PutVariable {
 
 /// A valid write that lost to another writer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Contested {
+pub enum VariableConflict {
     /// The check index did not match. Holds the current variable, with zero indexes if it does not
     /// exist.
     Changed(Box<Variable>),
@@ -72,17 +72,17 @@ impl Server {
     pub async fn put_variable(
         &self,
         put: PutVariable,
-    ) -> Result<Result<Variable, Contested>, ServerError> {
+    ) -> Result<Result<Variable, VariableConflict>, ServerError> {
         let PutVariable { key, items, check_index, lock_id } = put;
         self.check(&key, &items)?;
-        let intent = |sealed| Intent::PutVariable {
+        let intent = |sealed| Operation::PutVariable {
             key: key.clone(),
             sealed,
             check_index,
             lock_id: lock_id.clone(),
         };
-        let proposed = self.propose_sealed(&key, &items, intent).await;
-        self.written(&key, items, proposed)
+        let proposed = self.propose_encrypted(&key, &items, intent).await;
+        self.write_result(&key, items, proposed)
     }
 
     /// Deletes a variable. Succeeds if it does not exist.
@@ -90,12 +90,12 @@ impl Server {
         &self,
         key: &VariableKey,
         check_index: Option<Index>,
-    ) -> Result<Result<Index, Contested>, ServerError> {
-        let intent = Intent::DeleteVariable { key: key.clone(), check_index };
+    ) -> Result<Result<Index, VariableConflict>, ServerError> {
+        let intent = Operation::DeleteVariable { key: key.clone(), check_index };
         let proposed = self.propose(intent).await;
         let index = proposed.as_ref().map_or(0, |proposed| proposed.index);
-        let written = self.written(key, Items::default(), proposed)?;
-        Ok(written.map(|_| index))
+        let write_result = self.write_result(key, Items::default(), proposed)?;
+        Ok(write_result.map(|_| index))
     }
 
     /// Acquires a variable's lock, creating the variable if needed. Empty `items` leave its content
@@ -105,21 +105,21 @@ impl Server {
         key: &VariableKey,
         items: Items,
         (ttl, lock_delay): (Nanos, Nanos),
-    ) -> Result<Result<Variable, Contested>, ServerError> {
+    ) -> Result<Result<Variable, VariableConflict>, ServerError> {
         self.check(key, &items)?;
-        let wrong = validate::check_lock(ttl, lock_delay);
-        if !wrong.is_empty() {
-            return Err(ServerError::Invalid(error::several(&wrong)));
+        let errors = validate::check_lock(ttl, lock_delay);
+        if !errors.is_empty() {
+            return Err(ServerError::Invalid(error::multierror(&errors)));
         }
         let id = stead_sys::ids::uuid();
         let lock = VariableLock { id, ttl, lock_delay, ..VariableLock::default() };
         let intent = |sealed| {
             let keeps_items = items.0.is_empty();
             let operation = LockOperation::Acquire { lock: lock.clone(), sealed, keeps_items };
-            Intent::LockVariable { key: key.clone(), operation }
+            Operation::LockVariable { key: key.clone(), operation }
         };
-        let proposed = self.propose_sealed(key, &items, intent).await;
-        self.written(key, items, proposed)
+        let proposed = self.propose_encrypted(key, &items, intent).await;
+        self.write_result(key, items, proposed)
     }
 
     /// Renews or releases a lock.
@@ -127,10 +127,10 @@ impl Server {
         &self,
         key: &VariableKey,
         operation: LockOperation,
-    ) -> Result<Result<Variable, Contested>, ServerError> {
-        let intent = Intent::LockVariable { key: key.clone(), operation };
+    ) -> Result<Result<Variable, VariableConflict>, ServerError> {
+        let intent = Operation::LockVariable { key: key.clone(), operation };
         let proposed = self.propose(intent).await;
-        self.written(key, Items::default(), proposed)
+        self.write_result(key, Items::default(), proposed)
     }
 
     fn check(&self, key: &VariableKey, items: &Items) -> Result<(), ServerError> {
@@ -146,11 +146,11 @@ impl Server {
 
     /// Encrypts `items` and proposes the operation built from them. Retries if the active root key
     /// changed in between.
-    async fn propose_sealed(
+    async fn propose_encrypted(
         &self,
         key: &VariableKey,
         items: &Items,
-        intent: impl Fn(Sealed) -> Intent + Send + Sync,
+        intent: impl Fn(Sealed) -> Operation + Send + Sync,
     ) -> Result<Proposed, ServerError> {
         loop {
             let root_key = self.active_root_key().await?;
@@ -164,22 +164,22 @@ impl Server {
         }
     }
 
-    fn written(
+    fn write_result(
         &self,
         key: &VariableKey,
         items: Items,
         proposed: Result<Proposed, ServerError>,
-    ) -> Result<Result<Variable, Contested>, ServerError> {
-        let nothing = || VariableMetadata { key: key.clone(), ..VariableMetadata::default() };
+    ) -> Result<Result<Variable, VariableConflict>, ServerError> {
+        let empty = || VariableMetadata { key: key.clone(), ..VariableMetadata::default() };
         match proposed.map(|proposed| proposed.reply) {
             Ok(Reply::Variable(metadata)) => Ok(Ok(Variable { metadata: *metadata, items })),
-            Ok(_) => Ok(Ok(Variable { metadata: nothing(), items })),
+            Ok(_) => Ok(Ok(Variable { metadata: empty(), items })),
             Err(ServerError::Conflict(_)) => {
                 let found = self.variable(&key.namespace, &key.path)?;
-                let nothing = || Variable { metadata: nothing(), items: Items::default() };
-                Ok(Err(Contested::Changed(Box::new(found.unwrap_or_else(nothing)))))
+                let empty = || Variable { metadata: empty(), items: Items::default() };
+                Ok(Err(VariableConflict::Changed(Box::new(found.unwrap_or_else(empty)))))
             }
-            Err(ServerError::Locked(_)) => Ok(Err(Contested::Locked)),
+            Err(ServerError::Locked(_)) => Ok(Err(VariableConflict::Locked)),
             Err(error) => Err(error),
         }
     }

@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 use stead_model::Timestamp;
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::mpsc;
 
 use crate::error::ServerError;
 use crate::now;
 
 /// Maximum number of events per turn.
-const AT_ONCE: usize = 256;
+const MAX_BATCH: usize = 256;
 /// Capacity of a loop's mailbox.
-const MAILBOX: usize = 4096;
+const MAILBOX_CAPACITY: usize = 4096;
 
 /// Creates a mailbox for a loop.
 pub(crate) fn mailbox<E>() -> (mpsc::Sender<E>, mpsc::Receiver<E>) {
-    mpsc::channel(MAILBOX)
+    mpsc::channel(MAILBOX_CAPACITY)
 }
 
 /// Calls `turn` until `stop` is cancelled: once at the start, then for each batch of events and at
 /// each deadline. `turn` returns the next deadline.
 pub(crate) async fn drive<E>(
     mut mailbox: mpsc::Receiver<E>,
-    stop: Stop,
+    stop: CancellationToken,
     mut turn: impl FnMut(Vec<E>, Timestamp) -> Option<Timestamp>,
 ) {
     let mut deadline = turn(Vec::new(), now());
@@ -33,7 +33,7 @@ pub(crate) async fn drive<E>(
             biased;
             () = stop.cancelled() => return,
             // `recv_many` is cancel-safe: it removes events only when it returns.
-            taken = mailbox.recv_many(&mut events, AT_ONCE) => if taken == 0 { return },
+            received = mailbox.recv_many(&mut events, MAX_BATCH) => if received == 0 { return },
             () = sleep_until(deadline) => {}
         }
         deadline = turn(events, now());
@@ -41,38 +41,38 @@ pub(crate) async fn drive<E>(
 }
 
 /// Delay after a failed proposal, for example on a full disk or without a quorum.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Backs off after a failure so that the loop does not spin. Returns `false` if `stop` was
 /// cancelled.
-pub(crate) async fn pause(stop: &Stop) -> bool {
+pub(crate) async fn back_off(stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
-        () = tokio::time::sleep(AGAIN) => true,
+        () = tokio::time::sleep(RETRY_INTERVAL) => true,
     }
 }
 
 /// Runs `work`, retrying transient proposal errors until `stop` is cancelled. Abandoning it is
 /// safe, because the next leader starts from the committed state.
-pub(crate) async fn persevere<T, F>(
-    stop: &Stop,
+pub(crate) async fn retry<T, F>(
+    stop: &CancellationToken,
     mut work: impl FnMut() -> F,
 ) -> Result<T, ServerError>
 where
     F: Future<Output = Result<T, ServerError>>,
 {
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
-        let answer = work().await;
-        let Some(error) = answer.as_ref().err().filter(|error| error.may_pass()) else {
-            return answer;
+        let result = work().await;
+        let Some(error) = result.as_ref().err().filter(|error| error.is_transient()) else {
+            return result;
         };
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(%error, "failed to commit a leader operation; retrying");
         }
-        if !pause(stop).await {
-            return answer;
+        if !back_off(stop).await {
+            return result;
         }
     }
 }

@@ -16,17 +16,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Index, JobKey};
-use stead_state::{Intent, Restoration};
-use stead_sys::error::Kind;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_state::{Operation, RestoreStep};
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::mpsc;
 
-use self::event_loop::persevere;
+use self::event_loop::retry;
 use super::restore::Pause;
 use super::{Server, worker};
 
 /// Time allowed for the loops to exit after leadership is lost.
-const GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Mailboxes of the loops, valid for one term.
 #[derive(Debug)]
@@ -38,14 +38,14 @@ pub(crate) struct Loops {
     pub(crate) launches: mpsc::Sender<JobKey>,
     pub(crate) garbage: mpsc::Sender<()>,
     pub(crate) root_keys: mpsc::Sender<()>,
-    pub(crate) flags: Arc<Flags>,
-    pub(crate) reign: Reign,
+    pub(crate) flags: Arc<WakeFlags>,
+    pub(crate) epoch: LeaderEpoch,
 }
 
 /// The start of a leader's term. An index observed under an earlier leader is at most `since`,
 /// unless the cluster lost state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reign {
+pub struct LeaderEpoch {
     /// The Raft term.
     pub term: u64,
     /// The state's index when the term began.
@@ -54,7 +54,7 @@ pub struct Reign {
 
 /// Flags that avoid unnecessary wake-ups of idle loops.
 #[derive(Debug, Default)]
-pub(crate) struct Flags {
+pub(crate) struct WakeFlags {
     /// Whether any node is draining.
     pub(crate) draining: AtomicBool,
     /// Whether the next garbage collection is already scheduled.
@@ -62,17 +62,21 @@ pub(crate) struct Flags {
 }
 
 /// Starts and stops the loops on leadership changes and pause requests, until `stop` is cancelled.
-pub(crate) async fn follow(server: Server, mut pauses: mpsc::Receiver<Pause>, stop: Stop) {
+pub(crate) async fn watch_leadership(
+    server: Server,
+    mut pauses: mpsc::Receiver<Pause>,
+    stop: CancellationToken,
+) {
     let mut leadership = server.raft().leadership();
-    let mut running: Option<(u64, Tasks)> = None;
+    let mut running: Option<(u64, TaskSet)> = None;
     loop {
-        let leads = leadership.borrow_and_update().term();
+        let leader_term = leadership.borrow_and_update().term();
         // The loops' memory is valid for one term only: another server may have led in between.
-        if let Some((_, tasks)) = running.take_if(|(term, _)| Some(*term) != leads) {
-            end(&server, &tasks).await;
+        if let Some((_, tasks)) = running.take_if(|(term, _)| Some(*term) != leader_term) {
+            stop_loops(&server, &tasks).await;
         }
-        if let (Some(term), None) = (leads, &running) {
-            running = Some((term, start(&server, term, &stop)));
+        if let (Some(term), None) = (leader_term, &running) {
+            running = Some((term, start_loops(&server, term, &stop)));
         }
         tokio::select! {
             biased;
@@ -81,7 +85,7 @@ pub(crate) async fn follow(server: Server, mut pauses: mpsc::Receiver<Pause>, st
             changed = leadership.changed() => if changed.is_err() { break },
             Some(Pause { begun, over }) = pauses.recv() => {
                 if let Some((_, tasks)) = running.take() {
-                    end(&server, &tasks).await;
+                    stop_loops(&server, &tasks).await;
                 }
                 // If the caller was cancelled, the pause ends immediately.
                 let _gone = begun.send(()).is_err();
@@ -94,12 +98,12 @@ pub(crate) async fn follow(server: Server, mut pauses: mpsc::Receiver<Pause>, st
         }
     }
     if let Some((_, tasks)) = running {
-        end(&server, &tasks).await;
+        stop_loops(&server, &tasks).await;
     }
 }
 
-fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
-    let tasks = Tasks::new("leader", stop);
+fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet {
+    let tasks = TaskSet::new("leader", stop);
     let (evals, evals_in) = event_loop::mailbox();
     let (nodes, nodes_in) = event_loop::mailbox();
     let (rollouts, rollouts_in) = event_loop::mailbox();
@@ -107,7 +111,7 @@ fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
     let (launches, launches_in) = event_loop::mailbox();
     let (garbage, garbage_in) = mpsc::channel(1);
     let (root_keys, root_keys_in) = mpsc::channel(1);
-    let flags = Arc::new(Flags::default());
+    let flags = Arc::new(WakeFlags::default());
     let loops = Loops {
         evals: evals.clone(),
         nodes: nodes.clone(),
@@ -117,7 +121,7 @@ fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
         garbage,
         root_keys,
         flags: Arc::clone(&flags),
-        reign: Reign { term, since: server.state().index() },
+        epoch: LeaderEpoch { term, since: server.state().index() },
     };
     // From here on every command notifies the loops. They read earlier changes from the state.
     server.set_loops(Some(Arc::new(loops)));
@@ -129,8 +133,8 @@ fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
         let worker = worker::run(server.clone(), id, delivered, evals.clone(), tasks.stop_token());
         tasks.spawn("worker", worker);
     }
-    let of_evals = evals::runner::Evals::new(server.clone(), tasks.clone(), workers);
-    tasks.spawn("evals", evals::runner::run(of_evals, evals_in));
+    let eval_loop = evals::runner::EvalLoop::new(server.clone(), tasks.clone(), workers);
+    tasks.spawn("evals", evals::runner::run(eval_loop, evals_in));
     tasks.spawn("nodes", heartbeat::runner::run(server.clone(), tasks.clone(), (nodes, nodes_in)));
     tasks.spawn(
         "deployments",
@@ -151,47 +155,47 @@ fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
         "root keys",
         key_rotation::runner::run(server.clone(), root_keys_in, tasks.stop_token()),
     );
-    tasks.spawn("cluster", name_cluster(server.clone(), tasks.stop_token()));
-    tasks.spawn("restoration", forget_restoration(server.clone()));
+    tasks.spawn("cluster", init_cluster(server.clone(), tasks.stop_token()));
+    tasks.spawn("restoration", abort_restore(server.clone()));
     tracing::info!("this server leads the cluster");
     tasks
 }
 
 /// Sets the cluster ID and the initial scheduler configuration of a new cluster.
-async fn name_cluster(server: Server, stop: Stop) {
+async fn init_cluster(server: Server, stop: CancellationToken) {
     if server.state().cluster_id().is_some() {
         return;
     }
     if let Some(config) = &server.inner.config.scheduler {
         let set = || server.set_scheduler_config(config, Some(0));
-        match persevere(&stop, set).await {
+        match retry(&stop, set).await {
             // The cluster ID is still unset, so the next leader retries.
-            Err(error) if error.may_pass() => return,
+            Err(error) if error.is_transient() => return,
             // An earlier leader already set it.
-            Err(error) if error.kind() == Kind::Conflict => {}
+            Err(error) if error.kind() == ErrorKind::Conflict => {}
             Err(error) => tracing::warn!(%error, "failed to apply `default_scheduler_config`"),
             Ok(_) => {}
         }
     }
-    if let Err(error) = server.propose(Intent::SetClusterId(stead_sys::ids::uuid())).await {
+    if let Err(error) = server.propose(Operation::SetClusterId(stead_sys::ids::uuid())).await {
         tracing::warn!(%error, "failed to set the cluster ID");
     }
 }
 
 /// Discards a snapshot restore that an earlier leader left unfinished.
-async fn forget_restoration(server: Server) {
+async fn abort_restore(server: Server) {
     if !server.state().is_restoring() {
         return;
     }
     tracing::warn!("discarding an incomplete snapshot restore; the state is unchanged");
-    if let Err(error) = server.propose(Intent::Restore(Restoration::Forget)).await {
+    if let Err(error) = server.propose(Operation::Restore(RestoreStep::Forget)).await {
         tracing::warn!(%error, "failed to discard the incomplete snapshot restore");
     }
 }
 
-async fn end(server: &Server, tasks: &Tasks) {
+async fn stop_loops(server: &Server, tasks: &TaskSet) {
     server.set_loops(None);
-    if !tasks.shutdown(GRACE).await {
+    if !tasks.shutdown(SHUTDOWN_GRACE).await {
         tracing::warn!("leader loops did not stop in time");
     }
     tracing::info!("this server lost cluster leadership");

@@ -5,12 +5,12 @@
 use stead_model::{
     AllocId, ClientStatus, DeploymentId, EvalId, Evaluation, JobKey, NodeId, PlanResult,
 };
-use stead_state::{AclChange, Intent, Reply, RowTable, State};
+use stead_state::{AclChange, Operation, Reply, RowTable, State};
 
 /// The notifications that an applied command causes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each flag wakes a different loop")]
-pub struct Touched {
+pub struct Triggers {
     /// New or changed evaluations.
     pub evals: Vec<EvalId>,
     /// Deployments that may need an action.
@@ -37,134 +37,134 @@ pub struct Touched {
 
 /// The triggers of a command that has not been applied yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Expected {
-    touched: Touched,
+pub struct PendingTriggers {
+    triggers: Triggers,
     on_full: Vec<EvalId>,
     allocs: Vec<(AllocId, ClientStatus)>,
 }
 
-impl Expected {
+impl PendingTriggers {
     /// Returns the final triggers, given the reply and the resulting state.
-    pub fn settle(self, reply: &Reply, state: &State) -> Touched {
-        let Self { mut touched, on_full, allocs } = self;
+    pub fn settle(self, reply: &Reply, state: &State) -> Triggers {
+        let Self { mut triggers, on_full, allocs } = self;
         match reply {
-            Reply::Refused(_) => return Touched::default(),
+            Reply::Refused(_) => return Triggers::default(),
             Reply::Plan(result) => {
-                touched.plan(result, state);
+                triggers.plan(result, state);
                 if result.is_full() {
-                    touched.evals.extend(on_full);
+                    triggers.evals.extend(on_full);
                 }
             }
             Reply::Done | Reply::Job { .. } | Reply::Variable(_) => {}
         }
         for (id, status) in allocs {
-            touched.alloc(&id, status, state);
+            triggers.alloc(&id, status, state);
         }
-        touched
+        triggers
     }
 }
 
 /// Extracts the triggers of an operation.
 #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
-pub fn expect(intent: &Intent) -> Expected {
-    let mut expected = Expected::default();
-    let touched = &mut expected.touched;
+pub fn pending_triggers(intent: &Operation) -> PendingTriggers {
+    let mut pending = PendingTriggers::default();
+    let triggers = &mut pending.triggers;
     match intent {
-        Intent::RegisterJob { job, eval, first_plan, .. } => {
-            touched.eval(eval.as_deref());
-            touched.periodic = job.periodic.is_some().then(|| job.key());
+        Operation::RegisterJob { job, eval, first_plan, .. } => {
+            triggers.eval(eval.as_deref());
+            triggers.periodic = job.periodic.is_some().then(|| job.key());
             if let Some(first) = first_plan {
                 // These include the job's own evaluation.
                 let others = first.evals.iter().map(|eval| eval.id.clone());
-                touched.evals = others.collect();
-                touched.deployments.extend(first.plan.deployment.as_ref().map(|d| d.id.clone()));
-                touched.garbage = true;
+                triggers.evals = others.collect();
+                triggers.deployments.extend(first.plan.deployment.as_ref().map(|d| d.id.clone()));
+                triggers.garbage = true;
             }
         }
-        Intent::ScaleJob { eval, .. } => touched.eval(eval.as_deref()),
-        Intent::DeregisterJob { key, purge, eval, .. } => {
-            touched.eval(eval.as_deref());
-            touched.purged = purge.then(|| key.clone());
-            touched.periodic = eval.is_none().then(|| key.clone());
-            touched.garbage = true;
+        Operation::ScaleJob { eval, .. } => triggers.eval(eval.as_deref()),
+        Operation::DeregisterJob { key, purge, eval, .. } => {
+            triggers.eval(eval.as_deref());
+            triggers.purged = purge.then(|| key.clone());
+            triggers.periodic = eval.is_none().then(|| key.clone());
+            triggers.garbage = true;
         }
-        Intent::UpsertEvals(evals) => {
-            touched.evals(evals);
-            touched.garbage = true;
+        Operation::UpsertEvals(evals) => {
+            triggers.evals(evals);
+            triggers.garbage = true;
         }
-        Intent::ApplyPlan { preemption_evals, on_full, .. } => {
-            touched.evals(preemption_evals);
-            touched.drains = true;
-            touched.garbage = true;
-            expected.on_full = on_full.iter().map(|eval| eval.id.clone()).collect();
+        Operation::ApplyPlan { preemption_evals, on_full, .. } => {
+            triggers.evals(preemption_evals);
+            triggers.drains = true;
+            triggers.garbage = true;
+            pending.on_full = on_full.iter().map(|eval| eval.id.clone()).collect();
         }
-        Intent::UpdateAllocsFromClient { allocs, evals } => {
-            touched.evals(evals);
-            touched.drains = true;
-            expected.allocs =
+        Operation::UpdateAllocsFromClient { allocs, evals } => {
+            triggers.evals(evals);
+            triggers.drains = true;
+            pending.allocs =
                 allocs.iter().map(|told| (told.id.clone(), told.client_status)).collect();
         }
-        Intent::UpdateDesiredTransitions { evals, .. } => touched.evals(evals),
-        Intent::RegisterNode(node) => {
-            touched.gained.push(node.id.clone());
-            touched.nodes.push(node.id.clone());
+        Operation::UpdateDesiredTransitions { evals, .. } => triggers.evals(evals),
+        Operation::RegisterNode(node) => {
+            triggers.gained.push(node.id.clone());
+            triggers.nodes.push(node.id.clone());
         }
-        Intent::DeregisterNodes(ids) => {
-            touched.nodes.clone_from(ids);
-            touched.drains = true;
+        Operation::DeregisterNodes(ids) => {
+            triggers.nodes.clone_from(ids);
+            triggers.drains = true;
         }
-        Intent::UpdateNodeStatus { node, evals, .. }
-        | Intent::UpdateNodeEligibility { node, evals, .. } => {
-            touched.evals(evals);
-            touched.gained.push(node.clone());
-            touched.nodes.push(node.clone());
-            touched.drains = true;
-            touched.garbage = true;
+        Operation::UpdateNodeStatus { node, evals, .. }
+        | Operation::UpdateNodeEligibility { node, evals, .. } => {
+            triggers.evals(evals);
+            triggers.gained.push(node.clone());
+            triggers.nodes.push(node.clone());
+            triggers.drains = true;
+            triggers.garbage = true;
         }
-        Intent::UpdateNodeDrain { nodes, evals, .. } => {
-            touched.evals(evals);
-            touched.gained.extend(nodes.keys().cloned());
-            touched.drains = true;
-            touched.begins_drain = true;
+        Operation::UpdateNodeDrain { nodes, evals, .. } => {
+            triggers.evals(evals);
+            triggers.gained.extend(nodes.keys().cloned());
+            triggers.drains = true;
+            triggers.begins_drain = true;
         }
-        Intent::UpdateDeployment { update, eval, .. } => {
-            touched.eval(eval.as_deref());
-            touched.deployments.push(update.deployment_id.clone());
+        Operation::UpdateDeployment { update, eval, .. } => {
+            triggers.eval(eval.as_deref());
+            triggers.deployments.push(update.deployment_id.clone());
         }
-        Intent::PromoteDeployment { id, eval, .. }
-        | Intent::UpdateDeploymentAllocHealth { id, eval, .. } => {
-            touched.eval(eval.as_deref());
-            touched.deployments.push(id.clone());
+        Operation::PromoteDeployment { id, eval, .. }
+        | Operation::UpdateDeploymentAllocHealth { id, eval, .. } => {
+            triggers.eval(eval.as_deref());
+            triggers.deployments.push(id.clone());
         }
-        Intent::UpsertDeployment(deployment) => touched.deployments.push(deployment.id.clone()),
-        Intent::PutRow { table: RowTable::SchedulerConfig, .. }
-        | Intent::DeleteRow { table: RowTable::SchedulerConfig, .. } => touched.settings = true,
-        Intent::RotateRootKey { .. } => touched.root_keys = true,
-        Intent::Acl(AclChange::AddToken(token)) => {
-            touched.garbage = !token.expiration_time.is_never();
+        Operation::UpsertDeployment(deployment) => triggers.deployments.push(deployment.id.clone()),
+        Operation::PutRow { table: RowTable::SchedulerConfig, .. }
+        | Operation::DeleteRow { table: RowTable::SchedulerConfig, .. } => triggers.settings = true,
+        Operation::RotateRootKey { .. } => triggers.root_keys = true,
+        Operation::Acl(AclChange::AddToken(token)) => {
+            triggers.garbage = !token.expiration_time.is_never();
         }
-        Intent::Noop
-        | Intent::SetJobStability { .. }
-        | Intent::TagJobVersion { .. }
-        | Intent::Collect { .. }
-        | Intent::ReconcileSummaries
-        | Intent::PutRow { .. }
-        | Intent::DeleteRow { .. }
-        | Intent::DeleteService { .. }
-        | Intent::SetClusterId(_)
-        | Intent::ActivateRootKey(_)
-        | Intent::RemoveRootKey(_)
-        | Intent::PutVariable { .. }
-        | Intent::DeleteVariable { .. }
-        | Intent::LockVariable { .. }
-        | Intent::SealAgain(_)
-        | Intent::Acl(_)
-        | Intent::Restore(_) => {}
+        Operation::Noop
+        | Operation::SetJobStability { .. }
+        | Operation::TagJobVersion { .. }
+        | Operation::Collect { .. }
+        | Operation::ReconcileSummaries
+        | Operation::PutRow { .. }
+        | Operation::DeleteRow { .. }
+        | Operation::DeleteService { .. }
+        | Operation::SetClusterId(_)
+        | Operation::ActivateRootKey(_)
+        | Operation::RemoveRootKey(_)
+        | Operation::PutVariable { .. }
+        | Operation::DeleteVariable { .. }
+        | Operation::LockVariable { .. }
+        | Operation::SealAgain(_)
+        | Operation::Acl(_)
+        | Operation::Restore(_) => {}
     }
-    expected
+    pending
 }
 
-impl Touched {
+impl Triggers {
     fn eval(&mut self, eval: Option<&Evaluation>) {
         self.evals.extend(eval.map(|eval| eval.id.clone()));
     }

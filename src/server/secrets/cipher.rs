@@ -11,7 +11,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 pub(super) const KEY_LEN: usize = 32;
 
 /// An AES-GCM nonce. Must never be reused with the same key.
-pub(super) type Once = [u8; NONCE_LEN];
+pub(super) type NonceBytes = [u8; NONCE_LEN];
 
 /// A symmetric key. Hidden from `Debug` output.
 #[derive(Clone)]
@@ -25,27 +25,33 @@ impl fmt::Debug for Key {
 
 impl Key {
     fn cipher(&self) -> LessSafeKey {
-        let key = UnboundKey::new(&AES_256_GCM, &self.0).expect("KEY_LEN is the AES-256 key length");
+        let key =
+            UnboundKey::new(&AES_256_GCM, &self.0).expect("KEY_LEN is the AES-256 key length");
         LessSafeKey::new(key)
     }
 
     /// Encrypts `bytes` with `name` as associated data. Returns the base64 of nonce, ciphertext and
     /// tag.
-    pub(super) fn seal(&self, once: Once, name: &str, mut bytes: Vec<u8>) -> String {
-        let nonce = Nonce::assume_unique_for_key(once);
+    pub(super) fn encrypt(
+        &self,
+        nonce_bytes: NonceBytes,
+        name: &str,
+        mut bytes: Vec<u8>,
+    ) -> String {
+        let nonce = Nonce::assume_unique_for_key(nonce_bytes);
         self.cipher()
             .seal_in_place_append_tag(nonce, Aad::from(name), &mut bytes)
             .expect("plaintexts are far below the 64 GiB limit of AES-GCM");
-        STANDARD.encode([&once[..], &bytes].concat())
+        STANDARD.encode([&nonce_bytes[..], &bytes].concat())
     }
 
     /// Decrypts `sealed`. Returns `None` if the key or name is wrong, or the data is corrupt.
-    pub(super) fn open(&self, name: &str, sealed: &str) -> Option<Vec<u8>> {
+    pub(super) fn decrypt(&self, name: &str, sealed: &str) -> Option<Vec<u8>> {
         let mut bytes = STANDARD.decode(sealed).ok()?;
-        let (once, rest) = bytes.split_at_mut_checked(NONCE_LEN)?;
-        let nonce = Nonce::try_assume_unique_for_key(once).ok()?;
-        let opened = self.cipher().open_in_place(nonce, Aad::from(name), rest).ok()?;
-        Some(opened.to_vec())
+        let (nonce_bytes, rest) = bytes.split_at_mut_checked(NONCE_LEN)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce_bytes).ok()?;
+        let plaintext = self.cipher().open_in_place(nonce, Aad::from(name), rest).ok()?;
+        Some(plaintext.to_vec())
     }
 }
 
@@ -57,32 +63,32 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_sealed_opens_with_its_key_and_name_only(
+        fn decrypts_only_with_the_same_key_and_name(
             key in any::<[u8; KEY_LEN]>(),
             other in any::<[u8; KEY_LEN]>(),
-            once in any::<Once>(),
+            nonce_bytes in any::<NonceBytes>(),
             bytes in proptest::collection::vec(any::<u8>(), 0..300),
             (at, flip) in (any::<prop::sample::Index>(), 1_u8..),
         ) {
             prop_assume!(key != other);
-            let sealed = Key(key).seal(once, "a", bytes.clone());
-            prop_assert_eq!(Key(key).open("a", &sealed), Some(bytes));
-            prop_assert_eq!(Key(key).open("b", &sealed), None);
-            prop_assert_eq!(Key(other).open("a", &sealed), None);
-            let mut spoilt = STANDARD.decode(&sealed).unwrap();
-            let at = at.index(spoilt.len());
-            spoilt[at] ^= flip;
-            prop_assert_eq!(Key(key).open("a", &STANDARD.encode(&spoilt)), None);
+            let sealed = Key(key).encrypt(nonce_bytes, "a", bytes.clone());
+            prop_assert_eq!(Key(key).decrypt("a", &sealed), Some(bytes));
+            prop_assert_eq!(Key(key).decrypt("b", &sealed), None);
+            prop_assert_eq!(Key(other).decrypt("a", &sealed), None);
+            let mut corrupt = STANDARD.decode(&sealed).unwrap();
+            let at = at.index(corrupt.len());
+            corrupt[at] ^= flip;
+            prop_assert_eq!(Key(key).decrypt("a", &STANDARD.encode(&corrupt)), None);
         }
 
         #[test]
-        fn any_text_is_refused_or_opened_but_never_a_panic(text in ".*") {
-            prop_assert_eq!(Key([7; KEY_LEN]).open("a", &text), None);
+        fn arbitrary_input_is_rejected_without_panic(text in ".*") {
+            prop_assert_eq!(Key([7; KEY_LEN]).decrypt("a", &text), None);
         }
     }
 
     #[test]
-    fn a_key_does_not_show_itself() {
+    fn debug_output_hides_the_key() {
         assert_eq!(format!("{:?}", Key([65; KEY_LEN])), "Key");
     }
 }

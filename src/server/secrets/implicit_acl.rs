@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_reads_what_bears_its_names() {
+    fn task_reads_the_paths_named_after_it() {
         let job = Job { id: "web".into(), ..Job::default() };
         let own =
             ["nomad/jobs", "nomad/jobs/web", "nomad/jobs/web/app", "nomad/jobs/web/app/server"];

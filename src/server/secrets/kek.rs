@@ -17,7 +17,7 @@ use super::cipher::{KEY_LEN, Key};
 use super::keyring::random;
 
 /// File name in the server's data directory.
-const FILE: &str = "key-encryption.key";
+const KEY_FILE: &str = "key-encryption.key";
 
 /// A failure to load or store the key-encryption key.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,9 @@ pub enum FileError {
         path: PathBuf,
     },
     /// The key received from another server is invalid.
-    #[error("invalid key-encryption key from another server: expected {KEY_LEN} base64-encoded bytes")]
+    #[error(
+        "invalid key-encryption key from another server: expected {KEY_LEN} base64-encoded bytes"
+    )]
     Shared,
 }
 
@@ -81,19 +83,19 @@ impl KeyEncryptionKey {
 
     /// Loads the key from `directory`, generating it if the file does not exist.
     pub fn open(directory: &Path) -> Result<Self, FileError> {
-        let path = directory.join(FILE);
+        let path = directory.join(KEY_FILE);
         match std::fs::read_to_string(&path) {
-            Ok(text) => {
+            Ok(to_base64) => {
                 let mode = std::fs::metadata(&path).map(|file| file.permissions().mode());
                 if mode.is_ok_and(|mode| mode & 0o077 != 0) {
                     return Err(FileError::Open { path });
                 }
-                read(&text).ok_or(FileError::Spoilt { path })
+                parse_kek(&to_base64).ok_or(FileError::Spoilt { path })
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let made = Self::in_memory();
-                made.write(&path)?;
-                Ok(made)
+                let generated = Self::in_memory();
+                generated.write(&path)?;
+                Ok(generated)
             }
             Err(source) => Err(FileError::Read { path, source }),
         }
@@ -102,8 +104,8 @@ impl KeyEncryptionKey {
     /// Stores a key [exported](super::Keyring::share) by another server in `directory`, replacing
     /// any existing key.
     pub(super) fn replace(directory: &Path, shared: &str) -> Result<Self, FileError> {
-        let key = read(shared).ok_or(FileError::Shared)?;
-        key.write(&directory.join(FILE))?;
+        let key = parse_kek(shared).ok_or(FileError::Shared)?;
+        key.write(&directory.join(KEY_FILE))?;
         Ok(key)
     }
 
@@ -120,12 +122,12 @@ impl KeyEncryptionKey {
     }
 
     fn write(&self, path: &Path) -> Result<(), FileError> {
-        let text = format!("{}\n", self.text());
-        write_atomic(path, text.as_bytes(), 0o600)
+        let to_base64 = format!("{}\n", self.to_base64());
+        write_atomic(path, to_base64.as_bytes(), 0o600)
             .map_err(|source| FileError::Write { path: path.to_owned(), source })
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_base64(&self) -> String {
         STANDARD.encode(self.key.0)
     }
 
@@ -138,8 +140,8 @@ impl KeyEncryptionKey {
 }
 
 /// Parses a base64-encoded key.
-pub(super) fn read(text: &str) -> Option<KeyEncryptionKey> {
-    let bytes = STANDARD.decode(text.trim()).ok()?;
+pub(super) fn parse_kek(to_base64: &str) -> Option<KeyEncryptionKey> {
+    let bytes = STANDARD.decode(to_base64.trim()).ok()?;
     bytes.try_into().ok().map(|bytes| KeyEncryptionKey::new(Key(bytes)))
 }
 
@@ -150,20 +152,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_made_once_and_for_its_owner() {
+    fn key_file_is_created_once_with_mode_0600() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE);
-        let made = KeyEncryptionKey::open(dir.path()).unwrap();
+        let path = dir.path().join(KEY_FILE);
+        let generated = KeyEncryptionKey::open(dir.path()).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        let again = KeyEncryptionKey::open(dir.path()).unwrap();
-        assert_eq!(made.management_token(""), again.management_token(""));
-        assert_ne!(made.management_token(""), KeyEncryptionKey::in_memory().management_token(""));
-        assert_ne!(made.management_token(""), made.management_token("salt"));
-        assert_eq!((made.id, made.key.0), (again.id, again.key.0));
+        let reopened = KeyEncryptionKey::open(dir.path()).unwrap();
+        assert_eq!(generated.management_token(""), reopened.management_token(""));
+        assert_ne!(
+            generated.management_token(""),
+            KeyEncryptionKey::in_memory().management_token("")
+        );
+        assert_ne!(generated.management_token(""), generated.management_token("salt"));
+        assert_eq!((generated.id, generated.key.0), (reopened.id, reopened.key.0));
 
         std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
-        let refused = KeyEncryptionKey::open(dir.path()).unwrap_err().to_string();
-        assert!(refused.contains("chmod 600"), "{refused}");
+        let error = KeyEncryptionKey::open(dir.path()).unwrap_err().to_string();
+        assert!(error.contains("chmod 600"), "{error}");
         std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
         std::fs::write(&path, "YQ==").unwrap();
         assert!(matches!(KeyEncryptionKey::open(dir.path()), Err(FileError::Spoilt { .. })));

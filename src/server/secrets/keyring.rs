@@ -8,7 +8,7 @@ use std::path::Path;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use stead_model::acl::Secret;
 use stead_model::{Items, KeyId, RootKey, Sealed, Timestamp, VariableKey};
-use stead_sys::error::Kind;
+use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
 
 use super::cipher::Key;
@@ -63,11 +63,11 @@ pub enum KeyringError {
 
 impl KeyringError {
     /// Returns the error class, which determines the HTTP status.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Locked { .. } => Kind::Denied,
-            Self::OtherKey { .. } | Self::Missing { .. } | Self::Spoilt(_) => Kind::Internal,
-            Self::Stopped => Kind::Unavailable,
+            Self::Locked { .. } => ErrorKind::Denied,
+            Self::OtherKey { .. } | Self::Missing { .. } | Self::Spoilt(_) => ErrorKind::Internal,
+            Self::Stopped => ErrorKind::Unavailable,
         }
     }
 }
@@ -77,55 +77,55 @@ impl KeyringError {
 #[derive(Debug, Clone)]
 pub struct Keyring {
     /// Replaced at most once, before it has encrypted anything.
-    master: watch::Sender<KeyEncryptionKey>,
+    kek: watch::Sender<KeyEncryptionKey>,
     pub(super) rsa: RsaKeys,
 }
 
 impl Keyring {
     /// Creates a keyring whose root keys are encrypted with this key-encryption key.
-    pub fn new(master: KeyEncryptionKey) -> Self {
-        Self { master: watch::Sender::new(master), rsa: RsaKeys::default() }
+    pub fn new(kek: KeyEncryptionKey) -> Self {
+        Self { kek: watch::Sender::new(kek), rsa: RsaKeys::default() }
     }
 
-    pub(super) fn master(&self) -> KeyEncryptionKey {
-        self.master.borrow().clone()
+    pub(super) fn kek(&self) -> KeyEncryptionKey {
+        self.kek.borrow().clone()
     }
 
     /// Subscribes to the key-encryption key, which changes on [`Self::adopt`].
     pub fn follow(&self) -> watch::Receiver<KeyEncryptionKey> {
-        self.master.subscribe()
+        self.kek.subscribe()
     }
 
     /// Exports the key-encryption key for another server of the cluster. The result is secret.
     pub fn share(&self) -> String {
-        self.master().text()
+        self.kek().to_base64()
     }
 
     /// Derives the management token, which is the same on every server. Each `salt` yields a
     /// different token.
     pub fn management_token(&self, salt: &str) -> Secret {
-        self.master().management_token(salt)
+        self.kek().management_token(salt)
     }
 
     /// Replaces the key-encryption key with one exported by another server, and stores it in
     /// `directory`.
     pub fn adopt(&self, directory: &Path, shared: &str) -> Result<(), FileError> {
-        let master = KeyEncryptionKey::replace(directory, shared)?;
-        self.master.send_replace(master);
+        let kek = KeyEncryptionKey::replace(directory, shared)?;
+        self.kek.send_replace(kek);
         Ok(())
     }
 
     /// Generates a root key.
     pub fn make(&self, now: Timestamp) -> RootKey {
         let id = KeyId::from(stead_sys::ids::uuid());
-        let sealed = self.seal_root_key(&id, &Key(random()));
+        let sealed = self.encrypt_root_key(&id, &Key(random()));
         RootKey { id, create_time: now, sealed, ..RootKey::default() }
     }
 
-    pub(super) fn seal_root_key(&self, id: &KeyId, key: &Key) -> Sealed {
-        let master = self.master();
-        let data = master.key.seal(random(), &root_key_name(id), key.0.to_vec());
-        Sealed { key_id: master.id, data: data.into() }
+    pub(super) fn encrypt_root_key(&self, id: &KeyId, key: &Key) -> Sealed {
+        let kek = self.kek();
+        let data = kek.key.encrypt(random(), &root_key_aad(id), key.0.to_vec());
+        Sealed { key_id: kek.id, data: data.into() }
     }
 
     /// Encrypts the items of variable `key`.
@@ -137,7 +137,7 @@ impl Keyring {
     ) -> Result<Sealed, KeyringError> {
         // Serializing a map of strings cannot fail.
         let bytes = serde_json::to_vec(items).unwrap_or_default();
-        let data = self.root_key(root_key)?.seal(random(), &variable_name(key), bytes);
+        let data = self.root_key(root_key)?.encrypt(random(), &variable_aad(key), bytes);
         Ok(Sealed { key_id: root_key.id.clone(), data: data.into() })
     }
 
@@ -148,34 +148,34 @@ impl Keyring {
         key: &VariableKey,
         sealed: &Sealed,
     ) -> Result<Items, KeyringError> {
-        let opened = self.root_key(root_key)?.open(&variable_name(key), &sealed.data);
-        opened
+        let plaintext = self.root_key(root_key)?.decrypt(&variable_aad(key), &sealed.data);
+        plaintext
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
             .ok_or_else(|| KeyringError::Spoilt(format!("variable `{key}`")))
     }
 
     pub(super) fn root_key(&self, root_key: &RootKey) -> Result<Key, KeyringError> {
-        let (id, sealed, master) = (&root_key.id, &root_key.sealed, self.master());
-        if sealed.key_id != master.id {
+        let (id, sealed, kek) = (&root_key.id, &root_key.sealed, self.kek());
+        if sealed.key_id != kek.id {
             return Err(KeyringError::OtherKey {
                 root_key: id.clone(),
                 sealed_with: sealed.key_id.clone(),
-                own: master.id,
+                own: kek.id,
             });
         }
-        let opened = master.key.open(&root_key_name(id), &sealed.data);
-        opened
+        let plaintext = kek.key.decrypt(&root_key_aad(id), &sealed.data);
+        plaintext
             .and_then(|bytes| bytes.try_into().ok())
             .map(Key)
             .ok_or_else(|| KeyringError::Spoilt(format!("root key {id}")))
     }
 }
 
-fn root_key_name(id: &KeyId) -> String {
+fn root_key_aad(id: &KeyId) -> String {
     format!("root key {id}")
 }
 
-fn variable_name(key: &VariableKey) -> String {
+fn variable_aad(key: &VariableKey) -> String {
     format!("variable {key}")
 }
 
@@ -198,19 +198,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn items_come_back_as_they_were(items in proptest::collection::btree_map(".*", ".*", 0..5)) {
+        fn items_round_trip(items in proptest::collection::btree_map(".*", ".*", 0..5)) {
             let (keyring, items) = (keyring(), Items(items));
             let root_key = keyring.make(Timestamp(1));
             let (here, there) = (VariableKey::new("default", "a"), VariableKey::new("default", "b"));
             let sealed = keyring.seal(&root_key, &here, &items).unwrap();
             prop_assert_eq!(keyring.open(&root_key, &here, &sealed), Ok(items));
-            let spoilt = KeyringError::Spoilt("variable `default/b`".to_owned());
-            prop_assert_eq!(keyring.open(&root_key, &there, &sealed), Err(spoilt));
+            let corrupt = KeyringError::Spoilt("variable `default/b`".to_owned());
+            prop_assert_eq!(keyring.open(&root_key, &there, &sealed), Err(corrupt));
         }
     }
 
     #[test]
-    fn servers_that_share_a_key_open_what_the_others_sealed() {
+    fn servers_with_a_shared_kek_decrypt_each_others_data() {
         let (dir, key) = (tempfile::tempdir().unwrap(), VariableKey::new("default", "a"));
         let (one, other) = (keyring(), Keyring::new(KeyEncryptionKey::open(dir.path()).unwrap()));
         other.adopt(dir.path(), &one.share()).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn without_its_key_a_root_key_stays_sealed_and_is_named() {
+    fn wrong_kek_error_names_the_root_key() {
         let key = VariableKey::new("default", "a");
         let root_key = keyring().make(Timestamp(1));
         let error = keyring().seal(&root_key, &key, &Items::default()).unwrap_err().to_string();

@@ -7,36 +7,36 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::pbkdf2;
 use stead_model::acl::AclToken;
-use stead_model::snapshot::UnderPassphrase;
+use stead_model::snapshot::PassphraseWrappedKey;
 use stead_model::{Node, RootKey, SealedKeyring};
 
 use super::cipher::{KEY_LEN, Key};
-use super::kek::{KeyEncryptionKey, read};
+use super::kek::{KeyEncryptionKey, parse_kek};
 use super::keyring::{Keyring, KeyringError, random};
 
 /// PBKDF2 iteration count. One attempt takes about 100 ms.
 const ITERATIONS: u32 = 600_000;
 /// Upper bound on a snapshot's iteration count, so that a crafted file cannot tie up the server.
-const MOST_ITERATIONS: u32 = 10_000_000;
+const MAX_ITERATIONS: u32 = 10_000_000;
 
 /// Prefix of an encrypted credential.
-const HIDDEN: &str = "sealed:";
+const ENCRYPTED_PREFIX: &str = "sealed:";
 
 /// Associated data of the wrapped key.
-const NAME: &str = "key-encryption key";
+const KEK_AAD: &str = "key-encryption key";
 
 impl Keyring {
     /// Returns the keyring entry of a snapshot: the ID of the key-encryption key and, with a
     /// passphrase, the wrapped key.
     pub fn sealed(&self, passphrase: Option<&str>) -> SealedKeyring {
-        let master = self.master();
+        let kek = self.kek();
         let under_passphrase = passphrase.map(|passphrase| {
             let salt: [u8; 16] = random();
-            let key = stretched(passphrase, &salt, ITERATIONS);
-            let data = key.seal(random(), NAME, master.key.0.to_vec());
-            UnderPassphrase { salt: STANDARD.encode(salt), iterations: ITERATIONS, data }
+            let key = derive_key(passphrase, &salt, ITERATIONS);
+            let data = key.encrypt(random(), KEK_AAD, kek.key.0.to_vec());
+            PassphraseWrappedKey { salt: STANDARD.encode(salt), iterations: ITERATIONS, data }
         });
-        SealedKeyring { key_id: master.id, under_passphrase }
+        SealedKeyring { key_id: kek.id, under_passphrase }
     }
 
     /// Returns the key-encryption key of a snapshot. This is the server's own key, or is obtained
@@ -44,17 +44,19 @@ impl Keyring {
     pub fn unlock(
         &self,
         sealed: &SealedKeyring,
-        told: Option<&str>,
+        secret: Option<&str>,
     ) -> Result<KeyEncryptionKey, KeyringError> {
-        let is_that = |key: &KeyEncryptionKey| key.id == sealed.key_id;
-        let own = Some(self.master()).filter(is_that);
+        let has_expected_id = |key: &KeyEncryptionKey| key.id == sealed.key_id;
+        let own = Some(self.kek()).filter(has_expected_id);
         let locked = |reason| KeyringError::Locked { key: sealed.key_id.clone(), reason };
-        let Some(told) = told else { return own.ok_or_else(|| locked("this server has a different key")) };
-        if let Some(key) = read(told).filter(is_that) {
+        let Some(secret) = secret else {
+            return own.ok_or_else(|| locked("this server has a different key"));
+        };
+        if let Some(key) = parse_kek(secret).filter(has_expected_id) {
             return Ok(key);
         }
         // Reject a wrong passphrase even if none is needed, because the caller may be testing it.
-        let Some(under) = &sealed.under_passphrase else {
+        let Some(wrapped) = &sealed.under_passphrase else {
             if let Some(own) = own {
                 return Ok(own);
             }
@@ -63,7 +65,9 @@ impl Keyring {
                  that key",
             ));
         };
-        opened(under, told).filter(is_that).ok_or_else(|| locked("the passphrase is wrong"))
+        unwrap_kek(wrapped, secret)
+            .filter(has_expected_id)
+            .ok_or_else(|| locked("the passphrase is wrong"))
     }
 
     /// Re-encrypts a root key from the key-encryption key `with` to this server's own.
@@ -73,23 +77,24 @@ impl Keyring {
         with: &KeyEncryptionKey,
     ) -> Result<RootKey, KeyringError> {
         let key = Self::new(with.clone()).root_key(root_key)?;
-        Ok(RootKey { sealed: self.seal_root_key(&root_key.id, &key), ..root_key.clone() })
+        Ok(RootKey { sealed: self.encrypt_root_key(&root_key.id, &key), ..root_key.clone() })
     }
 
     /// Returns a copy of `row` with its secret encrypted, so that a leaked snapshot exposes no
     /// credentials.
     pub fn hide<T: Credential>(&self, row: &T) -> T {
         let sealed =
-            self.master().key.seal(random(), &row.name(), row.secret().as_bytes().to_vec());
-        row.with_secret(format!("{HIDDEN}{sealed}"))
+            self.kek().key.encrypt(random(), &row.name(), row.secret().as_bytes().to_vec());
+        row.with_secret(format!("{ENCRYPTED_PREFIX}{sealed}"))
     }
 }
 
 /// Decrypts the secret of a snapshot row. Rows of older snapshots are in plaintext and are returned
 /// unchanged.
 pub fn reveal<T: Credential>(row: &T, with: &KeyEncryptionKey) -> Result<T, KeyringError> {
-    let Some(sealed) = row.secret().strip_prefix(HIDDEN) else { return Ok(row.clone()) };
-    let secret = with.key.open(&row.name(), sealed).and_then(|bytes| String::from_utf8(bytes).ok());
+    let Some(sealed) = row.secret().strip_prefix(ENCRYPTED_PREFIX) else { return Ok(row.clone()) };
+    let secret =
+        with.key.decrypt(&row.name(), sealed).and_then(|bytes| String::from_utf8(bytes).ok());
     secret.map(|secret| row.with_secret(secret)).ok_or_else(|| KeyringError::Spoilt(row.name()))
 }
 
@@ -132,14 +137,14 @@ impl Credential for Node {
     }
 }
 
-fn opened(under: &UnderPassphrase, passphrase: &str) -> Option<KeyEncryptionKey> {
-    let salt = STANDARD.decode(&under.salt).ok()?;
-    let iterations = under.iterations.min(MOST_ITERATIONS);
-    let bytes = stretched(passphrase, &salt, iterations).open(NAME, &under.data)?;
-    read(&STANDARD.encode(bytes))
+fn unwrap_kek(wrapped: &PassphraseWrappedKey, passphrase: &str) -> Option<KeyEncryptionKey> {
+    let salt = STANDARD.decode(&wrapped.salt).ok()?;
+    let iterations = wrapped.iterations.min(MAX_ITERATIONS);
+    let bytes = derive_key(passphrase, &salt, iterations).decrypt(KEK_AAD, &wrapped.data)?;
+    parse_kek(&STANDARD.encode(bytes))
 }
 
-fn stretched(passphrase: &str, salt: &[u8], iterations: u32) -> Key {
+fn derive_key(passphrase: &str, salt: &[u8], iterations: u32) -> Key {
     let mut key = [0; KEY_LEN];
     let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
     let (algorithm, secret) = (pbkdf2::PBKDF2_HMAC_SHA256, passphrase.as_bytes());
@@ -154,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_server_opens_it_with_the_passphrase_or_the_key_and_nothing_else() {
+    fn snapshot_unlocks_only_with_its_passphrase_or_kek() {
         let keyring = || Keyring::new(KeyEncryptionKey::in_memory());
         let (saved, here, name) = (keyring(), keyring(), VariableKey::new("default", "a"));
         let items = Items([("k".to_owned(), "v".to_owned())].into());
@@ -163,26 +168,29 @@ mod tests {
         let sealed = saved.sealed(Some("a long walk"));
         assert!(!serde_json::to_string(&sealed).unwrap().contains(&saved.share()));
         assert!(saved.unlock(&sealed, None).is_ok(), "the server's own key needs no passphrase");
-        assert!(saved.unlock(&sealed, Some("a long talk")).is_err(), "a wrong passphrase is rejected");
+        assert!(
+            saved.unlock(&sealed, Some("a long talk")).is_err(),
+            "a wrong passphrase is rejected"
+        );
         let token = AclToken { secret_id: "s3cret".to_owned().into(), ..AclToken::default() };
         let hidden = saved.hide(&token);
         assert!(!hidden.secret_id.reveal().contains("s3cret"));
         let key = here.unlock(&sealed, Some("a long walk")).unwrap();
         assert_eq!(reveal(&hidden, &key).unwrap(), token);
         assert_eq!(reveal(&token, &key).unwrap(), token, "older snapshots hold plaintext secrets");
-        assert!(reveal(&hidden, &here.master()).is_err());
-        for told in ["a long walk", &saved.share()] {
-            let key = here.unlock(&sealed, Some(told)).unwrap();
-            let taken = here.take_over(&root_key, &key).unwrap();
-            assert_eq!(here.open(&taken, &name, &variable).unwrap(), items);
+        assert!(reveal(&hidden, &here.kek()).is_err());
+        for secret in ["a long walk", &saved.share()] {
+            let key = here.unlock(&sealed, Some(secret)).unwrap();
+            let rewrapped = here.take_over(&root_key, &key).unwrap();
+            assert_eq!(here.open(&rewrapped, &name, &variable).unwrap(), items);
         }
-        for (sealed, told, said) in [
+        for (sealed, secret, expected) in [
             (&sealed, None, "this server has a different key"),
             (&sealed, Some("a long talk"), "the passphrase is wrong"),
             (&saved.sealed(None), Some("a long walk"), "without a passphrase"),
         ] {
-            let error = here.unlock(sealed, told).unwrap_err().to_string();
-            assert!(error.contains(said) && error.contains("-passphrase-file"), "{error}");
+            let error = here.unlock(sealed, secret).unwrap_err().to_string();
+            assert!(error.contains(expected) && error.contains("-passphrase-file"), "{error}");
         }
     }
 }

@@ -24,9 +24,8 @@ pub(super) fn key_pair(secret: &Prk) -> KeyPair {
     let (p, q) = (prime(), prime());
     let (p_1, q_1) = (&p - 1_u32, &q - 1_u32);
     let e = BigUint::from(EXPONENT);
-    let inverse = |of: &BigUint, modulus: &BigUint| {
-        of.modinv(modulus).expect("the operands are coprime")
-    };
+    let inverse =
+        |of: &BigUint, modulus: &BigUint| of.modinv(modulus).expect("the operands are coprime");
     let d = inverse(&e, &(&p_1 * &q_1));
     let components = KeyPairComponents {
         public_key: PublicKeyComponents { n: (&p * &q).to_bytes_be(), e: e.to_bytes_be() },

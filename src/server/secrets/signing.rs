@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_proven_by_the_public_keys_and_by_nothing_else() {
+    fn token_verifies_only_with_its_own_key() {
         let keyring = Keyring::new(KeyEncryptionKey::in_memory());
         let (own, other) = (keyring.make(Timestamp(1)), keyring.make(Timestamp(1)));
         let [rsa, ed25519] = keyring.public_keys(&own).unwrap();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_its_audience_until_it_ends() {
+    fn token_is_valid_for_its_audience_until_expiry() {
         let at = |seconds: i64| Timestamp(seconds * 1_000_000_000);
         assert!(claims().is_for("vault.example", at(1_999)));
         assert!(!claims().is_for("vault.example", at(2_000)));

@@ -10,8 +10,8 @@ const MAX_PATH: usize = 128;
 /// Validates a variable's path.
 pub fn check_path(key: &VariableKey) -> Result<(), String> {
     let path = key.path.as_ref();
-    let good = |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c);
-    if !(1..=MAX_PATH).contains(&path.len()) || !path.chars().all(good) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c);
+    if !(1..=MAX_PATH).contains(&path.len()) || !path.chars().all(is_allowed) {
         return Err(format!("invalid path \"{path}\""));
     }
     let parts: Vec<&str> = path.split('/').collect();
@@ -43,14 +43,14 @@ pub fn check_items(items: &Items) -> Result<(), String> {
 
 /// Validates the TTL and delay of a lock, and returns every violation.
 pub fn check_lock(ttl: Nanos, lock_delay: Nanos) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     if !(Nanos::from_secs(10)..=Nanos::from_secs(24 * 3600)).contains(&ttl) {
-        wrong.push("TTL must be between 10 seconds and 24 hours".to_owned());
+        errors.push("TTL must be between 10 seconds and 24 hours".to_owned());
     }
     if lock_delay < Nanos::ZERO {
-        wrong.push("lock delay must be positive".to_owned());
+        errors.push("lock delay must be positive".to_owned());
     }
-    wrong
+    errors
 }
 
 #[cfg(test)]
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_paths_are_for_nomads_own_things() {
+    fn nomad_prefix_is_reserved() {
         let check = |path: &str| check_path(&VariableKey::new("default", path));
         let long = "a".repeat(MAX_PATH);
         for path in ["a", "a/b~c_d-e/F0", "nomads/x", "nomad/jobs", "nomad/jobs/a/b/c/d", &long] {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_is_that_of_names_and_values() {
+    fn size_counts_names_and_values() {
         let items = |value: usize| Items([("name".to_owned(), "x".repeat(value))].into());
         assert_eq!(check_items(&items(MAX_SIZE - 4)), Ok(()));
         assert!(check_items(&items(MAX_SIZE - 3)).is_err());

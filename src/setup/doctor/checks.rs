@@ -6,7 +6,7 @@ use serde::Serialize;
 /// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum Severity {
     /// The check passed.
     Good,
     /// stead works, but with reduced function or performance.
@@ -22,7 +22,7 @@ pub struct Finding {
     /// Name of the check.
     pub check: &'static str,
     /// Severity of the result.
-    pub state: State,
+    pub state: Severity,
     /// Human-readable description of the result.
     pub found: String,
     /// Suggested fix. `None` if the check passed.
@@ -76,39 +76,47 @@ pub struct Facts {
 }
 
 /// First Linux version with socket-owned nftables tables, which service DNS in tasks requires.
-const KERNEL: (u32, u32) = (5, 12);
+const MIN_KERNEL: (u32, u32) = (5, 12);
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// Sync latency above which the disk is reported as slow. Every job or variable write waits for one
 /// sync.
 const SLOW_SYNC_MS: f64 = 20.0;
-const LITTLE_SPACE: u64 = 2 << 30;
+const MIN_FREE_BYTES: u64 = 2 << 30;
 
 /// Evaluates the facts. Findings are in the order in which they should be fixed.
-pub fn judge(facts: &Facts) -> Vec<Finding> {
+pub fn evaluate(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !facts.is_root {
-        findings.push(bad("user", "not running as root, so some checks were skipped".to_owned(), "run `sudo stead doctor`"));
+        findings.push(bad(
+            "user",
+            "not running as root, so some checks were skipped".to_owned(),
+            "run `sudo stead doctor`",
+        ));
     }
     findings.push(kernel(&facts.kernel));
     findings.push(if facts.overlayfs {
         good("overlayfs", "there".to_owned())
     } else {
-        bad("overlayfs", "not supported by the kernel, so containers cannot start".to_owned(), "run `modprobe overlay`")
+        bad(
+            "overlayfs",
+            "not supported by the kernel, so containers cannot start".to_owned(),
+            "run `modprobe overlay`",
+        )
     });
     findings.push(network(facts));
     findings.push(cgroups(&facts.controllers));
     findings.extend(facts.ports.iter().map(port));
-    findings.extend(facts.short_of_files.map(|(count, most)| {
-        let found = format!("the agent has {count} of {most} file descriptors open, so new tasks and connections \
+    findings.extend(facts.short_of_files.map(|(count, limit)| {
+        let found = format!("the agent has {count} of {limit} file descriptors open, so new tasks and connections \
          may fail");
-        let cure = "raise `LimitNOFILE` with `systemctl edit stead` and restart the agent; tasks keep \
+        let hint = "raise `LimitNOFILE` with `systemctl edit stead` and restart the agent; tasks keep \
          running";
-        bad("files", found, cure)
+        bad("files", found, hint)
     }));
     findings.push(clock(facts.synchronized));
     findings.extend(facts.sync_ms.as_ref().map(disk));
     findings.extend(facts.space.map(space));
-    findings.push(names(&facts.resolvers));
+    findings.push(dns(&facts.resolvers));
     if !facts.firewalls.is_empty() {
         let found =
             format!("{} is active and may drop traffic from tasks", facts.firewalls.join(", "));
@@ -119,23 +127,29 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
 }
 
 fn good(check: &'static str, found: String) -> Finding {
-    Finding { check, state: State::Good, found, cure: None }
+    Finding { check, state: Severity::Good, found, cure: None }
 }
 
-fn warning(check: &'static str, found: String, cure: &str) -> Finding {
-    Finding { check, state: State::Warning, found, cure: Some(cure.to_owned()) }
+fn warning(check: &'static str, found: String, hint: &str) -> Finding {
+    Finding { check, state: Severity::Warning, found, cure: Some(hint.to_owned()) }
 }
 
-fn bad(check: &'static str, found: String, cure: &str) -> Finding {
-    Finding { check, state: State::Bad, found, cure: Some(cure.to_owned()) }
+fn bad(check: &'static str, found: String, hint: &str) -> Finding {
+    Finding { check, state: Severity::Bad, found, cure: Some(hint.to_owned()) }
 }
 
 fn kernel(release: &str) -> Finding {
     let mut numbers = release.split(['.', '-']).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) if (major, minor) < KERNEL => {
-            let found = format!("Linux {release} is older than 5.12, so tasks cannot resolve services by DNS name");
-            warning("kernel", found, "upgrade to Linux 5.12 or later, as in Debian 12 or Ubuntu 22.04")
+        (Some(Ok(major)), Some(Ok(minor))) if (major, minor) < MIN_KERNEL => {
+            let found = format!(
+                "Linux {release} is older than 5.12, so tasks cannot resolve services by DNS name"
+            );
+            warning(
+                "kernel",
+                found,
+                "upgrade to Linux 5.12 or later, as in Debian 12 or Ubuntu 22.04",
+            )
         }
         _ => good("kernel", format!("Linux {release}")),
     }
@@ -148,8 +162,12 @@ fn network(facts: &Facts) -> Finding {
     let refused: Vec<String> =
         facts.refused.iter().map(|(name, reason)| format!("{name} ({reason})")).collect();
     let found = format!("cannot use {}, so jobs in bridge mode will fail", refused.join(" and "));
-    bad("network", found, "run `modprobe -a nf_tables bridge veth`; in a container or VPS, the host must provide \
-     these modules")
+    bad(
+        "network",
+        found,
+        "run `modprobe -a nf_tables bridge veth`; in a container or VPS, the host must provide \
+     these modules",
+    )
 }
 
 fn cgroups(controllers: &[String]) -> Finding {
@@ -158,18 +176,25 @@ fn cgroups(controllers: &[String]) -> Finding {
     if missing.is_empty() {
         return good("cgroups", format!("controllers available: {}", CONTROLLERS.join(", ")));
     }
-    let found = format!("missing controllers: {}; the corresponding task limits are not enforced", missing.join(", "));
-    let cure = "add `cgroup_enable=memory` to the kernel command line and reboot (Raspberry Pi OS omits it)";
-    warning("cgroups", found, cure)
+    let found = format!(
+        "missing controllers: {}; the corresponding task limits are not enforced",
+        missing.join(", ")
+    );
+    let hint = "add `cgroup_enable=memory` to the kernel command line and reboot (Raspberry Pi OS omits it)";
+    warning("cgroups", found, hint)
 }
 
 fn port((number, used): &(u16, PortUse)) -> Finding {
     match used {
         PortUse::Free => good("port", format!("{number} is free")),
         PortUse::Own => good("port", format!("{number} is in use by the stead agent")),
-        PortUse::Taken(who) => {
-            let found = format!("{number} is in use by {who}, so the agent cannot start");
-            bad("port", found, "stop that process, or choose another port in the `ports` block in /etc/stead")
+        PortUse::Taken(owner) => {
+            let found = format!("{number} is in use by {owner}, so the agent cannot start");
+            bad(
+                "port",
+                found,
+                "stop that process, or choose another port in the `ports` block in /etc/stead",
+            )
         }
     }
 }
@@ -179,34 +204,48 @@ fn clock(synchronized: Option<bool>) -> Finding {
         Some(true) => good("clock", "synchronized by NTP".to_owned()),
         Some(false) => {
             let found = "not synchronized, so certificates and tokens may be rejected as expired";
-            warning("clock", found.to_owned(), "enable NTP, for example with `apt install systemd-timesyncd`")
+            warning(
+                "clock",
+                found.to_owned(),
+                "enable NTP, for example with `apt install systemd-timesyncd`",
+            )
         }
         None => {
-            let cure = "enable NTP, for example with `apt install systemd-timesyncd`";
-            warning("clock", "synchronization status unknown: `timedatectl` did not report it".to_owned(), cure)
+            let hint = "enable NTP, for example with `apt install systemd-timesyncd`";
+            warning(
+                "clock",
+                "synchronization status unknown: `timedatectl` did not report it".to_owned(),
+                hint,
+            )
         }
     }
 }
 
-fn names(resolvers: &[(String, bool)]) -> Finding {
-    let cure = "add a working DNS server to /etc/resolv.conf as `nameserver <address>`";
+fn dns(resolvers: &[(String, bool)]) -> Finding {
+    let hint = "add a working DNS server to /etc/resolv.conf as `nameserver <address>`";
     let all = resolvers.iter().map(|(server, _)| server.as_str()).collect::<Vec<_>>().join(", ");
     if resolvers.is_empty() {
         let found = "/etc/resolv.conf lists no DNS server, so images cannot be pulled";
-        return bad("names", found.to_owned(), cure);
+        return bad("names", found.to_owned(), hint);
     }
-    match resolvers.iter().filter(|(_, answers)| !answers).count() {
+    match resolvers.iter().filter(|(_, responds)| !responds).count() {
         0 => good("names", format!("DNS servers responding: {all}")),
-        silent if silent == resolvers.len() => {
-            bad("names", format!("no DNS server responds ({all}), so images cannot be pulled"), cure)
-        }
-        _ => warning("names", format!("some DNS servers do not respond (configured: {all}), so lookups may be slow"), cure),
+        unresponsive if unresponsive == resolvers.len() => bad(
+            "names",
+            format!("no DNS server responds ({all}), so images cannot be pulled"),
+            hint,
+        ),
+        _ => warning(
+            "names",
+            format!("some DNS servers do not respond (configured: {all}), so lookups may be slow"),
+            hint,
+        ),
     }
 }
 
 /// Returns the third-party tables in `nft list chains` output whose forward chain has a drop
 /// policy. Docker's table is excluded, because stead can add rules to its `DOCKER-USER` chain.
-pub fn dropping(listing: &str) -> Vec<String> {
+pub fn tables_dropping_forwarded(listing: &str) -> Vec<String> {
     let tables = listing.split("\ntable ").map(|table| table.trim_start_matches("table "));
     let drops = |table: &&str| {
         let is_ours = table.split([' ', '\n']).nth(1).is_some_and(|name| name.contains("stead"));
@@ -220,10 +259,10 @@ pub fn dropping(listing: &str) -> Vec<String> {
 fn disk(write: &Result<f64, String>) -> Finding {
     let ms = match write {
         Ok(ms) => *ms,
-        Err(why) => {
-            let cure = "free up space or repair the filesystem, or set `data_dir` in /etc/stead to \
+        Err(error) => {
+            let hint = "free up space or repair the filesystem, or set `data_dir` in /etc/stead to \
              another disk";
-            return bad("disk", format!("the data directory is not writable: {why}"), cure);
+            return bad("disk", format!("the data directory is not writable: {error}"), hint);
         }
     };
     let found = format!("median sync latency is {ms:.1} ms");
@@ -238,14 +277,14 @@ fn space((free, all): (u64, u64)) -> Finding {
     #[expect(clippy::cast_precision_loss, reason = "only one decimal is displayed")]
     let gib = |bytes: u64| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30));
     let found = format!("{} of {} free", gib(free), gib(all));
-    if free >= LITTLE_SPACE {
+    if free >= MIN_FREE_BYTES {
         return good("space", found);
     }
     warning("space", found, "free up space with `stead system gc` and `stead image gc`")
 }
 
-fn config(settled: &Result<Vec<String>, String>) -> Finding {
-    match settled {
+fn config(result: &Result<Vec<String>, String>) -> Finding {
+    match result {
         Ok(warnings) if warnings.is_empty() => good("config", "valid".to_owned()),
         Ok(warnings) => warning(
             "config",
@@ -253,7 +292,9 @@ fn config(settled: &Result<Vec<String>, String>) -> Finding {
             "the agent can still start; create any missing paths and remove settings that \
              have no effect",
         ),
-        Err(error) => bad("config", error.clone(), "fix the configuration; the agent cannot start with it"),
+        Err(error) => {
+            bad("config", error.clone(), "fix the configuration; the agent cannot start with it")
+        }
     }
 }
 
@@ -261,7 +302,7 @@ fn config(settled: &Result<Vec<String>, String>) -> Finding {
 mod tests {
     use super::*;
 
-    fn fine() -> Facts {
+    fn healthy_host() -> Facts {
         Facts {
             is_root: true,
             kernel: "6.1.0-13-cloud-amd64".to_owned(),
@@ -277,20 +318,21 @@ mod tests {
         }
     }
 
-    fn states(facts: &Facts) -> Vec<(&'static str, State)> {
-        let findings = judge(facts).into_iter().filter(|finding| finding.state != State::Good);
+    fn states(facts: &Facts) -> Vec<(&'static str, Severity)> {
+        let findings =
+            evaluate(facts).into_iter().filter(|finding| finding.state != Severity::Good);
         findings.map(|finding| (finding.check, finding.state)).collect()
     }
 
     #[test]
-    fn a_machine_in_order_has_no_findings_but_good_ones() {
-        assert_eq!(states(&fine()), []);
+    fn a_healthy_host_passes_every_check() {
+        assert_eq!(states(&healthy_host()), []);
     }
 
     #[test]
-    fn each_trouble_is_found_and_has_a_cure() {
-        use State::{Bad, Warning};
-        let troubled = Facts {
+    fn each_problem_is_reported_with_a_hint() {
+        use Severity::{Bad, Warning};
+        let broken = Facts {
             is_root: false,
             kernel: "5.10.0".to_owned(),
             overlayfs: false,
@@ -307,7 +349,7 @@ mod tests {
             config: Some(Err("stead.hcl:3:1: unknown key".to_owned())),
         };
         assert_eq!(
-            states(&troubled),
+            states(&broken),
             [
                 ("user", Bad),
                 ("kernel", Warning),
@@ -324,17 +366,17 @@ mod tests {
                 ("config", Bad),
             ]
         );
-        assert!(judge(&troubled).iter().all(|finding| finding.cure.is_some()));
-        let silent = Facts {
+        assert!(evaluate(&broken).iter().all(|finding| finding.cure.is_some()));
+        let unresponsive = Facts {
             sync_ms: Some(Err("Read-only file system".to_owned())),
             resolvers: vec![("127.0.0.9".to_owned(), false)],
-            ..fine()
+            ..healthy_host()
         };
-        assert_eq!(states(&silent), [("disk", Bad), ("names", Bad)]);
+        assert_eq!(states(&unresponsive), [("disk", Bad), ("names", Bad)]);
     }
 
     #[test]
-    fn a_table_that_drops_what_crosses_the_machine_is_named() {
+    fn tables_with_a_forward_drop_policy_are_reported() {
         let chain = |name: &str, policy: &str| {
             format!(
                 "\tchain {name} {{\n\t\ttype filter hook forward priority filter; policy {policy};\n\t}}\n"
@@ -345,8 +387,8 @@ mod tests {
         let listing = table("inet stead", &chain("forward", "drop"))
             + &table("ip filter", &docker)
             + &table("inet mine", &chain("f", "accept"));
-        assert_eq!(dropping(&listing), [""; 0]);
+        assert_eq!(tables_dropping_forwarded(&listing), [""; 0]);
         let listing = listing + &table("ip6 filter", &chain("FORWARD", "drop"));
-        assert_eq!(dropping(&listing), ["nftables table `ip6 filter`"]);
+        assert_eq!(tables_dropping_forwarded(&listing), ["nftables table `ip6 filter`"]);
     }
 }

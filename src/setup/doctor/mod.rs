@@ -8,10 +8,10 @@ mod probe;
 
 use std::path::Path;
 
-pub use checks::{Finding, State};
+pub use checks::{Finding, Severity};
 
 /// Runs all checks for an agent with the configuration at `config`. Takes about a second, mostly to
 /// measure disk latency.
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
-    checks::judge(&probe::look(config))
+    checks::evaluate(&probe::collect(config))
 }

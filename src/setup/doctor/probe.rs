@@ -9,32 +9,32 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stead_network::port_owner::{self, HeldBy};
+use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_sys::clock::monotonic;
 use stead_sys::command::command;
 use stead_sys::open_files::OpenFiles;
 
-use super::checks::{Facts, PortUse, dropping};
+use super::checks::{Facts, PortUse, tables_dropping_forwarded};
 use crate::agent;
 use crate::setup::plan::{CONFIG_DIR, DATA};
 
 /// Default HTTP and RPC ports.
-const PORTS: [u16; 2] = [4646, 4647];
-const WRITES: usize = 25;
+const DEFAULT_PORTS: [u16; 2] = [4646, 4647];
+const SYNC_SAMPLES: usize = 25;
 /// Timeout of one DNS query.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DNS_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Process name of the agent.
-const OWN: &str = "stead";
+const AGENT_PROCESS_NAME: &str = "stead";
 
 /// Collects the facts. Without `config_path`, uses the configuration that `stead setup` installs.
-pub(super) fn look(named: Option<&Path>) -> Facts {
+pub(super) fn collect(named: Option<&Path>) -> Facts {
     let is_root = nix::unistd::geteuid().is_root();
     let refused = if is_root { stead_network::missing_features() } else { Vec::new() };
-    let usual = Some(Path::new(CONFIG_DIR)).filter(|usual| usual.is_dir());
-    let config = named.or(usual).map(config);
+    let default_dir = Some(Path::new(CONFIG_DIR)).filter(|default_dir| default_dir.is_dir());
+    let config = named.or(default_dir).map(config);
     let good = config.as_ref().and_then(|config| config.as_ref().ok());
-    let ports = good.map_or(PORTS, |good| good.ports);
+    let ports = good.map_or(DEFAULT_PORTS, |good| good.ports);
     let disk = data_disk(good.map_or_else(|| Path::new(DATA), |good| &good.data_dir));
     Facts {
         is_root,
@@ -54,7 +54,7 @@ pub(super) fn look(named: Option<&Path>) -> Facts {
         // fault.
         sync_ms: is_root.then(|| sync_ms(&disk)),
         space: space(&disk),
-        resolvers: resolvers().into_iter().map(|one| (one.clone(), answers(&one))).collect(),
+        resolvers: resolvers().into_iter().map(|one| (one.clone(), dns_responds(&one))).collect(),
         firewalls: firewalls(),
         firewall_advice: stead_network::firewall_advice(),
         config: config.map(|config| config.and_then(warnings)),
@@ -82,27 +82,29 @@ fn port_use(port: u16) -> PortUse {
     if TcpListener::bind((LOCAL, port)).is_ok() {
         return PortUse::Free;
     }
-    match holder_of(port) {
-        HeldBy::Process(process) if process.name == OWN => PortUse::Own,
-        who => PortUse::Taken(who.to_string()),
+    match port_owner(port) {
+        PortOwnerInfo::Process(process) if process.name == AGENT_PROCESS_NAME => PortUse::Own,
+        owner => PortUse::Taken(owner.to_string()),
     }
 }
 
-fn holder_of(port: u16) -> HeldBy {
+fn port_owner(port: u16) -> PortOwnerInfo {
     port_owner::find(stead_network::types::Protocol::Tcp, LOCAL, port)
 }
 
 fn short_of_files(ports: [u16; 2]) -> Option<(u64, u64)> {
-    let files = ports.into_iter().find_map(|port| match holder_of(port) {
-        HeldBy::Process(process) if process.name == OWN => OpenFiles::of(process.pid).ok(),
-        HeldBy::Process(_) | HeldBy::Unseen => None,
+    let files = ports.into_iter().find_map(|port| match port_owner(port) {
+        PortOwnerInfo::Process(process) if process.name == AGENT_PROCESS_NAME => {
+            OpenFiles::of(process.pid).ok()
+        }
+        PortOwnerInfo::Process(_) | PortOwnerInfo::Unseen => None,
     });
     files.filter(|files| files.is_short()).map(|files| (files.count, files.most))
 }
 
 fn synchronized() -> Option<bool> {
-    let asked = command("timedatectl").args(["show", "-p", "NTPSynchronized", "--value"]).output();
-    match String::from_utf8_lossy(&asked.ok()?.stdout).trim() {
+    let output = command("timedatectl").args(["show", "-p", "NTPSynchronized", "--value"]).output();
+    match String::from_utf8_lossy(&output.ok()?.stdout).trim() {
         "yes" => Some(true),
         "no" => Some(false),
         _ => None,
@@ -120,15 +122,15 @@ fn sync_ms(dir: &Path) -> Result<f64, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", dir.display());
     let mut file = File::options().write(true).create_new(true).open(&path).map_err(failed)?;
     let mut write = || {
-        let begun = monotonic();
+        let started = monotonic();
         file.write_all(&[0; 4096]).and_then(|()| file.sync_data()).map_err(failed)?;
-        Ok(begun.elapsed().as_secs_f64() * 1000.0)
+        Ok(started.elapsed().as_secs_f64() * 1000.0)
     };
-    let took: Result<Vec<f64>, String> = (0..WRITES).map(|_| write()).collect();
+    let latencies: Result<Vec<f64>, String> = (0..SYNC_SAMPLES).map(|_| write()).collect();
     fs::remove_file(&path).unwrap_or_default();
-    let mut took = took?;
-    took.sort_by(f64::total_cmp);
-    Ok(took.get(took.len() / 2).copied().unwrap_or_default())
+    let mut latencies = latencies?;
+    latencies.sort_by(f64::total_cmp);
+    Ok(latencies.get(latencies.len() / 2).copied().unwrap_or_default())
 }
 
 /// Returns the active firewall services, or else the nftables tables that drop forwarded traffic.
@@ -139,25 +141,27 @@ fn firewalls() -> Vec<String> {
         return named;
     }
     let listing = command("nft").args(["list", "chains"]).output();
-    listing.map(|listing| dropping(&String::from_utf8_lossy(&listing.stdout))).unwrap_or_default()
+    listing
+        .map(|listing| tables_dropping_forwarded(&String::from_utf8_lossy(&listing.stdout)))
+        .unwrap_or_default()
 }
 
 /// Whether `server` responds to an NS query for the root zone (RFC 1035, section 4.1).
-fn answers(server: &str) -> bool {
-    const QUESTION: [u8; 17] = [0x73, 0x74, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
+fn dns_responds(server: &str) -> bool {
+    const QUERY: [u8; 17] = [0x73, 0x74, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
     let Ok(ip) = server.parse::<IpAddr>() else { return true };
     let any: IpAddr =
         if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let ask = || {
+    let query = || {
         let socket = UdpSocket::bind((any, 0))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(DNS_TIMEOUT))?;
         socket.connect((ip, 53))?;
         // Retry once, because UDP packets can be lost.
         (0..2)
-            .find_map(|_| socket.send(&QUESTION).and_then(|_| socket.recv(&mut [0; 512])).ok())
+            .find_map(|_| socket.send(&QUERY).and_then(|_| socket.recv(&mut [0; 512])).ok())
             .ok_or_else(|| std::io::Error::other("silence"))
     };
-    ask().is_ok()
+    query().is_ok()
 }
 
 fn space(dir: &Path) -> Option<(u64, u64)> {
@@ -183,19 +187,15 @@ fn is_active(unit: &str) -> bool {
 }
 
 fn succeeds(program: &str, arguments: &[&str]) -> bool {
-    command(program).args(arguments).output().is_ok_and(|done| done.status.success())
+    command(program).args(arguments).output().is_ok_and(|output| output.status.success())
 }
 
-fn config(path: &Path) -> Result<agent::Checked, String> {
+fn config(path: &Path) -> Result<agent::ConfigReport, String> {
     let options = agent::Options { config: vec![path.to_owned()], ..Default::default() };
     agent::check(&options).map_err(|error| format!("{error:#}"))
 }
 
 /// Returns the configuration's warnings, or an error if the agent could not start on this host.
-fn warnings(checked: agent::Checked) -> Result<Vec<String>, String> {
-    if checked.obstacles.is_empty() {
-        Ok(checked.warnings)
-    } else {
-        Err(checked.obstacles.join("; "))
-    }
+fn warnings(report: agent::ConfigReport) -> Result<Vec<String>, String> {
+    if report.obstacles.is_empty() { Ok(report.warnings) } else { Err(report.obstacles.join("; ")) }
 }

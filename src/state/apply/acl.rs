@@ -4,11 +4,11 @@ use stead_model::Index;
 use stead_model::acl::{AclPolicy, AclRole, AclToken, RoleLink};
 
 use super::transaction::Transaction;
-use crate::command::{AclChange, Refusal, Reply};
+use crate::command::{AclChange, ApplyError, Reply};
 use crate::tables::State;
 
 /// Applies an ACL change. The error texts are Nomad's where it has one.
-pub(super) fn carry_out(tx: &mut Transaction<'_>, change: &AclChange) -> Result<Reply, Refusal> {
+pub(super) fn apply(tx: &mut Transaction<'_>, change: &AclChange) -> Result<Reply, ApplyError> {
     let created = |existing: Option<Index>, tx: &Transaction<'_>| existing.unwrap_or(tx.index);
     match change {
         AclChange::Bootstrap { token, reset } => bootstrap(tx, token, *reset)?,
@@ -25,7 +25,7 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, change: &AclChange) -> Result<
             tx.put_acl_role(AclRole { create_index, ..AclRole::clone(role) });
         }
         AclChange::DeleteRole(id) => {
-            let missing = || Refusal::NotFound("ACL role not found".to_owned());
+            let missing = || ApplyError::NotFound("ACL role not found".to_owned());
             tx.state.acl_role(id).ok_or_else(missing)?;
             tx.remove_acl_role(id);
         }
@@ -36,7 +36,7 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, change: &AclChange) -> Result<
             let unknown: Vec<&str> = unknown.map(String::as_str).collect();
             if !unknown.is_empty() {
                 let text = format!("Cannot delete nonexistent tokens: {}", unknown.join(", "));
-                return Err(Refusal::Invalid(text));
+                return Err(ApplyError::Invalid(text));
             }
             for accessor in accessors {
                 tx.remove_acl_token(accessor);
@@ -60,30 +60,30 @@ pub(super) fn event_kind(change: &AclChange) -> &'static str {
     }
 }
 
-fn bootstrap(tx: &mut Transaction<'_>, token: &AclToken, reset: Index) -> Result<(), Refusal> {
+fn bootstrap(tx: &mut Transaction<'_>, token: &AclToken, reset: Index) -> Result<(), ApplyError> {
     let last = tx.state.acl_bootstrap();
     if last != 0 && reset != last {
         let text = format!("ACL bootstrap already done (reset index: {last})");
-        return Err(Refusal::Invalid(text));
+        return Err(ApplyError::Invalid(text));
     }
     add(tx, token)?;
     tx.set_acl_bootstrap();
     Ok(())
 }
 
-fn check_role(state: &State, role: &AclRole) -> Result<(), Refusal> {
+fn check_role(state: &State, role: &AclRole) -> Result<(), ApplyError> {
     if state.acl_role_named(&role.name).is_some_and(|other| other.id != role.id) {
         let text = format!("role with name {} already exists", role.name);
-        return Err(Refusal::Invalid(text));
+        return Err(ApplyError::Invalid(text));
     }
     match role.policies.iter().find(|link| state.acl_policy(&link.name).is_none()) {
-        Some(unknown) => Err(Refusal::Invalid(format!("cannot find policy {}", unknown.name))),
+        Some(unknown) => Err(ApplyError::Invalid(format!("cannot find policy {}", unknown.name))),
         None => Ok(()),
     }
 }
 
 /// Resolves a token's role links, each given by ID or by name.
-fn roles(state: &State, named: &[RoleLink]) -> Result<Vec<RoleLink>, Refusal> {
+fn roles(state: &State, links: &[RoleLink]) -> Result<Vec<RoleLink>, ApplyError> {
     let find = |link: &RoleLink| {
         let role = if link.id.is_empty() {
             state.acl_role_named(&link.name)
@@ -91,28 +91,28 @@ fn roles(state: &State, named: &[RoleLink]) -> Result<Vec<RoleLink>, Refusal> {
             state.acl_role(&link.id)
         };
         let name = if link.id.is_empty() { &link.name } else { &link.id };
-        let missing = || Refusal::Invalid(format!("cannot find role {name}"));
+        let missing = || ApplyError::Invalid(format!("cannot find role {name}"));
         role.map(|role| RoleLink { id: role.id.clone(), name: role.name.clone() })
             .ok_or_else(missing)
     };
-    named.iter().map(find).collect()
+    links.iter().map(find).collect()
 }
 
-fn add(tx: &mut Transaction<'_>, token: &AclToken) -> Result<(), Refusal> {
+fn add(tx: &mut Transaction<'_>, token: &AclToken) -> Result<(), ApplyError> {
     let taken = tx.state.acl_token(&token.accessor_id).is_some()
         || tx.state.acl_token_of(token.secret_id.reveal()).is_some();
     if taken {
         let text = "a token with that accessor ID or secret ID already exists";
-        return Err(Refusal::Invalid(text.to_owned()));
+        return Err(ApplyError::Invalid(text.to_owned()));
     }
     let roles = roles(tx.state, &token.roles)?;
     tx.put_acl_token(AclToken { create_index: tx.index, roles, ..token.clone() });
     Ok(())
 }
 
-fn update(tx: &mut Transaction<'_>, token: &AclToken) -> Result<(), Refusal> {
-    let Some(known) = tx.state.acl_token(&token.accessor_id).cloned() else {
-        return Err(Refusal::Invalid(format!("cannot find token {}", token.accessor_id)));
+fn update(tx: &mut Transaction<'_>, token: &AclToken) -> Result<(), ApplyError> {
+    let Some(existing) = tx.state.acl_token(&token.accessor_id).cloned() else {
+        return Err(ApplyError::Invalid(format!("cannot find token {}", token.accessor_id)));
     };
     let roles = roles(tx.state, &token.roles)?;
     tx.put_acl_token(AclToken {
@@ -122,7 +122,7 @@ fn update(tx: &mut Transaction<'_>, token: &AclToken) -> Result<(), Refusal> {
         roles,
         global: token.global,
         hash: token.hash.clone(),
-        ..AclToken::clone(&known)
+        ..AclToken::clone(&existing)
     });
     Ok(())
 }

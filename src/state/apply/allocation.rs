@@ -8,17 +8,17 @@ use stead_model::{AllocId, Allocation, JobKey, Node, NodeId, Registration};
 
 use super::transaction::Transaction;
 use super::{deployment, status, summary};
-use crate::command::{Refusal, Reply};
+use crate::command::{ApplyError, Reply};
 
 /// Merges clients' updates. Only client-owned fields are used: statuses, task states, addresses,
 /// services and health.
 pub(super) fn update_from_client(tx: &mut Transaction<'_>, allocs: &[Allocation]) {
     let mut jobs = BTreeSet::new();
     let mut nodes = BTreeSet::new();
-    for told in allocs {
+    for reported in allocs {
         // The allocation may have been garbage-collected since.
-        let Some(existing) = tx.state.alloc(&told.id).cloned() else { continue };
-        let mut updated = merge(tx, &existing, told);
+        let Some(existing) = tx.state.alloc(&reported.id).cloned() else { continue };
+        let mut updated = merge(tx, &existing, reported);
         // A restarted agent resends everything. Skip updates that change nothing.
         let time = std::mem::replace(&mut updated.modify_time, existing.modify_time);
         if updated == *existing {
@@ -36,43 +36,43 @@ pub(super) fn update_from_client(tx: &mut Transaction<'_>, allocs: &[Allocation]
         status::refresh(tx, &key);
     }
     for id in nodes {
-        note_heard(tx, &id);
+        record_alloc_update(tx, &id);
     }
 }
 
 /// Records that a node has reported its allocations since its last missed heartbeat. Writes the
 /// node only once, because its row is large and allocation updates are frequent.
-fn note_heard(tx: &mut Transaction<'_>, id: &NodeId) {
+fn record_alloc_update(tx: &mut Transaction<'_>, id: &NodeId) {
     let Some(node) = tx.state.node(id).cloned() else { return };
     if node.last_alloc_update_index <= node.last_missed_heartbeat_index {
         tx.put_node(Node { last_alloc_update_index: tx.index, ..Node::clone(&node) });
     }
 }
 
-fn merge(tx: &Transaction<'_>, existing: &Allocation, told: &Allocation) -> Allocation {
+fn merge(tx: &Transaction<'_>, existing: &Allocation, reported: &Allocation) -> Allocation {
     let mut updated = Allocation {
-        client_status: told.client_status,
-        client_description: told.client_description.clone(),
-        task_states: told.task_states.clone(),
-        services: services(tx, existing, told),
-        modify_time: if told.modify_time.is_never() { tx.time } else { told.modify_time },
+        client_status: reported.client_status,
+        client_description: reported.client_description.clone(),
+        task_states: reported.task_states.clone(),
+        services: services(tx, existing, reported),
+        modify_time: if reported.modify_time.is_never() { tx.time } else { reported.modify_time },
         ..existing.clone()
     };
-    if told.network_status.is_some() {
-        updated.network_status.clone_from(&told.network_status);
+    if reported.network_status.is_some() {
+        updated.network_status.clone_from(&reported.network_status);
     }
-    if !told.alloc_states.is_empty() {
-        updated.alloc_states.clone_from(&told.alloc_states);
+    if !reported.alloc_states.is_empty() {
+        updated.alloc_states.clone_from(&reported.alloc_states);
     }
-    if let Some(health) = &told.deployment_status
+    if let Some(health) = &reported.deployment_status
         && health.healthy.is_some()
     {
-        let known = updated.deployment_status.get_or_insert_default();
-        if known.healthy != health.healthy {
-            *known = AllocDeploymentStatus {
+        let stored = updated.deployment_status.get_or_insert_default();
+        if stored.healthy != health.healthy {
+            *stored = AllocDeploymentStatus {
                 healthy: health.healthy,
                 timestamp: if health.timestamp.is_never() { tx.time } else { health.timestamp },
-                canary: known.canary,
+                canary: stored.canary,
                 modify_index: tx.index,
             };
         }
@@ -82,26 +82,30 @@ fn merge(tx: &Transaction<'_>, existing: &Allocation, told: &Allocation) -> Allo
 
 /// Merges the reported services with their stored indexes. A registration deleted by an operator
 /// stays deleted while the client keeps reporting it.
-fn services(tx: &Transaction<'_>, existing: &Allocation, told: &Allocation) -> Vec<Registration> {
-    let with_history = |told: &Registration| {
-        let known = existing.services.iter().find(|known| known.id == told.id);
-        let Some(known) = known else {
+fn services(
+    tx: &Transaction<'_>,
+    existing: &Allocation,
+    reported: &Allocation,
+) -> Vec<Registration> {
+    let with_history = |reported: &Registration| {
+        let stored = existing.services.iter().find(|stored| stored.id == reported.id);
+        let Some(stored) = stored else {
             return Registration {
                 withdrawn: false,
                 create_index: tx.index,
                 modify_index: tx.index,
-                ..told.clone()
+                ..reported.clone()
             };
         };
         let same = Registration {
-            withdrawn: known.withdrawn,
-            create_index: known.create_index,
-            modify_index: known.modify_index,
-            ..told.clone()
+            withdrawn: stored.withdrawn,
+            create_index: stored.create_index,
+            modify_index: stored.modify_index,
+            ..reported.clone()
         };
-        if same == *known { same } else { Registration { modify_index: tx.index, ..same } }
+        if same == *stored { same } else { Registration { modify_index: tx.index, ..same } }
     };
-    told.services.iter().map(with_history).collect()
+    reported.services.iter().map(with_history).collect()
 }
 
 /// Removes a service from the catalog until its allocation registers it again.
@@ -109,10 +113,10 @@ pub(super) fn withdraw(
     tx: &mut Transaction<'_>,
     id: &AllocId,
     service: &str,
-) -> Result<Reply, Refusal> {
-    let unknown = || Refusal::NotFound("service registration not found".to_owned());
+) -> Result<Reply, ApplyError> {
+    let unknown = || ApplyError::NotFound("service registration not found".to_owned());
     let mut alloc = tx.state.alloc(id).map(|alloc| Allocation::clone(alloc)).ok_or_else(unknown)?;
-    let listed = |known: &&mut Registration| known.id == service && !known.withdrawn;
+    let listed = |stored: &&mut Registration| stored.id == service && !stored.withdrawn;
     let found = alloc.services.iter_mut().find(listed).ok_or_else(unknown)?;
     (found.withdrawn, found.modify_index) = (true, tx.index);
     tx.put_alloc(alloc);
@@ -134,23 +138,23 @@ pub(super) fn set_transitions(
 /// Sets `no_shutdown_delay` on all non-terminal allocations of a job.
 pub(super) fn skip_shutdown_delay(tx: &mut Transaction<'_>, key: &JobKey) {
     let live: Vec<Arc<Allocation>> = tx.state.allocs_by_job_non_terminal(key).cloned().collect();
-    let at_once =
+    let no_delay =
         DesiredTransition { no_shutdown_delay: Some(true), ..DesiredTransition::default() };
     for alloc in live {
-        set_transition(tx, &alloc, &at_once);
+        set_transition(tx, &alloc, &no_delay);
     }
 }
 
-fn set_transition(tx: &mut Transaction<'_>, existing: &Allocation, wanted: &DesiredTransition) {
-    let known = &existing.desired_transition;
+fn set_transition(tx: &mut Transaction<'_>, existing: &Allocation, requested: &DesiredTransition) {
+    let stored = &existing.desired_transition;
     let desired_transition = DesiredTransition {
-        migrate: wanted.migrate.or(known.migrate),
-        reschedule: wanted.reschedule.or(known.reschedule),
-        force_reschedule: wanted.force_reschedule.or(known.force_reschedule),
-        no_shutdown_delay: wanted.no_shutdown_delay.or(known.no_shutdown_delay),
-        migrate_disable_placement: wanted
+        migrate: requested.migrate.or(stored.migrate),
+        reschedule: requested.reschedule.or(stored.reschedule),
+        force_reschedule: requested.force_reschedule.or(stored.force_reschedule),
+        no_shutdown_delay: requested.no_shutdown_delay.or(stored.no_shutdown_delay),
+        migrate_disable_placement: requested
             .migrate_disable_placement
-            .or(known.migrate_disable_placement),
+            .or(stored.migrate_disable_placement),
     };
     tx.put_alloc(Allocation {
         desired_transition,

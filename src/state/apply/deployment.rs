@@ -12,64 +12,66 @@ use stead_model::{
 
 use super::transaction::Transaction;
 use super::{evaluation, job, status, version};
-use crate::command::{Intent, Refusal, Reply};
+use crate::command::{ApplyError, Operation, Reply};
 
 /// Nomad's status description of a running deployment.
 const RUNNING: &str = "Deployment is running";
 
-pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal> {
-    match intent {
-        Intent::UpdateDeployment { update, revert, eval } => {
+pub(super) fn apply(tx: &mut Transaction<'_>, operation: &Operation) -> Result<Reply, ApplyError> {
+    match operation {
+        Operation::UpdateDeployment { update, revert, eval } => {
             let deployment = set_status(tx, update)?;
-            Ok(follow(tx, &deployment, revert.as_deref(), eval.as_deref()))
+            Ok(revert_and_evaluate(tx, &deployment, revert.as_deref(), eval.as_deref()))
         }
-        Intent::PromoteDeployment { id, groups, eval } => {
+        Operation::PromoteDeployment { id, groups, eval } => {
             let deployment = promote(tx, id, groups.as_deref())?;
-            Ok(follow(tx, &deployment, None, eval.as_deref()))
+            Ok(revert_and_evaluate(tx, &deployment, None, eval.as_deref()))
         }
-        Intent::UpdateDeploymentAllocHealth { id, healthy, unhealthy, update, revert, eval } => {
+        Operation::UpdateDeploymentAllocHealth { id, healthy, unhealthy, update, revert, eval } => {
             let mut deployment = set_health(tx, id, healthy, unhealthy)?;
             if let Some(update) = update {
                 deployment = set_status(tx, update)?;
             }
-            Ok(follow(tx, &deployment, revert.as_deref(), eval.as_deref()))
+            Ok(revert_and_evaluate(tx, &deployment, revert.as_deref(), eval.as_deref()))
         }
-        Intent::UpsertDeployment(deployment) => {
+        Operation::UpsertDeployment(deployment) => {
             let key = deployment.job_key();
             put(tx, Deployment::clone(deployment));
             status::refresh(tx, &key);
             Ok(Reply::Done)
         }
-        Intent::Noop
-        | Intent::RegisterJob { .. }
-        | Intent::DeregisterJob { .. }
-        | Intent::SetJobStability { .. }
-        | Intent::TagJobVersion { .. }
-        | Intent::ScaleJob { .. }
-        | Intent::UpsertEvals(_)
-        | Intent::Collect { .. }
-        | Intent::ApplyPlan { .. }
-        | Intent::UpdateAllocsFromClient { .. }
-        | Intent::UpdateDesiredTransitions { .. }
-        | Intent::RegisterNode(_)
-        | Intent::DeregisterNodes(_)
-        | Intent::UpdateNodeStatus { .. }
-        | Intent::UpdateNodeDrain { .. }
-        | Intent::UpdateNodeEligibility { .. }
-        | Intent::ReconcileSummaries
-        | Intent::PutRow { .. }
-        | Intent::DeleteRow { .. }
-        | Intent::DeleteService { .. }
-        | Intent::SetClusterId(_)
-        | Intent::RotateRootKey { .. }
-        | Intent::ActivateRootKey(_)
-        | Intent::RemoveRootKey(_)
-        | Intent::PutVariable { .. }
-        | Intent::DeleteVariable { .. }
-        | Intent::LockVariable { .. }
-        | Intent::SealAgain(_)
-        | Intent::Acl(_)
-        | Intent::Restore(_) => Err(Refusal::Invalid("not a deployment operation".to_owned())),
+        Operation::Noop
+        | Operation::RegisterJob { .. }
+        | Operation::DeregisterJob { .. }
+        | Operation::SetJobStability { .. }
+        | Operation::TagJobVersion { .. }
+        | Operation::ScaleJob { .. }
+        | Operation::UpsertEvals(_)
+        | Operation::Collect { .. }
+        | Operation::ApplyPlan { .. }
+        | Operation::UpdateAllocsFromClient { .. }
+        | Operation::UpdateDesiredTransitions { .. }
+        | Operation::RegisterNode(_)
+        | Operation::DeregisterNodes(_)
+        | Operation::UpdateNodeStatus { .. }
+        | Operation::UpdateNodeDrain { .. }
+        | Operation::UpdateNodeEligibility { .. }
+        | Operation::ReconcileSummaries
+        | Operation::PutRow { .. }
+        | Operation::DeleteRow { .. }
+        | Operation::DeleteService { .. }
+        | Operation::SetClusterId(_)
+        | Operation::RotateRootKey { .. }
+        | Operation::ActivateRootKey(_)
+        | Operation::RemoveRootKey(_)
+        | Operation::PutVariable { .. }
+        | Operation::DeleteVariable { .. }
+        | Operation::LockVariable { .. }
+        | Operation::SealAgain(_)
+        | Operation::Acl(_)
+        | Operation::Restore(_) => {
+            Err(ApplyError::Invalid("not a deployment operation".to_owned()))
+        }
     }
 }
 
@@ -103,9 +105,9 @@ pub(super) fn put_planned(tx: &mut Transaction<'_>, mut deployment: Deployment) 
         deployment.status = existing.status;
         deployment.status_description.clone_from(&existing.status_description);
         for (name, group) in &mut deployment.task_groups {
-            let Some(known) = existing.task_groups.get(name) else { continue };
-            group.promoted |= known.promoted;
-            group.require_progress_by = group.require_progress_by.max(known.require_progress_by);
+            let Some(stored) = existing.task_groups.get(name) else { continue };
+            group.promoted |= stored.promoted;
+            group.require_progress_by = group.require_progress_by.max(stored.require_progress_by);
         }
     }
     put(tx, deployment);
@@ -114,11 +116,11 @@ pub(super) fn put_planned(tx: &mut Transaction<'_>, mut deployment: Deployment) 
 /// Keeps the stored counts, because schedulers and the watcher write from an older snapshot.
 fn keep_counts(deployment: &mut Deployment, existing: &Deployment) {
     for (name, group) in &mut deployment.task_groups {
-        let Some(known) = existing.task_groups.get(name) else { continue };
-        group.placed_allocs = known.placed_allocs;
-        group.healthy_allocs = known.healthy_allocs;
-        group.unhealthy_allocs = known.unhealthy_allocs;
-        for id in &known.placed_canaries {
+        let Some(stored) = existing.task_groups.get(name) else { continue };
+        group.placed_allocs = stored.placed_allocs;
+        group.healthy_allocs = stored.healthy_allocs;
+        group.unhealthy_allocs = stored.unhealthy_allocs;
+        for id in &stored.placed_canaries {
             if !group.placed_canaries.contains(id) {
                 group.placed_canaries.push(id.clone());
             }
@@ -130,7 +132,7 @@ fn keep_counts(deployment: &mut Deployment, existing: &Deployment) {
 pub(super) fn set_status(
     tx: &mut Transaction<'_>,
     update: &DeploymentStatusUpdate,
-) -> Result<Deployment, Refusal> {
+) -> Result<Deployment, ApplyError> {
     let existing = active(tx, &update.deployment_id)?;
     let mut deployment = Deployment {
         status: update.status,
@@ -140,8 +142,8 @@ pub(super) fn set_status(
     };
     if (existing.status, update.status) == (DeploymentStatus::Paused, DeploymentStatus::Running) {
         // Restart the progress deadline: no progress was expected while paused.
-        let expects = |group: &&mut DeploymentState| !group.require_progress_by.is_never();
-        for group in deployment.task_groups.values_mut().filter(expects) {
+        let has_deadline = |group: &&mut DeploymentState| !group.require_progress_by.is_never();
+        for group in deployment.task_groups.values_mut().filter(has_deadline) {
             group.require_progress_by = tx.time.plus(group.progress_deadline);
         }
     }
@@ -150,15 +152,15 @@ pub(super) fn set_status(
     Ok(deployment)
 }
 
-fn active(tx: &Transaction<'_>, id: &DeploymentId) -> Result<Arc<Deployment>, Refusal> {
+fn active(tx: &Transaction<'_>, id: &DeploymentId) -> Result<Arc<Deployment>, ApplyError> {
     let Some(existing) = tx.state.deployment(id).cloned() else {
-        return Err(Refusal::NotFound(format!("deployment \"{id}\" not found")));
+        return Err(ApplyError::NotFound(format!("deployment \"{id}\" not found")));
     };
     if existing.is_active() {
         return Ok(existing);
     }
     let status = format!("{:?}", existing.status).to_lowercase();
-    Err(Refusal::Conflict(format!("deployment \"{id}\" has terminal status \"{status}\"")))
+    Err(ApplyError::Conflict(format!("deployment \"{id}\" has terminal status \"{status}\"")))
 }
 
 fn mark_stable(tx: &mut Transaction<'_>, deployment: &Deployment) {
@@ -170,7 +172,7 @@ fn mark_stable(tx: &mut Transaction<'_>, deployment: &Deployment) {
 }
 
 /// Applies the consequences of a deployment change: an optional job revert and an evaluation.
-fn follow(
+fn revert_and_evaluate(
     tx: &mut Transaction<'_>,
     deployment: &Deployment,
     revert: Option<&Job>,
@@ -188,7 +190,7 @@ fn follow(
         .state
         .job(&key)
         .map_or((0, deployment.job_version), |job| (job.job_modify_index, job.version));
-    let eval_id = evaluation::follow(tx, eval, job_modify_index);
+    let eval_id = evaluation::put_for_job_change(tx, eval, job_modify_index);
     status::refresh(tx, &key);
     Reply::Job { job_modify_index, version, eval_id }
 }
@@ -198,13 +200,13 @@ fn promote(
     tx: &mut Transaction<'_>,
     id: &DeploymentId,
     groups: Option<&[String]>,
-) -> Result<Deployment, Refusal> {
+) -> Result<Deployment, ApplyError> {
     let existing = active(tx, id)?;
-    let is_meant = |name: &str| groups.is_none_or(|groups| groups.iter().any(|g| g == name));
+    let is_selected = |name: &str| groups.is_none_or(|groups| groups.iter().any(|g| g == name));
     let canaries: Vec<Arc<Allocation>> = tx
         .state
         .allocs_by_deployment(id)
-        .filter(|alloc| is_meant(&alloc.task_group) && is_healthy_canary(&existing, alloc))
+        .filter(|alloc| is_selected(&alloc.task_group) && is_healthy_canary(&existing, alloc))
         .cloned()
         .collect();
     let mut healthy: BTreeMap<&str, i64> = BTreeMap::new();
@@ -214,7 +216,7 @@ fn promote(
     let lacking: Vec<String> = existing
         .task_groups
         .iter()
-        .filter(|(name, _)| is_meant(name))
+        .filter(|(name, _)| is_selected(name))
         .filter_map(|(name, group)| {
             let (needed, got) =
                 (group.desired_canaries, healthy.get(name.as_str()).copied().unwrap_or_default());
@@ -223,11 +225,11 @@ fn promote(
         })
         .collect();
     if !lacking.is_empty() {
-        return Err(Refusal::Conflict(lacking.join("; ")));
+        return Err(ApplyError::Conflict(lacking.join("; ")));
     }
     let mut deployment = Deployment { modify_time: tx.time, ..Deployment::clone(&existing) };
     for (name, group) in &mut deployment.task_groups {
-        if is_meant(name) {
+        if is_selected(name) {
             group.promoted = true;
             if group.progress_deadline > Nanos::ZERO && !group.require_progress_by.is_never() {
                 group.require_progress_by = tx.time.plus(group.progress_deadline);
@@ -264,39 +266,39 @@ fn set_health(
     id: &DeploymentId,
     healthy: &[AllocId],
     unhealthy: &[AllocId],
-) -> Result<Deployment, Refusal> {
+) -> Result<Deployment, ApplyError> {
     active(tx, id)?;
-    let told: Vec<(&AllocId, bool)> =
+    let updates: Vec<(&AllocId, bool)> =
         healthy.iter().map(|id| (id, true)).chain(unhealthy.iter().map(|id| (id, false))).collect();
-    for (alloc, _) in &told {
+    for (alloc, _) in &updates {
         match tx.state.alloc(alloc) {
-            None => return Err(Refusal::NotFound(format!("unknown alloc \"{alloc}\""))),
-            Some(known) if known.deployment_id != *id => {
-                return Err(Refusal::Invalid(format!(
+            None => return Err(ApplyError::NotFound(format!("unknown alloc \"{alloc}\""))),
+            Some(stored) if stored.deployment_id != *id => {
+                return Err(ApplyError::Invalid(format!(
                     "alloc \"{alloc}\" not part of deployment \"{id}\""
                 )));
             }
             Some(_) => {}
         }
     }
-    for (alloc, is_healthy) in told {
+    for (alloc, is_healthy) in updates {
         let Some(existing) = tx.state.alloc(alloc).cloned() else { continue };
         let mut updated = Allocation::clone(&existing);
-        let known = updated.deployment_status.get_or_insert_default();
-        *known = AllocDeploymentStatus {
+        let stored = updated.deployment_status.get_or_insert_default();
+        *stored = AllocDeploymentStatus {
             healthy: Some(is_healthy),
             timestamp: tx.time,
-            canary: known.canary,
+            canary: stored.canary,
             modify_index: tx.index,
         };
         updated.modify_time = tx.time;
         count_alloc(tx, &updated, Some(&existing));
         tx.put_alloc(updated);
     }
-    let known = tx.state.deployment(id).cloned();
-    known
+    let stored = tx.state.deployment(id).cloned();
+    stored
         .map(|deployment| Deployment::clone(&deployment))
-        .ok_or_else(|| Refusal::NotFound(format!("deployment \"{id}\" not found")))
+        .ok_or_else(|| ApplyError::NotFound(format!("deployment \"{id}\" not found")))
 }
 
 fn healthy(alloc: &Allocation) -> Option<bool> {

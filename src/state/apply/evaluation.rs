@@ -20,7 +20,7 @@ pub(super) fn upsert(tx: &mut Transaction<'_>, evals: &[Evaluation]) {
 }
 
 /// Stores the evaluation triggered by a job change. Does not refresh the job's status.
-pub(super) fn follow(
+pub(super) fn put_for_job_change(
     tx: &mut Transaction<'_>,
     eval: Option<&Evaluation>,
     job_modify_index: Index,

@@ -12,8 +12,8 @@ use super::{job, status, version};
 pub(super) fn allocs(tx: &mut Transaction<'_>, ids: &[AllocId]) {
     let mut jobs = BTreeSet::new();
     for id in ids {
-        let has_ended = tx.state.alloc(id).is_some_and(|alloc| alloc.is_terminal());
-        if has_ended && let Some(alloc) = tx.remove_alloc(id) {
+        let is_terminal = tx.state.alloc(id).is_some_and(|alloc| alloc.is_terminal());
+        if is_terminal && let Some(alloc) = tx.remove_alloc(id) {
             jobs.insert(alloc.job_key());
         }
     }
@@ -39,15 +39,15 @@ pub(super) fn evals(tx: &mut Transaction<'_>, ids: &[EvalId]) {
 
 /// Deletes deployments that are terminal, jobs that are still dead, and nodes that are still not
 /// ready and have no live allocations.
-pub(super) fn others(
+pub(super) fn deployments_jobs_and_nodes(
     tx: &mut Transaction<'_>,
     finished: &[DeploymentId],
     dead: &[JobKey],
-    away: &[NodeId],
+    down: &[NodeId],
 ) {
     deployments(tx, finished);
     jobs(tx, dead);
-    nodes(tx, away);
+    nodes(tx, down);
 }
 
 fn deployments(tx: &mut Transaction<'_>, ids: &[DeploymentId]) {
@@ -69,8 +69,8 @@ fn jobs(tx: &mut Transaction<'_>, keys: &[JobKey]) {
 fn nodes(tx: &mut Transaction<'_>, ids: &[NodeId]) {
     for id in ids {
         let is_idle = tx.state.allocs_by_node_non_terminal(id).next().is_none();
-        let is_away = tx.state.node(id).is_some_and(|node| !node.is_ready());
-        if is_idle && is_away {
+        let is_not_ready = tx.state.node(id).is_some_and(|node| !node.is_ready());
+        if is_idle && is_not_ready {
             tx.remove_node(id);
         }
     }

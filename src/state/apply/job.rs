@@ -7,7 +7,7 @@ use stead_model::{EvalId, Evaluation, Index, Job, JobKey, JobStatus};
 
 use super::transaction::Transaction;
 use super::{evaluation, periodic, plan, scale, status, summary, version};
-use crate::command::{FirstPlan, Refusal, Reply};
+use crate::command::{ApplyError, FirstPlan, Reply};
 use crate::tables::parent_key;
 
 /// Enforces the expected `job_modify_index`. The error texts are Nomad's, and clients match on
@@ -16,7 +16,7 @@ pub(super) fn check_index(
     tx: &Transaction<'_>,
     key: &JobKey,
     enforced: Option<Index>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     let Some(enforced) = enforced else { return Ok(()) };
     let current = tx.state.job(key).map(|job| job.job_modify_index);
     let problem = match (enforced, current) {
@@ -28,21 +28,22 @@ pub(super) fn check_index(
             format!("job exists with conflicting job modify index: {current}")
         }
     };
-    Err(Refusal::Conflict(format!("Enforcing job modify index {enforced}: {problem}")))
+    Err(ApplyError::Conflict(format!("Enforcing job modify index {enforced}: {problem}")))
 }
 
 /// Rejects a second dispatch with the same idempotency token, so only one of two concurrent
 /// requests succeeds.
-pub(super) fn check_token(tx: &Transaction<'_>, job: &Job) -> Result<(), Refusal> {
+pub(super) fn check_idempotency_token(tx: &Transaction<'_>, job: &Job) -> Result<(), ApplyError> {
     let token = &job.dispatch_idempotency_token;
     let Some(parent) = parent_key(job).filter(|_| !token.is_empty()) else { return Ok(()) };
-    let is_twin =
+    let is_duplicate =
         |child: &&Arc<Job>| child.dispatch_idempotency_token == *token && child.id != job.id;
-    match tx.state.children(&parent).find(is_twin) {
+    match tx.state.children(&parent).find(is_duplicate) {
         None => Ok(()),
-        Some(twin) => {
-            Err(Refusal::Conflict(format!("job \"{}\" was dispatched with that token", twin.id)))
-        }
+        Some(duplicate) => Err(ApplyError::Conflict(format!(
+            "job \"{}\" was dispatched with that token",
+            duplicate.id
+        ))),
     }
 }
 
@@ -59,7 +60,7 @@ pub(super) fn register(
     let existing = tx.state.job(&key).cloned();
     let first = first.filter(|_| existing.is_none());
     let mut job = job.clone();
-    scale::identify(&mut job);
+    scale::assign_policy_ids(&mut job);
     let current = match existing {
         Some(existing) if is_same_specification(&existing, &job) => existing,
         Some(existing) => add_version(tx, &existing, job),
@@ -91,7 +92,7 @@ pub(super) fn stop(
     tx: &mut Transaction<'_>,
     key: &JobKey,
     eval: Option<&Evaluation>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let existing = existing(tx, key)?;
     let current = if existing.stop {
         existing
@@ -108,10 +109,10 @@ pub(super) fn purge(
     tx: &mut Transaction<'_>,
     key: &JobKey,
     eval: Option<&Evaluation>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let job = existing(tx, key)?;
     remove(tx, key);
-    let eval_id = evaluation::follow(tx, eval, tx.index);
+    let eval_id = evaluation::put_for_job_change(tx, eval, tx.index);
     Ok(Reply::Job { job_modify_index: tx.index, version: job.version, eval_id })
 }
 
@@ -132,8 +133,8 @@ pub(super) fn remove(tx: &mut Transaction<'_>, key: &JobKey) {
     for version in versions {
         tx.remove_submission(key, version);
     }
-    scale::forget(tx, &job);
-    periodic::forget(tx, key);
+    scale::remove(tx, &job);
+    periodic::remove(tx, key);
     version::prune(tx, key);
 }
 
@@ -183,7 +184,7 @@ fn write(tx: &mut Transaction<'_>, job: Job, before: Option<&Job>) -> Arc<Job> {
 }
 
 fn reply_with(tx: &mut Transaction<'_>, job: &Job, eval: Option<&Evaluation>) -> Reply {
-    let eval_id = evaluation::follow(tx, eval, job.job_modify_index);
+    let eval_id = evaluation::put_for_job_change(tx, eval, job.job_modify_index);
     status::refresh(tx, &job.key());
     reply(job, eval_id)
 }
@@ -192,8 +193,8 @@ fn reply(job: &Job, eval_id: Option<EvalId>) -> Reply {
     Reply::Job { job_modify_index: job.job_modify_index, version: job.version, eval_id }
 }
 
-pub(super) fn existing(tx: &Transaction<'_>, key: &JobKey) -> Result<Arc<Job>, Refusal> {
-    tx.state.job(key).cloned().ok_or_else(|| Refusal::NotFound("job not found".to_owned()))
+pub(super) fn existing(tx: &Transaction<'_>, key: &JobKey) -> Result<Arc<Job>, ApplyError> {
+    tx.state.job(key).cloned().ok_or_else(|| ApplyError::NotFound("job not found".to_owned()))
 }
 
 /// Whether two jobs are equal, ignoring the fields set by the state machine and at submission.

@@ -31,7 +31,7 @@ use stead_model::Index;
 pub(crate) use tests::random_log;
 use transaction::Transaction;
 
-use super::command::{Command, Intent, Refusal, Reply};
+use super::command::{ApplyError, Command, Operation, Reply};
 use super::event::{Change, StateEvent};
 use super::tables::State;
 
@@ -52,51 +52,58 @@ pub struct Applied {
 pub fn apply(state: &mut State, command: &Command, index: Index) -> Applied {
     state.index = index;
     let mut tx = Transaction::new(state, index, command.time);
-    let reply = carry_out(&mut tx, &command.intent).unwrap_or_else(Reply::Refused);
+    let reply = apply_operation(&mut tx, &command.intent).unwrap_or_else(Reply::Refused);
     let is_replaced = tx.is_replaced;
     let changes = tx.into_changes();
     let kind = event_kind(&command.intent);
-    let events = changes.iter().filter_map(|change| StateEvent::of(change, kind, index)).collect();
+    let events =
+        changes.iter().filter_map(|change| StateEvent::from_change(change, kind, index)).collect();
     Applied { reply, events, changes, is_replaced }
 }
 
 #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
-fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal> {
+fn apply_operation(tx: &mut Transaction<'_>, intent: &Operation) -> Result<Reply, ApplyError> {
     match intent {
-        Intent::Noop => Ok(Reply::Done),
-        Intent::RegisterJob { job, submission, enforce_index, eval, first_plan } => {
+        Operation::Noop => Ok(Reply::Done),
+        Operation::RegisterJob { job, submission, enforce_index, eval, first_plan } => {
             job::check_index(tx, &job.key(), *enforce_index)?;
-            job::check_token(tx, job)?;
+            job::check_idempotency_token(tx, job)?;
             let (submission, first) = (submission.as_deref(), first_plan.as_deref());
             Ok(job::register(tx, job, submission, eval.as_deref(), first))
         }
-        Intent::DeregisterJob { key, purge, eval, no_shutdown_delay } => {
-            let end = if *purge { job::purge } else { job::stop };
-            let reply = end(tx, key, eval.as_deref())?;
+        Operation::DeregisterJob { key, purge, eval, no_shutdown_delay } => {
+            let deregister = if *purge { job::purge } else { job::stop };
+            let reply = deregister(tx, key, eval.as_deref())?;
             if *no_shutdown_delay {
                 allocation::skip_shutdown_delay(tx, key);
             }
             Ok(reply)
         }
-        Intent::SetJobStability { key, version, stable } => {
+        Operation::SetJobStability { key, version, stable } => {
             version::set_stability(tx, key, *version, *stable)
         }
-        Intent::TagJobVersion { key, name, tag } => version::set_tag(tx, key, name, tag.as_ref()),
-        Intent::ScaleJob { key, group, count, event, enforce_index, eval } => {
-            job::check_index(tx, key, *enforce_index)?;
-            scale::scale(tx, &scale::Scale { key, group, count: *count, event }, eval.as_deref())
+        Operation::TagJobVersion { key, name, tag } => {
+            version::set_tag(tx, key, name, tag.as_ref())
         }
-        Intent::UpsertEvals(evals) => {
+        Operation::ScaleJob { key, group, count, event, enforce_index, eval } => {
+            job::check_index(tx, key, *enforce_index)?;
+            scale::scale(
+                tx,
+                &scale::ScaleRequest { key, group, count: *count, event },
+                eval.as_deref(),
+            )
+        }
+        Operation::UpsertEvals(evals) => {
             evaluation::upsert(tx, evals);
             Ok(Reply::Done)
         }
-        Intent::Collect { evals, allocs, deployments, jobs, nodes } => {
+        Operation::Collect { evals, allocs, deployments, jobs, nodes } => {
             gc::allocs(tx, allocs);
             gc::evals(tx, evals);
-            gc::others(tx, deployments, jobs, nodes);
+            gc::deployments_jobs_and_nodes(tx, deployments, jobs, nodes);
             Ok(Reply::Done)
         }
-        Intent::ApplyPlan { plan, preemption_evals, on_full } => {
+        Operation::ApplyPlan { plan, preemption_evals, on_full } => {
             let result = plan::apply(tx, plan);
             evaluation::upsert(tx, preemption_evals);
             if result.is_full() {
@@ -104,80 +111,84 @@ fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal
             }
             Ok(Reply::Plan(result))
         }
-        Intent::UpdateAllocsFromClient { allocs, evals } => {
+        Operation::UpdateAllocsFromClient { allocs, evals } => {
             allocation::update_from_client(tx, allocs);
             evaluation::upsert(tx, evals);
             Ok(Reply::Done)
         }
-        Intent::UpdateDesiredTransitions { transitions, evals } => {
+        Operation::UpdateDesiredTransitions { transitions, evals } => {
             allocation::set_transitions(tx, transitions);
             evaluation::upsert(tx, evals);
             Ok(Reply::Done)
         }
-        Intent::DeleteService { alloc, id } => allocation::withdraw(tx, alloc, id),
-        Intent::RegisterNode(_)
-        | Intent::DeregisterNodes(_)
-        | Intent::UpdateNodeStatus { .. }
-        | Intent::UpdateNodeDrain { .. }
-        | Intent::UpdateNodeEligibility { .. } => node::carry_out(tx, intent),
-        Intent::UpdateDeployment { .. }
-        | Intent::PromoteDeployment { .. }
-        | Intent::UpdateDeploymentAllocHealth { .. }
-        | Intent::UpsertDeployment(_) => deployment::carry_out(tx, intent),
-        Intent::ReconcileSummaries => Ok(summary::recount(tx)),
-        Intent::PutRow { table, key, row, check_index } => {
+        Operation::DeleteService { alloc, id } => allocation::withdraw(tx, alloc, id),
+        Operation::RegisterNode(_)
+        | Operation::DeregisterNodes(_)
+        | Operation::UpdateNodeStatus { .. }
+        | Operation::UpdateNodeDrain { .. }
+        | Operation::UpdateNodeEligibility { .. } => node::apply(tx, intent),
+        Operation::UpdateDeployment { .. }
+        | Operation::PromoteDeployment { .. }
+        | Operation::UpdateDeploymentAllocHealth { .. }
+        | Operation::UpsertDeployment(_) => deployment::apply(tx, intent),
+        Operation::ReconcileSummaries => Ok(summary::recount(tx)),
+        Operation::PutRow { table, key, row, check_index } => {
             row::put(tx, *table, key, row, *check_index)
         }
-        Intent::DeleteRow { table, key } => row::delete(tx, *table, key),
-        Intent::SetClusterId(id) => Ok(row::set_cluster_id(tx, id)),
-        Intent::RotateRootKey { key, rotation } => Ok(root_key::rotate(tx, key, *rotation)),
-        Intent::ActivateRootKey(id) => root_key::activate(tx, id),
-        Intent::RemoveRootKey(id) => root_key::remove(tx, id),
-        Intent::PutVariable { key, sealed, check_index, lock_id } => {
+        Operation::DeleteRow { table, key } => row::delete(tx, *table, key),
+        Operation::SetClusterId(id) => Ok(row::set_cluster_id(tx, id)),
+        Operation::RotateRootKey { key, rotation } => Ok(root_key::rotate(tx, key, *rotation)),
+        Operation::ActivateRootKey(id) => root_key::activate(tx, id),
+        Operation::RemoveRootKey(id) => root_key::remove(tx, id),
+        Operation::PutVariable { key, sealed, check_index, lock_id } => {
             variable::put(tx, key, sealed, (*check_index, lock_id))
         }
-        Intent::DeleteVariable { key, check_index } => variable::delete(tx, key, *check_index),
-        Intent::LockVariable { key, operation } => variable::lock(tx, key, operation),
-        Intent::SealAgain(sealed) => Ok(variable::seal_again(tx, sealed)),
-        Intent::Acl(change) => acl::carry_out(tx, change),
-        Intent::Restore(step) => restore::carry_out(tx, step),
+        Operation::DeleteVariable { key, check_index } => variable::delete(tx, key, *check_index),
+        Operation::LockVariable { key, operation } => variable::lock(tx, key, operation),
+        Operation::SealAgain(sealed) => Ok(variable::rekey(tx, sealed)),
+        Operation::Acl(change) => acl::apply(tx, change),
+        Operation::Restore(step) => restore::apply(tx, step),
     }
 }
 
 /// Returns Nomad's event type for the events of an operation.
-fn event_kind(intent: &Intent) -> &'static str {
+fn event_kind(intent: &Operation) -> &'static str {
     match intent {
-        Intent::Noop
-        | Intent::SetClusterId(_)
-        | Intent::ReconcileSummaries
-        | Intent::RotateRootKey { .. }
-        | Intent::ActivateRootKey(_)
-        | Intent::RemoveRootKey(_)
-        | Intent::PutVariable { .. }
-        | Intent::DeleteVariable { .. }
-        | Intent::LockVariable { .. }
-        | Intent::SealAgain(_)
-        | Intent::Restore(_) => "",
-        Intent::RegisterJob { .. }
-        | Intent::SetJobStability { .. }
-        | Intent::TagJobVersion { .. }
-        | Intent::ScaleJob { .. } => "JobRegistered",
-        Intent::DeregisterJob { .. } => "JobDeregistered",
-        Intent::UpsertEvals(_) => "EvaluationUpdated",
-        Intent::Collect { .. } => "JobBatchDeregistered",
-        Intent::ApplyPlan { .. } => "PlanResult",
-        Intent::UpdateAllocsFromClient { .. } | Intent::DeleteService { .. } => "AllocationUpdated",
-        Intent::UpdateDesiredTransitions { .. } => "AllocationUpdateDesiredStatus",
-        Intent::RegisterNode(_) => "NodeRegistration",
-        Intent::DeregisterNodes(_) => "NodeDeregistration",
-        Intent::UpdateNodeStatus { .. } => "NodeStreamEvent",
-        Intent::UpdateNodeDrain { .. } => "NodeDrain",
-        Intent::UpdateNodeEligibility { .. } => "NodeEligibility",
-        Intent::UpdateDeployment { .. } | Intent::UpsertDeployment(_) => "DeploymentStatusUpdate",
-        Intent::PromoteDeployment { .. } => "DeploymentPromotion",
-        Intent::UpdateDeploymentAllocHealth { .. } => "DeploymentAllocHealth",
-        Intent::PutRow { .. } => "NodePoolUpserted",
-        Intent::DeleteRow { .. } => "NodePoolDeleted",
-        Intent::Acl(change) => acl::event_kind(change),
+        Operation::Noop
+        | Operation::SetClusterId(_)
+        | Operation::ReconcileSummaries
+        | Operation::RotateRootKey { .. }
+        | Operation::ActivateRootKey(_)
+        | Operation::RemoveRootKey(_)
+        | Operation::PutVariable { .. }
+        | Operation::DeleteVariable { .. }
+        | Operation::LockVariable { .. }
+        | Operation::SealAgain(_)
+        | Operation::Restore(_) => "",
+        Operation::RegisterJob { .. }
+        | Operation::SetJobStability { .. }
+        | Operation::TagJobVersion { .. }
+        | Operation::ScaleJob { .. } => "JobRegistered",
+        Operation::DeregisterJob { .. } => "JobDeregistered",
+        Operation::UpsertEvals(_) => "EvaluationUpdated",
+        Operation::Collect { .. } => "JobBatchDeregistered",
+        Operation::ApplyPlan { .. } => "PlanResult",
+        Operation::UpdateAllocsFromClient { .. } | Operation::DeleteService { .. } => {
+            "AllocationUpdated"
+        }
+        Operation::UpdateDesiredTransitions { .. } => "AllocationUpdateDesiredStatus",
+        Operation::RegisterNode(_) => "NodeRegistration",
+        Operation::DeregisterNodes(_) => "NodeDeregistration",
+        Operation::UpdateNodeStatus { .. } => "NodeStreamEvent",
+        Operation::UpdateNodeDrain { .. } => "NodeDrain",
+        Operation::UpdateNodeEligibility { .. } => "NodeEligibility",
+        Operation::UpdateDeployment { .. } | Operation::UpsertDeployment(_) => {
+            "DeploymentStatusUpdate"
+        }
+        Operation::PromoteDeployment { .. } => "DeploymentPromotion",
+        Operation::UpdateDeploymentAllocHealth { .. } => "DeploymentAllocHealth",
+        Operation::PutRow { .. } => "NodePoolUpserted",
+        Operation::DeleteRow { .. } => "NodePoolDeleted",
+        Operation::Acl(change) => acl::event_kind(change),
     }
 }

@@ -5,23 +5,23 @@ use stead_model::{Evaluation, Node, NodeId, NodeStatus, Timestamp};
 
 use super::transaction::Transaction;
 use super::{evaluation, row};
-use crate::command::{Intent, NodeDrain, Refusal, Reply};
+use crate::command::{ApplyError, NodeDrain, Operation, Reply};
 
-pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal> {
-    let evals: &[Evaluation] = match intent {
-        Intent::RegisterNode(node) => {
+pub(super) fn apply(tx: &mut Transaction<'_>, operation: &Operation) -> Result<Reply, ApplyError> {
+    let evals: &[Evaluation] = match operation {
+        Operation::RegisterNode(node) => {
             register(tx, node);
             &[]
         }
-        Intent::DeregisterNodes(ids) => {
+        Operation::DeregisterNodes(ids) => {
             deregister(tx, ids)?;
             &[]
         }
-        Intent::UpdateNodeStatus { node, status, event, evals } => {
+        Operation::UpdateNodeStatus { node, status, event, evals } => {
             set_status(tx, node, *status, event.as_ref())?;
             evals
         }
-        Intent::UpdateNodeDrain { nodes, event, evals } => {
+        Operation::UpdateNodeDrain { nodes, event, evals } => {
             if nodes.keys().any(|id| tx.state.node(id).is_none()) {
                 return Err(not_found());
             }
@@ -30,40 +30,40 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Rep
             }
             evals
         }
-        Intent::UpdateNodeEligibility { node, eligibility, event, evals } => {
+        Operation::UpdateNodeEligibility { node, eligibility, event, evals } => {
             set_eligibility(tx, node, *eligibility, event.as_ref())?;
             evals
         }
-        Intent::Noop
-        | Intent::RegisterJob { .. }
-        | Intent::DeregisterJob { .. }
-        | Intent::SetJobStability { .. }
-        | Intent::TagJobVersion { .. }
-        | Intent::ScaleJob { .. }
-        | Intent::UpsertEvals(_)
-        | Intent::Collect { .. }
-        | Intent::ApplyPlan { .. }
-        | Intent::UpdateAllocsFromClient { .. }
-        | Intent::UpdateDesiredTransitions { .. }
-        | Intent::UpdateDeployment { .. }
-        | Intent::PromoteDeployment { .. }
-        | Intent::UpdateDeploymentAllocHealth { .. }
-        | Intent::UpsertDeployment(_)
-        | Intent::ReconcileSummaries
-        | Intent::PutRow { .. }
-        | Intent::DeleteRow { .. }
-        | Intent::DeleteService { .. }
-        | Intent::SetClusterId(_)
-        | Intent::RotateRootKey { .. }
-        | Intent::ActivateRootKey(_)
-        | Intent::RemoveRootKey(_)
-        | Intent::PutVariable { .. }
-        | Intent::DeleteVariable { .. }
-        | Intent::LockVariable { .. }
-        | Intent::SealAgain(_)
-        | Intent::Acl(_)
-        | Intent::Restore(_) => {
-            return Err(Refusal::Invalid("not a node operation".to_owned()));
+        Operation::Noop
+        | Operation::RegisterJob { .. }
+        | Operation::DeregisterJob { .. }
+        | Operation::SetJobStability { .. }
+        | Operation::TagJobVersion { .. }
+        | Operation::ScaleJob { .. }
+        | Operation::UpsertEvals(_)
+        | Operation::Collect { .. }
+        | Operation::ApplyPlan { .. }
+        | Operation::UpdateAllocsFromClient { .. }
+        | Operation::UpdateDesiredTransitions { .. }
+        | Operation::UpdateDeployment { .. }
+        | Operation::PromoteDeployment { .. }
+        | Operation::UpdateDeploymentAllocHealth { .. }
+        | Operation::UpsertDeployment(_)
+        | Operation::ReconcileSummaries
+        | Operation::PutRow { .. }
+        | Operation::DeleteRow { .. }
+        | Operation::DeleteService { .. }
+        | Operation::SetClusterId(_)
+        | Operation::RotateRootKey { .. }
+        | Operation::ActivateRootKey(_)
+        | Operation::RemoveRootKey(_)
+        | Operation::PutVariable { .. }
+        | Operation::DeleteVariable { .. }
+        | Operation::LockVariable { .. }
+        | Operation::SealAgain(_)
+        | Operation::Acl(_)
+        | Operation::Restore(_) => {
+            return Err(ApplyError::Invalid("not a node operation".to_owned()));
         }
     };
     evaluation::upsert(tx, evals);
@@ -72,13 +72,13 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Rep
 
 /// Registers or updates a node. Preserves the fields that servers and operators own, such as drain
 /// and eligibility.
-fn register(tx: &mut Transaction<'_>, told: &Node) {
-    let existing = tx.state.node(&told.id).cloned();
-    let news: Vec<NodeEvent> = match &existing {
-        Some(existing) => existing.news(told).cloned().collect(),
-        None => told.events.clone(),
+fn register(tx: &mut Transaction<'_>, reported: &Node) {
+    let existing = tx.state.node(&reported.id).cloned();
+    let new_events: Vec<NodeEvent> = match &existing {
+        Some(existing) => existing.news(reported).cloned().collect(),
+        None => reported.events.clone(),
     };
-    let mut node = told.clone();
+    let mut node = reported.clone();
     if let Some(existing) = existing {
         node.create_index = existing.create_index;
         node.drain_strategy.clone_from(&existing.drain_strategy);
@@ -88,7 +88,7 @@ fn register(tx: &mut Transaction<'_>, told: &Node) {
         node.last_alloc_update_index = existing.last_alloc_update_index;
         node.events.clone_from(&existing.events);
         if existing.status == NodeStatus::Down && node.status != NodeStatus::Down {
-            push(tx, &mut node, &NodeEvent::new("Cluster", "Node re-registered"));
+            push_event(tx, &mut node, &NodeEvent::new("Cluster", "Node re-registered"));
         }
         // Re-registering does not reset a ready node to initializing.
         let is_known = matches!(existing.status, NodeStatus::Ready | NodeStatus::Initializing);
@@ -99,10 +99,10 @@ fn register(tx: &mut Transaction<'_>, told: &Node) {
     } else {
         node.create_index = tx.index;
         node.events.clear();
-        push(tx, &mut node, &NodeEvent::new("Cluster", "Node registered"));
+        push_event(tx, &mut node, &NodeEvent::new("Cluster", "Node registered"));
     }
-    for event in &news {
-        push(tx, &mut node, event);
+    for event in &new_events {
+        push_event(tx, &mut node, event);
     }
     if node.status_updated_at == 0 {
         node.status_updated_at = seconds(tx.time);
@@ -111,12 +111,12 @@ fn register(tx: &mut Transaction<'_>, told: &Node) {
     tx.put_node(node);
 }
 
-fn push(tx: &Transaction<'_>, node: &mut Node, event: &NodeEvent) {
+fn push_event(tx: &Transaction<'_>, node: &mut Node, event: &NodeEvent) {
     let timestamp = if event.timestamp.is_never() { tx.time } else { event.timestamp };
     node.push_event(NodeEvent { create_index: tx.index, timestamp, ..event.clone() });
 }
 
-fn deregister(tx: &mut Transaction<'_>, ids: &[NodeId]) -> Result<(), Refusal> {
+fn deregister(tx: &mut Transaction<'_>, ids: &[NodeId]) -> Result<(), ApplyError> {
     if ids.iter().any(|id| tx.state.node(id).is_none()) {
         return Err(not_found());
     }
@@ -131,23 +131,23 @@ fn set_status(
     id: &NodeId,
     status: NodeStatus,
     event: Option<&NodeEvent>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     let existing = tx.state.node(id).cloned().ok_or_else(not_found)?;
     let mut node = Node { status, ..Node::clone(&existing) };
     if status != existing.status {
         node.status_updated_at = seconds(tx.time);
     }
-    if is_away(status) && !is_away(existing.status) {
+    if is_unreachable(status) && !is_unreachable(existing.status) {
         node.last_missed_heartbeat_index = tx.index;
     }
     if let Some(event) = event {
-        push(tx, &mut node, event);
+        push_event(tx, &mut node, event);
     }
     tx.put_node(node);
     Ok(())
 }
 
-fn is_away(status: NodeStatus) -> bool {
+fn is_unreachable(status: NodeStatus) -> bool {
     match status {
         NodeStatus::Down | NodeStatus::Disconnected => true,
         NodeStatus::Initializing | NodeStatus::Ready => false,
@@ -163,26 +163,26 @@ fn set_drain(tx: &mut Transaction<'_>, id: &NodeId, drain: &NodeDrain, event: Op
         node.scheduling_eligibility = Eligibility::Eligible;
     }
     if drain.strategy.is_some() || existing.drain_strategy.is_some() || drain.metadata.is_some() {
-        node.last_drain = Some(record(tx, &existing, drain));
+        node.last_drain = Some(drain_metadata(tx, &existing, drain));
     }
     if let Some(event) = event {
-        push(tx, &mut node, event);
+        push_event(tx, &mut node, event);
     }
     tx.put_node(node);
 }
 
 /// Builds the metadata of a drain that starts, continues or ends.
-fn record(tx: &Transaction<'_>, existing: &Node, drain: &NodeDrain) -> DrainMetadata {
+fn drain_metadata(tx: &Transaction<'_>, existing: &Node, drain: &NodeDrain) -> DrainMetadata {
     let known = existing.last_drain.clone().filter(|_| existing.drain_strategy.is_some());
     let given = drain.metadata.clone().or_else(|| known.clone()).unwrap_or_default();
-    let begun = known.map_or(tx.time, |known| known.started_at);
+    let started_at = known.map_or(tx.time, |known| known.started_at);
     let status = match (&drain.strategy, &drain.metadata) {
         (_, Some(metadata)) if !metadata.status.is_empty() => metadata.status.clone(),
         (Some(_), _) => "draining".to_owned(),
         (None, _) => "canceled".to_owned(),
     };
     DrainMetadata {
-        started_at: if given.started_at.is_never() { begun } else { given.started_at },
+        started_at: if given.started_at.is_never() { started_at } else { given.started_at },
         updated_at: tx.time,
         status,
         ..given
@@ -194,23 +194,23 @@ fn set_eligibility(
     id: &NodeId,
     eligibility: Eligibility,
     event: Option<&NodeEvent>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     let existing = tx.state.node(id).cloned().ok_or_else(not_found)?;
     if existing.drain_strategy.is_some() && eligibility == Eligibility::Eligible {
-        return Err(Refusal::Conflict(
+        return Err(ApplyError::Conflict(
             "can not set node's scheduling eligibility to eligible while it is draining".to_owned(),
         ));
     }
     let mut node = Node { scheduling_eligibility: eligibility, ..Node::clone(&existing) };
     if let Some(event) = event {
-        push(tx, &mut node, event);
+        push_event(tx, &mut node, event);
     }
     tx.put_node(node);
     Ok(())
 }
 
-fn not_found() -> Refusal {
-    Refusal::NotFound("node not found".to_owned())
+fn not_found() -> ApplyError {
+    ApplyError::NotFound("node not found".to_owned())
 }
 
 fn seconds(time: Timestamp) -> i64 {

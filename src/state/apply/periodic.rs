@@ -29,6 +29,6 @@ pub(super) fn record(tx: &mut Transaction<'_>, parent: &JobKey, child: &Job) {
 }
 
 /// Deletes a job's launch record.
-pub(super) fn forget(tx: &mut Transaction<'_>, key: &JobKey) {
+pub(super) fn remove(tx: &mut Transaction<'_>, key: &JobKey) {
     tx.remove_row(RowTable::PeriodicLaunches, &Arc::from(job_row_key(key)));
 }

@@ -20,7 +20,7 @@ use crate::tables::State;
 /// Applies the valid parts of `plan`.
 pub(super) fn apply(tx: &mut Transaction<'_>, plan: &Plan) -> Arc<PlanResult> {
     let mut result =
-        if is_outdated(tx.state, plan) { refused(plan) } else { judge(tx.state, plan) };
+        if is_outdated(tx.state, plan) { reject_all(plan) } else { evaluate(tx.state, plan) };
     result.alloc_index = tx.index;
     if !result.is_full() {
         result.refresh_index = tx.index;
@@ -31,7 +31,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, plan: &Plan) -> Arc<PlanResult> {
             result.deployment = None;
             result.deployment_updates.clear();
         }
-        forget_unplaced_canaries(tx.state, &mut result);
+        drop_unplaced_canaries(tx.state, &mut result);
     }
     let mut jobs = BTreeSet::new();
     if let Some(planned) = &result.deployment {
@@ -64,7 +64,7 @@ pub(super) fn apply_first(tx: &mut Transaction<'_>, job: &Job, first: &FirstPlan
         return false;
     }
     for eval in &first.evals {
-        evaluation::follow(tx, Some(eval), job.job_modify_index);
+        evaluation::put_for_job_change(tx, Some(eval), job.job_modify_index);
     }
     status::refresh(tx, &job.key());
     true
@@ -78,7 +78,7 @@ fn is_outdated(state: &State, plan: &Plan) -> bool {
     eval.is_some_and(|eval| eval.is_terminal() || eval.modify_index > plan.snapshot_index)
 }
 
-fn refused(plan: &Plan) -> PlanResult {
+fn reject_all(plan: &Plan) -> PlanResult {
     let parts = [&plan.node_update, &plan.node_allocation, &plan.node_preemptions];
     let nodes = parts.into_iter().flat_map(|part| part.keys());
     let reason = "the evaluation was already processed";
@@ -93,7 +93,7 @@ fn refused(plan: &Plan) -> PlanResult {
 }
 
 /// Returns the valid parts of a plan, and the reason for each rejected node.
-fn judge(state: &State, plan: &Plan) -> PlanResult {
+fn evaluate(state: &State, plan: &Plan) -> PlanResult {
     let mut result = PlanResult {
         deployment: plan.deployment.clone(),
         deployment_updates: plan.deployment_updates.clone(),
@@ -111,9 +111,9 @@ fn judge(state: &State, plan: &Plan) -> PlanResult {
             .get(id)
             .into_iter()
             .flatten()
-            .map(|alloc| linked(state, plan, alloc.clone()))
+            .map(|alloc| with_job(state, plan, alloc.clone()))
             .collect();
-        if let Err(reason) = check(state, plan, id, &placed) {
+        if let Err(reason) = check_node(state, plan, id, &placed) {
             result.rejected_nodes.insert(id.clone(), reason);
             continue;
         }
@@ -131,7 +131,7 @@ fn judge(state: &State, plan: &Plan) -> PlanResult {
 }
 
 /// Attaches the allocation's job: the one it embeds, the plan's, or the version it references.
-fn linked(state: &State, plan: &Plan, mut alloc: Allocation) -> Allocation {
+fn with_job(state: &State, plan: &Plan, mut alloc: Allocation) -> Allocation {
     if alloc.job.is_none() && alloc.job_version.is_none() {
         alloc.job = plan
             .job
@@ -150,7 +150,12 @@ fn linked(state: &State, plan: &Plan, mut alloc: Allocation) -> Allocation {
 }
 
 /// Checks whether a node can accept its part of a plan.
-fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Result<(), String> {
+fn check_node(
+    state: &State,
+    plan: &Plan,
+    id: &NodeId,
+    placed: &[Allocation],
+) -> Result<(), String> {
     if placed.iter().all(Allocation::is_client_terminal) {
         // Stops and updates of terminal allocations are always valid.
         return Ok(());
@@ -175,7 +180,7 @@ fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Resu
         }
     }
     let lives_here = |alloc: &Allocation| {
-        state.alloc(&alloc.id).is_some_and(|known| known.node_id == *id && !known.is_terminal())
+        state.alloc(&alloc.id).is_some_and(|stored| stored.node_id == *id && !stored.is_terminal())
     };
     if placed.iter().all(lives_here) {
         // In-place updates are allowed even on a node that accepts no new placements.
@@ -184,22 +189,27 @@ fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Resu
     if node.scheduling_eligibility == Eligibility::Ineligible || node.drain_strategy.is_some() {
         return Err("node is not eligible".to_owned());
     }
-    fits(state, plan, node, placed)
+    check_capacity(state, plan, node, placed)
 }
 
 /// Checks capacity against the node's running usage total. Allocations that the plan stops free
 /// their resources for its placements.
-fn fits(state: &State, plan: &Plan, node: &Node, placed: &[Allocation]) -> Result<(), String> {
+fn check_capacity(
+    state: &State,
+    plan: &Plan,
+    node: &Node,
+    placed: &[Allocation],
+) -> Result<(), String> {
     let mut usage = state.node_use(&node.id).into_owned();
-    let gone: BTreeSet<&AllocId> = [&plan.node_update, &plan.node_preemptions]
+    let removed: BTreeSet<&AllocId> = [&plan.node_update, &plan.node_preemptions]
         .into_iter()
         .filter_map(|part| part.get(&node.id))
         .flatten()
         .chain(placed)
         .map(|alloc| &alloc.id)
         .collect();
-    let known = gone.into_iter().filter_map(|id| state.alloc(id));
-    known.filter(|alloc| alloc.node_id == node.id).for_each(|alloc| usage.remove(alloc));
+    let stored = removed.into_iter().filter_map(|id| state.alloc(id));
+    stored.filter(|alloc| alloc.node_id == node.id).for_each(|alloc| usage.remove(alloc));
     for alloc in placed {
         usage.add(alloc);
     }
@@ -215,7 +225,7 @@ fn fits(state: &State, plan: &Plan, node: &Node, placed: &[Allocation]) -> Resul
 }
 
 /// Removes canaries on rejected nodes from the deployment.
-fn forget_unplaced_canaries(state: &State, result: &mut PlanResult) {
+fn drop_unplaced_canaries(state: &State, result: &mut PlanResult) {
     let Some(planned) = &mut result.deployment else { return };
     let placed: HashSet<&AllocId> =
         result.node_allocation.values().flatten().map(|alloc| &alloc.id).collect();

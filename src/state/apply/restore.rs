@@ -7,24 +7,24 @@ use stead_model::{Allocation, Node, NodeStatus};
 
 use super::row::ensure_pool;
 use super::transaction::Transaction;
-use crate::command::{Refusal, Reply, RowTable};
+use crate::command::{ApplyError, Reply, RowTable};
 use crate::key::Table;
-use crate::restore::{Part, Restoration};
+use crate::restore::{RestoreChunk, RestoreStep};
 use crate::tables::State;
 
-pub(super) fn carry_out(tx: &mut Transaction<'_>, step: &Restoration) -> Result<Reply, Refusal> {
+pub(super) fn apply(tx: &mut Transaction<'_>, step: &RestoreStep) -> Result<Reply, ApplyError> {
     match step {
-        Restoration::Begin { id, index } => {
+        RestoreStep::Begin { id, index } => {
             tx.state.index = tx.index.max(*index);
-            tx.remove_parts();
-            tx.put_part(Part { id: id.clone(), number: 0, rows: Vec::new() });
+            tx.clear_restore_chunks();
+            tx.put_restore_chunk(RestoreChunk { id: id.clone(), number: 0, rows: Vec::new() });
         }
-        Restoration::Rows(part) => {
-            expect(tx.state, &part.id, part.number as usize)?;
-            tx.put_part(part.clone());
+        RestoreStep::Rows(chunk) => {
+            check_chunk_count(tx.state, &chunk.id, chunk.number as usize)?;
+            tx.put_restore_chunk(chunk.clone());
         }
-        Restoration::End { id, parts } => {
-            expect(tx.state, id, *parts)?;
+        RestoreStep::End { id, parts } => {
+            check_chunk_count(tx.state, id, *parts)?;
             let restored = restored(tx)?;
             *tx.state = restored;
             tx.is_replaced = true;
@@ -33,29 +33,29 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, step: &Restoration) -> Result<
                 ensure_pool(tx, pool);
             }
         }
-        Restoration::Forget => tx.remove_parts(),
+        RestoreStep::Forget => tx.clear_restore_chunks(),
     }
     Ok(Reply::Done)
 }
 
 /// Checks that restore `id` is in progress and has exactly `parts` chunks.
-fn expect(state: &State, id: &str, parts: usize) -> Result<(), Refusal> {
-    let is_that = state.restoration.get(&0).is_some_and(|first| first.id == id);
-    if is_that && state.restoration.len() == parts {
+fn check_chunk_count(state: &State, id: &str, parts: usize) -> Result<(), ApplyError> {
+    let is_same_restore = state.restore_chunks.get(&0).is_some_and(|first| first.id == id);
+    if is_same_restore && state.restore_chunks.len() == parts {
         return Ok(());
     }
     let text = "the restore was aborted or superseded by another; start it again";
-    Err(Refusal::Conflict(text.to_owned()))
+    Err(ApplyError::Conflict(text.to_owned()))
 }
 
 /// Builds the state from the received chunks, at the current index.
-fn restored(tx: &Transaction<'_>) -> Result<State, Refusal> {
+fn restored(tx: &Transaction<'_>) -> Result<State, ApplyError> {
     let mut state = State::new();
-    for row in tx.state.restoration.values().flat_map(|part| &part.rows) {
+    for row in tx.state.restore_chunks.values().flat_map(|chunk| &chunk.rows) {
         // A snapshot from a newer version may contain unknown tables.
         let Some(table) = Table::named(&row.0) else { continue };
         let restored = state.restore_row(table, &row.1, row.2.get());
-        restored.map_err(|error| Refusal::Invalid(error.to_string()))?;
+        restored.map_err(|error| ApplyError::Invalid(error.to_string()))?;
     }
     // Nodes from the snapshot are not ready until they send a heartbeat. Currently registered nodes
     // override the snapshot.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use stead_model::Index;
 
 use super::transaction::Transaction;
-use crate::command::{Refusal, Reply, RowTable};
+use crate::command::{ApplyError, Reply, RowTable};
 use crate::row::Row;
 
 /// Writes a row, unless `check_index` differs from its modify index.
@@ -16,15 +16,15 @@ pub(super) fn put(
     key: &str,
     value: &Value,
     check_index: Option<Index>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let existing = tx.state.row(table, key).cloned();
     let current = existing.as_ref().map_or(0, |row| row.modify_index);
-    if check_index.is_some_and(|assumed| assumed != current) {
-        return Err(Refusal::Conflict(format!("`{key}` was changed at index {current}")));
+    if check_index.is_some_and(|expected| expected != current) {
+        return Err(ApplyError::Conflict(format!("`{key}` was changed at index {current}")));
     }
     let created = existing.map_or(tx.index, |row| row.create_index);
     let Some(row) = Row::new(value.clone(), created, tx.index) else {
-        return Err(Refusal::Invalid(format!("`{key}` is not a JSON object")));
+        return Err(ApplyError::Invalid(format!("`{key}` is not a JSON object")));
     };
     tx.put_row(table, key.into(), row);
     Ok(Reply::Done)
@@ -35,9 +35,9 @@ pub(super) fn delete(
     tx: &mut Transaction<'_>,
     table: RowTable,
     key: &str,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let removed = tx.remove_row(table, &Arc::from(key));
-    removed.map(|_| Reply::Done).ok_or_else(|| Refusal::NotFound(format!("`{key}` not found")))
+    removed.map(|_| Reply::Done).ok_or_else(|| ApplyError::NotFound(format!("`{key}` not found")))
 }
 
 /// Creates a node pool if it does not exist. As in Nomad, the first node that names a pool creates

@@ -9,15 +9,15 @@ use stead_model::{Evaluation, Job, JobKey};
 
 use super::transaction::Transaction;
 use super::{deployment, evaluation, job, status};
-use crate::command::{Refusal, Reply, RowTable};
+use crate::command::{ApplyError, Reply, RowTable};
 use crate::key::job_row_key;
 use crate::row::Row;
 
 /// Number of scaling events retained per group.
-const KEPT_EVENTS: usize = 20;
+const MAX_SCALING_EVENTS: usize = 20;
 
 /// A scaling request. Without a count, it only records an event.
-pub(super) struct Scale<'a> {
+pub(super) struct ScaleRequest<'a> {
     pub(super) key: &'a JobKey,
     pub(super) group: &'a str,
     pub(super) count: Option<i64>,
@@ -27,14 +27,14 @@ pub(super) struct Scale<'a> {
 /// Changes a group's count and records the event.
 pub(super) fn scale(
     tx: &mut Transaction<'_>,
-    scale: &Scale<'_>,
+    scale: &ScaleRequest<'_>,
     eval: Option<&Evaluation>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let Some(existing) = tx.state.job(scale.key).cloned() else {
-        return Err(Refusal::NotFound(format!("job \"{}\" not found", scale.key.id)));
+        return Err(ApplyError::NotFound(format!("job \"{}\" not found", scale.key.id)));
     };
     let Some(before) = existing.group(scale.group).map(|group| group.count) else {
-        return Err(Refusal::Invalid(format!(
+        return Err(ApplyError::Invalid(format!(
             "task group \"{}\" specified for scaling does not exist in job",
             scale.group
         )));
@@ -42,19 +42,21 @@ pub(super) fn scale(
     let current = match scale.count {
         Some(count) => {
             if count < 0 {
-                return Err(Refusal::Invalid("scaling action count can't be negative".to_owned()));
+                return Err(ApplyError::Invalid(
+                    "scaling action count can't be negative".to_owned(),
+                ));
             }
             if deployment::is_active(tx, &existing) {
                 let text = "job scaling blocked due to active deployment";
-                return Err(Refusal::Invalid(text.to_owned()));
+                return Err(ApplyError::Invalid(text.to_owned()));
             }
             set_count(tx, &existing, scale.group, count)
         }
         None => existing,
     };
-    let eval_id = evaluation::follow(tx, eval, current.job_modify_index);
+    let eval_id = evaluation::put_for_job_change(tx, eval, current.job_modify_index);
     let eval_text = eval_id.as_ref().map(|id| Value::from(id.as_str()));
-    record(tx, scale, before, eval_text.unwrap_or_default());
+    record_event(tx, scale, before, eval_text.unwrap_or_default());
     status::refresh(tx, scale.key);
     let job_modify_index = current.job_modify_index;
     Ok(Reply::Job { job_modify_index, version: current.version, eval_id })
@@ -72,7 +74,7 @@ fn set_count(tx: &mut Transaction<'_>, existing: &Arc<Job>, group: &str, count: 
 }
 
 /// Prepends an event to the group's scaling events.
-fn record(tx: &mut Transaction<'_>, scale: &Scale<'_>, before: i64, eval_id: Value) {
+fn record_event(tx: &mut Transaction<'_>, scale: &ScaleRequest<'_>, before: i64, eval_id: Value) {
     let key: Arc<str> = job_row_key(scale.key).into();
     let existing = tx.state.row(RowTable::ScalingEvents, &key).cloned();
     let mut event = scale.event.as_object().cloned().unwrap_or_default();
@@ -88,7 +90,7 @@ fn record(tx: &mut Transaction<'_>, scale: &Scale<'_>, before: i64, eval_id: Val
     let events = groups.entry(scale.group).or_insert_with(|| Value::Array(Vec::new()));
     if let Some(events) = events.as_array_mut() {
         events.insert(0, Value::Object(event));
-        events.truncate(KEPT_EVENTS);
+        events.truncate(MAX_SCALING_EVENTS);
     }
     let value = json!({
         "Namespace": &*scale.key.namespace,
@@ -104,13 +106,13 @@ fn record(tx: &mut Transaction<'_>, scale: &Scale<'_>, before: i64, eval_id: Val
 /// Writes the rows of a job's scaling policies, and removes those it no longer has. A stopped job
 /// has none.
 pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job, before: Option<&Job>) {
-    let wanted = if job.stop { BTreeMap::new() } else { policies(job) };
+    let desired = if job.stop { BTreeMap::new() } else { policies(job) };
     for id in before.map(|before| policy_ids(tx, before)).unwrap_or_default() {
-        if !wanted.contains_key(&*id) {
+        if !desired.contains_key(&*id) {
             tx.remove_row(RowTable::ScalingPolicies, &id);
         }
     }
-    for (id, policy) in wanted {
+    for (id, policy) in desired {
         let existing = tx.state.row(RowTable::ScalingPolicies, &id).cloned();
         let created = existing.as_ref().map_or(tx.index, |row| row.create_index);
         let Ok(value) = serde_json::to_value(&policy) else { continue };
@@ -125,7 +127,7 @@ pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job, before: Option
 }
 
 /// Deletes a job's scaling policies and events.
-pub(super) fn forget(tx: &mut Transaction<'_>, job: &Job) {
+pub(super) fn remove(tx: &mut Transaction<'_>, job: &Job) {
     for id in policy_ids(tx, job) {
         tx.remove_row(RowTable::ScalingPolicies, &id);
     }
@@ -155,7 +157,7 @@ fn policies(job: &Job) -> BTreeMap<String, ScalingPolicy> {
 
 /// Sets the IDs and targets of a job's policies. The ID is derived from the target and type, so it
 /// is the same on every server and in every job version.
-pub(super) fn identify(job: &mut Job) {
+pub(super) fn assign_policy_ids(job: &mut Job) {
     if each_policy(job).next().is_none() {
         // Returning early avoids copying the shared task groups.
         return;

@@ -8,24 +8,24 @@ use crate::tables::{State, parent_key};
 
 /// Recomputes a job's status and stores it if it has changed.
 pub(super) fn refresh(tx: &mut Transaction<'_>, key: &JobKey) {
-    refresh_when(tx, key, Remains::Known);
+    refresh_with(tx, key, History::Complete);
 }
 
 /// Like [`refresh`], after garbage collection. A job with no evaluations or allocations left is
 /// then dead, not pending.
 pub(super) fn refresh_after_collection(tx: &mut Transaction<'_>, key: &JobKey) {
-    refresh_when(tx, key, Remains::Collected);
+    refresh_with(tx, key, History::Collected);
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Remains {
-    Known,
+enum History {
+    Complete,
     Collected,
 }
 
-fn refresh_when(tx: &mut Transaction<'_>, key: &JobKey, remains: Remains) {
+fn refresh_with(tx: &mut Transaction<'_>, key: &JobKey, history: History) {
     let Some(job) = tx.state.job(key).cloned() else { return };
-    let status = derive(tx.state, &job, remains);
+    let status = derive(tx.state, &job, history);
     if status == job.status {
         return;
     }
@@ -35,7 +35,7 @@ fn refresh_when(tx: &mut Transaction<'_>, key: &JobKey, remains: Remains) {
     tx.put_job(Job { status, ..Job::clone(&job) });
 }
 
-fn derive(state: &State, job: &Job, remains: Remains) -> JobStatus {
+fn derive(state: &State, job: &Job, history: History) -> JobStatus {
     let key = job.key();
     if job.kind == JobType::System || job.is_parent() {
         return if job.stop { JobStatus::Dead } else { JobStatus::Running };
@@ -46,7 +46,7 @@ fn derive(state: &State, job: &Job, remains: Remains) -> JobStatus {
         return JobStatus::Running;
     }
     let mut evals = state.evals_by_job(&key).peekable();
-    let is_fresh = remains == Remains::Known
+    let is_fresh = history == History::Complete
         && evals.peek().is_none()
         && state.allocs_by_job(&key).next().is_none();
     if is_fresh || evals.any(|eval| !eval.is_terminal()) {

@@ -27,12 +27,12 @@ pub(super) fn ensure(tx: &mut Transaction<'_>, job: &Job) {
     for group in &job.task_groups {
         summary.summary.entry(group.name.clone()).or_default();
     }
-    if summary.summary.len() != before || existing_is_missing(tx, &key) {
+    if summary.summary.len() != before || is_summary_missing(tx, &key) {
         tx.put_summary(&key, summary);
     }
 }
 
-fn existing_is_missing(tx: &Transaction<'_>, key: &JobKey) -> bool {
+fn is_summary_missing(tx: &Transaction<'_>, key: &JobKey) -> bool {
     tx.state.job_summary(key).is_none()
 }
 
@@ -48,17 +48,17 @@ pub(super) fn count_alloc(
     }
     change(tx, alloc, |group| {
         if let Some(before) = status_before {
-            let count = bin(group, before);
+            let count = counter(group, before);
             *count = count.saturating_sub(1).max(0);
         } else {
             group.queued = group.queued.saturating_sub(1).max(0);
         }
-        let count = bin(group, alloc.client_status);
+        let count = counter(group, alloc.client_status);
         *count = count.saturating_add(1);
     });
 }
 
-fn change(tx: &mut Transaction<'_>, alloc: &Allocation, act: impl FnOnce(&mut GroupSummary)) {
+fn change(tx: &mut Transaction<'_>, alloc: &Allocation, update: impl FnOnce(&mut GroupSummary)) {
     let key = alloc.job_key();
     let created = alloc.job.as_ref().map(|job| job.create_index);
     // The summary of a new job with the same ID must not count allocations of the purged one.
@@ -69,12 +69,12 @@ fn change(tx: &mut Transaction<'_>, alloc: &Allocation, act: impl FnOnce(&mut Gr
     };
     let mut summary = JobSummary::clone(&summary);
     if let Some(group) = summary.summary.get_mut(&alloc.task_group) {
-        act(group);
+        update(group);
         tx.put_summary(&key, summary);
     }
 }
 
-fn bin(group: &mut GroupSummary, status: ClientStatus) -> &mut i64 {
+fn counter(group: &mut GroupSummary, status: ClientStatus) -> &mut i64 {
     match status {
         ClientStatus::Pending => &mut group.starting,
         ClientStatus::Running => &mut group.running,
@@ -106,7 +106,7 @@ pub(super) fn set_queued(tx: &mut Transaction<'_>, eval: &Evaluation) {
 /// Counts a new child job.
 pub(super) fn add_child(tx: &mut Transaction<'_>, parent: &JobKey, status: JobStatus) {
     change_children(tx, parent, |children| {
-        let count = child_bin(children, status);
+        let count = child_counter(children, status);
         *count = count.saturating_add(1);
     });
 }
@@ -120,9 +120,9 @@ pub(super) fn move_child(
 ) {
     if from != to {
         change_children(tx, parent, |children| {
-            let count = child_bin(children, from);
+            let count = child_counter(children, from);
             *count = count.saturating_sub(1).max(0);
-            let count = child_bin(children, to);
+            let count = child_counter(children, to);
             *count = count.saturating_add(1);
         });
     }
@@ -131,15 +131,15 @@ pub(super) fn move_child(
 fn change_children(
     tx: &mut Transaction<'_>,
     parent: &JobKey,
-    act: impl FnOnce(&mut ChildrenSummary),
+    update: impl FnOnce(&mut ChildrenSummary),
 ) {
     let Some(summary) = tx.state.job_summary(parent).cloned() else { return };
     let mut summary = JobSummary::clone(&summary);
-    act(summary.children.get_or_insert_default());
+    update(summary.children.get_or_insert_default());
     tx.put_summary(parent, summary);
 }
 
-fn child_bin(children: &mut ChildrenSummary, status: JobStatus) -> &mut i64 {
+fn child_counter(children: &mut ChildrenSummary, status: JobStatus) -> &mut i64 {
     match status {
         JobStatus::Pending => &mut children.pending,
         JobStatus::Running => &mut children.running,
@@ -171,12 +171,12 @@ pub(super) fn recount(tx: &mut Transaction<'_>) -> Reply {
         for alloc in tx.state.allocs_by_job(&key) {
             if alloc.job.as_ref().is_some_and(|j| j.create_index == job.create_index) {
                 let group = summary.summary.entry(alloc.task_group.clone()).or_default();
-                *bin(group, alloc.client_status) += 1;
+                *counter(group, alloc.client_status) += 1;
             }
         }
         let children = summary.children.get_or_insert_default();
         for child in tx.state.children(&key) {
-            *child_bin(children, child.status) += 1;
+            *child_counter(children, child.status) += 1;
         }
         if old.is_none_or(|old| *old != summary) {
             tx.put_summary(&key, summary);

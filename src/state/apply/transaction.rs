@@ -13,7 +13,7 @@ use stead_model::{
 use crate::command::RowTable;
 use crate::event::{Change, Object};
 use crate::key::{RowKey, VersionKey};
-use crate::restore::Part;
+use crate::restore::RestoreChunk;
 use crate::row::Row;
 use crate::tables::{State, version_key};
 
@@ -50,12 +50,12 @@ impl<'a> Transaction<'a> {
         changes
     }
 
-    fn note(&mut self, row: RowKey, object: Object) {
+    fn record_change(&mut self, row: RowKey, object: Object) {
         self.state.touch(row.table());
         self.changes.push(Change { row, object, is_removed: false });
     }
 
-    fn note_removed(&mut self, row: RowKey, object: Object) {
+    fn record_removal(&mut self, row: RowKey, object: Object) {
         self.state.touch(row.table());
         self.changes.push(Change { row, object, is_removed: true });
     }
@@ -64,13 +64,13 @@ impl<'a> Transaction<'a> {
     pub(super) fn put_job(&mut self, mut job: Job) -> Arc<Job> {
         job.modify_index = self.index;
         let key = job.key();
-        let former = self.state.job(&key).map(|old| version_key(old));
+        let previous = self.state.job(&key).map(|old| version_key(old));
         let job = self.state.insert_job(job);
-        if let Some(former) = former.filter(|former| *former != version_key(&job)) {
+        if let Some(previous) = previous.filter(|previous| *previous != version_key(&job)) {
             // The previous version was stored in the job's row and now needs a row of its own.
-            self.note(RowKey::Version(former), Object::None);
+            self.record_change(RowKey::Version(previous), Object::None);
         }
-        self.note(RowKey::Job(key), Object::Job(Arc::clone(&job)));
+        self.record_change(RowKey::Job(key), Object::Job(Arc::clone(&job)));
         job
     }
 
@@ -79,20 +79,20 @@ impl<'a> Transaction<'a> {
         job.modify_index = self.index;
         let key = version_key(&job);
         self.state.insert_version(Arc::new(job));
-        self.note(RowKey::Version(key), Object::None);
+        self.record_change(RowKey::Version(key), Object::None);
     }
 
     pub(super) fn remove_version(&mut self, key: VersionKey) {
         self.state.versions.remove(&key);
-        self.note_removed(RowKey::Version(key), Object::None);
+        self.record_removal(RowKey::Version(key), Object::None);
     }
 
     /// Removes the job's row. Its versions are pruned separately.
     pub(super) fn remove_job(&mut self, key: &JobKey) -> Option<Arc<Job>> {
         let job = self.state.remove_job(key)?;
-        self.note_removed(RowKey::Job(key.clone()), Object::Job(Arc::clone(&job)));
+        self.record_removal(RowKey::Job(key.clone()), Object::Job(Arc::clone(&job)));
         // If the current version is retained, it now needs a row of its own.
-        self.note(RowKey::Version(version_key(&job)), Object::None);
+        self.record_change(RowKey::Version(version_key(&job)), Object::None);
         Some(job)
     }
 
@@ -100,36 +100,36 @@ impl<'a> Transaction<'a> {
         let version = submission.version;
         let id = (key.clone(), version);
         self.state.submissions.insert(id, Arc::new(submission));
-        self.note(RowKey::Submission(key.clone(), version), Object::None);
+        self.record_change(RowKey::Submission(key.clone(), version), Object::None);
     }
 
     pub(super) fn remove_submission(&mut self, key: &JobKey, version: u64) {
         if self.state.submissions.remove(&(key.clone(), version)).is_some() {
-            self.note_removed(RowKey::Submission(key.clone(), version), Object::None);
+            self.record_removal(RowKey::Submission(key.clone(), version), Object::None);
         }
     }
 
     pub(super) fn put_summary(&mut self, key: &JobKey, mut summary: JobSummary) {
         summary.modify_index = self.index;
         self.state.summaries.insert(key.clone(), Arc::new(summary));
-        self.note(RowKey::Summary(key.clone()), Object::None);
+        self.record_change(RowKey::Summary(key.clone()), Object::None);
     }
 
     pub(super) fn remove_summary(&mut self, key: &JobKey) {
         if self.state.summaries.remove(key).is_some() {
-            self.note_removed(RowKey::Summary(key.clone()), Object::None);
+            self.record_removal(RowKey::Summary(key.clone()), Object::None);
         }
     }
 
     pub(super) fn put_eval(&mut self, mut eval: Evaluation) {
         eval.modify_index = self.index;
         let eval = self.state.insert_eval(eval);
-        self.note(RowKey::Eval(eval.id.clone()), Object::Eval(eval));
+        self.record_change(RowKey::Eval(eval.id.clone()), Object::Eval(eval));
     }
 
     pub(super) fn remove_eval(&mut self, id: &EvalId) -> Option<Arc<Evaluation>> {
         let eval = self.state.remove_eval(id)?;
-        self.note_removed(RowKey::Eval(id.clone()), Object::Eval(Arc::clone(&eval)));
+        self.record_removal(RowKey::Eval(id.clone()), Object::Eval(Arc::clone(&eval)));
         Some(eval)
     }
 
@@ -142,66 +142,69 @@ impl<'a> Transaction<'a> {
         }
         let before = self.state.alloc(&alloc.id).cloned();
         let alloc = self.state.insert_alloc(alloc);
-        self.note_services(before.as_deref(), Some(&alloc));
-        self.note(RowKey::Alloc(alloc.id.clone()), Object::Alloc(alloc));
+        self.record_service_changes(before.as_deref(), Some(&alloc));
+        self.record_change(RowKey::Alloc(alloc.id.clone()), Object::Alloc(alloc));
     }
 
     pub(super) fn remove_alloc(&mut self, id: &AllocId) -> Option<Arc<Allocation>> {
         let alloc = self.state.remove_alloc(id)?;
-        self.note_services(Some(&alloc), None);
-        self.note_removed(RowKey::Alloc(id.clone()), Object::Alloc(Arc::clone(&alloc)));
+        self.record_service_changes(Some(&alloc), None);
+        self.record_removal(RowKey::Alloc(id.clone()), Object::Alloc(Arc::clone(&alloc)));
         Some(alloc)
     }
 
     /// Records the changes to an allocation's service registrations.
-    fn note_services(&mut self, before: Option<&Allocation>, after: Option<&Allocation>) {
+    fn record_service_changes(&mut self, before: Option<&Allocation>, after: Option<&Allocation>) {
         let listed = |alloc: Option<&Allocation>| -> Vec<ServiceRegistration> {
             alloc.into_iter().flat_map(Allocation::service_registrations).collect()
         };
         let (before, after) = (listed(before), listed(after));
         let row = |service: &ServiceRegistration| RowKey::Service(service.id.as_str().into());
-        for gone in before.iter().filter(|old| after.iter().all(|new| new.id != old.id)) {
-            self.note_removed(row(gone), Object::Service(Arc::new(gone.clone())));
+        for removed in before.iter().filter(|old| after.iter().all(|new| new.id != old.id)) {
+            self.record_removal(row(removed), Object::Service(Arc::new(removed.clone())));
         }
         for changed in after.into_iter().filter(|new| !before.contains(new)) {
-            self.note(row(&changed), Object::Service(Arc::new(changed)));
+            self.record_change(row(&changed), Object::Service(Arc::new(changed)));
         }
     }
 
     pub(super) fn put_deployment(&mut self, mut deployment: Deployment) {
         deployment.modify_index = self.index;
         let deployment = self.state.insert_deployment(deployment);
-        self.note(RowKey::Deployment(deployment.id.clone()), Object::Deployment(deployment));
+        self.record_change(
+            RowKey::Deployment(deployment.id.clone()),
+            Object::Deployment(deployment),
+        );
     }
 
     pub(super) fn remove_deployment(&mut self, id: &DeploymentId) -> Option<Arc<Deployment>> {
         let deployment = self.state.remove_deployment(id)?;
         let object = Object::Deployment(Arc::clone(&deployment));
-        self.note_removed(RowKey::Deployment(id.clone()), object);
+        self.record_removal(RowKey::Deployment(id.clone()), object);
         Some(deployment)
     }
 
     pub(super) fn put_node(&mut self, mut node: Node) {
         node.modify_index = self.index;
         let node = self.state.insert_node(node);
-        self.note(RowKey::Node(node.id.clone()), Object::Node(node));
+        self.record_change(RowKey::Node(node.id.clone()), Object::Node(node));
     }
 
     pub(super) fn remove_node(&mut self, id: &NodeId) -> Option<Arc<Node>> {
         let node = self.state.remove_node(id)?;
-        self.note_removed(RowKey::Node(id.clone()), Object::Node(Arc::clone(&node)));
+        self.record_removal(RowKey::Node(id.clone()), Object::Node(Arc::clone(&node)));
         Some(node)
     }
 
     pub(super) fn put_row(&mut self, table: RowTable, key: Arc<str>, row: Row) {
         let row = self.state.insert_row(table, Arc::clone(&key), row);
-        self.note(RowKey::Row(table, key), Object::Row(row));
+        self.record_change(RowKey::Row(table, key), Object::Row(row));
     }
 
     pub(super) fn remove_row(&mut self, table: RowTable, key: &Arc<str>) -> Option<Arc<Row>> {
         let row = self.state.plain_mut(table).remove(key)?;
         let object = Object::Row(Arc::clone(&row));
-        self.note_removed(RowKey::Row(table, Arc::clone(key)), object);
+        self.record_removal(RowKey::Row(table, Arc::clone(key)), object);
         Some(row)
     }
 
@@ -209,12 +212,12 @@ impl<'a> Transaction<'a> {
         key.modify_index = self.index;
         let id = key.id.clone();
         self.state.insert_root_key(key);
-        self.note(RowKey::RootKey(id), Object::None);
+        self.record_change(RowKey::RootKey(id), Object::None);
     }
 
     pub(super) fn remove_root_key(&mut self, id: &KeyId) {
         if self.state.root_keys.remove(id).is_some() {
-            self.note_removed(RowKey::RootKey(id.clone()), Object::None);
+            self.record_removal(RowKey::RootKey(id.clone()), Object::None);
         }
     }
 
@@ -222,13 +225,16 @@ impl<'a> Transaction<'a> {
         variable.metadata.modify_index = self.index;
         let variable = self.state.insert_variable(variable);
         let row = RowKey::Variable(variable.metadata.key.clone());
-        self.note(row, Object::Variable(Arc::clone(&variable)));
+        self.record_change(row, Object::Variable(Arc::clone(&variable)));
         variable
     }
 
     /// Updates a variable without raising any index or emitting an event, so blocking queries do
     /// not return.
-    pub(super) fn keep_variable(&mut self, variable: SealedVariable) -> Arc<SealedVariable> {
+    pub(super) fn put_variable_silently(
+        &mut self,
+        variable: SealedVariable,
+    ) -> Arc<SealedVariable> {
         let variable = self.state.insert_variable(variable);
         let row = RowKey::Variable(variable.metadata.key.clone());
         self.changes.push(Change { row, object: Object::None, is_removed: false });
@@ -237,63 +243,69 @@ impl<'a> Transaction<'a> {
 
     pub(super) fn remove_variable(&mut self, key: &VariableKey) {
         if let Some(variable) = self.state.variables.remove(key) {
-            self.note_removed(RowKey::Variable(key.clone()), Object::Variable(variable));
+            self.record_removal(RowKey::Variable(key.clone()), Object::Variable(variable));
         }
     }
 
     pub(super) fn put_acl_policy(&mut self, policy: AclPolicy) {
         let policy = self.state.acl.put_policy(AclPolicy { modify_index: self.index, ..policy });
-        self.note(RowKey::AclPolicy(policy.name.as_str().into()), Object::AclPolicy(policy));
+        self.record_change(
+            RowKey::AclPolicy(policy.name.as_str().into()),
+            Object::AclPolicy(policy),
+        );
     }
 
     pub(super) fn remove_acl_policy(&mut self, name: &str) {
         if let Some(policy) = self.state.acl.policies.remove(name) {
-            self.note_removed(RowKey::AclPolicy(name.into()), Object::AclPolicy(policy));
+            self.record_removal(RowKey::AclPolicy(name.into()), Object::AclPolicy(policy));
         }
     }
 
     pub(super) fn put_acl_role(&mut self, role: AclRole) {
         let role = self.state.acl.put_role(AclRole { modify_index: self.index, ..role });
-        self.note(RowKey::AclRole(role.id.as_str().into()), Object::AclRole(role));
+        self.record_change(RowKey::AclRole(role.id.as_str().into()), Object::AclRole(role));
     }
 
     pub(super) fn remove_acl_role(&mut self, id: &str) {
         if let Some(role) = self.state.acl.roles.remove(id) {
-            self.note_removed(RowKey::AclRole(id.into()), Object::AclRole(role));
+            self.record_removal(RowKey::AclRole(id.into()), Object::AclRole(role));
         }
     }
 
     pub(super) fn put_acl_token(&mut self, token: AclToken) {
         let token = self.state.acl.put_token(AclToken { modify_index: self.index, ..token });
-        self.note(RowKey::AclToken(token.accessor_id.as_str().into()), Object::AclToken(token));
+        self.record_change(
+            RowKey::AclToken(token.accessor_id.as_str().into()),
+            Object::AclToken(token),
+        );
     }
 
     pub(super) fn remove_acl_token(&mut self, accessor: &str) {
         if let Some(token) = self.state.acl.remove_token(accessor) {
-            self.note_removed(RowKey::AclToken(accessor.into()), Object::AclToken(token));
+            self.record_removal(RowKey::AclToken(accessor.into()), Object::AclToken(token));
         }
     }
 
     /// Records the ACL bootstrap at the current index.
     pub(super) fn set_acl_bootstrap(&mut self) {
         self.state.acl.bootstrap = self.index;
-        self.note(RowKey::AclBootstrap, Object::None);
+        self.record_change(RowKey::AclBootstrap, Object::None);
     }
 
-    pub(super) fn put_part(&mut self, part: Part) {
-        let row = RowKey::Part(part.number);
-        self.state.restoration.insert(part.number, Arc::new(part));
-        self.note(row, Object::None);
+    pub(super) fn put_restore_chunk(&mut self, chunk: RestoreChunk) {
+        let row = RowKey::Part(chunk.number);
+        self.state.restore_chunks.insert(chunk.number, Arc::new(chunk));
+        self.record_change(row, Object::None);
     }
 
-    pub(super) fn remove_parts(&mut self) {
-        for number in std::mem::take(&mut self.state.restoration).keys() {
-            self.note_removed(RowKey::Part(*number), Object::None);
+    pub(super) fn clear_restore_chunks(&mut self) {
+        for number in std::mem::take(&mut self.state.restore_chunks).keys() {
+            self.record_removal(RowKey::Part(*number), Object::None);
         }
     }
 
     pub(super) fn set_cluster_id(&mut self, id: &str) {
         self.state.cluster_id = Some(id.into());
-        self.note(RowKey::ClusterId, Object::None);
+        self.record_change(RowKey::ClusterId, Object::None);
     }
 }

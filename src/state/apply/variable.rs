@@ -8,7 +8,7 @@ use stead_model::{
 
 use super::root_key;
 use super::transaction::Transaction;
-use crate::command::{LockOperation, Refusal, Reply, SealedAgain};
+use crate::command::{ApplyError, LockOperation, RekeyedVariable, Reply};
 
 /// Writes a variable, subject to the check-and-set index and its lock.
 pub(super) fn put(
@@ -16,7 +16,7 @@ pub(super) fn put(
     key: &VariableKey,
     sealed: &Sealed,
     (check_index, lock_id): (Option<Index>, &str),
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let old = tx.state.variable(key).cloned();
     check(tx, old.as_deref(), check_index, lock_id)?;
     write(tx, key, sealed, old.and_then(|old| old.metadata.lock.clone()))
@@ -27,11 +27,11 @@ pub(super) fn delete(
     tx: &mut Transaction<'_>,
     key: &VariableKey,
     check_index: Option<Index>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let old = tx.state.variable(key).cloned();
     check(tx, old.as_deref(), check_index, "")?;
     tx.remove_variable(key);
-    root_key::settle(tx);
+    root_key::finish_rekeying(tx);
     Ok(Reply::Done)
 }
 
@@ -40,7 +40,7 @@ pub(super) fn lock(
     tx: &mut Transaction<'_>,
     key: &VariableKey,
     operation: &LockOperation,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let old = tx.state.variable(key).cloned();
     match operation {
         LockOperation::Acquire { lock, sealed, keeps_items } => {
@@ -54,31 +54,31 @@ pub(super) fn lock(
             };
             let mut variable = SealedVariable::clone(&old);
             variable.metadata.lock = Some(lock);
-            Ok(told(&tx.put_variable(variable)))
+            Ok(reply(&tx.put_variable(variable)))
         }
         LockOperation::Renew(id) => {
-            let (mut variable, lock) = held(tx, old, id)?;
+            let (mut variable, lock) = take_held_lock(tx, old, id)?;
             variable.metadata.lock = Some(VariableLock { until: tx.time.plus(lock.ttl), ..lock });
-            Ok(told(&tx.keep_variable(variable)))
+            Ok(reply(&tx.put_variable_silently(variable)))
         }
         LockOperation::Release(id) => {
-            let (variable, _) = held(tx, old, id)?;
-            Ok(told(&tx.put_variable(variable)))
+            let (variable, _) = take_held_lock(tx, old, id)?;
+            Ok(reply(&tx.put_variable(variable)))
         }
     }
 }
 
 /// Stores re-encrypted variables. Skips any that have changed since, or whose new key is no longer
 /// active.
-pub(super) fn seal_again(tx: &mut Transaction<'_>, again: &[SealedAgain]) -> Reply {
-    for SealedAgain { key, modify_index, sealed } in again {
+pub(super) fn rekey(tx: &mut Transaction<'_>, rekeyed: &[RekeyedVariable]) -> Reply {
+    for RekeyedVariable { key, modify_index, sealed } in rekeyed {
         let old = tx.state.variable(key).filter(|old| old.metadata.modify_index == *modify_index);
-        if let Some(old) = old.cloned().filter(|_| is_current(tx, sealed)) {
+        if let Some(old) = old.cloned().filter(|_| uses_active_key(tx, sealed)) {
             let metadata = old.metadata.clone();
-            tx.keep_variable(SealedVariable { metadata, sealed: sealed.clone() });
+            tx.put_variable_silently(SealedVariable { metadata, sealed: sealed.clone() });
         }
     }
-    root_key::settle(tx);
+    root_key::finish_rekeying(tx);
     Reply::Done
 }
 
@@ -89,14 +89,14 @@ fn check(
     old: Option<&SealedVariable>,
     check_index: Option<Index>,
     lock_id: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     let lock = old.and_then(|old| old.metadata.lock_at(tx.time));
     if lock.map_or("", |lock| &lock.id) != lock_id {
         return Err(locked());
     }
     let current = old.map_or(0, |old| old.metadata.modify_index);
-    if check_index.is_some_and(|assumed| assumed != current) {
-        return Err(Refusal::Conflict(format!("the variable was changed at index {current}")));
+    if check_index.is_some_and(|expected| expected != current) {
+        return Err(ApplyError::Conflict(format!("the variable was changed at index {current}")));
     }
     Ok(())
 }
@@ -107,9 +107,9 @@ fn write(
     key: &VariableKey,
     sealed: &Sealed,
     lock: Option<VariableLock>,
-) -> Result<Reply, Refusal> {
-    if !is_current(tx, sealed) {
-        return Err(Refusal::Conflict(format!("variable `{key}`: the root key was rotated")));
+) -> Result<Reply, ApplyError> {
+    if !uses_active_key(tx, sealed) {
+        return Err(ApplyError::Conflict(format!("variable `{key}`: the root key was rotated")));
     }
     let old = tx.state.variable(key).map(|old| &old.metadata);
     let metadata = VariableMetadata {
@@ -120,32 +120,32 @@ fn write(
         modify_time: tx.time,
         lock: lock.filter(|lock| !lock.is_free_at(tx.time)),
     };
-    let written = told(&tx.put_variable(SealedVariable { metadata, sealed: sealed.clone() }));
-    root_key::settle(tx);
+    let written = reply(&tx.put_variable(SealedVariable { metadata, sealed: sealed.clone() }));
+    root_key::finish_rekeying(tx);
     Ok(written)
 }
 
-fn is_current(tx: &Transaction<'_>, sealed: &Sealed) -> bool {
+fn uses_active_key(tx: &Transaction<'_>, sealed: &Sealed) -> bool {
     let key = tx.state.root_key(&sealed.key_id);
     key.is_some_and(|key| key.state == RootKeyState::Active)
 }
 
 /// Splits a variable from its lock. Fails unless the lock is held under `id`.
-fn held(
+fn take_held_lock(
     tx: &Transaction<'_>,
     old: Option<Arc<SealedVariable>>,
     id: &str,
-) -> Result<(SealedVariable, VariableLock), Refusal> {
+) -> Result<(SealedVariable, VariableLock), ApplyError> {
     let mut variable = SealedVariable::clone(&*old.ok_or_else(locked)?);
     let is_held = variable.metadata.lock_at(tx.time).is_some_and(|lock| lock.id == id);
     let lock = variable.metadata.lock.take().filter(|_| is_held).ok_or_else(locked)?;
     Ok((variable, lock))
 }
 
-fn locked() -> Refusal {
-    Refusal::Locked("attempting to modify locked variable".to_owned())
+fn locked() -> ApplyError {
+    ApplyError::Locked("attempting to modify locked variable".to_owned())
 }
 
-fn told(variable: &SealedVariable) -> Reply {
+fn reply(variable: &SealedVariable) -> Reply {
     Reply::Variable(Box::new(variable.metadata.clone()))
 }

@@ -8,25 +8,25 @@ use stead_model::{Index, Job, JobKey};
 
 use super::job::existing;
 use super::transaction::Transaction;
-use crate::command::{Refusal, Reply};
+use crate::command::{ApplyError, Reply};
 use crate::key::VersionKey;
 use crate::tables::version_key;
 
 /// Minimum number of versions retained per job.
-pub(super) const KEPT: usize = 6;
+pub(super) const MIN_RETAINED_VERSIONS: usize = 6;
 
 /// Deletes old versions. Retains the newest six, tagged ones, the latest stable one, and those that
 /// an allocation references. For a purged job, only referenced versions are retained.
 pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
     let all: Vec<Arc<Job>> = {
         let version = |created| VersionKey { job: key.clone(), created, version: 0 };
-        let kept = tx.state.versions.range(version(0)..);
-        kept.take_while(|(other, _)| other.job == *key).map(|(_, job)| Arc::clone(job)).collect()
+        let stored = tx.state.versions.range(version(0)..);
+        stored.take_while(|(other, _)| other.job == *key).map(|(_, job)| Arc::clone(job)).collect()
     };
     let created = tx.state.job(key).map(|job| job.create_index);
-    let (current, former): (Vec<_>, Vec<_>) =
+    let (current, purged): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|job| Some(job.create_index) == created);
-    if former.is_empty() && current.len() <= KEPT {
+    if purged.is_empty() && current.len() <= MIN_RETAINED_VERSIONS {
         return;
     }
     let used: HashSet<(Index, u64)> = tx
@@ -35,12 +35,12 @@ pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
         .filter_map(|alloc| alloc.job.as_ref())
         .map(|job| (job.create_index, job.version))
         .collect();
-    let old = &current[..current.len().saturating_sub(KEPT)];
+    let old = &current[..current.len().saturating_sub(MIN_RETAINED_VERSIONS)];
     let last_stable = current.iter().rev().find(|job| job.stable).map(|job| job.version);
     let old = old
         .iter()
         .filter(|job| job.version_tag.is_none() && Some(job.version) != last_stable)
-        .chain(&former)
+        .chain(&purged)
         .filter(|job| !used.contains(&(job.create_index, job.version)));
     for job in old {
         if Some(job.create_index) == created {
@@ -56,9 +56,13 @@ pub(super) fn set_stability(
     key: &JobKey,
     version: u64,
     stable: bool,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let current = existing(tx, key)?;
-    let job = tx.state.job_version(key, version).cloned().ok_or_else(|| unknown(key, version))?;
+    let job = tx
+        .state
+        .job_version(key, version)
+        .cloned()
+        .ok_or_else(|| version_not_found(key, version))?;
     if job.stable != stable {
         put(tx, &current, Job { stable, ..Job::clone(&job) });
     }
@@ -72,7 +76,7 @@ pub(super) fn set_tag(
     key: &JobKey,
     name: &str,
     tagged: Option<&(u64, String)>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     match tagged {
         Some((version, description)) => tag(tx, key, name, *version, description),
         None => untag(tx, key, name),
@@ -87,13 +91,13 @@ fn tag(
     name: &str,
     version: u64,
     description: &str,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, ApplyError> {
     let current = existing(tx, key)?;
     let job = tx.state.job_version(key, version).cloned().ok_or_else(|| {
-        Refusal::NotFound(format!("job \"{}\" version {version} not found", key.id))
+        ApplyError::NotFound(format!("job \"{}\" version {version} not found", key.id))
     })?;
     if tagged(tx, key, name).is_some_and(|other| other.version != version) {
-        return Err(Refusal::Conflict(format!(
+        return Err(ApplyError::Conflict(format!(
             "tag \"{name}\" already exists on a different version of job \"{}\"",
             key.id
         )));
@@ -108,10 +112,13 @@ fn tag(
 }
 
 /// Removes a tag.
-fn untag(tx: &mut Transaction<'_>, key: &JobKey, name: &str) -> Result<Reply, Refusal> {
+fn untag(tx: &mut Transaction<'_>, key: &JobKey, name: &str) -> Result<Reply, ApplyError> {
     let current = existing(tx, key)?;
     let Some(job) = tagged(tx, key, name) else {
-        return Err(Refusal::NotFound(format!("tag \"{name}\" not found on job \"{}\"", key.id)));
+        return Err(ApplyError::NotFound(format!(
+            "tag \"{name}\" not found on job \"{}\"",
+            key.id
+        )));
     };
     let version = job.version;
     put(tx, &current, Job { version_tag: None, ..Job::clone(&job) });
@@ -132,8 +139,8 @@ fn put(tx: &mut Transaction<'_>, current: &Job, job: Job) {
     }
 }
 
-fn unknown(key: &JobKey, version: u64) -> Refusal {
-    Refusal::NotFound(format!(
+fn version_not_found(key: &JobKey, version: u64) -> ApplyError {
+    ApplyError::NotFound(format!(
         "job \"{}\" in namespace \"{}\" at version {version} not found",
         key.id, key.namespace
     ))

@@ -8,10 +8,10 @@ use crate::go::{Fuel, Key, List, Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["in"], &[Any, Any], |call| {
-        holds(call.value(0), call.value(1), call.fuel).map(Value::Bool)
+        contains(call.value(0), call.value(1), call.fuel).map(Value::Bool)
     }),
     fixed(&["contains"], &[Any, Any], |call| {
-        holds(call.value(1), call.value(0), call.fuel).map(Value::Bool)
+        contains(call.value(1), call.value(0), call.fuel).map(Value::Bool)
     }),
     fixed(&["containsAny"], &[Type::LIST, Any], |call| Ok(Value::Bool(count(call)? > 0))),
     fixed(&["containsNone"], &[Type::LIST, Any], |call| Ok(Value::Bool(count(call)? == 0))),
@@ -22,11 +22,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Bool(count(call)? < call.items(0).len()))
     }),
     fixed(&["mergeMap"], &[Type::MAP, Type::MAP], |call| {
-        merge(call.map(0)?, call.map(1)?, Wins::First, call.fuel)?;
+        merge(call.map(0)?, call.map(1)?, MergePrecedence::First, call.fuel)?;
         Ok(call.value(0).clone())
     }),
     fixed(&["mergeMapWithOverride"], &[Type::MAP, Type::MAP], |call| {
-        merge(call.map(0)?, call.map(1)?, Wins::Last, call.fuel)?;
+        merge(call.map(0)?, call.map(1)?, MergePrecedence::Last, call.fuel)?;
         Ok(call.value(0).clone())
     }),
     fixed(&["explodeMap"], &[Type::MAP], explode),
@@ -35,7 +35,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 /// Whether a list contains an item, or a string a substring. Integers never equal floats.
-fn holds(all: &Value, one: &Value, fuel: &mut Fuel) -> Result<bool, String> {
+fn contains(all: &Value, one: &Value, fuel: &mut Fuel) -> Result<bool, String> {
     Ok(match (all, one) {
         (Value::List(list), _) => {
             fuel.spend(1 + list.len() / 4)?;
@@ -58,14 +58,14 @@ fn holds(all: &Value, one: &Value, fuel: &mut Fuel) -> Result<bool, String> {
 fn count(call: &mut Call<'_, '_>) -> Result<usize, String> {
     let mut count = 0;
     for item in call.items(0) {
-        count += usize::from(holds(call.value(1), item, call.fuel)?);
+        count += usize::from(contains(call.value(1), item, call.fuel)?);
     }
     Ok(count)
 }
 
 /// The map whose value is used when both have a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wins {
+pub(super) enum MergePrecedence {
     /// The destination, unless its value is a zero value.
     First,
     /// The source.
@@ -73,12 +73,17 @@ pub(super) enum Wins {
 }
 
 /// Merges `from` into `into`, recursing into nested maps.
-pub(super) fn merge(into: &Map, from: &Map, wins: Wins, fuel: &mut Fuel) -> Result<(), String> {
+pub(super) fn merge(
+    into: &Map,
+    from: &Map,
+    precedence: MergePrecedence,
+    fuel: &mut Fuel,
+) -> Result<(), String> {
     for (key, value) in from.entries() {
         fuel.spend(1)?;
         match (into.get(&key), &value) {
-            (Some(Value::Map(into)), Value::Map(from)) => merge(&into, from, wins, fuel)?,
-            (Some(known), _) if wins == Wins::First && known.is_true() => {}
+            (Some(Value::Map(into)), Value::Map(from)) => merge(&into, from, precedence, fuel)?,
+            (Some(existing), _) if precedence == MergePrecedence::First && existing.is_true() => {}
             _ => into.set(key, value)?,
         }
     }
@@ -119,14 +124,15 @@ fn explode(call: &mut Call<'_, '_>) -> Outcome {
 fn group(call: &mut Call<'_, '_>, field: &str) -> Outcome {
     let mut groups: BTreeMap<Key, Vec<Value>> = BTreeMap::new();
     for item in call.items(0) {
-        let said = match item {
+        let field_value = match item {
             Value::Object(object) => object.member(field, &[]),
             _ => None,
         };
-        let said = said.ok_or_else(|| format!("type {} has no field {field}", item.type_of()))??;
-        let keys = match &said {
+        let field_value = field_value
+            .ok_or_else(|| format!("type {} has no field {field}", item.type_of()))??;
+        let keys = match &field_value {
             Value::List(list) => list.to_vec(),
-            _ => vec![said],
+            _ => vec![field_value],
         };
         for key in keys.iter().filter_map(Key::of) {
             groups.entry(key).or_default().push(item.clone());

@@ -1,11 +1,11 @@
 //! Stubs of the Consul and Vault functions, which stead does not support.
 //! Pure: no I/O, clock or randomness.
 
-use super::{Function, open};
+use super::{Function, variadic};
 use crate::go::Type::Any;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    open(
+    variadic(
         &[
             "byKey",
             "byMeta",
@@ -35,10 +35,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Any,
         |_| {
             Err("requires Consul, which is not configured; hint: use `nomadService` for services \
-             and `nomadVar` for variables".to_owned())
+             and `nomadVar` for variables"
+                .to_owned())
         },
     ),
-    open(&["pkiCert", "secret", "secrets"], &[], Any, |_| {
+    variadic(&["pkiCert", "secret", "secrets"], &[], Any, |_| {
         Err("requires Vault, which is not configured".to_owned())
     }),
 ];

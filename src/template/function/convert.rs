@@ -1,6 +1,6 @@
 //! Parsing and serialization functions. Pure: no I/O, clock or randomness.
 
-use super::{Call, Function, Outcome, fixed, json, made, toml, yaml};
+use super::{Call, Function, Outcome, checked_text, fixed, json, toml, yaml};
 use crate::go::Type::{Any, Text};
 use crate::go::{Map, Value, parse_float, parse_int, parse_uint};
 
@@ -25,24 +25,26 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["parseJSON"], &[Text], |call| {
         call.fuel.spend(call.bytes(0).len())?;
-        if call.bytes(0).is_empty() { Ok(nothing()) } else { json::decode(call.bytes(0)) }
+        if call.bytes(0).is_empty() { Ok(empty_map()) } else { json::decode(call.bytes(0)) }
     }),
     fixed(&["parseYAML"], &[Text], |call| {
         call.fuel.spend(call.bytes(0).len())?;
-        if call.bytes(0).is_empty() { Ok(nothing()) } else { yaml::decode(call.text(0)?) }
+        if call.bytes(0).is_empty() { Ok(empty_map()) } else { yaml::decode(call.text(0)?) }
     }),
-    fixed(&["toJSON"], &[Any], |call| made(json::encode(call.value(0), json::Style::ESCAPED)?)),
+    fixed(&["toJSON"], &[Any], |call| {
+        checked_text(json::encode(call.value(0), json::Style::ESCAPED)?)
+    }),
     fixed(&["toJSONPretty"], &[Any], |call| {
-        made(json::encode(call.value(0), json::Style::ESCAPED.pretty())?)
+        checked_text(json::encode(call.value(0), json::Style::ESCAPED.pretty())?)
     }),
     fixed(&["toUnescapedJSON"], &[Any], |call| {
-        made(json::encode(call.value(0), json::Style::PLAIN)?)
+        checked_text(json::encode(call.value(0), json::Style::PLAIN)?)
     }),
     fixed(&["toUnescapedJSONPretty"], &[Any], |call| {
-        made(json::encode(call.value(0), json::Style::PLAIN.pretty())?)
+        checked_text(json::encode(call.value(0), json::Style::PLAIN.pretty())?)
     }),
-    fixed(&["toYAML"], &[Any], |call| made(yaml::encode(call.value(0))?)),
-    fixed(&["toTOML"], &[Any], |call| made(toml::encode(call.value(0))?)),
+    fixed(&["toYAML"], &[Any], |call| checked_text(yaml::encode(call.value(0))?)),
+    fixed(&["toTOML"], &[Any], |call| checked_text(toml::encode(call.value(0))?)),
 ];
 
 fn or_zero(text: &str) -> &str {
@@ -50,7 +52,7 @@ fn or_zero(text: &str) -> &str {
 }
 
 /// Returns the result for empty input, which is an empty map.
-fn nothing() -> Value {
+fn empty_map() -> Value {
     Value::Map(Map::new(&Text, &Any))
 }
 
@@ -59,8 +61,8 @@ fn parsed<T>(
     call: &Call<'_, '_>,
     parse: impl Fn(&str) -> Option<T>,
     value: fn(T) -> Value,
-    wanted: &str,
+    expected: &str,
 ) -> Outcome {
     let parsed = parse(call.text(0)?);
-    parsed.map(value).ok_or_else(|| format!("argument is not {wanted}"))
+    parsed.map(value).ok_or_else(|| format!("argument is not {expected}"))
 }

@@ -8,20 +8,26 @@ use hmac::{Hmac, Mac as _};
 use md5::Md5;
 use sha2::{Digest as _, Sha256};
 
-use super::{Function, fixed, made};
+use super::{Function, checked_text, fixed};
 use crate::go::Type::Text;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    fixed(&["base64Encode"], &[Text], |call| made(BASE64_STANDARD.encode(call.bytes(0)))),
-    fixed(&["base64URLEncode"], &[Text], |call| made(BASE64_URL_SAFE.encode(call.bytes(0)))),
-    fixed(&["base64Decode"], &[Text], |call| made(decode(&BASE64_STANDARD, call.bytes(0))?)),
-    fixed(&["base64URLDecode"], &[Text], |call| made(decode(&BASE64_URL_SAFE, call.bytes(0))?)),
-    fixed(&["md5sum"], &[Text], |call| made(hex(&Md5::digest(call.bytes(0))))),
-    fixed(&["sha256Hex"], &[Text], |call| made(hex(&Sha256::digest(call.bytes(0))))),
+    fixed(&["base64Encode"], &[Text], |call| checked_text(BASE64_STANDARD.encode(call.bytes(0)))),
+    fixed(&["base64URLEncode"], &[Text], |call| {
+        checked_text(BASE64_URL_SAFE.encode(call.bytes(0)))
+    }),
+    fixed(&["base64Decode"], &[Text], |call| {
+        checked_text(decode(&BASE64_STANDARD, call.bytes(0))?)
+    }),
+    fixed(&["base64URLDecode"], &[Text], |call| {
+        checked_text(decode(&BASE64_URL_SAFE, call.bytes(0))?)
+    }),
+    fixed(&["md5sum"], &[Text], |call| checked_text(hex(&Md5::digest(call.bytes(0))))),
+    fixed(&["sha256Hex"], &[Text], |call| checked_text(hex(&Sha256::digest(call.bytes(0))))),
     fixed(&["hmacSHA256Hex"], &[Text, Text], |call| {
         let mac = Hmac::<Sha256>::new_from_slice(call.bytes(1));
         let mac = mac.map_err(|_| "invalid key length".to_owned())?;
-        made(hex(&mac.chain_update(call.bytes(0)).finalize().into_bytes()))
+        checked_text(hex(&mac.chain_update(call.bytes(0)).finalize().into_bytes()))
     }),
 ];
 

@@ -110,22 +110,24 @@ impl Writer {
             Value::Complex(..) => return Err("unsupported type: complex128".to_owned()),
             Value::Text(text) => self.text(&String::from_utf8_lossy(text)),
             Value::List(list) => {
-                self.around('[', ']', list.iter(), Self::value)?;
+                self.delimited('[', ']', list.iter(), Self::value)?;
             }
             Value::Map(map) if !matches!(map.key(), Type::Text | Type::Int) => {
                 return Err(format!("unsupported type: {}", map.type_of()));
             }
             Value::Map(map) => {
-                self.around('{', '}', map.entries().iter(), |writer, (key, item)| {
+                self.delimited('{', '}', map.entries().iter(), |writer, (key, item)| {
                     let name = print(&[key.value()])?;
                     writer.entry(&String::from_utf8_lossy(&name), item)
                 })?;
             }
             Value::Object(object) => match object.json() {
                 Some(plain) => self.value(&plain)?,
-                None => self.around('{', '}', object.fields().iter(), |writer, (name, item)| {
-                    writer.entry(name, item)
-                })?,
+                None => {
+                    self.delimited('{', '}', object.fields().iter(), |writer, (name, item)| {
+                        writer.entry(name, item)
+                    })?;
+                }
             },
         }
         Ok(())
@@ -137,7 +139,7 @@ impl Writer {
         self.value(item)
     }
 
-    fn around<T>(
+    fn delimited<T>(
         &mut self,
         open: char,
         close: char,

@@ -1,7 +1,7 @@
 //! Arithmetic and `loop`. The second argument is the left operand: `subtract 1 5` is 4.
 //! Pure: no I/O, clock or randomness.
 
-use super::{Call, Function, MAX_ITEMS, Outcome, fixed, open};
+use super::{Call, Function, MAX_ITEMS, Outcome, fixed, variadic};
 use crate::go::Type::{self, Any};
 use crate::go::{List, Value, parse_int};
 
@@ -30,13 +30,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["minimum"], TWO, |call| choose(call, |a, b| a < b)),
     fixed(&["maximum"], TWO, |call| choose(call, |a, b| a > b)),
-    open(&["loop"], &[], Any, count),
+    variadic(&["loop"], &[], Any, count),
 ];
 
 /// A numeric operand.
 #[derive(Clone, Copy)]
 enum Number {
-    Whole(i64),
+    Signed(i64),
     Unsigned(u64),
     Float(f64),
 }
@@ -48,7 +48,7 @@ impl Number {
             Value::Byte(value) => Ok(Self::Unsigned(u64::from(*value))),
             Value::Float(value) => Ok(Self::Float(*value)),
             _ => match value.whole() {
-                Some(value) => Ok(Self::Whole(value)),
+                Some(value) => Ok(Self::Signed(value)),
                 None => Err(format!("expected a number, got {}", value.type_of())),
             },
         }
@@ -57,7 +57,7 @@ impl Number {
     #[expect(clippy::cast_precision_loss, reason = "matches Go's conversion")]
     fn float(self) -> f64 {
         match self {
-            Self::Whole(value) => value as f64,
+            Self::Signed(value) => value as f64,
             Self::Unsigned(value) => value as f64,
             Self::Float(value) => value,
         }
@@ -65,7 +65,7 @@ impl Number {
 
     fn value(self) -> Value {
         match self {
-            Self::Whole(value) => Value::Int64(value),
+            Self::Signed(value) => Value::Int64(value),
             Self::Unsigned(value) => Value::Uint64(value),
             Self::Float(value) => Value::Float(value),
         }
@@ -75,16 +75,16 @@ impl Number {
 /// Applies an operator to the second and first arguments, converted to a common type.
 fn calculate(
     call: &Call<'_, '_>,
-    whole: fn(i64, i64) -> Option<i64>,
+    signed: fn(i64, i64) -> Option<i64>,
     unsigned: fn(u64, u64) -> Option<u64>,
     float: fn(f64, f64) -> Option<f64>,
 ) -> Outcome {
     let (a, b) = (Number::of(call.value(1))?, Number::of(call.value(0))?);
     let result = match (a, b) {
-        (Number::Whole(a), Number::Whole(b)) => whole(a, b).map(Number::Whole),
+        (Number::Signed(a), Number::Signed(b)) => signed(a, b).map(Number::Signed),
         (Number::Unsigned(a), Number::Unsigned(b)) => unsigned(a, b).map(Number::Unsigned),
-        (Number::Whole(a), Number::Unsigned(b)) => whole(a, b.cast_signed()).map(Number::Whole),
-        (Number::Unsigned(a), Number::Whole(b)) => whole(a.cast_signed(), b).map(Number::Whole),
+        (Number::Signed(a), Number::Unsigned(b)) => signed(a, b.cast_signed()).map(Number::Signed),
+        (Number::Unsigned(a), Number::Signed(b)) => signed(a.cast_signed(), b).map(Number::Signed),
         (a, b) => float(a.float(), b.float()).map(Number::Float),
     };
     let result = result.ok_or("integer divide by zero, or modulo of floats")?;
@@ -92,9 +92,9 @@ fn calculate(
 }
 
 /// Returns the second argument if it wins the comparison, otherwise the first.
-fn choose(call: &Call<'_, '_>, is_ahead: fn(f64, f64) -> bool) -> Outcome {
+fn choose(call: &Call<'_, '_>, wins: fn(f64, f64) -> bool) -> Outcome {
     let (a, b) = (Number::of(call.value(1))?, Number::of(call.value(0))?);
-    Ok(if is_ahead(a.float(), b.float()) { a } else { b }.value())
+    Ok(if wins(a.float(), b.float()) { a } else { b }.value())
 }
 
 /// `loop 3` and `loop 2 5`: a half-open range of integers.

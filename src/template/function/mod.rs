@@ -30,8 +30,8 @@ use ::regex::Regex;
 use sha2::{Digest as _, Sha256};
 use stead_model::{Timestamp, glob};
 
-use super::data_source::{Answer, Known};
-use super::dependency::{Dependency, Reads, Standing};
+use super::data_source::{DataResult, DataSource};
+use super::dependency::{Dependencies, Dependency, DependencyStatus};
 use super::go::{Fuel, Library, Map, Signature, Type, Value};
 use super::{Settings, SideFile};
 
@@ -52,7 +52,7 @@ const fn fixed(names: &'static [&'static str], takes: &'static [Type], run: Run)
     Function { names, signature: Signature { takes, rest: None }, run }
 }
 
-const fn open(
+const fn variadic(
     names: &'static [&'static str],
     takes: &'static [Type],
     rest: Type,
@@ -89,8 +89,8 @@ fn find(name: &str) -> Option<&'static Function> {
 /// The function library for one render, with its dependencies and scratch state.
 pub(crate) struct Functions<'k> {
     settings: &'k Settings,
-    known: &'k dyn Known,
-    pub reads: Reads,
+    source: &'k dyn DataSource,
+    pub reads: Dependencies,
     /// Files written by `writeToFile`.
     pub files: Vec<SideFile>,
     scratch: Map,
@@ -103,12 +103,12 @@ pub(crate) struct Functions<'k> {
 }
 
 impl<'k> Functions<'k> {
-    pub(crate) fn new(settings: &'k Settings, known: &'k dyn Known) -> Self {
+    pub(crate) fn new(settings: &'k Settings, source: &'k dyn DataSource) -> Self {
         let scratch = Map::new(&Type::Text, &Type::Any);
         Self {
             settings,
-            known,
-            reads: Reads::default(),
+            source,
+            reads: Dependencies::default(),
             files: Vec::new(),
             scratch,
             draws: 0,
@@ -125,18 +125,24 @@ impl<'k> Functions<'k> {
 
     /// Whether the function is disabled.
     pub(crate) fn is_denied(&self, name: &str) -> bool {
-        self.settings.denied.iter().any(|pattern| glob::fits(pattern, name))
+        self.settings.denied.iter().any(|pattern| glob::matches(pattern, name))
     }
 
     /// Records a dependency and returns its value if it is available.
-    fn read<T>(&mut self, dependency: Dependency, answer: Answer<T>) -> Result<Option<T>, String> {
-        let (standing, given) = match answer {
-            Answer::Known(value) => (Standing::Known, Ok(Some(value))),
-            Answer::NotYet => (Standing::Awaited, Ok(None)),
-            Answer::Failed(why) => (Standing::Failed, Err(format!("{dependency}: {why}"))),
+    fn read<T>(
+        &mut self,
+        dependency: Dependency,
+        result: DataResult<T>,
+    ) -> Result<Option<T>, String> {
+        let (status, output) = match result {
+            DataResult::Known(value) => (DependencyStatus::Known, Ok(Some(value))),
+            DataResult::NotYet => (DependencyStatus::Awaited, Ok(None)),
+            DataResult::Failed(cause) => {
+                (DependencyStatus::Failed, Err(format!("{dependency}: {cause}")))
+            }
         };
-        self.reads.note(dependency, standing);
-        given
+        self.reads.record(dependency, status);
+        output
     }
 
     /// Returns the next pseudorandom block, which is unpredictable without the seed.
@@ -190,7 +196,7 @@ impl<'a> Call<'a, '_> {
         std::str::from_utf8(self.bytes(at)).map_err(|_| "argument is not valid UTF-8".to_owned())
     }
 
-    fn whole(&self, at: usize) -> i64 {
+    fn int(&self, at: usize) -> i64 {
         self.value(at).whole().unwrap_or(0)
     }
 
@@ -210,7 +216,7 @@ impl<'a> Call<'a, '_> {
 }
 
 /// Wraps a function's string result, enforcing the length limit.
-fn made(text: impl AsRef<[u8]>) -> Outcome {
+fn checked_text(text: impl AsRef<[u8]>) -> Outcome {
     check_length(text.as_ref().len())?;
     Ok(Value::text(text))
 }
@@ -220,20 +226,24 @@ fn check_length(length: usize) -> Result<(), String> {
 }
 
 /// Collects `pieces`, failing if there are more than `MAX_ITEMS`.
-fn few<'a>(pieces: impl Iterator<Item = &'a str>) -> Result<Vec<&'a str>, String> {
-    let most = usize::try_from(MAX_ITEMS).unwrap_or(usize::MAX);
-    let found: Vec<&str> = pieces.take(most.saturating_add(1)).collect();
-    if found.len() > most { Err(format!("result has more than {MAX_ITEMS} elements")) } else { Ok(found) }
+fn collect_bounded<'a>(pieces: impl Iterator<Item = &'a str>) -> Result<Vec<&'a str>, String> {
+    let limit = usize::try_from(MAX_ITEMS).unwrap_or(usize::MAX);
+    let found: Vec<&str> = pieces.take(limit.saturating_add(1)).collect();
+    if found.len() > limit {
+        Err(format!("result has more than {MAX_ITEMS} elements"))
+    } else {
+        Ok(found)
+    }
 }
 
 /// Joins `texts` with a separator, enforcing the length limit.
-fn joined(texts: &[impl AsRef<[u8]>], between: &[u8]) -> Outcome {
-    let length: usize = texts.iter().map(|text| text.as_ref().len() + between.len()).sum();
+fn checked_join(texts: &[impl AsRef<[u8]>], separator: &[u8]) -> Outcome {
+    let length: usize = texts.iter().map(|text| text.as_ref().len() + separator.len()).sum();
     check_length(length)?;
     let mut out = Vec::with_capacity(length);
     for (at, text) in texts.iter().enumerate() {
-        out.extend_from_slice(if at > 0 { between } else { &[] });
+        out.extend_from_slice(if at > 0 { separator } else { &[] });
         out.extend_from_slice(text.as_ref());
     }
-    made(out)
+    checked_text(out)
 }

@@ -3,7 +3,7 @@
 
 use regex::{Regex, RegexBuilder};
 
-use super::{Call, Function, Outcome, fixed, made};
+use super::{Call, Function, Outcome, checked_text, fixed};
 use crate::go::Type::Text;
 use crate::go::Value;
 
@@ -21,9 +21,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 /// Fuel cost of compiling an expression.
-const READING: usize = 10_000;
+const COMPILE_COST: usize = 10_000;
 /// Maximum number of cached expressions.
-const REMEMBERED: usize = 64;
+const MAX_CACHED_PATTERNS: usize = 64;
 
 /// Compiles the first argument, charging fuel in proportion to the pattern and input lengths.
 pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
@@ -31,12 +31,12 @@ pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
     let text: usize = (1..call.values.len()).map(|at| call.bytes(at).len()).sum();
     call.fuel.spend(200 + pattern.len().saturating_mul(text) / 256)?;
     // Templates often apply the same pattern to every item of a list.
-    if let Some(known) = call.functions.patterns.get(pattern) {
-        return Ok(known.clone());
+    if let Some(cached) = call.functions.patterns.get(pattern) {
+        return Ok(cached.clone());
     }
-    call.fuel.spend(READING)?;
+    call.fuel.spend(COMPILE_COST)?;
     let read = read(pattern)?;
-    if call.functions.patterns.len() < REMEMBERED {
+    if call.functions.patterns.len() < MAX_CACHED_PATTERNS {
         call.functions.patterns.insert(pattern.to_owned(), read.clone());
     }
     Ok(read)
@@ -45,17 +45,17 @@ pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
 /// Compiles a pattern in Go's syntax.
 pub(super) fn read(pattern: &str) -> Result<Regex, String> {
     RegexBuilder::new(&translate(pattern)?).size_limit(MAX_SIZE).build().map_err(|error| {
-        let why = error.to_string();
-        format!("error parsing regexp: {}", why.lines().last().unwrap_or("invalid pattern"))
+        let message = error.to_string();
+        format!("error parsing regexp: {}", message.lines().last().unwrap_or("invalid pattern"))
     })
 }
 
 /// Replaces every match. `$1` and `${name}` refer to capture groups.
-pub(super) fn replace(pattern: &Regex, text: &str, with: &str) -> Outcome {
+pub(super) fn replace(pattern: &Regex, text: &str, replacement: &str) -> Outcome {
     // Reject an oversized result before building it.
-    let matches = if with.len() > 16 { pattern.find_iter(text).count() } else { 1 };
-    super::check_length(matches.saturating_mul(with.len()))?;
-    made(pattern.replace_all(text, with).as_bytes())
+    let matches = if replacement.len() > 16 { pattern.find_iter(text).count() } else { 1 };
+    super::check_length(matches.saturating_mul(replacement.len()))?;
+    checked_text(pattern.replace_all(text, replacement).as_bytes())
 }
 
 /// Translates a pattern from Go's syntax to that of the `regex` crate.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use stead_model::ServiceRegistration;
 
-use super::{Call, Function, Outcome, open};
+use super::{Call, Function, Outcome, variadic};
 use crate::dependency::Dependency;
 use crate::go::Type::{self, Any};
 use crate::go::{List, Object, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    open(&["nomadService"], &[], Any, |call| match call.values {
+    variadic(&["nomadService"], &[], Any, |call| match call.values {
         [Value::Text(_)] => instances(call, 0, None),
         [_] => Err("expected string for <service> argument".to_owned()),
         [count, Value::Text(key), Value::Text(_)] => match count.whole() {
@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         [_, _, _] => Err("expected string for <key> argument".to_owned()),
         _ => Err("expected arguments <service> or <count> <key> <service>".to_owned()),
     }),
-    open(&["nomadServices"], &[], Any, names),
+    variadic(&["nomadServices"], &[], Any, names),
 ];
 
 fn is_word(text: &str, others: &str) -> bool {
@@ -47,10 +47,10 @@ fn parse(query: &str) -> Option<Query<'_>> {
         Some((tag, name)) => (Some(tag), name),
         None => (None, service),
     };
-    let is_right = is_word(name, "")
+    let is_valid = is_word(name, "")
         && tag.is_none_or(|tag| is_word(tag, "=:."))
         && region.is_none_or(|region| is_word(region, "."));
-    is_right.then_some(Query { tag, name, region })
+    is_valid.then_some(Query { tag, name, region })
 }
 
 /// Returns the instances of a service, optionally limited to a rendezvous-hashed selection.
@@ -58,9 +58,9 @@ fn instances(call: &mut Call<'_, '_>, at: usize, choice: Option<(usize, &[u8])>)
     let query = call.text(at)?;
     let Query { tag, name, region } =
         parse(query).ok_or_else(|| format!("nomad.service: invalid format: {query:?}"))?;
-    let answer = call.functions.known.service(name, region);
+    let result = call.functions.source.service(name, region);
     let dependency = Dependency::Service(name.to_owned(), region.map(str::to_owned));
-    let mut found = call.functions.read(dependency, answer)?.unwrap_or_default();
+    let mut found = call.functions.read(dependency, result)?.unwrap_or_default();
     if let Some((count, key)) = choice {
         found.sort_by_cached_key(|service| service.priority(key));
         found.truncate(count);
@@ -84,10 +84,11 @@ fn names(call: &mut Call<'_, '_>) -> Outcome {
         },
         _ => return Err("expected at most one argument".to_owned()),
     };
-    let answer = call.functions.known.services(region);
+    let result = call.functions.source.services(region);
     let dependency = Dependency::Services(region.map(str::to_owned));
-    let found = call.functions.read(dependency, answer)?.unwrap_or_default();
-    let objects = found.into_iter().map(|(name, tags)| Value::object(Named { name, tags }));
+    let found = call.functions.read(dependency, result)?.unwrap_or_default();
+    let objects =
+        found.into_iter().map(|(name, tags)| Value::object(ServiceSummary { name, tags }));
     Ok(Value::List(List::new(
         &Type::Object("*dependency.NomadServicesSnippet"),
         objects.collect(),
@@ -130,12 +131,12 @@ impl Object for ServiceRegistration {
 
 /// A service name with the tags of all its instances.
 #[derive(Debug)]
-struct Named {
+struct ServiceSummary {
     name: String,
     tags: BTreeSet<String>,
 }
 
-impl Object for Named {
+impl Object for ServiceSummary {
     fn type_name(&self) -> &'static str {
         "*dependency.NomadServicesSnippet"
     }

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use super::{Function, Outcome, joined, made, open, regex};
+use super::{Function, Outcome, checked_join, checked_text, regex, variadic};
 use crate::data_source::InterfaceAddress;
 use crate::dependency::Dependency;
 use crate::go::Type::{self, Int, Text};
@@ -15,17 +15,17 @@ use crate::go::{
 const ADDRESSES: Type = Type::List(&Type::Object("sockaddr.IfAddr"));
 
 /// Fuel limit of the nested template. The calling template is charged the full amount.
-const STEPS: usize = 100_000;
+const MAX_STEPS: usize = 100_000;
 /// Fuel cost of compiling a pattern.
-const PATTERN: usize = 10_000;
+const PATTERN_COST: usize = 10_000;
 
-pub(super) const FUNCTIONS: &[Function] = &[open(&["sockaddr"], &[], Text, |call| {
-    call.fuel.spend(STEPS)?;
+pub(super) const FUNCTIONS: &[Function] = &[variadic(&["sockaddr"], &[], Text, |call| {
+    call.fuel.spend(MAX_STEPS)?;
     let words: Result<Vec<&str>, String> = (0..call.values.len()).map(|at| call.text(at)).collect();
-    let answer = call.functions.known.addresses();
+    let answer = call.functions.source.addresses();
     let known = call.functions.read(Dependency::Addresses, answer)?.unwrap_or_default();
     let text = format!("{{{{{}}}}}", words?.join(" "));
-    made(find("sockaddr", &text, known).map_err(|error| error.message)?)
+    checked_text(find("sockaddr", &text, known).map_err(|error| error.message)?)
 })];
 
 /// Executes a template that has only the go-sockaddr functions, over the given addresses.
@@ -35,7 +35,7 @@ pub(crate) fn find(
     known: Vec<InterfaceAddress>,
 ) -> Result<Vec<u8>, TemplateError> {
     let mut finder = Finder { known };
-    let limits = Limits { steps: STEPS as u64, ..Limits::default() };
+    let limits = Limits { steps: MAX_STEPS as u64, ..Limits::default() };
     let options = Options { limits, ..Options::default() };
     let template = Template::parse(name, text, ("", ""), &finder)?;
     template.execute(Value::Absent, &mut finder, options)
@@ -83,14 +83,14 @@ const FINDERS: &[(&str, Signature, Find)] = &[
         list(items(&values[1]).iter().skip(count).cloned().collect())
     }),
     ("attr", takes(&[Text, ADDRESSES]), |_, values| match items(&values[1]).first() {
-        Some(one) => made(Attribute::of(one, &text(&values[0]))?.text()),
-        None => made(""),
+        Some(one) => checked_text(Attribute::of(one, &text(&values[0]))?.text()),
+        None => checked_text(""),
     }),
     ("join", takes(&[Text, Text, ADDRESSES]), |_, values| {
         let name = text(&values[0]);
         let all: Result<Vec<String>, String> =
             items(&values[2]).iter().map(|one| Ok(Attribute::of(one, &name)?.text())).collect();
-        joined(&all?, text(&values[1]).as_bytes())
+        checked_join(&all?, text(&values[1]).as_bytes())
     }),
 ];
 
@@ -101,9 +101,10 @@ impl Library for Finder {
 
     fn call(&mut self, name: &str, values: &[Value], fuel: &mut Fuel) -> Outcome {
         if matches!(name, "include" | "exclude") {
-            fuel.spend(PATTERN)?;
+            fuel.spend(PATTERN_COST)?;
         }
-        let (.., find) = FINDERS.iter().find(|(known, ..)| *known == name).ok_or("function is not defined")?;
+        let (.., find) =
+            FINDERS.iter().find(|(known, ..)| *known == name).ok_or("function is not defined")?;
         find(self, values)
     }
 }
@@ -111,24 +112,24 @@ impl Library for Finder {
 impl Finder {
     /// Returns the matching addresses: default-route interfaces first, then IPv4, then larger
     /// networks.
-    fn found(&self, wanted: impl Fn(&InterfaceAddress) -> bool) -> Vec<InterfaceAddress> {
-        let mut found: Vec<_> = self.known.iter().filter(|one| wanted(one)).cloned().collect();
+    fn found(&self, selector: impl Fn(&InterfaceAddress) -> bool) -> Vec<InterfaceAddress> {
+        let mut found: Vec<_> = self.known.iter().filter(|one| selector(one)).cloned().collect();
         found.sort_by_key(|one| (!one.is_default, one.address.is_ipv6(), one.prefix));
         found
     }
 
-    fn list(&self, wanted: impl Fn(&InterfaceAddress) -> bool) -> Outcome {
-        list(self.found(wanted).into_iter().map(Value::object).collect())
+    fn list(&self, selector: impl Fn(&InterfaceAddress) -> bool) -> Outcome {
+        list(self.found(selector).into_iter().map(Value::object).collect())
     }
 
-    fn first(&self, wanted: impl Fn(&InterfaceAddress) -> bool) -> Outcome {
-        let found = self.found(wanted);
-        made(found.first().map(|one| one.address.to_string()).unwrap_or_default())
+    fn first(&self, selector: impl Fn(&InterfaceAddress) -> bool) -> Outcome {
+        let found = self.found(selector);
+        checked_text(found.first().map(|one| one.address.to_string()).unwrap_or_default())
     }
 
-    fn all(&self, wanted: impl Fn(&InterfaceAddress) -> bool) -> Outcome {
-        let found = self.found(wanted);
-        made(found.iter().map(|one| one.address.to_string()).collect::<Vec<_>>().join(" "))
+    fn all(&self, selector: impl Fn(&InterfaceAddress) -> bool) -> Outcome {
+        let found = self.found(selector);
+        checked_text(found.iter().map(|one| one.address.to_string()).collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -214,20 +215,21 @@ impl Attribute {
 /// `flags`, which take keywords.
 fn filter(values: &[Value], keeps: bool) -> Outcome {
     const FLAGS: [&str; 5] = ["up", "loopback", "broadcast", "multicast", "pointToPoint"];
-    let (name, wanted) = (text(&values[0]), text(&values[1]));
+    let (name, selector) = (text(&values[0]), text(&values[1]));
     let is_word = matches!(name.as_str(), "type" | "flags");
-    let pattern = regex::read(&wanted)?;
+    let pattern = regex::read(&selector)?;
     if name == "flags"
-        && let Some(odd) = wanted.split('|').find(|flag| !FLAGS.contains(flag))
+        && let Some(unknown) = selector.split('|').find(|flag| !FLAGS.contains(flag))
     {
-        return Err(format!("unknown flag {odd:?}"));
+        return Err(format!("unknown flag {unknown:?}"));
     }
     let mut kept = Vec::new();
     for one in items(&values[2]) {
         let found = Attribute::of(one, &name)?.text();
         let has = |word: &str| found.split('|').any(|own| own.eq_ignore_ascii_case(word));
-        let fits = if is_word { wanted.split('|').all(has) } else { pattern.is_match(&found) };
-        if fits == keeps {
+        let is_selected =
+            if is_word { selector.split('|').all(has) } else { pattern.is_match(&found) };
+        if is_selected == keeps {
             kept.push(one.clone());
         }
     }

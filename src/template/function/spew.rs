@@ -3,20 +3,20 @@
 
 use std::fmt::Write as _;
 
-use super::{Function, check_length, made, open};
+use super::{Function, check_length, checked_text, variadic};
 use crate::go::Type::{Any, Text};
 use crate::go::{Value, print, quote};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    open(&["spew_dump", "spew_sdump"], &[], Any, |call| {
+    variadic(&["spew_dump", "spew_sdump"], &[], Any, |call| {
         let mut out = String::new();
         for value in call.values {
             dump(value, 0, &mut out)?;
             out.push('\n');
         }
-        made(out)
+        checked_text(out)
     }),
-    open(&["spew_printf", "spew_sprintf"], &[Text], Any, |call| {
+    variadic(&["spew_printf", "spew_sprintf"], &[Text], Any, |call| {
         let mut out = String::new();
         let mut values = call.rest(1).iter();
         let mut rest = call.text(0)?;
@@ -33,7 +33,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             }
         }
         out.push_str(rest);
-        made(out)
+        checked_text(out)
     }),
 ];
 

@@ -2,29 +2,31 @@
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
-use super::{Call, Function, Outcome, check_length, few, fixed, joined, made};
+use super::{
+    Call, Function, Outcome, check_length, checked_join, checked_text, collect_bounded, fixed,
+};
 use crate::go::Type::{self, Int, Text};
 use crate::go::{Key, Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    fixed(&["toLower"], &[Text], |call| made(call.text(0)?.to_lowercase())),
-    fixed(&["toUpper"], &[Text], |call| made(upper(call.text(0)?))),
-    fixed(&["toTitle"], &[Text], |call| made(title(call.text(0)?))),
-    fixed(&["trimSpace"], &[Text], |call| made(call.text(0)?.trim())),
+    fixed(&["toLower"], &[Text], |call| checked_text(call.text(0)?.to_lowercase())),
+    fixed(&["toUpper"], &[Text], |call| checked_text(upper(call.text(0)?))),
+    fixed(&["toTitle"], &[Text], |call| checked_text(title(call.text(0)?))),
+    fixed(&["trimSpace"], &[Text], |call| checked_text(call.text(0)?.trim())),
     fixed(&["trim"], &[Text, Text], |call| {
         let letters = call.text(0)?;
-        made(call.text(1)?.trim_matches(|c| letters.contains(c)))
+        checked_text(call.text(1)?.trim_matches(|c| letters.contains(c)))
     }),
     fixed(&["trimPrefix"], &[Text, Text], |call| {
         let text = call.bytes(1);
-        made(text.strip_prefix(call.bytes(0)).unwrap_or(text))
+        checked_text(text.strip_prefix(call.bytes(0)).unwrap_or(text))
     }),
     fixed(&["trimSuffix"], &[Text, Text], |call| {
         let text = call.bytes(1);
-        made(text.strip_suffix(call.bytes(0)).unwrap_or(text))
+        checked_text(text.strip_suffix(call.bytes(0)).unwrap_or(text))
     }),
     fixed(&["replaceAll"], &[Text, Text, Text], |call| {
-        made(replace(call.text(2)?, call.text(0)?, call.text(1)?)?)
+        checked_text(replace(call.text(2)?, call.text(0)?, call.text(1)?)?)
     }),
     fixed(&["split"], &[Text, Text], |call| Ok(Value::texts(parts(call.text(1)?, call.text(0)?)?))),
     fixed(&["splitToMap"], &[Text, Text, Text], split_to_map),
@@ -66,9 +68,9 @@ pub(super) fn replace(text: &str, from: &str, to: &str) -> Result<String, String
 /// Splits at `separator`, or into characters if it is empty.
 pub(super) fn pieces<'a>(text: &'a str, separator: &str) -> Result<Vec<&'a str>, String> {
     if separator.is_empty() {
-        return few(text.split_inclusive(|_| true));
+        return collect_bounded(text.split_inclusive(|_| true));
     }
-    few(text.split(separator))
+    collect_bounded(text.split(separator))
 }
 
 /// Trims and splits `text`. A blank string yields no parts.
@@ -93,17 +95,19 @@ fn join(call: &mut Call<'_, '_>) -> Outcome {
         Value::Text(text) => Some(text.as_ref()),
         _ => None,
     });
-    joined(&texts.collect::<Vec<_>>(), call.bytes(0))
+    checked_join(&texts.collect::<Vec<_>>(), call.bytes(0))
 }
 
 /// Indents every non-empty line.
 fn indent(call: &mut Call<'_, '_>) -> Outcome {
     let text = call.text(1)?;
-    let Ok(width) = usize::try_from(call.whole(0)) else {
+    let Ok(width) = usize::try_from(call.int(0)) else {
         return Err("indent value must be a positive integer".to_owned());
     };
     check_length(width.saturating_mul(text.lines().count().max(1)).saturating_add(text.len()))?;
     let spaces = " ".repeat(width);
     let lines = text.split_inclusive('\n');
-    made(lines.flat_map(|line| [if line == "\n" { "" } else { &spaces }, line]).collect::<String>())
+    checked_text(
+        lines.flat_map(|line| [if line == "\n" { "" } else { &spaces }, line]).collect::<String>(),
+    )
 }

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use stead_model::{Variable, VariableMetadata};
 
 use super::service::field;
-use super::time::Moment;
-use super::{Call, Function, Outcome, fixed, open};
-use crate::data_source::Answer;
-use crate::dependency::{Dependency, Place, Standing};
+use super::time::GoTime;
+use super::{Call, Function, Outcome, fixed, variadic};
+use crate::data_source::DataResult;
+use crate::dependency::{Dependency, DependencyStatus, VariablePath};
 use crate::go::Type::{self, Any, Text};
 use crate::go::{Key, List, Map, Object, Value};
 
@@ -17,30 +17,30 @@ const TUPLE: Type = Type::Object("dependency.NomadVarItemTuple");
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["nomadVar"], &[Text], |call| {
-        let found = read(call, Standing::Awaited)?;
+        let found = read(call, DependencyStatus::Awaited)?;
         items(found.map(Rc::new).as_ref())
     }),
     fixed(&["nomadVarExists"], &[Text], |call| {
-        Ok(Value::Bool(read(call, Standing::Known)?.is_some()))
+        Ok(Value::Bool(read(call, DependencyStatus::Known)?.is_some()))
     }),
-    open(&["nomadVarList"], &[], Any, |call| list(call, Standing::Known)),
-    open(&["nomadVarListSafe"], &[], Any, |call| list(call, Standing::Awaited)),
+    variadic(&["nomadVarList"], &[], Any, |call| list(call, DependencyStatus::Known)),
+    variadic(&["nomadVarListSafe"], &[], Any, |call| list(call, DependencyStatus::Awaited)),
 ];
 
 /// Parses the first argument as `path@namespace.region`.
-fn place(call: &Call<'_, '_>, what: &str) -> Result<Place, String> {
+fn variable_path(call: &Call<'_, '_>, function: &str) -> Result<VariablePath, String> {
     let query = call.text(0)?;
     let settings = call.functions.settings;
     let (path, rest) = query.split_once('@').unwrap_or((query, ""));
     let (namespace, region) = rest.split_once('.').unwrap_or((rest, ""));
     let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '*');
     if !namespace.chars().chain(region.chars()).all(is_word) {
-        return Err(format!("{what}: invalid format: {query:?}"));
+        return Err(format!("{function}: invalid format: {query:?}"));
     }
-    let or = |given: &str, usual: &String| {
-        if given.is_empty() { usual.clone() } else { given.to_owned() }
+    let or = |given: &str, default: &String| {
+        if given.is_empty() { default.clone() } else { given.to_owned() }
     };
-    Ok(Place {
+    Ok(VariablePath {
         path: path.trim_start_matches('/').to_owned(),
         namespace: or(namespace, &settings.namespace),
         region: or(region, &settings.region),
@@ -49,31 +49,32 @@ fn place(call: &Call<'_, '_>, what: &str) -> Result<Place, String> {
 
 /// Reads the variable named by the argument. A missing variable is recorded with `if_missing` as
 /// its status.
-fn read(call: &mut Call<'_, '_>, absence: Standing) -> Result<Option<Variable>, String> {
-    let place = place(call, "nomad.var.get")?;
-    let place = Place { path: place.path.trim_end_matches('/').to_owned(), ..place };
-    if place.path.is_empty() {
+fn read(call: &mut Call<'_, '_>, if_missing: DependencyStatus) -> Result<Option<Variable>, String> {
+    let variable_path = variable_path(call, "nomad.var.get")?;
+    let variable_path =
+        VariablePath { path: variable_path.path.trim_end_matches('/').to_owned(), ..variable_path };
+    if variable_path.path.is_empty() {
         return Ok(None);
     }
-    let answer = call.functions.known.variable(&place);
-    if answer == Answer::Known(None) {
-        call.functions.reads.note(Dependency::Variable(place), absence);
+    let result = call.functions.source.variable(&variable_path);
+    if result == DataResult::Known(None) {
+        call.functions.reads.record(Dependency::Variable(variable_path), if_missing);
         return Ok(None);
     }
-    Ok(call.functions.read(Dependency::Variable(place), answer)?.flatten())
+    Ok(call.functions.read(Dependency::Variable(variable_path), result)?.flatten())
 }
 
 /// Lists the variables under a prefix. An empty result is recorded with `if_empty` as its status.
-fn list(call: &mut Call<'_, '_>, emptiness: Standing) -> Outcome {
+fn list(call: &mut Call<'_, '_>, if_empty: DependencyStatus) -> Outcome {
     if call.values.len() > 1 {
         return Err("expected at most one argument, the path prefix".to_owned());
     }
-    let place = place(call, "nomad.var.list")?;
-    let answer = call.functions.known.variables(&place);
-    let dependency = Dependency::Variables(place);
-    let found = call.functions.read(dependency.clone(), answer)?.unwrap_or_default();
+    let variable_path = variable_path(call, "nomad.var.list")?;
+    let result = call.functions.source.variables(&variable_path);
+    let dependency = Dependency::Variables(variable_path);
+    let found = call.functions.read(dependency.clone(), result)?.unwrap_or_default();
     if found.is_empty() {
-        call.functions.reads.note(dependency, emptiness);
+        call.functions.reads.record(dependency, if_empty);
     }
     let found = found.into_iter().map(Value::object).collect();
     Ok(Value::List(List::new(&Type::Object("*dependency.NomadVarMeta"), found)?))
@@ -114,7 +115,7 @@ impl Object for Items {
             }
             "ItemsMap" => Map::of(pairs().map(|(key, text)| (Key::text(key), Value::text(text))))
                 .map(Value::Map),
-            "Parent" => Ok(whole(self.0.as_ref())),
+            "Parent" => Ok(parent(self.0.as_ref())),
             "Metadata" => Ok(metadata(self.0.as_ref())),
             _ => return None,
         };
@@ -122,7 +123,7 @@ impl Object for Items {
     }
 }
 
-fn whole(variable: Option<&Rc<Variable>>) -> Value {
+fn parent(variable: Option<&Rc<Variable>>) -> Value {
     variable.map_or(Value::Nil, |variable| Value::object(Parent(Rc::clone(variable))))
 }
 
@@ -146,7 +147,7 @@ impl Object for Item {
     fn member(&self, name: &str, arguments: &[Value]) -> Option<Outcome> {
         match name {
             "String" => Some(Ok(Value::text(&self.text))),
-            "Parent" => Some(Ok(whole(self.variable.as_ref()))),
+            "Parent" => Some(Ok(parent(self.variable.as_ref()))),
             "Metadata" => Some(Ok(metadata(self.variable.as_ref()))),
             _ => field(self, name, arguments),
         }
@@ -198,8 +199,8 @@ impl Object for VariableMetadata {
             ("Path", Value::text(&*self.key.path)),
             ("CreateIndex", Value::Uint64(self.create_index)),
             ("ModifyIndex", Value::Uint64(self.modify_index)),
-            ("CreateTime", Value::object(Moment::of(self.create_time))),
-            ("ModifyTime", Value::object(Moment::of(self.modify_time))),
+            ("CreateTime", Value::object(GoTime::from_timestamp(self.create_time))),
+            ("ModifyTime", Value::object(GoTime::from_timestamp(self.modify_time))),
         ]
     }
 

@@ -1,7 +1,7 @@
 //! Go-compatible number parsing and formatting. Pure: no I/O, clock or randomness.
 
 /// Whether underscores occur only between digits or after a base prefix.
-fn underscores_are_right(text: &str) -> bool {
+fn has_valid_underscores(text: &str) -> bool {
     let digits = text.trim_start_matches(['+', '-']);
     let lower = digits.to_ascii_lowercase();
     let based = ["0x", "0o", "0b"].iter().any(|base| lower.starts_with(base));
@@ -9,8 +9,8 @@ fn underscores_are_right(text: &str) -> bool {
     let bytes = body.as_bytes();
     let digit =
         |at: Option<usize>| at.and_then(|at| bytes.get(at)).is_some_and(u8::is_ascii_hexdigit);
-    let is_right = |at: usize| digit(at.checked_sub(1)) && digit(Some(at + 1));
-    bytes.iter().enumerate().all(|(at, byte)| *byte != b'_' || is_right(at))
+    let is_between_digits = |at: usize| digit(at.checked_sub(1)) && digit(Some(at + 1));
+    bytes.iter().enumerate().all(|(at, byte)| *byte != b'_' || is_between_digits(at))
 }
 
 /// Parses an unsigned integer. Base 0 accepts Go's literals: `0x1F`, `0o17`, `017`, `0b1`, `1_000`.
@@ -19,7 +19,7 @@ fn magnitude(text: &str, base: u32) -> Option<u64> {
         let clean = !text.is_empty() && text.chars().all(|c| c.is_digit(base));
         return clean.then(|| u64::from_str_radix(text, base).ok()).flatten();
     }
-    if !underscores_are_right(text) {
+    if !has_valid_underscores(text) {
         return None;
     }
     let plain = text.replace('_', "").to_ascii_lowercase();
@@ -49,7 +49,7 @@ pub fn parse_uint(text: &str, base: u32) -> Option<u64> {
 /// Parses a float: decimal, hexadecimal with an exponent, `Inf` or `NaN`. Returns `None` on
 /// overflow.
 pub fn parse_float(text: &str) -> Option<f64> {
-    if !underscores_are_right(text) {
+    if !has_valid_underscores(text) {
         return None;
     }
     let plain = text.replace('_', "").to_ascii_lowercase();

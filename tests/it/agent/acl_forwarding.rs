@@ -9,21 +9,21 @@ use crate::e2e::eventually;
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
 /// Sends a GET with `token` and returns the body or the error output.
-fn ask(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
+fn get(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
     let out = agent.cli(&["operator", "api", "-token", token, path]);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if out.status.success() { Ok(text(&out.stdout)) } else { Err(text(&out.stderr)) }
 }
 
 #[test]
-fn a_client_lets_in_whom_the_servers_do() {
+fn client_enforces_the_servers_acls() {
     let Some(lan) = Lan::new("a_client_lets_in_whom_the_servers_do") else { return };
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
     server.launch();
     let root = eventually("the management token works", || {
         let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
-        ask(&server, &token, "/v1/jobs").is_ok().then_some(token)
+        get(&server, &token, "/v1/jobs").is_ok().then_some(token)
     });
     // The agent's own user needs no token, whatever the data directory.
     server.ok(&["job", "status"]);
@@ -33,25 +33,26 @@ fn a_client_lets_in_whom_the_servers_do() {
     let mut client = lan.agent("client", &format!("{}\n{ACL}", client_of(&server.address)));
     client.launch();
     eventually("the node is ready", || {
-        ask(&server, &root, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(())
+        get(&server, &root, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(())
     });
 
     let rules = client.dir.join("rules.hcl");
     std::fs::write(&rules, "node { policy = \"read\" }").unwrap();
     let rules = rules.to_string_lossy().into_owned();
     client.ok(&["acl", "policy", "apply", "-token", &root, "nodes", &rules]);
-    let made = client.ok(&["acl", "token", "create", "-token", &root, "-policy", "nodes", "-json"]);
-    let made: serde_json::Value = serde_json::from_str(&made).unwrap();
-    let reader = made["SecretID"].as_str().unwrap();
+    let created =
+        client.ok(&["acl", "token", "create", "-token", &root, "-policy", "nodes", "-json"]);
+    let created: serde_json::Value = serde_json::from_str(&created).unwrap();
+    let reader = created["SecretID"].as_str().unwrap();
     // Only the node has this data, and only a server can resolve the token.
-    assert!(ask(&client, reader, "/v1/client/stats").unwrap().contains("Memory"));
+    assert!(get(&client, reader, "/v1/client/stats").unwrap().contains("Memory"));
     for (token, path) in
         [("", "/v1/client/stats"), (reader, "/v1/agent/self"), ("x", "/v1/regions")]
     {
-        let refused = ask(&client, token, path).unwrap_err();
+        let refused = get(&client, token, path).unwrap_err();
         assert!(refused.contains("Permission denied") && refused.contains("hint:"), "{refused}");
     }
-    assert!(ask(&client, &root, "/v1/agent/self").is_ok());
+    assert!(get(&client, &root, "/v1/agent/self").is_ok());
 
     // Log streams pass through the server, which re-checks the token.
     let job = client.dir.join("sleeper.hcl");
@@ -62,9 +63,9 @@ fn a_client_lets_in_whom_the_servers_do() {
         eventually("the log is readable", || (agent.cli(&read).stdout == b"out\n").then_some(()));
     }
     // The node also closes streams once their token is revoked.
-    let made = ["acl", "token", "create", "-token", &root, "-type", "management", "-json"];
-    let made: serde_json::Value = serde_json::from_str(&client.ok(&made)).unwrap();
-    let short = made["SecretID"].as_str().unwrap();
+    let created = ["acl", "token", "create", "-token", &root, "-type", "management", "-json"];
+    let created: serde_json::Value = serde_json::from_str(&client.ok(&created)).unwrap();
+    let short = created["SecretID"].as_str().unwrap();
     let follow = ["alloc", "logs", "-f", "-job", "sleeper", "-token", short];
     let sleep = ["alloc", "exec", "-i=false", "-job", "sleeper", "-token", short, "sleep", "6006"];
     let [mut followed, mut slept] = [&follow[..], &sleep].map(|args| {
@@ -72,26 +73,33 @@ fn a_client_lets_in_whom_the_servers_do() {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         client.on(|| command.spawn().unwrap())
     });
-    let (mut told, mut first) = (BufReader::new(followed.stdout.take().unwrap()), String::new());
-    told.read_line(&mut first).unwrap();
+    let (mut reader, mut first) = (BufReader::new(followed.stdout.take().unwrap()), String::new());
+    reader.read_line(&mut first).unwrap();
     assert_eq!(first, "out\n");
     eventually("the command is running", || {
         let processes = Command::new("pgrep").args(["-fx", "sleep 6006"]).output().unwrap();
         processes.status.success().then_some(())
     });
-    client.ok(&["acl", "token", "delete", "-token", &root, made["AccessorID"].as_str().unwrap()]);
+    client.ok(&[
+        "acl",
+        "token",
+        "delete",
+        "-token",
+        &root,
+        created["AccessorID"].as_str().unwrap(),
+    ]);
     for one in [&mut followed, &mut slept] {
         assert!(!one.wait().unwrap().success());
     }
     client.ok(&["job", "stop", "-detach", "-token", &root, "sleeper"]);
     eventually("the allocation is complete", || {
-        let allocs = ask(&server, &root, "/v1/job/sleeper/allocations").ok()?;
+        let allocs = get(&server, &root, "/v1/job/sleeper/allocations").ok()?;
         allocs.contains("\"ClientStatus\":\"complete\"").then_some(())
     });
 }
 
 #[test]
-fn a_server_without_access_control_opens_nobodys_nodes() {
+fn server_without_acls_adopts_the_clusters_mode() {
     let Some(lan) = Lan::new("a_server_without_access_control_opens_nobodys_nodes") else { return };
     let both = "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\n";
     let mut guarded = lan.agent("server", &format!("{both}{ACL}"));
@@ -99,50 +107,50 @@ fn a_server_without_access_control_opens_nobodys_nodes() {
     let root = eventually("the management token works", || {
         let token = std::fs::read_to_string(guarded.dir.join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
-        ask(&guarded, &token, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(token)
+        get(&guarded, &token, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(token)
     });
-    let nodes = ask(&guarded, &root, "/v1/nodes").unwrap();
+    let nodes = get(&guarded, &root, "/v1/nodes").unwrap();
     let nodes: serde_json::Value = serde_json::from_str(&nodes).unwrap();
     let stats = format!("/v1/client/stats?node_id={}", nodes[0]["ID"].as_str().unwrap());
     let mut open = lan.agent("server", super::resize::JOINS);
     open.launch();
-    open.logs(&["enforcing ACLs because other servers enforce them"]);
+    open.wait_for_log(&["enforcing ACLs because other servers enforce them"]);
     // A client-only agent adopts the ACL mode of its servers.
     let mut client = lan.agent("client", &client_of(&open.address));
     client.launch();
     eventually("the node is ready", || {
-        let nodes = ask(&guarded, &root, "/v1/nodes").ok()?;
+        let nodes = get(&guarded, &root, "/v1/nodes").ok()?;
         (nodes.matches("\"Status\":\"ready\"").count() == 2).then_some(())
     });
     for agent in [&open, &client] {
         for path in ["/v1/jobs", &stats] {
-            let refused = ask(agent, "", path).unwrap_err();
+            let refused = get(agent, "", path).unwrap_err();
             assert!(refused.contains("Permission denied"), "{path}: {refused}");
         }
-        assert!(ask(agent, &root, &stats).unwrap().contains("Memory"));
+        assert!(get(agent, &root, &stats).unwrap().contains("Memory"));
     }
 }
 
 #[test]
-fn a_management_token_that_was_replaced_opens_nothing_on_any_server() {
+fn rotated_management_token_is_rejected_on_every_server() {
     let Some(lan) = Lan::new("a_management_token_that_was_replaced_opens_nothing_on_any_server")
     else {
         return;
     };
-    let kept = |server: &Agent| {
+    let stored_token = |server: &Agent| {
         let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
         token.unwrap_or_default().trim().to_owned()
     };
-    let opens = |server: &Agent, token: &str| ask(server, token, "/v1/jobs?stale").is_ok();
+    let is_accepted = |server: &Agent, token: &str| get(server, token, "/v1/jobs?stale").is_ok();
     let mut first = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
     let mut second = lan.agent("server", &format!("{}\n{ACL}", super::resize::JOINS));
     first.launch();
     second.launch();
     let shared = |but: &str| {
         eventually("both have the same token", || {
-            let token = kept(&first);
-            let is_good = ask(&second, &token, "/v1/jobs").is_ok();
-            (is_good && token != but && token == kept(&second)).then_some(token)
+            let token = stored_token(&first);
+            let is_good = get(&second, &token, "/v1/jobs").is_ok();
+            (is_good && token != but && token == stored_token(&second)).then_some(token)
         })
     };
     let old = shared("");
@@ -150,11 +158,11 @@ fn a_management_token_that_was_replaced_opens_nothing_on_any_server() {
     first.ok(&["operator", "snapshot", "save", &snapshot]);
     second.ok(&["acl", "rotate"]);
     let new = shared(&old);
-    assert!(!opens(&first, &old) && !opens(&second, &old));
+    assert!(!is_accepted(&first, &old) && !is_accepted(&second, &old));
 
     first.ok(&["operator", "snapshot", "restore", &snapshot]);
     first.kill();
     first.launch();
-    eventually("the new token still works", || opens(&first, &new).then_some(()));
-    assert!(!opens(&first, &old) && !opens(&second, &old));
+    eventually("the new token still works", || is_accepted(&first, &new).then_some(()));
+    assert!(!is_accepted(&first, &old) && !is_accepted(&second, &old));
 }

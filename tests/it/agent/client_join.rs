@@ -8,7 +8,7 @@ use super::harness::{Agent, Cluster, Lan, SLEEPER};
 use crate::e2e::eventually;
 
 #[test]
-fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
+fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
     let Some(lan) = Lan::new("a_client_that_is_no_server_runs_jobs_and_is_served_through_one")
     else {
         return;
@@ -49,7 +49,10 @@ fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
     let secret = client.dir.join("data/alloc").join(&alloc).join("main/secrets/word");
     std::fs::write(secret, "hush").unwrap();
     let secret = server.cli(&["alloc", "fs", &alloc, "main/secrets/word"]);
-    assert!(!secret.status.success() && secret.stdout.is_empty(), "a secret is not readable: {secret:?}");
+    assert!(
+        !secret.status.success() && secret.stdout.is_empty(),
+        "a secret is not readable: {secret:?}"
+    );
     let stats = server.api(&format!("/v1/client/allocation/{alloc}/stats"));
     assert!(stats["Tasks"]["main"].is_object(), "{stats}");
 
@@ -57,8 +60,8 @@ fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
     let stats = server.api(&format!("/v1/client/stats?node_id={node}"));
     assert!(stats["Memory"]["Total"].as_u64() > Some(0), "{stats}");
     let whose = server.cli(&["operator", "api", "/v1/client/stats"]);
-    let said = [whose.stdout, whose.stderr].concat();
-    assert!(String::from_utf8_lossy(&said).contains("select a node"), "a server has no node");
+    let output = [whose.stdout, whose.stderr].concat();
+    assert!(String::from_utf8_lossy(&output).contains("select a node"), "a server has no node");
 
     assert_eq!(server.api("/v1/agent/health").get("client"), None);
     let health = client.cli(&["operator", "api", "/v1/agent/health?type=client"]);
@@ -84,7 +87,7 @@ pub(super) fn piped(server: &Agent, alloc: &str, command: &[&str], input: &[u8])
 }
 
 #[test]
-fn a_node_goes_on_through_a_restart_of_its_server() {
+fn node_keeps_running_through_a_server_restart() {
     let Some(lan) = Lan::new("a_node_goes_on_through_a_restart_of_its_server") else {
         return;
     };
@@ -96,18 +99,27 @@ fn a_node_goes_on_through_a_restart_of_its_server() {
         std::fs::read_to_string(&file).ok().filter(|text| text.ends_with('\n'))
     });
     cluster.server.kill();
-    cluster.client.logs(&["failed to fetch assigned allocations", "server at 10.88.0.1:4647"]);
+    cluster
+        .client
+        .wait_for_log(&["failed to fetch assigned allocations", "server at 10.88.0.1:4647"]);
     cluster.server.launch();
-    cluster.server.answers();
+    cluster.server.wait_for_leader();
     let server = &cluster.server;
-    server.nodes_are("ready", 1);
+    server.wait_for_nodes("ready", 1);
     eventually("its files are served again", || {
         (server.cli(&["alloc", "fs", &alloc, "alloc/pid"]).stdout == pid.as_bytes()).then_some(())
     });
     let out = server.cli(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", "echo again"]);
     assert_eq!(out.stdout, b"again\n");
-    assert_eq!(server.alloc_with("sleeper", "running")["ID"], alloc.as_str(), "the allocation is unchanged");
-    assert!(std::path::Path::new(&format!("/proc/{}", pid.trim())).exists(), "its process is still running");
+    assert_eq!(
+        server.alloc_with("sleeper", "running")["ID"],
+        alloc.as_str(),
+        "the allocation is unchanged"
+    );
+    assert!(
+        std::path::Path::new(&format!("/proc/{}", pid.trim())).exists(),
+        "its process is still running"
+    );
 
     server.run_job("second.hcl", &SLEEPER.replace("\"sleeper\"", "\"second\""));
     let second = server.alloc_with("second", "running")["ID"].as_str().unwrap().to_owned();
@@ -156,16 +168,16 @@ fn a_port_of_a_client_is_reached_from_the_servers_machine() {
     let port = &shown["AllocatedResources"]["Shared"]["Ports"][0];
     assert_eq!(port["HostIP"], client.address.as_str(), "{shown}");
     let port = u16::try_from(port["Value"].as_u64().unwrap()).unwrap();
-    let answer = eventually("the port is reachable from the server", || {
+    let response = eventually("the port is reachable from the server", || {
         server.on(|| {
             let mut stream = TcpStream::connect((client.address.as_str(), port)).ok()?;
             stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).ok()?;
-            Some(answer).filter(|answer| !answer.is_empty())
+            let mut response = String::new();
+            stream.read_to_string(&mut response).ok()?;
+            Some(response).filter(|response| !response.is_empty())
         })
     });
-    assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
+    assert!(response.starts_with("HTTP/1.0 200"), "{response}");
     eventually("the task logs the request", || {
         let log = server.cli(&["alloc", "logs", "-stderr", &alloc]);
         String::from_utf8_lossy(&log.stdout).contains("\"GET / HTTP/1.0\" 200").then_some(())

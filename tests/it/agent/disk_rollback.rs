@@ -13,11 +13,11 @@ fn server_data(agent: &Agent) -> std::path::PathBuf {
 }
 
 /// Saves a copy of the server's Raft directory.
-fn keep(agent: &mut Agent) {
+fn save_disk(agent: &mut Agent) {
     agent.kill();
     copy_tree(&server_data(agent), &agent.dir.join("kept"));
     agent.launch();
-    agent.answers();
+    agent.wait_for_leader();
 }
 
 fn copy_tree(from: &Path, to: &Path) {
@@ -25,21 +25,21 @@ fn copy_tree(from: &Path, to: &Path) {
 }
 
 /// Restores the saved copy and restarts the server.
-fn put_back(agent: &mut Agent) {
+fn roll_back_disk(agent: &mut Agent) {
     agent.kill();
     std::fs::remove_dir_all(server_data(agent)).unwrap();
     copy_tree(&agent.dir.join("kept"), &server_data(agent));
     agent.launch();
 }
 
-fn start_anew(agent: &mut Agent) {
+fn wipe_and_restart(agent: &mut Agent) {
     agent.kill();
     std::fs::remove_dir_all(server_data(agent)).unwrap();
     agent.launch();
 }
 
 #[test]
-fn a_server_with_an_older_disk_takes_no_part_and_harms_nobody() {
+fn rolled_back_follower_is_fenced() {
     let Some(lan) = Lan::new("a_server_with_an_older_disk_takes_no_part_and_harms_nobody") else {
         return;
     };
@@ -47,7 +47,7 @@ fn a_server_with_an_older_disk_takes_no_part_and_harms_nobody() {
     let led = eventually("there is a leader", || leader(&servers[0]));
     let follower = servers.iter().position(|server| server.address != led).unwrap();
     let leading = servers.iter().position(|server| server.address == led).unwrap();
-    keep(&mut servers[follower]);
+    save_disk(&mut servers[follower]);
     for name in ["a", "b", "c"] {
         servers[leading].ok(&["var", "put", name, "k=v"]);
     }
@@ -55,8 +55,8 @@ fn a_server_with_an_older_disk_takes_no_part_and_harms_nobody() {
         let known = servers[follower].api("/v1/vars?stale");
         (known.as_array()?.len() == 3).then_some(())
     });
-    put_back(&mut servers[follower]);
-    servers[follower].logs(&["this server's disk was rolled back"]);
+    roll_back_disk(&mut servers[follower]);
+    servers[follower].wait_for_log(&["this server's disk was rolled back"]);
     servers[leading].ok(&["var", "put", "d", "k=v"]);
     assert_eq!(leader(&servers[leading]).as_deref(), Some(led.as_str()), "the leader is unchanged");
     eventually("the server reports why it is fenced", || {
@@ -64,7 +64,7 @@ fn a_server_with_an_older_disk_takes_no_part_and_harms_nobody() {
         String::from_utf8_lossy(&refused.stderr).contains("delete `server`").then_some(())
     });
 
-    start_anew(&mut servers[follower]);
+    wipe_and_restart(&mut servers[follower]);
     eventually("the server votes as a new member", || {
         let grown = servers[leading].cli(&["operator", "grow", "-to", "3"]).status.success();
         (grown && votes(&servers[leading]).0 == 3).then_some(())
@@ -73,17 +73,19 @@ fn a_server_with_an_older_disk_takes_no_part_and_harms_nobody() {
 }
 
 #[test]
-fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
+fn rolled_back_single_voter_fences_its_learner() {
     let Some(lan) = Lan::new("nobody_goes_on_with_what_the_only_voter_has_forgotten") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);
     let mut learner = lan.agent("server", JOINS);
     learner.launch();
-    eventually("the second server is a learner", || (votes(&cluster.server) == (1, 1)).then_some(()));
+    eventually("the second server is a learner", || {
+        (votes(&cluster.server) == (1, 1)).then_some(())
+    });
     cluster.server.run_job("kept.hcl", &SLEEPER.replace("sleeper", "kept"));
     let kept = cluster.server.alloc_with("kept", "running")["ID"].clone();
-    keep(&mut cluster.server);
+    save_disk(&mut cluster.server);
     for name in ["a", "b", "c", "d", "e"] {
         cluster.server.ok(&["var", "put", name, "k=v"]);
     }
@@ -95,15 +97,19 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
         (known.as_array()?.len() == 5).then_some(())
     });
 
-    put_back(&mut cluster.server);
-    cluster.server.answers();
-    learner.logs(&["this server has entries that the leader lacks"]);
+    roll_back_disk(&mut cluster.server);
+    cluster.server.wait_for_leader();
+    learner.wait_for_log(&["this server has entries that the leader lacks"]);
     cluster.server.run_job("new.hcl", &SLEEPER.replace("sleeper", "new"));
     cluster.server.alloc_with("new", "running");
     eventually("the task of the rolled-back job stops", || (!process.exists()).then_some(()));
-    assert_eq!(cluster.server.alloc_with("kept", "running")["ID"], kept, "the older allocation keeps running");
+    assert_eq!(
+        cluster.server.alloc_with("kept", "running")["ID"],
+        kept,
+        "the older allocation keeps running"
+    );
 
-    start_anew(&mut learner);
+    wipe_and_restart(&mut learner);
     eventually("the learner has the leader's jobs", || {
         let known = learner.cli(&["operator", "api", "/v1/jobs?stale"]);
         let known = String::from_utf8_lossy(&known.stdout).into_owned();
@@ -112,30 +118,31 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
 }
 
 #[test]
-fn a_copy_of_a_server_takes_nobodys_place() {
+fn cloned_server_is_rejected() {
     let Some(lan) = Lan::new("a_copy_of_a_server_takes_nobodys_place") else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
     let copied = servers.iter().position(|server| server.address != led).unwrap();
     let leading = servers.iter().position(|server| server.address == led).unwrap();
-    keep(&mut servers[copied]);
-    let places = || servers[leading].api("/v1/operator/raft/configuration")["Servers"].clone();
+    save_disk(&mut servers[copied]);
+    let configuration =
+        || servers[leading].api("/v1/operator/raft/configuration")["Servers"].clone();
     let before = eventually("the cluster is healthy", || {
         let health = servers[leading].cli(&["operator", "autopilot", "health", "-json"]);
-        String::from_utf8_lossy(&health.stdout).contains("\"Healthy\": true").then(places)
+        String::from_utf8_lossy(&health.stdout).contains("\"Healthy\": true").then(configuration)
     });
     let mut copy = lan.agent("server", JOINS);
     std::fs::create_dir(copy.dir.join("data")).unwrap();
     copy_tree(&servers[copied].dir.join("kept"), &server_data(&copy));
     copy.launch();
-    copy.logs(&["ERROR", "one machine is a clone of the other"]);
-    assert_eq!(places(), before);
+    copy.wait_for_log(&["ERROR", "one machine is a clone of the other"]);
+    assert_eq!(configuration(), before);
     servers[leading].ok(&["var", "put", "a", "k=v"]);
     assert_eq!(servers[copied].ok(&["var", "get", "-item", "k", "a"]), "v");
 }
 
 #[test]
-fn a_server_that_is_reached_in_two_places_is_no_copy_of_itself() {
+fn server_with_two_addresses_is_not_a_clone() {
     let Some(lan) = Lan::new("a_server_that_is_reached_in_two_places_is_no_copy_of_itself") else {
         return;
     };
@@ -172,11 +179,11 @@ fn the_first_server_finds_the_others_when_its_disk_is_lost() {
     });
     // It must rejoin even if the peers are down and it restarts before they return.
     servers[1..].iter_mut().for_each(Agent::kill);
-    start_anew(&mut servers[0]);
-    servers[0].logs(&["lost its Raft data but had peers, so it joins"]);
+    wipe_and_restart(&mut servers[0]);
+    servers[0].wait_for_log(&["lost its Raft data but had peers, so it joins"]);
     servers[0].kill();
     servers[0].launch();
-    servers[0].logs(&["server has not joined the cluster yet"]);
+    servers[0].wait_for_log(&["server has not joined the cluster yet"]);
     servers[1..].iter_mut().for_each(Agent::launch);
     eventually("the server votes as a new member", || {
         let grown = servers[1].cli(&["operator", "grow", "-to", "3"]).status.success();

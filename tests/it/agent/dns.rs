@@ -25,7 +25,7 @@ job "web" {
 }
 "#;
 
-const ASKER: &str = r#"
+const RESOLVER: &str = r#"
 job "asker" {
   group "app" {
     network {
@@ -43,7 +43,7 @@ job "asker" {
 "#;
 
 /// Waits until `name` resolves to `address` in the task, or fails to resolve if that is `None`.
-fn until_found(server: &Agent, task: &str, name: &str, address: Option<&str>) {
+fn wait_until_resolves(server: &Agent, task: &str, name: &str, address: Option<&str>) {
     eventually(&format!("{name} resolves to {address:?}"), || {
         let asked = ["alloc", "exec", "-i=false", task, "/usr/bin/getent", "ahostsv4", name];
         let out = server.cli(&asked);
@@ -57,27 +57,27 @@ fn until_found(server: &Agent, task: &str, name: &str, address: Option<&str>) {
 }
 
 #[test]
-fn a_task_finds_a_service_by_its_name_for_as_long_as_it_is_there() {
+fn service_name_resolves_while_the_service_runs() {
     let Some(lan) = Lan::new("a_task_finds_a_service_by_its_name_for_as_long_as_it_is_there")
     else {
         return;
     };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("web.hcl", WEB);
-    cluster.server.run_job("asker.hcl", ASKER);
+    cluster.server.run_job("asker.hcl", RESOLVER);
     cluster.server.alloc_with("web", "running");
     let asker = cluster.server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
     let address = cluster.client.address.clone();
     for name in ["web", "web.default", "web.service.stead", "web.default.service.stead."] {
-        until_found(&cluster.server, &asker, name, Some(&address));
+        wait_until_resolves(&cluster.server, &asker, name, Some(&address));
     }
 
     cluster.client.kill();
     cluster.client.launch();
-    until_found(&cluster.server, &asker, "web", Some(&address));
+    wait_until_resolves(&cluster.server, &asker, "web", Some(&address));
 
     cluster.server.ok(&["job", "stop", "-detach", "web"]);
-    until_found(&cluster.server, &asker, "web.default.service.stead.", None);
+    wait_until_resolves(&cluster.server, &asker, "web.default.service.stead.", None);
 }
 
 /// Renders the instances of `web` to a file, and is signalled on each change.
@@ -120,10 +120,10 @@ fn a_service_on_one_machine_is_known_on_the_others() {
     // Dropped after the cluster, which waits for its tasks.
     let mut reads = lan.agent("client", &client_of(&server.address));
     reads.launch();
-    server.nodes_are("ready", 1);
+    server.wait_for_nodes("ready", 1);
     let mut serves = lan.agent("client", &client_of(&server.address));
     serves.launch();
-    server.nodes_are("ready", 2);
+    server.wait_for_nodes("ready", 2);
     let name = |agent: &Agent| format!("client-{}", agent.address.rsplit('.').next().unwrap());
     let on = |agent: &Agent, job: &str| {
         let node = format!("value = \"{}\"", name(agent));
@@ -133,31 +133,32 @@ fn a_service_on_one_machine_is_known_on_the_others() {
         job.replacen("group \"app\" {", &constraint, 1)
     };
     let address = serves.address.clone();
-    let told = server.dir.join("told");
-    let with_told = |job: &str| job.replace("TOLD", &told.to_string_lossy());
+    let seen_file = server.dir.join("told");
+    let with_seen_file = |job: &str| job.replace("TOLD", &seen_file.to_string_lossy());
     let sleeps = "\n        command = \"/bin/sleep\"\n        args    = [\"1000\"]\n      }\n";
-    let web = with_told(&on(&serves, &WEB.replace(sleeps, SERVES)));
-    let (asker, reader) = (on(&reads, ASKER), with_told(READER).replace("NODE", &name(&reads)));
+    let web = with_seen_file(&on(&serves, &WEB.replace(sleeps, SERVES)));
+    let (asker, reader) =
+        (on(&reads, RESOLVER), with_seen_file(READER).replace("NODE", &name(&reads)));
     let cluster = Cluster { server, client: serves };
     let server = &cluster.server;
     server.run_job("reader.hcl", &reader);
     server.run_job("asker.hcl", &asker);
     let reader = server.alloc_with("reader", "running")["ID"].as_str().unwrap().to_owned();
     let asker = server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
-    let says = |lines: &str| {
+    let wait_for_log = |lines: &str| {
         eventually(&format!("the reader logged {lines:?}"), || {
             (server.ok(&["alloc", "logs", "-stdout", &reader]) == lines).then_some(())
         });
     };
     server.run_job("web.hcl", &web);
-    says(&format!("{address}\n"));
-    until_found(server, &asker, "web", Some(&address));
+    wait_for_log(&format!("{address}\n"));
+    wait_until_resolves(server, &asker, "web", Some(&address));
     server.ok(&["job", "stop", "-detach", "web"]);
-    says(&format!("{address}\nnobody\n"));
-    let last = told.with_extension("last");
+    wait_for_log(&format!("{address}\nnobody\n"));
+    let last = seen_file.with_extension("last");
     // The file exists shortly before it has content.
-    let said = || std::fs::read_to_string(&last).ok().filter(|last| !last.is_empty());
-    let last = eventually("the service task exits", said);
+    let read_last = || std::fs::read_to_string(&last).ok().filter(|last| !last.is_empty());
+    let last = eventually("the service task exits", read_last);
     assert_eq!(last, "nobody", "the task was stopped while it was still listed as an instance");
-    until_found(server, &asker, "web.default.service.stead.", None);
+    wait_until_resolves(server, &asker, "web.default.service.stead.", None);
 }

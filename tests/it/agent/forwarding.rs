@@ -14,7 +14,7 @@ use super::harness::{Agent, Lan, SLEEPER, client_of};
 use crate::e2e::eventually;
 
 /// Configuration of one of three servers that share a single seed address.
-const OF_THREE: &str = r#"
+const EXPECT_THREE: &str = r#"
 server {
   enabled          = true
   bootstrap_expect = 3
@@ -40,12 +40,12 @@ impl Drop for Servers {
 fn three(lan: &Lan, more: &str) -> Servers {
     let mut servers: Vec<Agent> = Vec::new();
     for _ in 0..3 {
-        let mut server = lan.agent("server", &format!("{OF_THREE}{more}"));
+        let mut server = lan.agent("server", &format!("{EXPECT_THREE}{more}"));
         server.launch();
         servers.push(server);
     }
-    servers.iter().for_each(Agent::answers);
-    lead_first(&mut servers);
+    servers.iter().for_each(Agent::wait_for_leader);
+    sort_leader_first(&mut servers);
     Servers(servers)
 }
 
@@ -55,7 +55,7 @@ fn leader(agent: &Agent) -> Option<String> {
     leader.strip_suffix(":4647").map(str::to_owned)
 }
 
-fn lead_first(servers: &mut [Agent]) {
+fn sort_leader_first(servers: &mut [Agent]) {
     let first = eventually("all servers report the same leader", || {
         let known: Vec<_> = servers.iter().map(leader).collect();
         let first = known.first()?.clone()?;
@@ -65,22 +65,22 @@ fn lead_first(servers: &mut [Agent]) {
 }
 
 /// Sends a request and reads its response until `word` appears.
-pub(super) fn hears(agent: &Agent, path: &str, word: &str) {
+pub(super) fn assert_response_contains(agent: &Agent, path: &str, word: &str) {
     agent.on(|| {
         let mut stream = TcpStream::connect(("127.0.0.1", 4646)).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        let (mut heard, mut piece) = (String::new(), [0; 4096]);
-        while !heard.contains(word) {
-            let length = stream.read(&mut piece).unwrap();
-            assert!(length > 0, "{path}: the response ended early: {heard}");
-            heard.push_str(&String::from_utf8_lossy(&piece[..length]));
+        let (mut received, mut chunk) = (String::new(), [0; 4096]);
+        while !received.contains(word) {
+            let length = stream.read(&mut chunk).unwrap();
+            assert!(length > 0, "{path}: the response ended early: {received}");
+            received.push_str(&String::from_utf8_lossy(&chunk[..length]));
         }
     });
 }
 
 /// Runs the common job commands against `agent`.
-fn serves(agent: &Agent, name: &str) {
+fn assert_serves_api(agent: &Agent, name: &str) {
     agent.run_job(&format!("{name}.hcl"), &SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")));
     let alloc = agent.alloc_with(name, "running")["ID"].as_str().unwrap().to_owned();
     assert!(agent.ok(&["job", "status", name]).contains("running"));
@@ -102,7 +102,11 @@ fn serves(agent: &Agent, name: &str) {
     assert_eq!(piped(agent, &alloc, &["cat"], b"to and fro\n"), b"to and fro\n");
     let ended = agent.cli(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", "exit 7"]);
     assert_eq!(ended.status.code(), Some(7), "{}", String::from_utf8_lossy(&ended.stderr));
-    hears(agent, &format!("/v1/event/stream?topic=Job:{name}&index=1"), "JobRegistered");
+    assert_response_contains(
+        agent,
+        &format!("/v1/event/stream?topic=Job:{name}&index=1"),
+        "JobRegistered",
+    );
     agent.ok(&["var", "put", &format!("nomad/jobs/{name}"), "k=v"]);
 
     let index = agent.api(&format!("/v1/job/{name}"))["JobModifyIndex"].as_u64().unwrap();
@@ -116,7 +120,7 @@ fn serves(agent: &Agent, name: &str) {
 }
 
 #[test]
-fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
+fn followers_and_clients_serve_the_api_across_a_leader_change() {
     let Some(lan) = Lan::new("a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it")
     else {
         return;
@@ -127,9 +131,9 @@ fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
     let mut grown = three(&lan, "");
     let servers = &mut grown.0;
     client.launch();
-    client.nodes_are("ready", 1);
-    serves(&client, "through-the-client");
-    serves(&servers[1], "through-a-follower");
+    client.wait_for_nodes("ready", 1);
+    assert_serves_api(&client, "through-the-client");
+    assert_serves_api(&servers[1], "through-a-follower");
 
     let old = servers[0].address.clone();
     servers[0].kill();
@@ -140,12 +144,12 @@ fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
     let follower =
         servers.iter().skip(1).find(|server| leader(&client).as_ref() != Some(&server.address));
     let follower = follower.unwrap();
-    serves(follower, "after-the-leader");
+    assert_serves_api(follower, "after-the-leader");
     let kept = follower.ok(&["var", "get", "-item", "k", "nomad/jobs/through-the-client"]);
     assert_eq!(kept, "v", "a variable encrypted by the old leader is readable");
 
     servers[0].launch();
-    servers[0].answers();
+    servers[0].wait_for_leader();
     assert_ne!(leader(&servers[0]), Some(old));
     assert!(servers[0].ok(&["job", "status", "after"]).contains("running"));
 
@@ -156,15 +160,15 @@ fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
         // The remaining server may consider itself leader for two more seconds.
         eventually("the agent reports that there is no leader", || {
             let read = agent.cli(&["job", "status"]);
-            let said = String::from_utf8_lossy(&read.stderr).into_owned();
-            (read.status.success() && said.contains("No cluster leader")).then_some(())
+            let output = String::from_utf8_lossy(&read.stderr).into_owned();
+            (read.status.success() && output.contains("No cluster leader")).then_some(())
         });
-        hears(agent, "/v1/jobs?stale", "x-nomad-knownleader: false");
+        assert_response_contains(agent, "/v1/jobs?stale", "x-nomad-knownleader: false");
     }
 }
 
 #[test]
-fn a_leader_that_stops_in_order_hands_over_first() {
+fn graceful_shutdown_transfers_leadership() {
     let Some(lan) = Lan::new("a_leader_that_stops_in_order_hands_over_first") else {
         return;
     };
@@ -178,14 +182,14 @@ fn a_leader_that_stops_in_order_hands_over_first() {
 }
 
 #[test]
-fn agents_that_are_both_serve_each_others_allocations() {
+fn combined_agents_serve_each_others_allocations() {
     let Some(lan) = Lan::new("agents_that_are_both_serve_each_others_allocations") else {
         return;
     };
     let raw_exec = "client {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}";
     let grown = three(&lan, raw_exec);
     let agents = &grown.0;
-    agents[0].nodes_are("ready", 3);
+    agents[0].wait_for_nodes("ready", 3);
     let everywhere = SLEEPER.replace("\"sleeper\" {", "\"sleeper\" {\n  type = \"system\"");
     agents[1].run_job("sleeper.hcl", &everywhere);
     let allocs = eventually("the job runs on all nodes", || {
@@ -207,22 +211,22 @@ fn agents_that_are_both_serve_each_others_allocations() {
 }
 
 #[test]
-fn a_server_that_keeps_nothing_takes_part_in_no_cluster() {
+fn dev_server_cannot_join_a_cluster() {
     let Some(lan) = Lan::new("a_server_that_keeps_nothing_takes_part_in_no_cluster") else {
         return;
     };
-    let mut server = lan.agent("server", OF_THREE);
+    let mut server = lan.agent("server", EXPECT_THREE);
     let config = server.dir.join("agent.hcl");
     let kept = std::fs::read_to_string(&config).unwrap();
     let lines = kept.lines().filter(|line| !line.starts_with("data_dir"));
     std::fs::write(&config, lines.collect::<Vec<_>>().join("\n")).unwrap();
     server.launch_with(&["-dev"]);
-    let said = server.ends();
-    assert!(said.contains("server_join") && said.contains("-data-dir"), "{said}");
+    let output = server.wait_for_failure();
+    assert!(output.contains("server_join") && output.contains("-data-dir"), "{output}");
 }
 
 #[test]
-fn whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs() {
+fn follower_does_not_wait_for_a_hung_leader() {
     let Some(lan) = Lan::new("whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs")
     else {
         return;
@@ -236,8 +240,8 @@ fn whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs() {
     old.signal(Signal::SIGCONT);
     // The write may or may not have succeeded. The keepalive alone would take 20 s to detect the
     // hang.
-    let said = String::from_utf8_lossy(&first.stderr);
-    assert!(took < Duration::from_secs(10), "{took:?}: {said}");
+    let output = String::from_utf8_lossy(&first.stderr);
+    assert!(took < Duration::from_secs(10), "{took:?}: {output}");
     eventually("the next write succeeds", || {
         follower.cli(&["var", "put", "-force", "two", "k=2"]).status.success().then_some(())
     });

@@ -17,12 +17,12 @@ use tempfile::TempDir;
 use crate::e2e::eventually;
 
 /// A test CA.
-pub(super) struct Authority {
+pub(super) struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
 }
 
-impl Authority {
+impl TestCa {
     pub(super) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -92,9 +92,9 @@ impl Namespace {
 
 /// Hosts on one bridge, and their cluster's CA.
 pub(super) struct Lan {
-    pub(super) authority: Authority,
+    pub(super) authority: TestCa,
     dir: TempDir,
-    wire: Namespace,
+    bridge: Namespace,
     machines: std::cell::Cell<u8>,
 }
 
@@ -104,10 +104,10 @@ impl Lan {
         if !crate::e2e::is_root(test) {
             return None;
         }
-        let wire = Namespace::new();
-        wire.sh("ip link add wire type bridge; ip link set wire up");
+        let bridge = Namespace::new();
+        bridge.sh("ip link add wire type bridge; ip link set wire up");
         let dir = tempfile::Builder::new().prefix("stead-test-").tempdir().unwrap();
-        Some(Self { authority: Authority::new(), dir, wire, machines: std::cell::Cell::new(0) })
+        Some(Self { authority: TestCa::new(), dir, bridge, machines: std::cell::Cell::new(0) })
     }
 
     /// Adds a host. Returns its number, namespace, address and directory.
@@ -116,7 +116,7 @@ impl Lan {
         self.machines.set(number);
         let namespace = Namespace::new();
         let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.0.as_raw_fd());
-        self.wire.sh(&format!(
+        self.bridge.sh(&format!(
             "ip link add port{number} type veth peer name lan netns {path}
              ip link set port{number} master wire; ip link set port{number} up"
         ));
@@ -132,12 +132,12 @@ impl Lan {
 
     /// Disconnects a host silently: its packets are dropped.
     pub(super) fn unplug(&self, agent: &Agent) {
-        self.wire.sh(&format!("ip link set port{} nomaster", agent.machine));
+        self.bridge.sh(&format!("ip link set port{} nomaster", agent.machine));
     }
 
     /// Reconnects a host.
     pub(super) fn plug(&self, agent: &Agent) {
-        self.wire.sh(&format!("ip link set port{} master wire", agent.machine));
+        self.bridge.sh(&format!("ip link set port{} master wire", agent.machine));
     }
 
     /// Adds a host with a configured but stopped agent, with a certificate for `role`.
@@ -154,7 +154,7 @@ impl Lan {
     pub(super) fn server(&self) -> Agent {
         let mut server = self.agent("server", "server {\n  enabled = true\n  heartbeat_grace = \"500ms\"\n  min_heartbeat_ttl = \"500ms\"\n}");
         server.launch();
-        server.answers();
+        server.wait_for_leader();
         server
     }
 
@@ -162,7 +162,7 @@ impl Lan {
     pub(super) fn client_of(&self, server: &Agent) -> Agent {
         let mut client = self.agent("client", &client_of(&server.address));
         client.launch();
-        server.nodes_are("ready", 1);
+        server.wait_for_nodes("ready", 1);
         client
     }
 }
@@ -229,8 +229,8 @@ pub(super) struct Agent {
 impl Agent {
     /// Writes the configuration. The API listens on loopback and RPC on the LAN.
     pub(super) fn configure(&self, tls: &str, more: &str) {
-        let is_said = more.contains("acl {");
-        let acl = if is_said { "" } else { "acl {\n  enabled = false\n}\n" };
+        let has_acl_block = more.contains("acl {");
+        let acl = if has_acl_block { "" } else { "acl {\n  enabled = false\n}\n" };
         let text = format!(
             "name = \"{}-{}\"\ndata_dir = \"{}\"\nbind_addr = \"{}\"\naddresses {{\n  http = \"127.0.0.1\"\n}}\n{acl}{tls}{more}\n",
             self.role,
@@ -264,7 +264,7 @@ impl Agent {
     }
 
     /// Waits until the API responds and there is a leader.
-    pub(super) fn answers(&self) {
+    pub(super) fn wait_for_leader(&self) {
         eventually("there is a leader", || {
             self.cli(&["operator", "api", "/v1/jobs"]).status.success().then_some(())
         });
@@ -301,19 +301,19 @@ impl Agent {
     }
 
     /// Waits for the agent to exit, then restarts it.
-    pub(super) fn launch_when_ended(&mut self) {
-        self.wait_for_end();
+    pub(super) fn restart_after_exit(&mut self) {
+        self.wait_for_exit();
         self.launch();
     }
 
     /// Waits for the agent to exit by itself.
-    pub(super) fn wait_for_end(&mut self) {
+    pub(super) fn wait_for_exit(&mut self) {
         let mut child = self.child.take().unwrap();
         eventually("the agent exits", || child.try_wait().unwrap());
     }
 
     /// Waits for the agent to exit with an error, and returns its log.
-    pub(super) fn ends(&mut self) -> String {
+    pub(super) fn wait_for_failure(&mut self) -> String {
         let mut child = self.child.take().unwrap();
         let status = eventually("the agent exits", || child.try_wait().unwrap());
         assert!(!status.success());
@@ -329,7 +329,7 @@ impl Agent {
     }
 
     /// Waits until the agent logs a line that contains all of `words`.
-    pub(super) fn logs(&self, words: &[&str]) {
+    pub(super) fn wait_for_log(&self, words: &[&str]) {
         eventually(&format!("{} logs {words:?}", self.role), || {
             let has_all = |line: &str| words.iter().all(|word| line.contains(word));
             self.log().lines().any(has_all).then_some(())
@@ -380,7 +380,7 @@ impl Agent {
     }
 
     /// Waits until exactly `count` nodes have `status`.
-    pub(super) fn nodes_are(&self, status: &str, count: usize) {
+    pub(super) fn wait_for_nodes(&self, status: &str, count: usize) {
         eventually(&format!("{count} nodes are {status}"), || {
             let out = self.cli(&["operator", "api", "/v1/nodes"]);
             let nodes: Value = serde_json::from_slice(&out.stdout).ok()?;
@@ -412,7 +412,7 @@ impl Agent {
         if self.child.is_none() {
             self.launch();
         }
-        self.answers();
+        self.wait_for_leader();
         let jobs = self.cli(&["operator", "api", "/v1/jobs?namespace=*"]);
         let jobs: Value = serde_json::from_slice(&jobs.stdout).unwrap_or_default();
         for job in jobs.as_array().into_iter().flatten() {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use stead::setup::plan::{self, Found, Goal, Join, Step};
+use stead::setup::plan::{self, Goal, InstalledState, Join, Step};
 
 use super::harness::{Agent, Lan, SLEEPER};
 use crate::e2e::{eventually, readme_commands};
@@ -17,7 +17,7 @@ fn installed_at(server: &str, agent: &Agent, token: &str, own_address: Option<Ip
     let goal = Goal::Installed(Some(Join { server, token, own_address, is_client: true }));
     let data = agent.dir.join("data");
     std::fs::create_dir_all(&data).unwrap();
-    for step in plan::steps(&Found::default(), &goal).unwrap() {
+    for step in plan::steps(&InstalledState::default(), &goal).unwrap() {
         match step {
             Step::Write { path: plan::CONFIG, text, .. } => {
                 let text = format!("{text}\ndata_dir = \"{}\"\n", data.display());
@@ -32,13 +32,13 @@ fn installed_at(server: &str, agent: &Agent, token: &str, own_address: Option<Ip
 }
 
 #[test]
-fn a_token_is_all_that_another_box_needs() {
+fn join_token_is_enough_to_join() {
     let Some(lan) = Lan::new("a_token_is_all_that_another_box_needs") else { return };
     let server = "server {\n  enabled = true\n}";
     let mut first = lan.agent("server", "");
     first.configure("tls {\n  rpc = true\n}\n", server);
     first.launch();
-    first.answers();
+    first.wait_for_leader();
     let token = |role: &[&str]| {
         let token = first.ok(&[&["operator", "join-token"], role].concat());
         token.trim().to_owned()
@@ -47,11 +47,14 @@ fn a_token_is_all_that_another_box_needs() {
     let mut client = lan.agent("client", "");
     client.configure("", "client {\n  enabled = true\n}");
     client.launch_with(&["-join", "10.88.0.1"]);
-    assert!(client.ends().contains("stead operator join-token"), "the error names the remedy");
+    assert!(
+        client.wait_for_failure().contains("stead operator join-token"),
+        "the error names the remedy"
+    );
     let for_clients = token(&["-client"]);
     as_installed(&client, &for_clients, None);
     client.launch();
-    first.nodes_are("ready", 1);
+    first.wait_for_nodes("ready", 1);
 
     let left = client.dir.join("data/join-token");
     assert!(!left.exists(), "the used token is deleted");
@@ -59,10 +62,10 @@ fn a_token_is_all_that_another_box_needs() {
     let mut second = lan.agent("server", "");
     second.configure("", server);
     second.launch_with(&["-join", "10.88.0.1", "-join-token", &for_clients]);
-    assert!(second.ends().contains("the join token is for clients only"));
-    let spoilt = format!("A{}", &for_clients[1..]);
-    second.launch_with(&["-join", "10.88.0.1", "-join-token", &spoilt]);
-    assert!(second.ends().contains("UnknownIssuer"), "only the pinned CA is trusted");
+    assert!(second.wait_for_failure().contains("the join token is for clients only"));
+    let corrupted = format!("A{}", &for_clients[1..]);
+    second.launch_with(&["-join", "10.88.0.1", "-join-token", &corrupted]);
+    assert!(second.wait_for_failure().contains("UnknownIssuer"), "only the pinned CA is trusted");
     as_installed(&second, &token(&[]), Some(second.address.parse().unwrap()));
     second.launch();
     // The second server has ACLs enabled, so all servers now enforce them.
@@ -74,13 +77,13 @@ fn a_token_is_all_that_another_box_needs() {
         (peers.lines().count() == 3 && peers.contains("false")).then_some(token)
     });
     let root = ["-token", &root];
-    let as_nobody = first.cli(&["operator", "raft", "list-peers", "-token", ""]);
-    assert!(!as_nobody.status.success());
+    let anonymous = first.cli(&["operator", "raft", "list-peers", "-token", ""]);
+    assert!(!anonymous.status.success());
 
     // The certificate is stored, so a restart needs no token.
     client.kill();
     client.launch();
-    client.logs(&["stead is running"]);
+    client.wait_for_log(&["stead is running"]);
     eventually("the client serves requests again", || {
         client.cli(&[&["job", "status"], &root[..]].concat()).status.success().then_some(())
     });
@@ -88,7 +91,7 @@ fn a_token_is_all_that_another_box_needs() {
 
 /// An old server, its replacement and their node. Dropping it stops all jobs.
 struct Moving {
-    boxes: [Agent; 2],
+    servers: [Agent; 2],
     node: Agent,
 }
 
@@ -97,8 +100,8 @@ impl Drop for Moving {
         if !self.node.is_running() {
             self.node.launch();
         }
-        let last = usize::from(self.boxes[1].is_running());
-        self.boxes[last].clear();
+        let last = usize::from(self.servers[1].is_running());
+        self.servers[last].clear();
     }
 }
 
@@ -106,15 +109,15 @@ impl Drop for Moving {
 fn a_server_moves_to_other_hardware_as_the_readme_says() {
     let Some(lan) = Lan::new("a_server_moves_to_other_hardware_as_the_readme_says") else { return };
     let server = "server {\n  enabled = true\n}";
-    let boxes = [lan.agent("server", ""), lan.agent("server", "")];
-    let mut moving = Moving { boxes, node: lan.agent("client", "") };
-    let Moving { boxes, node } = &mut moving;
-    for one in boxes.iter() {
+    let servers = [lan.agent("server", ""), lan.agent("server", "")];
+    let mut moving = Moving { servers, node: lan.agent("client", "") };
+    let Moving { servers, node } = &mut moving;
+    for one in servers.iter() {
         one.configure("tls {\n  rpc = true\n}\n", server);
     }
-    boxes[0].launch();
-    boxes[0].answers();
-    let token = boxes[0].ok(&["operator", "join-token", "-client"]);
+    servers[0].launch();
+    servers[0].wait_for_leader();
+    let token = servers[0].ok(&["operator", "join-token", "-client"]);
     as_installed(node, token.trim(), None);
     let raw = "\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n";
     let allow = |node: &Agent| {
@@ -124,10 +127,10 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
     };
     allow(node);
     node.launch();
-    boxes[0].nodes_are("ready", 1);
-    boxes[0].run_job("sleeper.hcl", SLEEPER);
-    let alloc = boxes[0].alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
-    boxes[0].ok(&["var", "put", "photos", "album=1"]);
+    servers[0].wait_for_nodes("ready", 1);
+    servers[0].run_job("sleeper.hcl", SLEEPER);
+    let alloc = servers[0].alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
+    servers[0].ok(&["var", "put", "photos", "album=1"]);
     let process = node.process_of(&alloc);
 
     let carried = lan.agent("carrier", "").dir.clone();
@@ -140,14 +143,14 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
             ["#", "on", "the", "old", ..] => at = 0,
             ["#", "on", "the", "new", ..] => at = 1,
             ["#", "on", "each", "node"] => {}
-            ["stead", "setup", "-remove"] => boxes[at].terminate(),
+            ["stead", "setup", "-remove"] => servers[at].terminate(),
             ["stead", "setup"] => {
-                boxes[at].launch();
-                boxes[at].answers();
+                servers[at].launch();
+                servers[at].wait_for_leader();
             }
             ["stead", "setup", "-join", _, "-token", _] => {
                 node.terminate();
-                installed_at(&boxes[1].address, node, token.trim(), None);
+                installed_at(&servers[1].address, node, token.trim(), None);
                 allow(node);
                 node.launch();
             }
@@ -157,16 +160,16 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
                     word => word.to_owned(),
                 };
                 let words: Vec<String> = rest.iter().map(path).collect();
-                token = boxes[at].ok(&words.iter().map(String::as_str).collect::<Vec<_>>());
+                token = servers[at].ok(&words.iter().map(String::as_str).collect::<Vec<_>>());
             }
             other => panic!("unexpected command in the documentation: {other:?}"),
         }
     }
-    boxes[1].nodes_are("ready", 1);
-    assert_eq!(boxes[1].ok(&["var", "get", "-item", "album", "photos"]), "1");
+    servers[1].wait_for_nodes("ready", 1);
+    assert_eq!(servers[1].ok(&["var", "get", "-item", "album", "photos"]), "1");
     eventually("the allocation's log is readable through the new server", || {
-        (boxes[1].ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
+        (servers[1].ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
     });
-    assert_eq!(boxes[1].alloc_with("sleeper", "running")["ID"], alloc.as_str());
+    assert_eq!(servers[1].alloc_with("sleeper", "running")["ID"], alloc.as_str());
     assert!(process.exists(), "the task kept running");
 }

@@ -1,9 +1,9 @@
 //! Tests of mutual TLS failures. Both ends must log the reason.
 
-use super::harness::{Authority, Lan, client_of};
+use super::harness::{Lan, TestCa, client_of};
 
 #[test]
-fn a_client_of_another_authority_is_refused_and_told_why() {
+fn client_from_another_ca_is_rejected_with_a_reason() {
     let Some(lan) = Lan::new("a_client_of_another_authority_is_refused_and_told_why") else {
         return;
     };
@@ -12,23 +12,35 @@ fn a_client_of_another_authority_is_refused_and_told_why() {
     let (dir, join) = (client.dir.join("tls"), client_of(&server.address));
 
     // The client trusts only the other CA, so it rejects the server.
-    let stranger = Authority::new();
+    let stranger = TestCa::new();
     client.configure(&stranger.certify(&dir, "client.global.nomad"), &join);
     client.launch();
-    client.logs(&["server at 10.88.0.1:4647", "its certificate was not issued by this agent's CA", "ca.pem"]);
+    client.wait_for_log(&[
+        "server at 10.88.0.1:4647",
+        "its certificate was not issued by this agent's CA",
+        "ca.pem",
+    ]);
     client.kill();
 
     // The client trusts the server, but the server rejects the client.
     let tls = stranger.certify_trusting(&dir, "client.global.nomad", &lan.authority);
     client.configure(&tls, &join);
     client.launch();
-    client.logs(&["server at 10.88.0.1:4647", "it rejected this agent's certificate", "cert.pem"]);
-    server.logs(&["rpc connection rejected", &client.address, "not issued by this agent's CA"]);
-    server.nodes_are("ready", 0);
+    client.wait_for_log(&[
+        "server at 10.88.0.1:4647",
+        "it rejected this agent's certificate",
+        "cert.pem",
+    ]);
+    server.wait_for_log(&[
+        "rpc connection rejected",
+        &client.address,
+        "not issued by this agent's CA",
+    ]);
+    server.wait_for_nodes("ready", 0);
 }
 
 #[test]
-fn a_certificate_for_something_else_is_refused_and_named() {
+fn certificate_with_the_wrong_name_is_rejected() {
     let Some(lan) = Lan::new("a_certificate_for_something_else_is_refused_and_named") else {
         return;
     };
@@ -38,39 +50,37 @@ fn a_certificate_for_something_else_is_refused_and_named() {
 
     client.configure(&lan.authority.certify(&dir, "web.example.org"), &join);
     client.launch();
-    let said = client.ends();
-    assert!(
-        said.contains("for `web.example.org`") && said.contains("client.global.nomad"),
-        "{said}"
-    );
+    let log = client.wait_for_failure();
+    assert!(log.contains("for `web.example.org`") && log.contains("client.global.nomad"), "{log}");
 
     let region = format!("region = \"mars\"\n{join}");
     client.configure(&lan.authority.certify(&dir, "client.mars.nomad"), &region);
     client.launch();
-    client.logs(&["for `server.global.nomad`", "expected `server.mars.nomad` for a server"]);
+    client
+        .wait_for_log(&["for `server.global.nomad`", "expected `server.mars.nomad` for a server"]);
     client.kill();
 
     let mut second = lan.agent("client", "server {\n  enabled = true\n}");
     second.launch();
-    let said = second.ends();
+    let log = second.wait_for_failure();
     assert!(
-        said.contains("is for `client.global.nomad`") && said.contains("server.global.nomad"),
-        "{said}"
+        log.contains("is for `client.global.nomad`") && log.contains("server.global.nomad"),
+        "{log}"
     );
-    server.nodes_are("ready", 0);
+    server.wait_for_nodes("ready", 0);
 }
 
 #[test]
-fn a_client_without_servers_or_certificates_says_what_it_needs() {
+fn client_without_servers_or_certificates_explains_the_fix() {
     let Some(lan) = Lan::new("a_client_without_servers_or_certificates_says_what_it_needs") else {
         return;
     };
     let mut client = lan.agent("client", "client {\n  enabled = true\n}");
     client.launch();
-    let said = client.ends();
-    assert!(said.contains("servers = [\"host:4647\"]"), "{said}");
+    let log = client.wait_for_failure();
+    assert!(log.contains("servers = [\"host:4647\"]"), "{log}");
     client.configure("", &client_of("10.88.0.9"));
     client.launch();
-    let said = client.ends();
-    assert!(said.contains("stead operator join-token"), "{said}");
+    let log = client.wait_for_failure();
+    assert!(log.contains("stead operator join-token"), "{log}");
 }

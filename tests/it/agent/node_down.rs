@@ -7,7 +7,7 @@ use super::harness::{Cluster, Lan, SLEEPER};
 use crate::e2e::eventually;
 
 #[test]
-fn a_node_that_is_not_heard_of_is_down_until_it_is() {
+fn node_is_down_while_it_misses_heartbeats() {
     let Some(lan) = Lan::new("a_node_that_is_not_heard_of_is_down_until_it_is") else {
         return;
     };
@@ -16,16 +16,19 @@ fn a_node_that_is_not_heard_of_is_down_until_it_is() {
     let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
     cluster.client.kill();
     let server = &cluster.server;
-    server.nodes_are("down", 1);
-    server.logs(&["node missed its heartbeat", "client"]);
+    server.wait_for_nodes("down", 1);
+    server.wait_for_log(&["node missed its heartbeat", "client"]);
     assert_eq!(server.alloc_with("sleeper", "lost")["ID"], alloc.as_str());
     let out = server.cli(&["alloc", "logs", &alloc]);
-    let said = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(said.contains("No path to node") && said.contains("check that its agent is running"), "{said}");
+    let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
+    assert!(
+        stderr.contains("No path to node") && stderr.contains("check that its agent is running"),
+        "{stderr}"
+    );
 
     cluster.client.launch();
     let server = &cluster.server;
-    server.nodes_are("ready", 1);
+    server.wait_for_nodes("ready", 1);
     let next = eventually("the lost allocation is replaced", || {
         let allocs = server.api("/v1/job/sleeper/allocations");
         let runs =
@@ -38,7 +41,7 @@ fn a_node_that_is_not_heard_of_is_down_until_it_is() {
 }
 
 #[test]
-fn a_server_that_lost_all_it_knew_gets_its_node_back() {
+fn node_reregisters_with_a_server_that_lost_its_data() {
     let Some(lan) = Lan::new("a_server_that_lost_all_it_knew_gets_its_node_back") else {
         return;
     };
@@ -48,10 +51,10 @@ fn a_server_that_lost_all_it_knew_gets_its_node_back() {
     cluster.server.kill();
     std::fs::remove_dir_all(cluster.server.dir.join("data")).unwrap();
     cluster.server.launch();
-    cluster.server.answers();
+    cluster.server.wait_for_leader();
     let (server, client) = (&cluster.server, &cluster.client);
-    server.nodes_are("ready", 1);
-    client.logs(&["node is unknown to the servers"]);
+    server.wait_for_nodes("ready", 1);
+    client.wait_for_log(&["node is unknown to the servers"]);
     server.run_job("second.hcl", &SLEEPER.replace("\"sleeper\"", "\"second\""));
     server.alloc_with("second", "running");
     // The servers may still be restored, so the task keeps running until the job is registered
@@ -65,7 +68,7 @@ fn a_server_that_lost_all_it_knew_gets_its_node_back() {
 }
 
 #[test]
-fn what_may_not_outlast_its_servers_ends_by_itself() {
+fn stop_on_client_after_stops_tasks_without_servers() {
     let Some(lan) = Lan::new("what_may_not_outlast_its_servers_ends_by_itself") else {
         return;
     };
@@ -84,19 +87,19 @@ fn what_may_not_outlast_its_servers_ends_by_itself() {
     assert!(process.exists());
 
     cluster.server.kill();
-    cluster.client.logs(&["no server contact within stop_on_client_after"]);
+    cluster.client.wait_for_log(&["no server contact within stop_on_client_after"]);
     eventually("the task has exited", || (!process.exists()).then_some(()));
     // A restarted agent does not restart the timer.
     cluster.client.kill();
     cluster.client.launch();
     cluster.server.launch();
-    cluster.server.answers();
+    cluster.server.wait_for_leader();
     assert_eq!(cluster.server.alloc_with("sleeper", "failed")["ID"], alloc.as_str());
     assert_ne!(cluster.server.alloc_with("sleeper", "running")["ID"], alloc.as_str());
 }
 
 #[test]
-fn a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace() {
+fn partitioned_leader_does_not_extend_stop_on_client_after() {
     let Some(lan) =
         Lan::new("a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace")
     else {
@@ -116,7 +119,7 @@ fn a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace() {
     for other in &others {
         lan.unplug(other);
     }
-    cluster.client.logs(&["no server contact within stop_on_client_after"]);
+    cluster.client.wait_for_log(&["no server contact within stop_on_client_after"]);
     for other in &others {
         lan.plug(other);
     }
@@ -127,7 +130,7 @@ fn a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace() {
 }
 
 #[test]
-fn an_allocation_waits_for_its_node_as_long_as_it_may() {
+fn allocation_survives_a_disconnect_within_lost_after() {
     let Some(lan) = Lan::new("an_allocation_waits_for_its_node_as_long_as_it_may") else {
         return;
     };
@@ -139,29 +142,29 @@ fn an_allocation_waits_for_its_node_as_long_as_it_may() {
     cluster.server.run_job("sleeper.hcl", &SLEEPER.replace("group \"app\" {", group));
     let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
     lan.unplug(&cluster.client);
-    cluster.server.nodes_are("disconnected", 1);
+    cluster.server.wait_for_nodes("disconnected", 1);
     assert_eq!(cluster.server.alloc_with("sleeper", "unknown")["ID"], alloc.as_str());
     lan.plug(&cluster.client);
-    cluster.server.nodes_are("ready", 1);
+    cluster.server.wait_for_nodes("ready", 1);
     assert_eq!(cluster.server.alloc_with("sleeper", "running")["ID"], alloc.as_str());
 }
 
 #[test]
-fn a_client_waits_for_a_server_that_comes_later() {
+fn client_waits_for_a_late_server() {
     let Some(lan) = Lan::new("a_client_waits_for_a_server_that_comes_later") else {
         return;
     };
     // The server gets the next address, 10.88.0.2.
     let mut client = lan.agent("client", &super::harness::client_of("10.88.0.2"));
     client.launch();
-    client.logs(&["failed to reach the servers", "server at 10.88.0.2:4647"]);
+    client.wait_for_log(&["failed to reach the servers", "server at 10.88.0.2:4647"]);
     let server = lan.server();
     assert_eq!(server.address, "10.88.0.2");
-    server.nodes_are("ready", 1);
+    server.wait_for_nodes("ready", 1);
 }
 
 #[test]
-fn a_leader_without_quorum_misses_nobody() {
+fn leader_without_quorum_marks_no_node_down() {
     let Some(lan) = Lan::new("a_leader_without_quorum_misses_nobody") else { return };
     let mut others = three(&lan);
     let server = others.remove(0);
@@ -174,12 +177,12 @@ fn a_leader_without_quorum_misses_nobody() {
     // Isolate the leader, which does not step down.
     let away = || others.iter().chain([&cluster.client]);
     away().for_each(|agent| lan.unplug(agent));
-    server.logs(&["resetting node heartbeat deadlines"]);
+    server.wait_for_log(&["resetting node heartbeat deadlines"]);
     away().for_each(|agent| lan.plug(agent));
     eventually("the servers accept writes again", || {
         server.cli(&["var", "put", "-force", "a", "k=v"]).status.success().then_some(())
     });
-    server.nodes_are("ready", 1);
+    server.wait_for_nodes("ready", 1);
     assert_eq!(server.alloc_with("sleeper", "running")["ID"], alloc);
     assert!(!server.log().contains("node missed its heartbeat"));
 }

@@ -5,24 +5,24 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use super::cluster::three;
-use super::forwarding::hears;
+use super::forwarding::assert_response_contains;
 use super::harness::{Agent, Lan};
 use super::resize::votes;
 use crate::e2e::eventually;
 
 /// Waits until the command fails within a second, and returns its stderr.
-fn refuses_at_once(agent: &Agent, args: &[&str]) -> String {
+fn fails_fast(agent: &Agent, args: &[&str]) -> String {
     eventually(&format!("{args:?} fails fast"), || {
-        let asked = Instant::now();
+        let started = Instant::now();
         let out = agent.cli(args);
-        let is_quick = asked.elapsed() < Duration::from_secs(1);
-        let said = String::from_utf8_lossy(&out.stderr).into_owned();
-        (is_quick && !out.status.success()).then_some(said)
+        let is_quick = started.elapsed() < Duration::from_secs(1);
+        let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
+        (is_quick && !out.status.success()).then_some(stderr)
     })
 }
 
 #[test]
-fn the_last_of_three_servers_goes_on_alone_when_told_to() {
+fn last_of_three_servers_recovers_alone() {
     let Some(lan) = Lan::new("the_last_of_three_servers_goes_on_alone_when_told_to") else {
         return;
     };
@@ -34,18 +34,21 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
     assert!(String::from_utf8_lossy(&early.stderr).contains("nothing to recover"));
     others.iter_mut().for_each(Agent::kill);
 
-    let refused = refuses_at_once(last, &["var", "put", "b", "k=v"]);
-    let passed_on = refuses_at_once(&client, &["var", "put", "b", "k=v"]);
+    let refused = fails_fast(last, &["var", "put", "b", "k=v"]);
+    let passed_on = fails_fast(&client, &["var", "put", "b", "k=v"]);
     let read = last.cli(&["var", "list"]);
     assert!(String::from_utf8_lossy(&read.stdout).contains('a'), "stale reads still work");
     let marked = String::from_utf8_lossy(&read.stderr).into_owned();
     assert!(marked.contains("may be stale"), "{marked}");
-    for said in [refused, passed_on, marked] {
-        let way = "No cluster leader: 2 of 3 voting servers must be reachable";
-        assert!(said.contains(way) && said.contains("stead operator raft recover"), "{said}");
+    for stderr in [refused, passed_on, marked] {
+        let expected = "No cluster leader: 2 of 3 voting servers must be reachable";
+        assert!(
+            stderr.contains(expected) && stderr.contains("stead operator raft recover"),
+            "{stderr}"
+        );
     }
-    hears(last, "/v1/vars?stale", "x-nomad-knownleader: false");
-    hears(last, "/v1/vars?stale", "\"Path\":\"a\"");
+    assert_response_contains(last, "/v1/vars?stale", "x-nomad-knownleader: false");
+    assert_response_contains(last, "/v1/vars?stale", "\"Path\":\"a\"");
 
     let shown = last.cli(&["operator", "raft", "recover"]);
     let peers = String::from_utf8_lossy(&shown.stdout).into_owned();
@@ -54,20 +57,26 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
     recover.stdout(Stdio::piped()).stderr(Stdio::piped());
     let recovering = last.on(|| recover.spawn().unwrap());
     // Restart the agent, as systemd would.
-    last.launch_when_ended();
+    last.restart_after_exit();
     let out = recovering.wait_with_output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&out.stdout), "Recovery complete: this server is now a single-server cluster\n");
+    assert_eq!(
+        String::from_utf8_lossy(&out.stdout),
+        "Recovery complete: this server is now a single-server cluster\n"
+    );
     assert_eq!((last.ok(&["var", "get", "-item", "k", "a"]).as_str(), votes(last)), ("v", (1, 0)));
     last.ok(&["var", "put", "b", "k=alone"]);
 
     // The removed servers return, and form a majority of their old membership.
     others.iter_mut().for_each(Agent::launch);
-    others.iter().for_each(Agent::answers);
+    others.iter().for_each(Agent::wait_for_leader);
     for other in &mut *others {
         // They have a quorum, but are fenced.
         let write = ["var", "put", "b", "k=beside"];
-        let told = |said: &str| said.contains("removed by a forced recovery").then_some(());
-        eventually("a removed server reports that it is fenced", || told(&refuses_at_once(other, &write)));
+        let is_fenced =
+            |stderr: &str| stderr.contains("removed by a forced recovery").then_some(());
+        eventually("a removed server reports that it is fenced", || {
+            is_fenced(&fails_fast(other, &write))
+        });
     }
     assert_eq!(last.ok(&["var", "get", "-item", "k", "b"]), "alone");
     for other in &mut *others {
@@ -85,37 +94,37 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
     std::fs::create_dir_all(&directory).unwrap();
     std::fs::write(directory.join("peers.json"), r#"["10.88.0.9:4647"]"#).unwrap();
     last.launch();
-    let said = last.ends();
-    assert!(said.contains("no cluster member has ID `` or address `10.88.0.9:4647`"), "{said}");
+    let stderr = last.wait_for_failure();
+    assert!(stderr.contains("no cluster member has ID `` or address `10.88.0.9:4647`"), "{stderr}");
     let peers = r#"[{"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.88.0.1:4647", "non_voter": false}]"#;
     std::fs::write(directory.join("peers.json"), peers).unwrap();
     last.launch();
-    last.answers();
+    last.wait_for_leader();
     assert_eq!(votes(last), (1, 0));
     assert!(!directory.join("peers.json").exists());
     last.ok(&["var", "put", "c", "k=v"]);
 }
 
 #[test]
-fn who_comes_back_before_a_server_goes_on_alone_is_not_given_up() {
+fn recovery_is_cancelled_when_peers_return() {
     let Some(lan) = Lan::new("who_comes_back_before_a_server_goes_on_alone_is_not_given_up") else {
         return;
     };
     let mut servers = three(&lan);
     let (last, others) = servers.split_first_mut().unwrap();
     others.iter_mut().for_each(Agent::kill);
-    refuses_at_once(last, &["var", "put", "a", "k=v"]);
+    fails_fast(last, &["var", "put", "a", "k=v"]);
     let mut recover = last.command(&["operator", "raft", "recover", "-yes"]);
     recover.stdout(Stdio::piped()).stderr(Stdio::piped());
     let recovering = last.on(|| recover.spawn().unwrap());
-    last.wait_for_end();
+    last.wait_for_exit();
     others.iter_mut().for_each(Agent::launch);
-    others.iter().for_each(Agent::answers);
+    others.iter().for_each(Agent::wait_for_leader);
     others[0].ok(&["var", "put", "a", "k=told"]);
     last.launch();
     let out = recovering.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(said.contains("other servers of this cluster are reachable again"), "{said}");
+    let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
+    assert!(stderr.contains("other servers of this cluster are reachable again"), "{stderr}");
     assert_eq!(
         (last.ok(&["var", "get", "-item", "k", "a"]).as_str(), votes(last)),
         ("told", (3, 0))
@@ -123,7 +132,7 @@ fn who_comes_back_before_a_server_goes_on_alone_is_not_given_up() {
 }
 
 #[test]
-fn a_server_that_lost_its_disk_is_one_of_three_again() {
+fn server_that_lost_its_disk_becomes_a_voter_again() {
     let Some(lan) = Lan::new("a_server_that_lost_its_disk_is_one_of_three_again") else { return };
     let mut servers = three(&lan);
     servers[0].ok(&["var", "put", "a", "k=v"]);
@@ -145,16 +154,16 @@ fn a_server_that_lost_its_disk_is_one_of_three_again() {
 }
 
 #[test]
-fn a_node_that_reaches_no_server_says_so_without_waiting() {
+fn node_without_servers_fails_fast() {
     let Some(lan) = Lan::new("a_node_that_reaches_no_server_says_so_without_waiting") else {
         return;
     };
     let mut server = lan.server();
     let client = lan.client_of(&server);
     server.kill();
-    let refused = refuses_at_once(&client, &["var", "put", "a", "k=v"]);
+    let refused = fails_fast(&client, &["var", "put", "a", "k=v"]);
     assert!(refused.contains("server at 10.88.0.1:4647"), "{refused}");
     server.launch();
-    server.answers();
+    server.wait_for_leader();
     client.ok(&["var", "put", "a", "k=v"]);
 }

@@ -26,8 +26,8 @@ fn first(lan: &Lan) -> First {
         "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}",
     );
     first.launch();
-    first.answers();
-    first.nodes_are("ready", 1);
+    first.wait_for_leader();
+    first.wait_for_nodes("ready", 1);
     First(first)
 }
 
@@ -47,7 +47,7 @@ pub(super) fn leader(agent: &Agent) -> Option<String> {
 }
 
 #[test]
-fn one_server_becomes_three_and_outlives_the_loss_of_any() {
+fn one_server_grows_to_three_and_survives_a_loss() {
     let Some(lan) = Lan::new("one_server_becomes_three_and_outlives_the_loss_of_any") else {
         return;
     };
@@ -57,16 +57,16 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
     let alloc = one.alloc_with("sleeper", "running")["ID"].clone();
     one.ok(&["var", "put", "a", "k=v"]);
     let even = one.cli(&["operator", "grow", "-to", "2"]);
-    let said = String::from_utf8_lossy(&even.stderr).into_owned();
-    assert!(!even.status.success() && said.contains("choose an odd number"), "{said}");
+    let output = String::from_utf8_lossy(&even.stderr).into_owned();
+    assert!(!even.status.success() && output.contains("choose an odd number"), "{output}");
 
     // The command waits for the missing servers. After it is killed, running it again resumes.
     let mut command = one.command(&["operator", "grow", "-to", "3"]);
     let mut killed = one.on(|| command.stderr(Stdio::piped()).spawn().unwrap());
-    let mut said = String::new();
-    let mut told = std::io::BufReader::new(killed.stderr.take().unwrap());
-    std::io::BufRead::read_line(&mut told, &mut said).unwrap();
-    assert_eq!(said, "waiting: 2 more servers must join\n");
+    let mut output = String::new();
+    let mut reader = std::io::BufReader::new(killed.stderr.take().unwrap());
+    std::io::BufRead::read_line(&mut reader, &mut output).unwrap();
+    assert_eq!(output, "waiting: 2 more servers must join\n");
     killed.kill().unwrap();
     killed.wait().unwrap();
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
@@ -83,9 +83,15 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
 
     // Losing the original server loses no data.
     first.0.kill();
-    eventually("another server is the leader", || leader(&others[0]).filter(|leader| *leader != first.0.address));
+    eventually("another server is the leader", || {
+        leader(&others[0]).filter(|leader| *leader != first.0.address)
+    });
     others[0].ok(&["var", "put", "b", "k=new"]);
-    assert_eq!(others[1].ok(&["var", "get", "-item", "k", "a"]), "v", "the encryption key was shared");
+    assert_eq!(
+        others[1].ok(&["var", "get", "-item", "k", "a"]),
+        "v",
+        "the encryption key was shared"
+    );
     let lost = format!("{}:4647", first.0.address);
     eventually("a transfer to the dead server is rejected", || {
         let out =
@@ -93,7 +99,7 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
         String::from_utf8_lossy(&out.stderr).contains("is unreachable").then_some(())
     });
     first.0.launch();
-    first.0.answers();
+    first.0.wait_for_leader();
     assert_eq!(first.0.alloc_with("sleeper", "running")["ID"], alloc);
 
     // Shrink to one voter. The others stay learners and can be removed.
@@ -106,7 +112,9 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
     };
     let own = id(one, &one.address);
     assert_eq!(one.ok(&["operator", "raft", "transfer-leadership", "-peer-id", &own]), "Success\n");
-    eventually("the first server is the leader again", || leader(one).filter(|leader| *leader == one.address));
+    eventually("the first server is the leader again", || {
+        leader(one).filter(|leader| *leader == one.address)
+    });
     let refused = one.cli(&["operator", "raft", "remove-peer", "-peer-id", &id(one, "10.88.0.2")]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("operator shrink"));
     let shrunk = one.ok(&["operator", "shrink", "-to", "1"]);
@@ -125,7 +133,7 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
 }
 
 #[test]
-fn a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none() {
+fn voter_change_is_atomic_across_a_leader_crash() {
     let name = "a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none";
     let Some(lan) = Lan::new(name) else { return };
     let first = first(&lan);
@@ -144,9 +152,12 @@ fn a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none() {
         growing.kill().unwrap_or_default();
         growing.wait().unwrap();
         first.0.launch();
-        first.0.answers();
+        first.0.wait_for_leader();
         let (voters, learners) = votes(&first.0);
-        assert!([(1, 2), (3, 0)].contains(&(voters, learners)), "{voters} voters, {learners} learners");
+        assert!(
+            [(1, 2), (3, 0)].contains(&(voters, learners)),
+            "{voters} voters, {learners} learners"
+        );
         let grown = first.0.ok(&["operator", "grow", "-to", to]);
         assert!(grown.starts_with(to), "{grown}");
     }
@@ -171,7 +182,9 @@ fn a_snapshot_of_another_cluster_reaches_every_server() {
     let restore = ["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file];
     assert_eq!(others[0].ok(&restore), "Snapshot Restored\n", "any server accepts the restore");
     first.0.kill();
-    eventually("another server is the leader", || leader(&others[0]).filter(|leader| *leader != first.0.address));
+    eventually("another server is the leader", || {
+        leader(&others[0]).filter(|leader| *leader != first.0.address)
+    });
     for server in &others {
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "from-elsewhere");
     }
@@ -192,11 +205,11 @@ pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
 }
 
 #[test]
-fn servers_that_move_are_the_same_servers() {
+fn servers_keep_their_identity_when_addresses_change() {
     let Some(lan) = Lan::new("servers_that_move_are_the_same_servers") else { return };
     let mut one = lan.agent("server", "server {\n  enabled = true\n}");
     one.launch();
-    one.answers();
+    one.wait_for_leader();
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     others.iter_mut().for_each(Agent::launch);
     assert!(one.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));

@@ -6,7 +6,7 @@ use crate::e2e::eventually;
 use crate::e2e::resource_exhaustion::Disk;
 
 #[test]
-fn a_leader_without_room_lets_another_lead() {
+fn leader_with_a_full_disk_transfers_leadership() {
     let Some(lan) = super::harness::Lan::new("a_leader_without_room_lets_another_lead") else {
         return;
     };
@@ -31,7 +31,9 @@ fn a_leader_without_room_lets_another_lead() {
     servers[0].ok(&["var", "put", "a", "k=v"]);
 
     disk.fill();
-    eventually("another server is the leader", || leader(&servers[0]).filter(|leader| *leader != address));
+    eventually("another server is the leader", || {
+        leader(&servers[0]).filter(|leader| *leader != address)
+    });
     eventually("writes succeed again", || {
         servers[2].cli(&["var", "put", "b", "k=v"]).status.success().then_some(())
     });

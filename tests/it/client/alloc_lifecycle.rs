@@ -8,7 +8,7 @@ use stead_model::policy::RestartPolicy;
 use stead_model::task::Lifecycle;
 use stead_model::{ClientStatus, JobType, Nanos, Task};
 
-use super::support::{NodeUnderTest, Place, Servers, alloc, events, mock};
+use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, mock};
 
 const ID: &str = "32734d69-a3a0-4c9b-d8a0-8acb8ec34fb9";
 
@@ -17,8 +17,8 @@ fn forever(name: &str) -> Task {
 }
 
 #[tokio::test]
-async fn a_service_runs_until_it_is_stopped_and_leaves_nothing_when_it_is_forgotten() {
-    let dir = Place::new();
+async fn service_runs_until_stopped_and_is_removed_when_purged() {
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     servers.place(alloc(ID, JobType::Service, vec![forever("main")]));
@@ -39,7 +39,7 @@ async fn a_service_runs_until_it_is_stopped_and_leaves_nothing_when_it_is_forgot
 
 #[tokio::test]
 async fn a_batch_task_fails_after_its_restarts() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let policy = RestartPolicy {
@@ -62,7 +62,7 @@ async fn a_batch_task_fails_after_its_restarts() {
 
 #[tokio::test]
 async fn hooks_run_around_the_main_task() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let hook = |name: &str, hook: &str, sidecar: bool, config| Task {
@@ -86,8 +86,8 @@ async fn hooks_run_around_the_main_task() {
 }
 
 #[tokio::test]
-async fn a_failed_task_takes_its_siblings_with_it() {
-    let dir = Place::new();
+async fn failed_task_kills_its_siblings() {
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let bad = mock("bad", json!({ "run_for": "10ms", "exit_code": 1 }));
@@ -100,22 +100,22 @@ async fn a_failed_task_takes_its_siblings_with_it() {
 }
 
 #[tokio::test]
-async fn a_wrong_config_fails_the_task_and_says_why() {
-    let dir = Place::new();
+async fn invalid_config_fails_the_task_with_a_reason() {
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let task = mock("main", json!({ "imaeg": "x" }));
     servers.place(alloc(ID, JobType::Service, vec![task]));
     let failed = servers.until_status(ID, ClientStatus::Failed).await;
     let state = &failed.task_states["main"];
-    let told = state.events.iter().map(|e| e.display_message.as_str()).collect::<Vec<_>>();
-    assert!(told.iter().any(|text| text.contains("imaeg")), "{told:?}");
+    let reported = state.events.iter().map(|e| e.display_message.as_str()).collect::<Vec<_>>();
+    assert!(reported.iter().any(|text| text.contains("imaeg")), "{reported:?}");
     node.shutdown().await;
 }
 
 #[tokio::test]
 async fn a_replacement_starts_when_the_one_it_replaces_has_ended() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let slow = mock("main", json!({ "kill_after": "50ms" }));
@@ -133,8 +133,8 @@ async fn a_replacement_starts_when_the_one_it_replaces_has_ended() {
 }
 
 #[tokio::test]
-async fn news_is_folded_but_never_lost() {
-    let dir = Place::new();
+async fn coalesced_status_updates_are_never_lost() {
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     for n in 0..50 {
@@ -144,28 +144,30 @@ async fn news_is_folded_but_never_lost() {
     for n in 0..50 {
         servers.until_status(&format!("alloc-{n}"), ClientStatus::Complete).await;
     }
-    assert_eq!(servers.world().registrations, 1);
+    assert_eq!(servers.state().registrations, 1);
     node.shutdown().await;
 }
 
 /// Polls `condition` until it holds.
-pub(super) async fn until(what: &str, is: impl Fn() -> bool) {
+pub(super) async fn until(description: &str, condition: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
-    while !is() {
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
+    while !condition() {
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {description}");
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
 }
 
 #[tokio::test]
-async fn the_node_tells_what_it_is() {
-    let dir = Place::new();
+async fn node_registers_its_drivers_and_resources() {
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     node.client.registered().await;
-    let told = Arc::clone(servers.world().node.as_ref().unwrap());
-    assert!(told.drivers.contains_key("mock_driver") && told.drivers.contains_key("raw_exec"));
-    assert_eq!(told.attributes["driver.mock_driver"], "1");
-    assert!(told.node_resources.cpu.cpu_shares > 0);
+    let reported = Arc::clone(servers.state().node.as_ref().unwrap());
+    assert!(
+        reported.drivers.contains_key("mock_driver") && reported.drivers.contains_key("raw_exec")
+    );
+    assert_eq!(reported.attributes["driver.mock_driver"], "1");
+    assert!(reported.node_resources.cpu.cpu_shares > 0);
     node.shutdown().await;
 }

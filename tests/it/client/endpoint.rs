@@ -5,13 +5,13 @@ use stead_client::ClientError;
 use stead_model::task::Lifecycle;
 use stead_model::{ClientStatus, JobType, Task};
 
-use super::support::{NodeUnderTest, Place, Servers, alloc, events, mock};
+use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, mock};
 
 const ID: &str = "5a0d5a34-0c1b-4c9b-8d10-2f6a1f0b7d11";
 
 #[tokio::test]
 async fn a_task_is_signalled_and_restarted_by_request() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     servers.place(alloc(
@@ -64,7 +64,7 @@ async fn a_task_is_signalled_and_restarted_by_request() {
 
 #[tokio::test]
 async fn restarting_all_tasks_runs_prestart_again() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let lifecycle = Some(Lifecycle { hook: "prestart".to_owned(), sidecar: false });
@@ -86,7 +86,7 @@ async fn restarting_all_tasks_runs_prestart_again() {
 
 #[tokio::test]
 async fn files_of_an_allocation_can_be_read() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let task = mock("main", json!({ "stdout_string": "hello\n" }));

@@ -7,7 +7,7 @@ use stead_model::policy::RestartPolicy;
 use stead_model::{ClientStatus, JobType, Nanos, Task};
 use stead_sys::clock;
 
-use super::support::{NodeUnderTest, Place, Servers, alloc, events, mock, script};
+use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, mock, script};
 
 const ID: &str = "77c5a2f1-9a5f-4a76-9a63-0a8f0a5d1c22";
 
@@ -27,7 +27,7 @@ fn pid(dir: &Path) -> Option<i32> {
         .ok()
 }
 
-fn waits() -> Task {
+fn waiting_task() -> Task {
     let wait = "echo $$ > ${NOMAD_ALLOC_DIR}/data/pid; while [ ! -e ${NOMAD_ALLOC_DIR}/data/go ]; do sleep 0.05; done; exit 7";
     let policy = RestartPolicy {
         attempts: 0,
@@ -39,14 +39,14 @@ fn waits() -> Task {
 }
 
 #[tokio::test]
-async fn a_task_outlives_its_agent_and_its_end_is_learned() {
+async fn task_outlives_its_agent_and_its_exit_is_recovered() {
     if !may_run("a_task_outlives_its_agent_and_its_end_is_learned") {
         return;
     }
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.place(alloc(ID, JobType::Batch, vec![waits()]));
+    servers.place(alloc(ID, JobType::Batch, vec![waiting_task()]));
     let before = servers.until_status(ID, ClientStatus::Running).await;
     until("the pid is written", || pid(dir.path()).is_some()).await;
     let first = pid(dir.path()).unwrap();
@@ -54,8 +54,8 @@ async fn a_task_outlives_its_agent_and_its_end_is_learned() {
     assert!(Path::new(&format!("/proc/{first}")).exists(), "the task keeps running");
 
     let node = NodeUnderTest::start(&dir, &servers).await;
-    let told = servers.world().updates;
-    servers.until(ID, "reported again", |_| servers.world().updates > told || told > 1).await;
+    let updates = servers.state().updates;
+    servers.until(ID, "reported again", |_| servers.state().updates > updates || updates > 1).await;
     assert_eq!(pid(dir.path()), Some(first));
     node.shutdown().await;
     // The task exits while no agent is running.
@@ -85,14 +85,14 @@ async fn a_task_outlives_its_agent_and_its_end_is_learned() {
 }
 
 #[tokio::test]
-async fn an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_it_did() {
+async fn unrecorded_task_start_is_recovered() {
     if !may_run("an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_it_did") {
         return;
     }
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.place(alloc(ID, JobType::Service, vec![waits()]));
+    servers.place(alloc(ID, JobType::Service, vec![waiting_task()]));
     servers.until_status(ID, ClientStatus::Running).await;
     node.shutdown().await;
     // Recreate the journal state in which the task runs but its start is not yet recorded.
@@ -105,9 +105,9 @@ async fn an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_
     journal.execute("UPDATE task SET body = ?1", [row.to_string()]).unwrap();
     journal.close().unwrap();
 
-    let told = servers.world().updates;
+    let updates = servers.state().updates;
     let node = NodeUnderTest::start(&dir, &servers).await;
-    let after = servers.until(ID, "reported again", |_| servers.world().updates > told).await;
+    let after = servers.until(ID, "reported again", |_| servers.state().updates > updates).await;
     assert_eq!(after.client_status, ClientStatus::Running);
     assert_eq!(events(&after, "main"), ["Received", "Task Setup", "Started"]);
     servers.stop(ID);
@@ -116,14 +116,14 @@ async fn an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_
 }
 
 #[tokio::test]
-async fn a_stop_that_came_while_the_agent_was_away_is_carried_out() {
+async fn stop_during_agent_downtime_is_applied() {
     if !may_run("a_stop_that_came_while_the_agent_was_away_is_carried_out") {
         return;
     }
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.place(alloc(ID, JobType::Service, vec![waits()]));
+    servers.place(alloc(ID, JobType::Service, vec![waiting_task()]));
     servers.until_status(ID, ClientStatus::Running).await;
     node.shutdown().await;
     servers.stop(ID);
@@ -135,7 +135,7 @@ async fn a_stop_that_came_while_the_agent_was_away_is_carried_out() {
 
 #[tokio::test]
 async fn a_task_that_was_lost_with_its_agent_runs_again() {
-    let dir = Place::new();
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let node = NodeUnderTest::start(&dir, &servers).await;
     let task = Task { restart_policy: RestartPolicy::default(), ..mock("main", json!({})) };
@@ -156,8 +156,8 @@ async fn a_task_that_was_lost_with_its_agent_runs_again() {
 }
 
 #[tokio::test]
-async fn what_belongs_to_no_allocation_is_removed_at_the_start() {
-    let dir = Place::new();
+async fn leftover_allocation_directories_are_removed_at_startup() {
+    let dir = NodeDir::new();
     let servers = Servers::new();
     let left = dir.path().join("alloc").join(ID).join("main/local");
     std::fs::create_dir_all(&left).unwrap();
@@ -168,10 +168,10 @@ async fn what_belongs_to_no_allocation_is_removed_at_the_start() {
     node.shutdown().await;
 }
 
-async fn until(what: &str, is: impl Fn() -> bool) {
+async fn until(description: &str, condition: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
-    while !is() {
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
+    while !condition() {
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {description}");
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
 }

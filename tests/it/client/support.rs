@@ -8,34 +8,35 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use serde_json::json;
 use stead_client::alloc::dir::AllocDir;
-use stead_client::upstream::{Asker, Question, Told};
+use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{
-    ClientConfig, Desired, Lease, Local, Parts, Prepared, Running, Upstream, UpstreamError,
+    ClientConfig, ClientDeps, ClientEndpoint, ClientHandle, DesiredAllocs, InitializedClient,
+    Lease, Upstream, UpstreamError,
 };
 use stead_driver::{Drivers, Settings, StoredHandle};
 use stead_model::{
     AllocId, Allocation, ClientStatus, DesiredStatus, Index, Job, JobType, Nanos, Node, NodeId,
     Task, TaskGroup,
 };
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 use tokio::sync::watch;
 
 /// State of the servers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct World {
+pub(super) struct ServerState {
     pub(super) index: Index,
     pub(super) allocs: BTreeMap<AllocId, Arc<Allocation>>,
     pub(super) node: Option<Arc<Node>>,
     pub(super) registrations: usize,
     pub(super) updates: usize,
     /// Query results, each with the index of its last change.
-    learned: Vec<(Question, Index, Told)>,
+    results: Vec<(WatchQuery, Index, WatchResult)>,
 }
 
 /// In-memory implementation of `Upstream`.
 #[derive(Debug, Clone)]
 pub(super) struct Servers {
-    world: watch::Sender<World>,
+    state: watch::Sender<ServerState>,
     /// Every client status each allocation had, in order.
     history: Arc<Mutex<Vec<(AllocId, ClientStatus)>>>,
 }
@@ -43,42 +44,42 @@ pub(super) struct Servers {
 impl Servers {
     pub(super) fn new() -> Self {
         Self {
-            world: watch::channel(World { index: 1, ..World::default() }).0,
+            state: watch::channel(ServerState { index: 1, ..ServerState::default() }).0,
             history: Arc::default(),
         }
     }
 
     /// Sets the result of a query, for all tasks.
-    pub(super) fn tell(&self, question: &Question, told: Told) {
-        let question = of_anybody(question.clone());
-        self.world.send_modify(|world| {
-            world.index += 1;
-            world.learned.retain(|(known, ..)| *known != question);
-            world.learned.push((question.clone(), world.index, told));
+    pub(super) fn set_result(&self, query: &WatchQuery, reported: WatchResult) {
+        let query = without_identity(query.clone());
+        self.state.send_modify(|state| {
+            state.index += 1;
+            state.results.retain(|(known, ..)| *known != query);
+            state.results.push((query.clone(), state.index, reported));
         });
     }
 
     pub(super) fn place(&self, alloc: Allocation) {
-        self.world.send_modify(|world| {
-            world.index += 1;
-            let index = world.index;
+        self.state.send_modify(|state| {
+            state.index += 1;
+            let index = state.index;
             let alloc = Allocation {
                 create_index: index,
                 alloc_modify_index: index,
                 modify_index: index,
                 ..alloc
             };
-            world.allocs.insert(alloc.id.clone(), Arc::new(alloc));
+            state.allocs.insert(alloc.id.clone(), Arc::new(alloc));
         });
     }
 
     pub(super) fn change(&self, id: &str, change: impl FnOnce(&mut Allocation)) {
-        self.world.send_modify(|world| {
-            world.index += 1;
-            let mut alloc = Allocation::clone(&world.allocs[&AllocId::from(id)]);
+        self.state.send_modify(|state| {
+            state.index += 1;
+            let mut alloc = Allocation::clone(&state.allocs[&AllocId::from(id)]);
             change(&mut alloc);
-            alloc.alloc_modify_index = world.index;
-            world.allocs.insert(alloc.id.clone(), Arc::new(alloc));
+            alloc.alloc_modify_index = state.index;
+            state.allocs.insert(alloc.id.clone(), Arc::new(alloc));
         });
     }
 
@@ -87,18 +88,18 @@ impl Servers {
     }
 
     pub(super) fn forget(&self, id: &str) {
-        self.world.send_modify(|world| {
-            world.index += 1;
-            world.allocs.remove(&AllocId::from(id));
+        self.state.send_modify(|state| {
+            state.index += 1;
+            state.allocs.remove(&AllocId::from(id));
         });
     }
 
     pub(super) fn alloc(&self, id: &str) -> Arc<Allocation> {
-        Arc::clone(&self.world.borrow().allocs[&AllocId::from(id)])
+        Arc::clone(&self.state.borrow().allocs[&AllocId::from(id)])
     }
 
-    pub(super) fn world(&self) -> World {
-        self.world.borrow().clone()
+    pub(super) fn state(&self) -> ServerState {
+        self.state.borrow().clone()
     }
 
     /// Returns the statuses that an allocation went through.
@@ -111,16 +112,17 @@ impl Servers {
     pub(super) async fn until(
         &self,
         id: &str,
-        what: &str,
-        is: impl Fn(&Allocation) -> bool,
+        description: &str,
+        condition: impl Fn(&Allocation) -> bool,
     ) -> Arc<Allocation> {
         let id = AllocId::from(id);
-        let mut world = self.world.subscribe();
-        let waited = world.wait_for(|world| world.allocs.get(&id).is_some_and(|alloc| is(alloc)));
+        let mut state = self.state.subscribe();
+        let waited =
+            state.wait_for(|state| state.allocs.get(&id).is_some_and(|alloc| condition(alloc)));
         match tokio::time::timeout(Duration::from_secs(20), waited).await {
-            Ok(world) => Arc::clone(&world.unwrap().allocs[&id]),
+            Ok(state) => Arc::clone(&state.unwrap().allocs[&id]),
             Err(tokio::time::error::Elapsed { .. }) => {
-                panic!("{id} is not {what}: {:#?}", self.alloc(id.as_str()).task_states)
+                panic!("{id} is not {description}: {:#?}", self.alloc(id.as_str()).task_states)
             }
         }
     }
@@ -131,21 +133,21 @@ impl Servers {
 }
 
 /// Removes the task identity from a query.
-fn of_anybody(mut question: Question) -> Question {
-    match &mut question {
-        Question::Service(_) | Question::Services { .. } => {}
-        Question::Variable { by, .. }
-        | Question::Variables { by, .. }
-        | Question::Identity { by, .. } => *by = Asker::default(),
+fn without_identity(mut query: WatchQuery) -> WatchQuery {
+    match &mut query {
+        WatchQuery::Service(_) | WatchQuery::Services { .. } => {}
+        WatchQuery::Variable { by, .. }
+        | WatchQuery::Variables { by, .. }
+        | WatchQuery::Identity { by, .. } => *by = TaskIdentity::default(),
     }
-    question
+    query
 }
 
 impl Upstream for Servers {
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
-        self.world.send_modify(|world| {
-            world.node = Some(node);
-            world.registrations += 1;
+        self.state.send_modify(|state| {
+            state.node = Some(node);
+            state.registrations += 1;
         });
         Box::pin(async {
             Ok(Lease { ttl: Duration::from_secs(10), has_neighbours: false, term: 0, since: 0 })
@@ -162,38 +164,39 @@ impl Upstream for Servers {
         &self,
         _node: &NodeId,
         after: Index,
-    ) -> BoxFuture<'_, Result<Desired, UpstreamError>> {
-        let mut world = self.world.subscribe();
+    ) -> BoxFuture<'_, Result<DesiredAllocs, UpstreamError>> {
+        let mut state = self.state.subscribe();
         Box::pin(async move {
-            let world = world.wait_for(|world| world.index > after).await.unwrap();
-            let allocs = world.allocs.values().cloned().collect();
-            Ok(Desired { index: world.index, allocs, ..Desired::default() })
+            let state = state.wait_for(|state| state.index > after).await.unwrap();
+            let allocs = state.allocs.values().cloned().collect();
+            Ok(DesiredAllocs { index: state.index, allocs, ..DesiredAllocs::default() })
         })
     }
 
     fn learn(
         &self,
         _node: &NodeId,
-        question: Question,
+        query: WatchQuery,
         after: Index,
-    ) -> BoxFuture<'_, Result<(Index, Told), UpstreamError>> {
-        let (mut world, question) = (self.world.subscribe(), of_anybody(question));
-        let find = move |world: &World| {
-            let found = world.learned.iter().find(|(known, ..)| *known == question);
-            let found = found.map(|(_, index, told)| (*index, told.clone()));
-            let nothing = match &question {
-                Question::Service(_) => Told::Service(Vec::new()),
-                Question::Services { .. } => Told::Services(BTreeMap::new()),
-                Question::Variable { .. } => Told::Variable(None),
-                Question::Variables { .. } => Told::Variables(Vec::new()),
-                Question::Identity { .. } => Told::Identity(String::new()),
+    ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
+        let (mut state, query) = (self.state.subscribe(), without_identity(query));
+        let find = move |state: &ServerState| {
+            let found = state.results.iter().find(|(known, ..)| *known == query);
+            let found = found.map(|(_, index, reported)| (*index, reported.clone()));
+            let nothing = match &query {
+                WatchQuery::Service(_) => WatchResult::Service(Vec::new()),
+                WatchQuery::Services { .. } => WatchResult::Services(BTreeMap::new()),
+                WatchQuery::Variable { .. } => WatchResult::Variable(None),
+                WatchQuery::Variables { .. } => WatchResult::Variables(Vec::new()),
+                WatchQuery::Identity { .. } => WatchResult::Identity(String::new()),
             };
             found.or_else(|| (after == 0).then_some((1, nothing)))
         };
         Box::pin(async move {
-            let is_news = |world: &World| find(world).is_some_and(|(index, _)| index > after);
-            let world = world.wait_for(is_news).await.unwrap();
-            Ok(find(&world).unwrap())
+            let is_newer =
+                |state: &ServerState| find(state).is_some_and(|(index, _)| index > after);
+            let state = state.wait_for(is_newer).await.unwrap();
+            Ok(find(&state).unwrap())
         })
     }
 
@@ -202,21 +205,21 @@ impl Upstream for Servers {
         _node: &NodeId,
         allocs: Vec<Allocation>,
     ) -> BoxFuture<'_, Result<(), UpstreamError>> {
-        self.world.send_modify(|world| {
-            world.updates += 1;
-            for told in allocs {
-                self.history.lock().unwrap().push((told.id.clone(), told.client_status));
-                let Some(alloc) = world.allocs.get(&told.id) else { continue };
+        self.state.send_modify(|state| {
+            state.updates += 1;
+            for reported in allocs {
+                self.history.lock().unwrap().push((reported.id.clone(), reported.client_status));
+                let Some(alloc) = state.allocs.get(&reported.id) else { continue };
                 let alloc = Allocation {
-                    client_status: told.client_status,
-                    client_description: told.client_description,
-                    task_states: told.task_states,
-                    deployment_status: told.deployment_status,
-                    network_status: told.network_status,
-                    services: told.services,
+                    client_status: reported.client_status,
+                    client_description: reported.client_description,
+                    task_states: reported.task_states,
+                    deployment_status: reported.deployment_status,
+                    network_status: reported.network_status,
+                    services: reported.services,
                     ..Allocation::clone(alloc)
                 };
-                world.allocs.insert(told.id, Arc::new(alloc));
+                state.allocs.insert(reported.id, Arc::new(alloc));
             }
         });
         Box::pin(async { Ok(()) })
@@ -225,12 +228,12 @@ impl Upstream for Servers {
 
 /// Directory of a node. Dropping it stops the node's tasks and removes everything, even if the test
 /// fails.
-pub(super) struct Place {
+pub(super) struct NodeDir {
     dir: tempfile::TempDir,
     cgroup_parent: String,
 }
 
-impl Place {
+impl NodeDir {
     pub(super) fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("stead-client-").tempdir().unwrap();
         let name = dir.path().file_name().unwrap().to_string_lossy().into_owned();
@@ -260,7 +263,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for NodeDir {
     fn drop(&mut self) {
         let (tasks, cgroup_parent) = (self.tasks(), self.cgroup_parent.clone());
         let destroy = move || {
@@ -299,22 +302,22 @@ fn drivers() -> Drivers {
 
 /// A running client.
 pub(super) struct NodeUnderTest {
-    pub(super) client: Local,
-    running: Running,
-    stop: Stop,
+    pub(super) client: ClientEndpoint,
+    running: ClientHandle,
+    stop: CancellationToken,
 }
 
 impl NodeUnderTest {
-    pub(super) async fn start(place: &Place, servers: &Servers) -> Self {
+    pub(super) async fn start(place: &NodeDir, servers: &Servers) -> Self {
         Self::start_with(place.config(), servers).await
     }
 
     pub(super) async fn start_with(config: ClientConfig, servers: &Servers) -> Self {
-        let parts = Parts { drivers: drivers(), images: None };
-        let stop = Stop::new();
-        let prepared = Prepared::new(config, parts).unwrap();
+        let parts = ClientDeps { drivers: drivers(), images: None };
+        let stop = CancellationToken::new();
+        let prepared = InitializedClient::new(config, parts).unwrap();
         let (client, running) =
-            Local::start(prepared, Arc::new(servers.clone()), &stop).await.unwrap();
+            ClientEndpoint::start(prepared, Arc::new(servers.clone()), &stop).await.unwrap();
         Self { client, running, stop }
     }
 

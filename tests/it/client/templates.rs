@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stead_client::ClientConfig;
-use stead_client::upstream::{Asker, Question, Told};
+use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_model::policy::RestartPolicy;
 use stead_model::task::{ChangeScript, Template};
 use stead_model::{
@@ -14,7 +14,7 @@ use stead_model::{
     Variable, VariableKey, VariableMetadata,
 };
 
-use super::support::{NodeUnderTest, Place, Servers, alloc, events, script};
+use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, script};
 
 const ID: &str = "0c1f2a7e-51b5-4a5e-8a3e-6b1f7a0d9e11";
 
@@ -30,29 +30,29 @@ fn template(mode: &str, text: &str) -> Template {
 }
 
 /// Returns a task that logs the rendered file at its start and on each SIGHUP.
-fn reads(template: Template) -> Task {
+fn reader_task(template: Template) -> Task {
     let text = "cd ${NOMAD_TASK_DIR}; show() { echo \"$(cat app.conf)\" >> seen; }; trap show HUP; show; \
                 while :; do sleep 0.02; done";
     Task { templates: vec![template], ..script("main", text) }
 }
 
-fn question() -> Question {
-    Question::Variable { by: Asker::default(), key: VariableKey::new("default", "app") }
+fn query() -> WatchQuery {
+    WatchQuery::Variable { by: TaskIdentity::default(), key: VariableKey::new("default", "app") }
 }
 
-fn value(text: &str) -> Told {
+fn value(text: &str) -> WatchResult {
     let items = Items([("key".to_owned(), text.to_owned())].into());
-    Told::Variable(Some(Variable { metadata: VariableMetadata::default(), items }))
+    WatchResult::Variable(Some(Variable { metadata: VariableMetadata::default(), items }))
 }
 
 fn task_dir(dir: &Path) -> PathBuf {
     dir.join("alloc").join(ID).join("main/local")
 }
 
-async fn until_seen(dir: &Path, wanted: &str) {
+async fn until_seen(dir: &Path, expected: &str) {
     let seen = task_dir(dir).join("seen");
-    super::alloc_lifecycle::until(&format!("it sees {wanted:?}"), || {
-        std::fs::read_to_string(&seen).is_ok_and(|text| text == wanted)
+    super::alloc_lifecycle::until(&format!("it sees {expected:?}"), || {
+        std::fs::read_to_string(&seen).is_ok_and(|text| text == expected)
     })
     .await;
 }
@@ -65,19 +65,19 @@ fn has(alloc: &Allocation, kind: &str, message: &str) -> bool {
 const TEXT: &str = "{{ with nomadVar \"app\" }}{{ .key }}{{ end }}";
 
 #[tokio::test]
-async fn a_task_waits_for_what_its_template_needs_and_says_so() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn task_waits_for_missing_dependencies_and_reports_them() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.place(alloc(ID, JobType::Service, vec![reads(template("signal", TEXT))]));
+    servers.place(alloc(ID, JobType::Service, vec![reader_task(template("signal", TEXT))]));
     let missing = "Missing: nomad.var.block(app@default.global)";
     let waits = servers.until(ID, "waiting", |alloc| {
         alloc.task_states.contains_key("main") && has(alloc, "Template", missing)
     });
     assert_eq!(waits.await.client_status, ClientStatus::Pending);
-    servers.tell(&question(), value("one"));
+    servers.set_result(&query(), value("one"));
     servers.until_status(ID, ClientStatus::Running).await;
     until_seen(dir.path(), "one\n").await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     until_seen(dir.path(), "one\ntwo\n").await;
     servers.stop(ID);
     servers.until_status(ID, ClientStatus::Complete).await;
@@ -86,10 +86,10 @@ async fn a_task_waits_for_what_its_template_needs_and_says_so() {
 }
 
 /// Checks that a dead task's files are not updated. Its secrets would end up on disk.
-async fn nothing_more_is_written(dir: &Place, servers: &Servers) {
+async fn nothing_more_is_written(dir: &NodeDir, servers: &Servers) {
     let other = "9b7f3c1e-2d0a-4c8f-8c55-1f0e6d2b7a33";
-    servers.tell(&question(), value("three"));
-    servers.place(alloc(other, JobType::Service, vec![reads(template("signal", TEXT))]));
+    servers.set_result(&query(), value("three"));
+    servers.place(alloc(other, JobType::Service, vec![reader_task(template("signal", TEXT))]));
     servers.until_status(other, ClientStatus::Running).await;
     servers.stop(other);
     servers.until_status(other, ClientStatus::Complete).await;
@@ -98,11 +98,11 @@ async fn nothing_more_is_written(dir: &Place, servers: &Servers) {
 }
 
 #[tokio::test]
-async fn a_template_may_write_files_beside_its_own_where_the_owner_lets_it() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn write_to_file_works_when_allowed() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let config = ClientConfig { denied_functions: Vec::new(), ..dir.config() };
     let node = NodeUnderTest::start_with(config, &servers).await;
-    servers.tell(&question(), value("one"));
+    servers.set_result(&query(), value("one"));
     let write = "{{ with nomadVar \"app\" }}{{ .key.Value | writeToFile \"local/key\" \"nobody\" \"\" \"0600\" }}{{ end }}";
     let text = "cd ${NOMAD_TASK_DIR}; show() { echo \"$(cat key)\" >> seen; }; trap show HUP; show; \
                 while :; do sleep 0.02; done";
@@ -110,7 +110,7 @@ async fn a_template_may_write_files_beside_its_own_where_the_owner_lets_it() {
     servers.place(alloc(ID, JobType::Service, vec![task]));
     servers.until_status(ID, ClientStatus::Running).await;
     until_seen(dir.path(), "one\n").await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     until_seen(dir.path(), "one\ntwo\n").await;
     let made = task_dir(dir.path()).join("key").metadata().unwrap();
     assert_eq!((made.permissions().mode() & 0o777, made.uid()), (0o600, 65534));
@@ -120,11 +120,11 @@ async fn a_template_may_write_files_beside_its_own_where_the_owner_lets_it() {
 }
 
 #[tokio::test]
-async fn a_task_does_not_start_again_without_a_file_that_was_beside_its_template() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn restart_waits_for_a_missing_write_to_file_output() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let config = ClientConfig { denied_functions: Vec::new(), ..dir.config() };
     let node = NodeUnderTest::start_with(config, &servers).await;
-    servers.tell(&question(), value("one"));
+    servers.set_result(&query(), value("one"));
     let write = "{{ with nomadVar \"app\" }}{{ .key.Value | writeToFile \"local/key\" \"\" \"\" \"\" }}{{ end }}";
     let text = "cd ${NOMAD_TASK_DIR}; echo \"$(cat key)\" >> seen; until [ -e end ]; do sleep 0.02; done; rm end; exit 1";
     let restart_policy =
@@ -133,12 +133,12 @@ async fn a_task_does_not_start_again_without_a_file_that_was_beside_its_template
     let task = Task { templates, restart_policy, ..script("main", text) };
     servers.place(alloc(ID, JobType::Service, vec![task]));
     until_seen(dir.path(), "one\n").await;
-    servers.tell(&question(), Told::Variable(None));
+    servers.set_result(&query(), WatchResult::Variable(None));
     std::fs::remove_file(task_dir(dir.path()).join("key")).unwrap();
     std::fs::write(task_dir(dir.path()).join("end"), "").unwrap();
     let missing = "Missing: nomad.var.block(app@default.global)";
     servers.until(ID, "waiting", |alloc| has(alloc, "Template", missing)).await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     until_seen(dir.path(), "one\ntwo\n").await;
     servers.stop(ID);
     servers.until_status(ID, ClientStatus::Complete).await;
@@ -146,14 +146,14 @@ async fn a_task_does_not_start_again_without_a_file_that_was_beside_its_template
 }
 
 #[tokio::test]
-async fn what_changed_while_no_agent_ran_is_told_once() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn change_during_agent_downtime_is_delivered_once() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.tell(&question(), value("one"));
-    servers.place(alloc(ID, JobType::Service, vec![reads(template("signal", TEXT))]));
+    servers.set_result(&query(), value("one"));
+    servers.place(alloc(ID, JobType::Service, vec![reader_task(template("signal", TEXT))]));
     until_seen(dir.path(), "one\n").await;
     node.shutdown().await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     for _ in 0..2 {
         let node = NodeUnderTest::start(&dir, &servers).await;
         until_seen(dir.path(), "one\ntwo\n").await;
@@ -167,10 +167,10 @@ async fn what_changed_while_no_agent_ran_is_told_once() {
 }
 
 #[tokio::test]
-async fn a_task_that_a_new_agent_starts_again_has_what_is_new() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn task_restarted_by_a_new_agent_gets_current_data() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.tell(&question(), value("one"));
+    servers.set_result(&query(), value("one"));
     let text = "cd ${NOMAD_TASK_DIR}; echo \"$(cat app.conf)\" >> seen; until [ -e end ]; do sleep 0.02; done; \
                 rm end; exit 1";
     let task = Task {
@@ -188,7 +188,7 @@ async fn a_task_that_a_new_agent_starts_again_has_what_is_new() {
     let end = task_dir(dir.path()).join("end");
     std::fs::write(&end, "").unwrap();
     super::alloc_lifecycle::until("the task has exited", || !end.exists()).await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     let node = NodeUnderTest::start(&dir, &servers).await;
     until_seen(dir.path(), "one\ntwo\n").await;
     servers.stop(ID);
@@ -198,9 +198,9 @@ async fn a_task_that_a_new_agent_starts_again_has_what_is_new() {
 
 #[tokio::test]
 async fn a_change_restarts_the_task_and_its_environment() {
-    let (dir, servers) = (Place::new(), Servers::new());
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.tell(&question(), value("one"));
+    servers.set_result(&query(), value("one"));
     let text = format!("FROM_TEMPLATE={TEXT}");
     let task = Task {
         templates: vec![Template { envvars: true, ..template("restart", &text) }],
@@ -208,11 +208,11 @@ async fn a_change_restarts_the_task_and_its_environment() {
     };
     servers.place(alloc(ID, JobType::Service, vec![task]));
     until_seen(dir.path(), "one\n").await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     until_seen(dir.path(), "one\ntwo\n").await;
-    let told =
+    let restarted =
         servers.until(ID, "restarted", |alloc| alloc.task_states["main"].restarts == 1).await;
-    assert!(has(&told, "Restart Signaled", "Template with change_mode restart re-rendered"));
+    assert!(has(&restarted, "Restart Signaled", "Template with change_mode restart re-rendered"));
     servers.stop(ID);
     servers.until_status(ID, ClientStatus::Complete).await;
     node.shutdown().await;
@@ -220,9 +220,9 @@ async fn a_change_restarts_the_task_and_its_environment() {
 
 #[tokio::test]
 async fn a_script_runs_in_the_task_and_a_broken_template_fails_it() {
-    let (dir, servers) = (Place::new(), Servers::new());
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.tell(&question(), value("one"));
+    servers.set_result(&query(), value("one"));
     let reload = ChangeScript {
         command: "/bin/sh".to_owned(),
         args: vec!["-c".to_owned(), "cp local/app.conf local/seen".to_owned()],
@@ -233,7 +233,7 @@ async fn a_script_runs_in_the_task_and_a_broken_template_fails_it() {
     let task = Task { templates, ..script("main", "sleep 1000") };
     servers.place(alloc(ID, JobType::Service, vec![task]));
     servers.until_status(ID, ClientStatus::Running).await;
-    servers.tell(&question(), value("two"));
+    servers.set_result(&query(), value("two"));
     until_seen(dir.path(), "two").await;
     let ran = "Template successfully ran script /bin/sh";
     servers.until(ID, "told", |alloc| has(alloc, "Task hook message", ran)).await;
@@ -241,7 +241,11 @@ async fn a_script_runs_in_the_task_and_a_broken_template_fails_it() {
     servers.until_status(ID, ClientStatus::Complete).await;
 
     let other = "5f6e3f5c-8d3c-4a53-93c0-0a7a3b1f5c22";
-    servers.place(alloc(other, JobType::Batch, vec![reads(template("noop", "{{ nosuch }}"))]));
+    servers.place(alloc(
+        other,
+        JobType::Batch,
+        vec![reader_task(template("noop", "{{ nosuch }}"))],
+    ));
     let failed = servers.until_status(other, ClientStatus::Failed).await;
     assert!(events(&failed, "main").contains(&"Setup Failure".to_owned()));
     assert!(has(&failed, "Setup Failure", "local/app.conf:1"), "{:#?}", failed.task_states);
@@ -249,14 +253,14 @@ async fn a_script_runs_in_the_task_and_a_broken_template_fails_it() {
 }
 
 #[tokio::test]
-async fn a_new_text_and_a_file_that_changed_reach_the_running_task() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn updated_template_and_changed_file_reach_the_running_task() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    servers.place(alloc(ID, JobType::Service, vec![reads(template("signal", "one"))]));
+    servers.place(alloc(ID, JobType::Service, vec![reader_task(template("signal", "one"))]));
     until_seen(dir.path(), "one\n").await;
     let text = "{{ file \"local/of-the-task\" }}";
     std::fs::write(task_dir(dir.path()).join("of-the-task"), "two").unwrap();
-    let renewed = alloc(ID, JobType::Service, vec![reads(template("signal", text))]);
+    let renewed = alloc(ID, JobType::Service, vec![reader_task(template("signal", text))]);
     servers.change(ID, |alloc| alloc.job = renewed.job);
     until_seen(dir.path(), "one\ntwo\n").await;
     std::fs::write(task_dir(dir.path()).join("of-the-task"), "three").unwrap();
@@ -268,8 +272,8 @@ async fn a_new_text_and_a_file_that_changed_reach_the_running_task() {
 }
 
 #[tokio::test]
-async fn an_instance_ends_when_the_tasks_that_are_sent_to_it_know() {
-    let (dir, servers) = (Place::new(), Servers::new());
+async fn instance_is_killed_after_its_consumers_reload() {
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
     let instance = "7d1b4b0e-3c52-4c0e-9d3f-3f1f6f0c8e55";
     let mut server = alloc(instance, JobType::Service, vec![script("main", "sleep 1000")]);
@@ -283,9 +287,9 @@ async fn an_instance_ends_when_the_tasks_that_are_sent_to_it_know() {
         ..Default::default()
     });
     servers.place(server);
-    let of_app = Question::Service(ServiceKey::new("default", "app"));
+    let of_app = WatchQuery::Service(ServiceKey::new("default", "app"));
     let found = ServiceRegistration { alloc_id: instance.into(), ..Default::default() };
-    servers.tell(&of_app, Told::Service(vec![found]));
+    servers.set_result(&of_app, WatchResult::Service(vec![found]));
     servers.until(instance, "listed", |alloc| !alloc.services.is_empty()).await;
 
     // The consumer is slow to reload.
@@ -302,7 +306,7 @@ async fn an_instance_ends_when_the_tasks_that_are_sent_to_it_know() {
     servers.until_status(ID, ClientStatus::Running).await;
 
     servers.stop(instance);
-    servers.tell(&of_app, Told::Service(Vec::new()));
+    servers.set_result(&of_app, WatchResult::Service(Vec::new()));
     let ended = servers.until_status(instance, ClientStatus::Complete).await;
     let reloaded = std::fs::read_to_string(task_dir(dir.path()).join("reloaded")).unwrap();
     let killing = ended.task_states["main"].events.iter().find(|event| event.kind == "Killing");

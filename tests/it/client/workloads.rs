@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use stead_client::upstream::{Asker, Question, Told};
+use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_model::jwt::{Algorithm, Claims};
 use stead_model::task::WorkloadIdentity;
 use stead_model::{
@@ -12,7 +12,7 @@ use stead_model::{
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_sys::clock::unix_nanos;
 
-use super::support::{NodeUnderTest, Place, Servers, alloc, events, script};
+use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, script};
 
 const ID: &str = "3f0f6f1e-1f0c-4f0e-9d0b-5a6c7d8e9f00";
 
@@ -28,13 +28,17 @@ impl Tokens {
         Self { root_key: keyring.make(Timestamp(1)), keyring }
     }
 
-    fn give(&self, servers: &Servers, id: &str, life: i64) -> String {
+    fn issue(&self, servers: &Servers, id: &str, lifetime_secs: i64) -> String {
         let now = unix_nanos() / 1_000_000_000;
-        let claims =
-            Claims { iat: now, exp: Some(now + life), jti: id.to_owned(), ..Claims::default() };
+        let claims = Claims {
+            iat: now,
+            exp: Some(now + lifetime_secs),
+            jti: id.to_owned(),
+            ..Claims::default()
+        };
         let token = self.keyring.sign(&self.root_key, Algorithm::Ed25519, &claims).unwrap();
-        let question = Question::Identity { by: Asker::default(), name: "aws".to_owned() };
-        servers.tell(&question, Told::Identity(token.clone()));
+        let query = WatchQuery::Identity { by: TaskIdentity::default(), name: "aws".to_owned() };
+        servers.set_result(&query, WatchResult::Identity(token.clone()));
         token
     }
 }
@@ -55,21 +59,21 @@ fn with_identity() -> Task {
     Task { identities: vec![identity], ..script("main", text) }
 }
 
-async fn until_written(dir: &Place, wanted: &str) {
+async fn until_written(dir: &NodeDir, expected: &str) {
     let file = dir.path().join("alloc").join(ID).join("main/local/seen");
-    let is_there = || std::fs::read_to_string(&file).is_ok_and(|text| text == wanted);
-    super::alloc_lifecycle::until(&format!("it writes {wanted:?}"), is_there).await;
+    let is_there = || std::fs::read_to_string(&file).is_ok_and(|text| text == expected);
+    super::alloc_lifecycle::until(&format!("it writes {expected:?}"), is_there).await;
 }
 
 #[tokio::test]
-async fn a_task_keeps_its_token_as_long_as_that_is_good() {
-    let (dir, servers, tokens) = (Place::new(), Servers::new(), Tokens::new());
-    let first = tokens.give(&servers, "1", 3600);
+async fn task_keeps_its_token_until_renewal_is_due() {
+    let (dir, servers, tokens) = (NodeDir::new(), Servers::new(), Tokens::new());
+    let first = tokens.issue(&servers, "1", 3600);
     let node = NodeUnderTest::start(&dir, &servers).await;
     servers.place(alloc(ID, JobType::Service, vec![with_identity()]));
     until_written(&dir, &format!("{first}\n")).await;
     // Neither an agent restart nor a task restart replaces the token.
-    tokens.give(&servers, "other", 3600);
+    tokens.issue(&servers, "other", 3600);
     node.shutdown().await;
     let node = NodeUnderTest::start(&dir, &servers).await;
     node.client.restart(ID, None).await.unwrap();
@@ -85,13 +89,13 @@ async fn a_task_keeps_its_token_as_long_as_that_is_good() {
 }
 
 #[tokio::test]
-async fn a_task_hears_of_a_new_token_before_the_old_one_ends() {
-    let (dir, servers, tokens) = (Place::new(), Servers::new(), Tokens::new());
+async fn task_is_notified_of_a_new_token_before_expiry() {
+    let (dir, servers, tokens) = (NodeDir::new(), Servers::new(), Tokens::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
-    let first = tokens.give(&servers, "1", 6);
+    let first = tokens.issue(&servers, "1", 6);
     servers.place(alloc(ID, JobType::Service, vec![with_identity()]));
     until_written(&dir, &format!("{first}\n")).await;
-    let second = tokens.give(&servers, "2", 3600);
+    let second = tokens.issue(&servers, "2", 3600);
     until_written(&dir, &format!("{first}\n{second}\n")).await;
     servers.stop(ID);
     servers.until_status(ID, ClientStatus::Complete).await;
@@ -100,7 +104,7 @@ async fn a_task_hears_of_a_new_token_before_the_old_one_ends() {
 
 #[tokio::test]
 async fn a_task_waits_for_its_secrets_and_gets_them_in_its_environment_only() {
-    let (dir, servers) = (Place::new(), Servers::new());
+    let (dir, servers) = (NodeDir::new(), Servers::new());
     let node = NodeUnderTest::start(&dir, &servers).await;
     let secret = json!({ "Name": "db", "Provider": "nomad", "Path": "nomad/jobs/web" });
     let task = |text: &str, value: &str| Task {
@@ -117,10 +121,10 @@ async fn a_task_waits_for_its_secrets_and_gets_them_in_its_environment_only() {
     };
     servers.until(ID, "waiting", waits).await;
     let key = VariableKey::new("default", "nomad/jobs/web");
-    let question = Question::Variable { by: Asker::default(), key };
+    let query = WatchQuery::Variable { by: TaskIdentity::default(), key };
     let items = Items([("password".to_owned(), "p".to_owned())].into());
     let variable = Variable { items, ..Variable::default() };
-    servers.tell(&question, Told::Variable(Some(variable)));
+    servers.set_result(&query, WatchResult::Variable(Some(variable)));
     until_written(&dir, "<p> ${secret.db.password}\n").await;
     servers.stop(ID);
     servers.until_status(ID, ClientStatus::Complete).await;
@@ -128,11 +132,12 @@ async fn a_task_waits_for_its_secrets_and_gets_them_in_its_environment_only() {
     let other = "3f0f6f1e-1f0c-4f0e-9d0b-5a6c7d8e9f01";
     servers.place(alloc(other, JobType::Batch, vec![task("true", "${secret.other.user}")]));
     let failed = servers.until_status(other, ClientStatus::Failed).await;
-    let told = failed.task_states["main"].events.iter().map(|event| event.display_message.as_str());
+    let messages =
+        failed.task_states["main"].events.iter().map(|event| event.display_message.as_str());
     assert!(
-        told.clone().any(|text| text.contains("secret.other.user")),
+        messages.clone().any(|text| text.contains("secret.other.user")),
         "{:?}",
-        told.collect::<Vec<_>>()
+        messages.collect::<Vec<_>>()
     );
     node.shutdown().await;
 }

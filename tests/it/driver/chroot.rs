@@ -5,16 +5,16 @@ use std::fs;
 use serde_json::json;
 use stead_driver::{Settings, TaskContext};
 
-use super::support::{Box_, may_run, within};
+use super::support::{Fixture, may_run, within};
 
 #[tokio::test]
 async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
     if !may_run("a_host_program_runs_as_nobody_in_a_root_of_its_own") {
         return;
     }
-    let place = Box_::new("x-run");
+    let fixture = Fixture::new("x-run");
     fs::set_permissions(
-        place.path("alloc/web/local"),
+        fixture.path("alloc/web/local"),
         std::os::unix::fs::PermissionsExt::from_mode(0o777),
     )
     .unwrap();
@@ -22,38 +22,39 @@ async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
                   echo l > /local/l; echo t > /tmp/t && cat /tmp/t; grep -c . /etc/hosts; cat /proc/1/comm; \
                   grep -E 'Seccomp:|NoNewPrivs|CapEff' /proc/self/status; ls /proc | grep -c '^[0-9]'";
     let config = json!({"command": "bash", "args": ["-c", script]});
-    let task = place.start("exec", config, place.context()).await;
+    let task = fixture.start("exec", config, fixture.context()).await;
     let exit = within(task.wait()).await;
-    let text = place.log("stdout");
-    assert_eq!(exit.exit_code, 0, "{text}{}", place.log("stderr"));
+    let text = fixture.log("stdout");
+    assert_eq!(exit.exit_code, 0, "{text}{}", fixture.log("stderr"));
     assert!(text.starts_with("nobody\n/\nro\nt\n"), "{text}");
     assert!(
         text.contains("\nbash\nCapEff:\t0000000000000000\nNoNewPrivs:\t1\nSeccomp:\t2\n"),
         "{text}"
     );
-    assert_eq!(fs::read_to_string(place.path("alloc/web/local/l")).unwrap(), "l\n");
+    assert_eq!(fs::read_to_string(fixture.path("alloc/web/local/l")).unwrap(), "l\n");
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn root_needs_the_owners_consent() {
+async fn denylisted_user_is_rejected() {
     if !may_run("root_needs_the_owners_consent") {
         return;
     }
     for user in ["root", "0", "0:0"] {
-        let place = Box_::new("x-root");
-        let context = TaskContext { user: Some(user.into()), ..place.context() };
-        let refused = place.try_start("exec", json!({"command": "/bin/true"}), context).await;
-        let said = refused.unwrap_err().to_string();
-        assert!(said.contains(&format!("running as user `{user}` is not allowed")), "{said}");
+        let fixture = Fixture::new("x-root");
+        let context = TaskContext { user: Some(user.into()), ..fixture.context() };
+        let result = fixture.try_start("exec", json!({"command": "/bin/true"}), context).await;
+        let message = result.unwrap_err().to_string();
+        assert!(message.contains(&format!("running as user `{user}` is not allowed")), "{message}");
     }
-    let place = Box_::with("x-root-yes", Settings { denied_users: vec![], ..Settings::default() });
-    let context = TaskContext { user: Some("root".into()), ..place.context() };
-    let task = place.start("exec", json!({"command": "/bin/true"}), context).await;
+    let fixture =
+        Fixture::with("x-root-yes", Settings { denied_users: vec![], ..Settings::default() });
+    let context = TaskContext { user: Some("root".into()), ..fixture.context() };
+    let task = fixture.start("exec", json!({"command": "/bin/true"}), context).await;
     assert_eq!(within(task.wait()).await.exit_code, 0);
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -61,14 +62,14 @@ async fn a_program_in_the_task_directory_is_found() {
     if !may_run("a_program_in_the_task_directory_is_found") {
         return;
     }
-    let place = Box_::new("x-local");
-    let program = place.path("alloc/web/local/hello");
+    let fixture = Fixture::new("x-local");
+    let program = fixture.path("alloc/web/local/hello");
     fs::write(&program, "#!/bin/sh\necho hello $1\n").unwrap();
     fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let config = json!({"command": "local/hello", "args": ["you"]});
-    let task = place.start("exec", config, place.context()).await;
-    assert_eq!(within(task.wait()).await.exit_code, 0, "{}", place.log("stderr"));
-    assert_eq!(place.log("stdout"), "hello you\n");
+    let task = fixture.start("exec", config, fixture.context()).await;
+    assert_eq!(within(task.wait()).await.exit_code, 0, "{}", fixture.log("stderr"));
+    assert_eq!(fixture.log("stdout"), "hello you\n");
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }

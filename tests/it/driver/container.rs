@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use stead_driver::{Resources, Settings, TaskContext, TaskHandle};
 
 use super::exec_session::{collect, request};
-use super::support::{Box_, image, is_running, may_run, until, within};
+use super::support::{Fixture, image, is_running, may_run, until, within};
 
-pub(super) fn context(place: &Box_) -> TaskContext {
-    let mut context = place.context();
+pub(super) fn context(fixture: &Fixture) -> TaskContext {
+    let mut context = fixture.context();
     context.env.clear();
-    context.image = Some(image(place));
+    context.image = Some(image(fixture));
     context
 }
 
@@ -22,15 +22,15 @@ pub(super) fn shell(script: &str) -> Value {
 }
 
 /// Starts a shell script in a container.
-async fn start(place: &Box_, script: &str) -> TaskHandle {
-    place.start("docker", shell(script), context(place)).await
+async fn start(fixture: &Fixture, script: &str) -> TaskHandle {
+    fixture.start("docker", shell(script), context(fixture)).await
 }
 
 /// Runs a container to completion and returns its stdout.
-pub(super) async fn output(place: &Box_, config: Value, context: TaskContext) -> String {
-    let task = place.start("docker", config, context).await;
+pub(super) async fn output(fixture: &Fixture, config: Value, context: TaskContext) -> String {
+    let task = fixture.start("docker", config, context).await;
     let exit = within(task.wait()).await;
-    let (out, err) = (place.log("stdout"), place.log("stderr"));
+    let (out, err) = (fixture.log("stdout"), fixture.log("stderr"));
     assert_eq!(exit.exit_code, 0, "{out}{err}{exit:?}");
     within(task.destroy()).await.unwrap();
     out
@@ -41,32 +41,32 @@ async fn a_container_runs_and_leaves_nothing() {
     if !may_run("a_container_runs_and_leaves_nothing") {
         return;
     }
-    let place = Box_::new("c-run");
+    let fixture = Fixture::new("c-run");
     let script = "cat /srv/file; pwd; echo $FROM_IMAGE $A; id; hostname; echo $HOME; echo x > /alloc/a; \
                   echo y > /local/l; echo z > /secrets/s; echo err >&2; exit 5";
-    let mut context = context(&place);
+    let mut context = context(&fixture);
     context.env.insert("A".into(), "task".into());
-    let task = place.start("docker", shell(script), context).await;
+    let task = fixture.start("docker", shell(script), context).await;
     let exit = within(task.wait()).await;
     assert_eq!((exit.exit_code, exit.signal, exit.oom_killed), (5, 0, false));
     let expected =
         "top\n/srv/made\nyes task\nuid=0(root) gid=0(root) groups=0(root)\n5f3c1a2e0000\n/root\n";
-    assert_eq!(place.log("stdout"), expected);
-    assert_eq!(place.log("stderr"), "err\n");
+    assert_eq!(fixture.log("stdout"), expected);
+    assert_eq!(fixture.log("stderr"), "err\n");
     for (file, text) in [("alloc/a", "x\n"), ("web/local/l", "y\n"), ("web/secrets/s", "z\n")] {
-        assert_eq!(fs::read_to_string(place.path("alloc").join(file)).unwrap(), text);
+        assert_eq!(fs::read_to_string(fixture.path("alloc").join(file)).unwrap(), text);
     }
-    assert_eq!(fs::read_to_string(place.path("layers/top/srv/file")).unwrap(), "top\n");
+    assert_eq!(fs::read_to_string(fixture.path("layers/top/srv/file")).unwrap(), "top\n");
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn the_posture_is_dockers() {
+async fn security_defaults_match_docker() {
     if !may_run("the_posture_is_dockers") {
         return;
     }
-    let place = Box_::new("c-posture");
+    let fixture = Fixture::new("c-posture");
     let script = "grep -E '^(CapEff|CapBnd|NoNewPrivs|Seccomp):' /proc/self/status; \
                   cat /proc/kcore | head -c 1 | od -c | head -1; \
                   echo 1 > /proc/sys/kernel/sysrq; echo sys $?; \
@@ -74,7 +74,7 @@ async fn the_posture_is_dockers() {
                   mount -t tmpfs none /tmp; echo mount $?; \
                   unshare -U true; echo unshare $?; \
                   echo $$; ls /dev";
-    let text = output(&place, shell(script), context(&place)).await;
+    let text = output(&fixture, shell(script), context(&fixture)).await;
     for line in [
         "CapEff:\t00000000a80405fb",
         "CapBnd:\t00000000a80405fb",
@@ -90,21 +90,21 @@ async fn the_posture_is_dockers() {
         assert!(text.contains(line), "{line:?} is not in {text}");
     }
     assert!(!text.contains("vda") && !text.contains("sda") && text.contains("ptmx"), "{text}");
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_container_that_may_gain_privileges_is_filtered_all_the_same() {
+async fn seccomp_applies_without_no_new_privileges() {
     if !may_run("a_container_that_may_gain_privileges_is_filtered_all_the_same") {
         return;
     }
-    let place = Box_::new("c-gain");
+    let fixture = Fixture::new("c-gain");
     let mut config =
         shell("grep -E '^(NoNewPrivs|Seccomp):' /proc/self/status; unshare -U true; echo $?");
     config["security_opt"] = json!(["no-new-privileges=false"]);
-    let text = output(&place, config, context(&place)).await;
+    let text = output(&fixture, config, context(&fixture)).await;
     assert_eq!(text, "NoNewPrivs:\t0\nSeccomp:\t2\n1\n");
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -112,11 +112,11 @@ async fn a_container_cannot_raise_its_limits() {
     if !may_run("a_container_cannot_raise_its_limits") {
         return;
     }
-    let place = Box_::new("c-raise");
+    let fixture = Fixture::new("c-raise");
     let script = "for f in $(find_ /sys/fs/cgroup 2>/dev/null; ls -d /sys/fs/cgroup/* /sys/fs/cgroup/*/* \
                   2>/dev/null); do case $f in *limit_in_bytes|*memory.max|*pids.max) \
                   echo 999999999 > $f && echo RAISED $f;; esac; done; echo done";
-    let text = output(&place, shell(script), context(&place)).await;
+    let text = output(&fixture, shell(script), context(&fixture)).await;
     assert_eq!(text, "done\n");
 }
 
@@ -125,11 +125,11 @@ async fn devices_that_were_not_given_cannot_be_opened() {
     if !may_run("devices_that_were_not_given_cannot_be_opened") {
         return;
     }
-    let place = Box_::new("c-device");
+    let fixture = Fixture::new("c-device");
     // 1:11 is `/dev/kmsg`, which is not allowed, and 1:3 is `/dev/null`, which is.
     let script = "mknod /tmp/kmsg c 1 11 && head -c 1 /tmp/kmsg; echo kmsg $?; \
                   mknod /tmp/null c 1 3; echo x > /tmp/null; echo null $?; echo y > /dev/null && echo dev";
-    let text = output(&place, shell(script), context(&place)).await;
+    let text = output(&fixture, shell(script), context(&fixture)).await;
     assert!(text.contains("kmsg 1") && text.contains("dev"), "{text}");
 }
 
@@ -140,8 +140,8 @@ async fn clone_makes_processes_but_no_namespaces() {
     if !may_run("clone_makes_processes_but_no_namespaces") {
         return;
     }
-    let place = Box_::new("c-clone");
-    let source = place.path("clone.c");
+    let fixture = Fixture::new("c-clone");
+    let source = fixture.path("clone.c");
     let code = "#define _GNU_SOURCE\n#include <sched.h>\n#include <stdio.h>\n#include <errno.h>\n\
         #include <unistd.h>\n#include <sys/syscall.h>\n#include <signal.h>\n#include <sys/wait.h>\n\
         int main(void){ long p = syscall(SYS_clone, SIGCHLD, 0, 0, 0, 0); if (p == 0) _exit(0); \
@@ -149,7 +149,7 @@ async fn clone_makes_processes_but_no_namespaces() {
         if (p == 0) _exit(0); printf(\"newuser %d\\n\", p < 0 ? errno : 0); \
         p = syscall(SYS_clone3, 0, 0); printf(\"clone3 %d\\n\", errno); return 0; }\n";
     fs::write(&source, code).unwrap();
-    let program = place.path("alloc/web/local/clone");
+    let program = fixture.path("alloc/web/local/clone");
     let built = std::process::Command::new("cc")
         .arg("-static")
         .arg(&source)
@@ -160,7 +160,7 @@ async fn clone_makes_processes_but_no_namespaces() {
         eprintln!("skipped: clone_makes_processes_but_no_namespaces needs cc and a static libc");
         return;
     }
-    let text = output(&place, shell("/local/clone"), context(&place)).await;
+    let text = output(&fixture, shell("/local/clone"), context(&fixture)).await;
     assert_eq!(text, format!("fork 1\nnewuser {}\nclone3 {}\n", libc::EPERM, libc::ENOSYS));
 }
 
@@ -169,39 +169,40 @@ async fn users_come_from_the_image_or_the_task() {
     if !may_run("users_come_from_the_image_or_the_task") {
         return;
     }
-    let place = Box_::new("c-user");
-    let mut context = context(&place);
+    let fixture = Fixture::new("c-user");
+    let mut context = context(&fixture);
     if let Some(image) = &mut context.image {
         image.user = "web".into();
     }
     let script = "id; echo $HOME; grep CapEff /proc/self/status; echo again > /dev/stdout; true";
-    let text = output(&place, shell(script), context.clone()).await;
+    let text = output(&fixture, shell(script), context.clone()).await;
     let expected = "uid=1001(web) gid=1002(web) groups=1002(web),1003(extra)\n/home/web\n\
                     CapEff:\t0000000000000000\nagain\n";
     assert_eq!(text, expected);
     context.user = Some("nosuch".into());
-    let refused = place.try_start("docker", shell("true"), context).await.unwrap_err().to_string();
-    assert_eq!(refused, "task web: user `nosuch` not found in /etc/passwd");
-    place.assert_nothing_is_left();
+    let failure =
+        fixture.try_start("docker", shell("true"), context).await.unwrap_err().to_string();
+    assert_eq!(failure, "task web: user `nosuch` not found in /etc/passwd");
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_start_that_fails_says_why_and_leaves_nothing() {
+async fn failed_start_reports_the_cause_and_cleans_up() {
     if !may_run("a_start_that_fails_says_why_and_leaves_nothing") {
         return;
     }
-    let place = Box_::new("c-fail");
+    let fixture = Fixture::new("c-fail");
     let config = json!({"image": "busybox", "command": "/no/such"});
-    let refused = place.try_start("docker", config, context(&place)).await.unwrap_err();
-    assert_eq!(refused.to_string(), "task web: `/no/such` does not exist in the container");
-    place.assert_nothing_is_left();
-    let mut missing = context(&place);
+    let failure = fixture.try_start("docker", config, context(&fixture)).await.unwrap_err();
+    assert_eq!(failure.to_string(), "task web: `/no/such` does not exist in the container");
+    fixture.assert_nothing_is_left();
+    let mut missing = context(&fixture);
     if let Some(image) = &mut missing.image {
-        image.layers = vec![place.path("nowhere")];
+        image.layers = vec![fixture.path("nowhere")];
     }
-    let refused = place.try_start("docker", shell("true"), missing).await.unwrap_err();
-    assert!(refused.to_string().contains("failed to mount the image: "), "{refused}");
-    place.assert_nothing_is_left();
+    let failure = fixture.try_start("docker", shell("true"), missing).await.unwrap_err();
+    assert!(failure.to_string().contains("failed to mount the image: "), "{failure}");
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -209,9 +210,10 @@ async fn a_container_that_ignores_its_signal_is_killed_with_its_children() {
     if !may_run("a_container_that_ignores_its_signal_is_killed_with_its_children") {
         return;
     }
-    let place = Box_::new("c-kill");
-    let task = start(&place, "trap '' TERM; sleep 1000 & echo up; while :; do sleep 1; done").await;
-    until("output", || place.log("stdout") == "up\n").await;
+    let fixture = Fixture::new("c-kill");
+    let task =
+        start(&fixture, "trap '' TERM; sleep 1000 & echo up; while :; do sleep 1; done").await;
+    until("output", || fixture.log("stdout") == "up\n").await;
     task.signal(libc::SIGTERM).unwrap();
     let pid = task.process().unwrap().pid;
     assert!(is_running(pid) && task.stats().unwrap().pids.len() >= 2);
@@ -219,7 +221,7 @@ async fn a_container_that_ignores_its_signal_is_killed_with_its_children() {
     let exit = within(task.wait()).await;
     assert_eq!((exit.exit_code, exit.signal), (137, 9));
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -227,20 +229,20 @@ async fn memory_and_processes_are_limited_in_containers() {
     if !may_run("memory_and_processes_are_limited_in_containers") {
         return;
     }
-    let place = Box_::new("c-limits");
-    let mut context = context(&place);
+    let fixture = Fixture::new("c-limits");
+    let mut context = context(&fixture);
     context.resources = Resources { memory_mb: 24, ..Resources::default() };
-    let task = place.start("docker", shell("tail /dev/zero"), context.clone()).await;
+    let task = fixture.start("docker", shell("tail /dev/zero"), context.clone()).await;
     let exit = within(task.wait()).await;
     assert!(exit.oom_killed && exit.exit_code == 137, "{exit:?}");
     within(task.destroy()).await.unwrap();
     let config = json!({"image": "b", "command": "sh", "pids_limit": 20,
                         "args": ["-c", "b() { b | b & }; b; sleep 100"]});
-    let task = place.start("docker", config, context).await;
-    until("the limit", || place.log("stderr").contains("fork")).await;
+    let task = fixture.start("docker", config, context).await;
+    until("the limit", || fixture.log("stderr").contains("fork")).await;
     assert!(task.stats().unwrap().pids.len() <= 20);
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -248,60 +250,61 @@ async fn commands_run_inside_with_and_without_a_terminal() {
     if !may_run("commands_run_inside_with_and_without_a_terminal") {
         return;
     }
-    let place = Box_::new("c-exec");
-    let mut context = context(&place);
+    let fixture = Fixture::new("c-exec");
+    let mut context = context(&fixture);
     context.user = Some("web".into());
-    let task = place.start("docker", shell("exec sleep 1000"), context).await;
+    let task = fixture.start("docker", shell("exec sleep 1000"), context).await;
     let script = "id -u; pwd; echo $FROM_IMAGE; grep -E 'Seccomp:|NoNewPrivs|CapBnd' /proc/self/status; exit 4";
     let mut session = within(task.exec(&request(&["sh", "-c", script]))).await.unwrap();
     let (out, err, code) = collect(&mut session).await;
     let expected = "1001\n/srv/made\nyes\nCapBnd:\t00000000a80405fb\nNoNewPrivs:\t1\nSeccomp:\t2\n";
     assert_eq!((out.as_str(), err.as_str(), code), (expected, "", 4));
-    let mut asked =
+    let mut exec_request =
         request(&["sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x; echo err >&2"]);
-    asked.tty = true;
-    asked.size = Some(stead_driver::TerminalSize { width: 90, height: 20 });
-    let mut session = within(task.exec(&asked)).await.unwrap();
+    exec_request.tty = true;
+    exec_request.size = Some(stead_driver::TerminalSize { width: 90, height: 20 });
+    let mut session = within(task.exec(&exec_request)).await.unwrap();
     session.input.write(b"word\n").await.unwrap();
     let (out, _, code) = collect(&mut session).await;
     assert!(out.contains("20 90") && out.contains("got word") && out.contains("err"), "{out}");
     assert!(out.contains("/dev/pts/") && out.contains("xterm"), "{out}");
     assert_eq!(code, 0);
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_command_that_could_not_run_keeps_no_container_from_ending() {
+async fn failed_exec_does_not_block_container_exit() {
     if !may_run("a_command_that_could_not_run_keeps_no_container_from_ending") {
         return;
     }
-    let place = Box_::new("c-exec-no");
-    let task = start(&place, "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done").await;
-    until("output", || place.log("stdout") == "up\n").await;
-    let refused = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
-    let expected = "task web: failed to exec `no-such`: `no-such` not found in the container's PATH";
-    assert_eq!(refused.to_string(), expected);
+    let fixture = Fixture::new("c-exec-no");
+    let task = start(&fixture, "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done").await;
+    until("output", || fixture.log("stdout") == "up\n").await;
+    let failure = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
+    let expected =
+        "task web: failed to exec `no-such`: `no-such` not found in the container's PATH";
+    assert_eq!(failure.to_string(), expected);
     let cut_off = within(task.exec(&request(&["sleep", "1000"]))).await.unwrap();
     drop(cut_off);
     task.signal(libc::SIGTERM).unwrap();
     assert_eq!(within(task.wait()).await.exit_code, 5);
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_command_whose_agent_dies_while_it_starts_is_ended() {
+async fn exec_is_killed_if_the_agent_disconnects_during_start() {
     if !may_run("a_command_whose_agent_dies_while_it_starts_is_ended") {
         return;
     }
-    let place = Box_::new("c-exec-gone");
-    let task = start(&place, "exec sleep 1000").await;
+    let fixture = Fixture::new("c-exec-gone");
+    let task = start(&fixture, "exec sleep 1000").await;
     for wait in 0..20 {
-        let asked = request(&["sleep", "1001"]);
-        let started = task.exec(&asked);
-        let given_up = tokio::time::timeout(std::time::Duration::from_millis(wait * 10), started);
-        drop(given_up.await);
+        let exec_request = request(&["sleep", "1001"]);
+        let started = task.exec(&exec_request);
+        let timed_out = tokio::time::timeout(std::time::Duration::from_millis(wait * 10), started);
+        drop(timed_out.await);
     }
     until("the exec commands to exit", || task.stats().unwrap().pids.len() == 1).await;
     let left = fs::read_dir(task.stored().state).unwrap().map(|entry| entry.unwrap().file_name());
@@ -310,16 +313,16 @@ async fn a_command_whose_agent_dies_while_it_starts_is_ended() {
     task.signal(libc::SIGKILL).unwrap();
     assert_eq!(within(task.wait()).await.signal, 9);
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_command_that_lost_its_parent_keeps_no_container_from_being_killed() {
+async fn orphaned_exec_does_not_block_container_kill() {
     if !may_run("a_command_that_lost_its_parent_keeps_no_container_from_being_killed") {
         return;
     }
-    let place = Box_::new("c-exec-orphan");
-    let task = start(&place, "exec sleep 1000").await;
+    let fixture = Fixture::new("c-exec-orphan");
+    let task = start(&fixture, "exec sleep 1000").await;
     let session = within(task.exec(&request(&["sleep", "1001"]))).await.unwrap();
     let parent = || {
         let pids = task.stats().unwrap().pids;
@@ -334,7 +337,7 @@ async fn a_command_that_lost_its_parent_keeps_no_container_from_being_killed() {
     assert_eq!(within(task.wait()).await.signal, 9);
     drop(session);
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
@@ -342,19 +345,19 @@ async fn a_container_survives_its_shim_and_its_agent() {
     if !may_run("a_container_survives_its_shim_and_its_agent") {
         return;
     }
-    let place = Box_::new("c-shim");
+    let fixture = Fixture::new("c-shim");
     let task = start(
-        &place,
+        &fixture,
         "echo before; while [ ! -e /local/go ]; do sleep 0.01; done; echo after; exit 11",
     )
     .await;
-    until("output", || place.log("stdout") == "before\n").await;
+    until("output", || fixture.log("stdout") == "before\n").await;
     let stored = task.stored();
     let run: Value =
         serde_json::from_str(&fs::read_to_string(stored.state.join("run.json")).unwrap()).unwrap();
     let shim = i32::try_from(run["shim"]["pid"].as_i64().unwrap()).unwrap();
     drop(task);
-    let task = within(place.driver("docker").recover(stored)).await;
+    let task = within(fixture.driver("docker").recover(stored)).await;
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(shim), nix::sys::signal::Signal::SIGKILL)
         .unwrap();
     let waiting = tokio::spawn({
@@ -366,44 +369,45 @@ async fn a_container_survives_its_shim_and_its_agent() {
     assert_eq!(collect(&mut session).await.2, 0);
     let exit = within(waiting).await.unwrap();
     assert_eq!((exit.exit_code, exit.err), (11, None));
-    assert_eq!(place.log("stdout"), "before\nafter\n");
+    assert_eq!(fixture.log("stdout"), "before\nafter\n");
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn volumes_are_shown_and_links_cannot_lead_out() {
+async fn volumes_are_mounted_and_symlinks_cannot_escape() {
     if !may_run("volumes_are_shown_and_links_cannot_lead_out") {
         return;
     }
     let settings = Settings { volumes: true, ..Settings::default() };
-    let place = Box_::with("c-volumes", settings);
-    fs::create_dir(place.path("data")).unwrap();
+    let fixture = Fixture::with("c-volumes", settings);
+    fs::create_dir(fixture.path("data")).unwrap();
     let mut config = shell(
         "echo w > /data/w; echo r > /ro/r; echo $?; echo n > /new/n; mount | grep ' /t '; cat /etc/hosts",
     );
     config["volumes"] = json!([
-        format!("{}:/data", place.path("data").display()),
-        format!("{}:/ro:ro", place.path("data").display()),
+        format!("{}:/data", fixture.path("data").display()),
+        format!("{}:/ro:ro", fixture.path("data").display()),
         "local/new:/new"
     ]);
     config["mount"] =
         json!([{"type": "tmpfs", "target": "/t", "tmpfs_options": [{"size": 65536}]}]);
     config["extra_hosts"] = json!(["db:10.1.2.3"]);
-    let text = output(&place, config, context(&place)).await;
+    let text = output(&fixture, config, context(&fixture)).await;
     assert!(
         text.starts_with("1\n") && text.contains("size=64k") && text.contains("10.1.2.3\tdb"),
         "{text}"
     );
-    assert_eq!(fs::read_to_string(place.path("data/w")).unwrap(), "w\n");
-    assert!(place.path("alloc/web/local/new/n").exists());
+    assert_eq!(fs::read_to_string(fixture.path("data/w")).unwrap(), "w\n");
+    assert!(fixture.path("alloc/web/local/new/n").exists());
 
-    std::os::unix::fs::symlink("/etc", place.path("alloc/web/local/link")).unwrap();
+    std::os::unix::fs::symlink("/etc", fixture.path("alloc/web/local/link")).unwrap();
     let mut config = shell("cat /l/passwd");
     config["volumes"] = json!(["local/link:/l"]);
-    let refused = place.try_start("docker", config, context(&place)).await.unwrap_err().to_string();
-    assert!(refused.contains("mount local/link"), "{refused}");
-    place.assert_nothing_is_left();
+    let failure =
+        fixture.try_start("docker", config, context(&fixture)).await.unwrap_err().to_string();
+    assert!(failure.contains("mount local/link"), "{failure}");
+    fixture.assert_nothing_is_left();
 }
 
 /// A host directory with shared mount propagation.
@@ -437,49 +441,49 @@ impl Drop for SharedMount {
 }
 
 #[tokio::test]
-async fn a_container_sees_disks_that_come_later_if_it_wants_to() {
+async fn rslave_volume_receives_later_host_mounts() {
     if !may_run("a_container_sees_disks_that_come_later_if_it_wants_to") {
         return;
     }
-    let place = Box_::with("c-follow", Settings { volumes: true, ..Settings::default() });
-    let media = SharedMount::new(place.path("media"));
+    let fixture = Fixture::with("c-follow", Settings { volumes: true, ..Settings::default() });
+    let media = SharedMount::new(fixture.path("media"));
     let mut config = shell(
         "echo ready; until [ -e /follows/disk/photo ]; do sleep 0.05; done; \
          cat /follows/disk/photo; ls /alone/disk",
     );
     let path = media.0.display();
     config["volumes"] = json!([format!("{path}:/follows:rslave"), format!("{path}:/alone")]);
-    let task = place.start("docker", config, context(&place)).await;
-    until("the container to start", || place.log("stdout").contains("ready")).await;
+    let task = fixture.start("docker", config, context(&fixture)).await;
+    until("the container to start", || fixture.log("stdout").contains("ready")).await;
     media.plug_in();
     assert_eq!(within(task.wait()).await.exit_code, 0);
-    assert_eq!(place.log("stdout"), "ready\ncat");
+    assert_eq!(fixture.log("stdout"), "ready\ncat");
     within(task.destroy()).await.unwrap();
     drop(media);
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_link_in_place_of_its_own_directory_shows_a_task_nothing_of_the_host() {
+async fn symlinked_task_directory_is_rejected() {
     if !may_run("a_link_in_place_of_its_own_directory_shows_a_task_nothing_of_the_host") {
         return;
     }
-    let place = Box_::new("c-links");
+    let fixture = Fixture::new("c-links");
     let config = |script: &str| {
         let mut config = shell(script);
         config["volumes"] = json!([".:/own"]);
         config
     };
     let script = "mv /own/local /own/before && ln -s / /own/local";
-    output(&place, config(script), context(&place)).await;
-    let refused = place.try_start("docker", config("ls /local"), context(&place)).await;
-    let said = refused.unwrap_err().to_string();
-    assert!(said.contains("failed to mount /local"), "{said}");
-    place.assert_nothing_is_left();
+    output(&fixture, config(script), context(&fixture)).await;
+    let failure = fixture.try_start("docker", config("ls /local"), context(&fixture)).await;
+    let message = failure.unwrap_err().to_string();
+    assert!(message.contains("failed to mount /local"), "{message}");
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_disk_needs_the_owners_consent() {
+async fn block_devices_require_allow_privileged() {
     if !may_run("a_disk_needs_the_owners_consent") {
         return;
     }
@@ -491,36 +495,36 @@ async fn a_disk_needs_the_owners_consent() {
     };
     let mut config = shell("true");
     config["devices"] = json!([{"host_path": disk.path()}]);
-    let place = Box_::new("c-disk");
-    let refused = place.try_start("docker", config.clone(), context(&place)).await;
-    let said = refused.unwrap_err().to_string();
-    assert!(said.contains("set `allow_privileged = true`"), "{said}");
-    place.assert_nothing_is_left();
-    let place =
-        Box_::with("c-disk-yes", Settings { allow_privileged: true, ..Settings::default() });
-    output(&place, config, context(&place)).await;
-    place.assert_nothing_is_left();
+    let fixture = Fixture::new("c-disk");
+    let failure = fixture.try_start("docker", config.clone(), context(&fixture)).await;
+    let message = failure.unwrap_err().to_string();
+    assert!(message.contains("set `allow_privileged = true`"), "{message}");
+    fixture.assert_nothing_is_left();
+    let fixture =
+        Fixture::with("c-disk-yes", Settings { allow_privileged: true, ..Settings::default() });
+    output(&fixture, config, context(&fixture)).await;
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn a_task_with_a_terminal_logs_what_it_prints() {
+async fn terminal_output_is_logged() {
     if !may_run("a_task_with_a_terminal_logs_what_it_prints") {
         return;
     }
-    let place = Box_::new("c-tty");
+    let fixture = Fixture::new("c-tty");
     let mut config = shell("tty; echo err >&2; echo $TERM");
     config["tty"] = json!(true);
-    let text = output(&place, config, context(&place)).await;
+    let text = output(&fixture, config, context(&fixture)).await;
     assert!(text.contains("/dev/pts/0\r\n") || text.contains("/dev/console\r\n"), "{text}");
     assert!(text.ends_with("err\r\nxterm\r\n"), "{text}");
 }
 
 #[tokio::test]
-async fn read_only_roots_and_tight_settings_hold() {
+async fn read_only_root_and_restrictions_apply() {
     if !may_run("read_only_roots_and_tight_settings_hold") {
         return;
     }
-    let place = Box_::new("c-ro");
+    let fixture = Fixture::new("c-ro");
     let mut config = shell(
         "touch /x; echo $?; touch /local/y; echo $?; grep CapEff /proc/self/status; \
                             grep 'Max core' /proc/self/limits; ls /sys/class/net; id",
@@ -531,28 +535,28 @@ async fn read_only_roots_and_tight_settings_hold() {
     config["ulimit"] = json!([{"core": "0:0"}]);
     config["network_mode"] = json!("none");
     config["group_add"] = json!(["extra"]);
-    let text = output(&place, config, context(&place)).await;
+    let text = output(&fixture, config, context(&fixture)).await;
     assert!(text.starts_with("1\n0\nCapEff:\t0000000000000001\n"), "{text}");
     assert!(text.contains("Max core file size        0                    0"), "{text}");
     assert!(text.contains("\nlo\nuid=0(root) gid=0(root) groups=0(root),1003(extra)\n"), "{text}");
 }
 
 #[tokio::test]
-async fn an_init_of_ours_reaps_and_passes_signals_on() {
+async fn built_in_init_reaps_and_forwards_signals() {
     if !may_run("an_init_of_ours_reaps_and_passes_signals_on") {
         return;
     }
-    let place = Box_::new("c-init");
+    let fixture = Fixture::new("c-init");
     let mut config = shell(
         "trap 'echo term; exit 6' TERM; (sleep 0 &) ; echo $$; tr -d '\\0' < /proc/1/cmdline; while :; do sleep 0.05; done",
     );
     config["init"] = json!(true);
-    let task = place.start("docker", config, context(&place)).await;
+    let task = fixture.start("docker", config, context(&fixture)).await;
     // The init process's command line reveals no host paths.
-    until("output", || place.log("stdout") == "2\ninit").await;
+    until("output", || fixture.log("stdout") == "2\ninit").await;
     task.signal(libc::SIGTERM).unwrap();
     let exit = within(task.wait()).await;
-    assert_eq!((exit.exit_code, place.log("stdout").as_str()), (6, "2\ninitterm\n"));
+    assert_eq!((exit.exit_code, fixture.log("stdout").as_str()), (6, "2\ninitterm\n"));
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }

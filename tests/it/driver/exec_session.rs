@@ -2,7 +2,7 @@
 
 use stead_driver::{ExecEvent, ExecRequest, ExecSession, TaskHandle, TerminalSize};
 
-use super::support::{Box_, may_run, until, within};
+use super::support::{Fixture, may_run, until, within};
 
 pub(super) fn request(words: &[&str]) -> ExecRequest {
     let command = words.iter().map(|word| (*word).to_owned()).collect();
@@ -24,8 +24,8 @@ pub(super) async fn collect(session: &mut ExecSession) -> (String, String, i32) 
     }
 }
 
-async fn sleeper(place: &Box_) -> TaskHandle {
-    place.script("exec sleep 100").await
+async fn sleeper(fixture: &Fixture) -> TaskHandle {
+    fixture.script("exec sleep 100").await
 }
 
 #[tokio::test]
@@ -33,29 +33,29 @@ async fn a_command_runs_beside_the_task() {
     if !may_run("a_command_runs_beside_the_task") {
         return;
     }
-    let place = Box_::new("exec");
-    let task = sleeper(&place).await;
-    let mut asked = request(&["sh", "-c", "echo $A; pwd; echo err >&2; exit 3"]);
-    asked.env.insert("A".into(), "b".into());
-    let mut session = within(task.exec(&asked)).await.unwrap();
+    let fixture = Fixture::new("exec");
+    let task = sleeper(&fixture).await;
+    let mut exec_request = request(&["sh", "-c", "echo $A; pwd; echo err >&2; exit 3"]);
+    exec_request.env.insert("A".into(), "b".into());
+    let mut session = within(task.exec(&exec_request)).await.unwrap();
     let (out, err, code) = collect(&mut session).await;
-    let expected = format!("b\n{}\n", place.path("alloc/web").display());
+    let expected = format!("b\n{}\n", fixture.path("alloc/web").display());
     assert_eq!((out, err.as_str(), code), (expected, "err\n", 3));
-    let refused = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
-    assert!(refused.to_string().contains("exec `no-such`"), "{refused}");
+    let failure = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
+    assert!(failure.to_string().contains("exec `no-such`"), "{failure}");
     within(task.destroy()).await.unwrap();
-    let refused = within(task.exec(&request(&["true"]))).await;
-    assert!(refused.is_err());
-    place.assert_nothing_is_left();
+    let failure = within(task.exec(&request(&["true"]))).await;
+    assert!(failure.is_err());
+    fixture.assert_nothing_is_left();
 }
 
 #[tokio::test]
-async fn more_input_than_a_pipe_holds_comes_back_whole() {
+async fn input_larger_than_a_pipe_buffer_is_echoed_intact() {
     if !may_run("more_input_than_a_pipe_holds_comes_back_whole") {
         return;
     }
-    let place = Box_::new("exec-cat");
-    let task = sleeper(&place).await;
+    let fixture = Fixture::new("exec-cat");
+    let task = sleeper(&fixture).await;
     let ExecSession { mut input, mut output } =
         within(task.exec(&request(&["cat"]))).await.unwrap();
     let sent: Vec<u8> = (0..3_000_000_u32).map(|n| n.to_le_bytes()[0]).collect();
@@ -88,9 +88,9 @@ async fn a_terminal_has_a_size_and_is_controlled() {
     if !may_run("a_terminal_has_a_size_and_is_controlled") {
         return;
     }
-    let place = Box_::new("exec-tty");
-    let task = sleeper(&place).await;
-    let asked = ExecRequest {
+    let fixture = Fixture::new("exec-tty");
+    let task = sleeper(&fixture).await;
+    let exec_request = ExecRequest {
         tty: true,
         size: Some(TerminalSize { width: 100, height: 30 }),
         ..request(&[
@@ -99,7 +99,7 @@ async fn a_terminal_has_a_size_and_is_controlled() {
             "stty size; read line; stty size; exec 3</dev/tty && echo got $line",
         ])
     };
-    let mut session = within(task.exec(&asked)).await.unwrap();
+    let mut session = within(task.exec(&exec_request)).await.unwrap();
     let first = within(session.output.next()).await;
     assert_eq!(first, Some(ExecEvent::Stdout(b"30 100\r\n".to_vec())));
     session.input.resize(TerminalSize { width: 120, height: 40 }).await.unwrap();
@@ -114,13 +114,13 @@ async fn a_dropped_session_kills_its_command() {
     if !may_run("a_dropped_session_kills_its_command") {
         return;
     }
-    let place = Box_::new("exec-drop");
-    let task = sleeper(&place).await;
+    let fixture = Fixture::new("exec-drop");
+    let task = sleeper(&fixture).await;
     let before = task.stats().unwrap().pids.len();
     let session = within(task.exec(&request(&["sleep", "1000"]))).await.unwrap();
     until("the command to start", || task.stats().unwrap().pids.len() > before).await;
     drop(session);
     until("the command to exit", || task.stats().unwrap().pids.len() == before).await;
     within(task.destroy()).await.unwrap();
-    place.assert_nothing_is_left();
+    fixture.assert_nothing_is_left();
 }

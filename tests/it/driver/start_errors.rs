@@ -6,10 +6,10 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use serde_json::json;
 
 use super::container::{context, output, shell};
-use super::support::{Box_, may_run, within};
+use super::support::{Fixture, may_run, within};
 
 #[tokio::test]
-async fn a_program_that_the_kernel_refuses_says_why() {
+async fn exec_failures_are_explained() {
     if !may_run("a_program_that_the_kernel_refuses_says_why") {
         return;
     }
@@ -23,44 +23,44 @@ async fn a_program_that_the_kernel_refuses_says_why() {
         (foreign, 126, "not an executable for this architecture"),
         (b"echo the shell has it >&2".to_vec(), 0, "the shell has it"),
     ];
-    for (program, code, said) in programs {
-        let place = Box_::new("c-refused");
-        let context = context(&place);
+    for (program, code, expected) in programs {
+        let fixture = Fixture::new("c-refused");
+        let context = context(&fixture);
         let file = context.dirs.local.join("it");
         fs::write(&file, program).unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
-        let task = place
+        let task = fixture
             .start("docker", json!({"image": "busybox", "command": "/local/it"}), context)
             .await;
         let exit = within(task.wait()).await;
         within(task.destroy()).await.unwrap();
-        let log = place.log("stderr");
-        assert!(exit.exit_code == code && log.contains(said), "{exit:?}: {log}");
+        let log = fixture.log("stderr");
+        assert!(exit.exit_code == code && log.contains(expected), "{exit:?}: {log}");
     }
 }
 
 #[tokio::test]
-async fn an_image_whose_resolv_conf_leads_nowhere_gets_one() {
+async fn dangling_resolv_conf_symlink_is_replaced() {
     if !may_run("an_image_whose_resolv_conf_leads_nowhere_gets_one") {
         return;
     }
-    let place = Box_::new("c-dangling");
-    let context = context(&place);
-    symlink("../run/systemd/resolve/stub-resolv.conf", place.path("layers/base/etc/resolv.conf"))
+    let fixture = Fixture::new("c-dangling");
+    let context = context(&fixture);
+    symlink("../run/systemd/resolve/stub-resolv.conf", fixture.path("layers/base/etc/resolv.conf"))
         .unwrap();
     let mut config = shell("cat /etc/resolv.conf");
     config["dns_servers"] = json!(["192.0.2.53"]);
-    assert!(output(&place, config, context).await.contains("nameserver 192.0.2.53"));
+    assert!(output(&fixture, config, context).await.contains("nameserver 192.0.2.53"));
 }
 
 #[tokio::test]
-async fn a_mount_on_a_link_that_leads_nowhere_is_made_where_it_leads() {
+async fn mount_on_a_dangling_symlink_creates_its_target() {
     if !may_run("a_mount_on_a_link_that_leads_nowhere_is_made_where_it_leads") {
         return;
     }
-    let place = Box_::new("c-linked");
-    let context = context(&place);
-    let (base, outside) = (place.path("layers/base"), place.path("outside"));
+    let fixture = Fixture::new("c-linked");
+    let context = context(&fixture);
+    let (base, outside) = (fixture.path("layers/base"), fixture.path("outside"));
     symlink("../usr/share/zoneinfo/UTC", base.join("etc/localtime")).unwrap();
     symlink("./chain", base.join("secrets")).unwrap();
     symlink(format!("../../..{}", outside.display()), base.join("chain")).unwrap();
@@ -71,43 +71,39 @@ async fn a_mount_on_a_link_that_leads_nowhere_is_made_where_it_leads() {
         shell("grep -q ' /var/scratch tmpfs' /proc/mounts && cat /etc/localtime /secrets/word");
     config["mount"] = json!([{"type": "tmpfs", "target": "/scratch"}]);
     config["volumes"] = json!(["local/zone:/etc/localtime:ro"]);
-    assert_eq!(output(&place, config, context).await, "zone\nword\n");
+    assert_eq!(output(&fixture, config, context).await, "zone\nword\n");
     assert!(!outside.exists());
 }
 
 #[tokio::test]
-async fn a_mount_on_links_that_cannot_be_followed_is_named() {
+async fn unresolvable_mount_point_is_named_in_the_error() {
     if !may_run("a_mount_on_links_that_cannot_be_followed_is_named") {
         return;
     }
     for link in ["/local", "missing/../other", &format!("local/{}", "a/../".repeat(800))] {
-        let place = Box_::new("c-circle");
-        let context = context(&place);
-        symlink(link, place.path("layers/base/local")).unwrap();
-        let refused = place.try_start("docker", shell("true"), context).await.unwrap_err();
-        assert!(refused.to_string().contains("failed to create mount point /local"), "{refused}");
-        place.assert_nothing_is_left();
+        let fixture = Fixture::new("c-circle");
+        let context = context(&fixture);
+        symlink(link, fixture.path("layers/base/local")).unwrap();
+        let failure = fixture.try_start("docker", shell("true"), context).await.unwrap_err();
+        assert!(failure.to_string().contains("failed to create mount point /local"), "{failure}");
+        fixture.assert_nothing_is_left();
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_mounted_or_set_is_named() {
+async fn mount_and_sysctl_errors_name_the_setting() {
     if !may_run("what_cannot_be_mounted_or_set_is_named") {
         return;
     }
-    for (key, value, said) in [
-        (
-            "volumes",
-            json!(["local:/srv/file"]),
-            "a directory at /srv/file: the path is a file",
-        ),
+    for (key, value, expected) in [
+        ("volumes", json!(["local:/srv/file"]), "a directory at /srv/file: the path is a file"),
         ("sysctl", json!({"kernel.shmfoo": "1"}), "kernel.shmfoo = 1"),
     ] {
-        let place = Box_::new("c-unfit");
+        let fixture = Fixture::new("c-unfit");
         let mut config = shell("true");
         config[key] = value;
-        let refused = place.try_start("docker", config, context(&place)).await.unwrap_err();
-        assert!(refused.to_string().contains(said), "{refused}");
-        place.assert_nothing_is_left();
+        let failure = fixture.try_start("docker", config, context(&fixture)).await.unwrap_err();
+        assert!(failure.to_string().contains(expected), "{failure}");
+        fixture.assert_nothing_is_left();
     }
 }

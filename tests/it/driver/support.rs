@@ -25,13 +25,13 @@ pub(crate) fn may_run(test: &str) -> bool {
 }
 
 /// The drivers, and the directories of one allocation with one task.
-pub(crate) struct Box_ {
+pub(crate) struct Fixture {
     dir: tempfile::TempDir,
     parent: String,
     pub(crate) drivers: Drivers,
 }
 
-impl Box_ {
+impl Fixture {
     pub(crate) fn new(name: &str) -> Self {
         Self::with(name, Settings::default())
     }
@@ -174,7 +174,7 @@ impl Box_ {
             .collect()
     }
 
-    fn kill_what_is_left(&self) {
+    fn kill_leftovers(&self) {
         for dir in self.cgroups() {
             let pids = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
             for pid in pids.lines().filter_map(|line| line.parse().ok()) {
@@ -187,14 +187,14 @@ impl Box_ {
     }
 }
 
-impl Drop for Box_ {
+impl Drop for Fixture {
     /// Kills leftover tasks, even after a failed test. The shim then removes the cgroup.
     fn drop(&mut self) {
         for _ in 0..500 {
             if self.cgroups().is_empty() && self.processes().is_empty() {
                 break;
             }
-            self.kill_what_is_left();
+            self.kill_leftovers();
             let _ = nix::poll::poll(&mut [], 10_u8);
         }
         for dir in self.cgroups() {
@@ -213,17 +213,22 @@ pub(crate) fn object(value: Value) -> Map<String, Value> {
 
 /// Awaits `future`, and panics after [`DEADLINE`].
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future).await.expect("the operation finishes before the deadline")
+    tokio::time::timeout(DEADLINE, future)
+        .await
+        .expect("the operation finishes before the deadline")
 }
 
 /// Waits until `condition` holds.
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     let waiting = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting for {what}");
+    assert!(
+        tokio::time::timeout(DEADLINE, waiting).await.is_ok(),
+        "timed out waiting for {description}"
+    );
 }
 
 /// Returns whether the process exists and is not a zombie.
@@ -233,13 +238,14 @@ pub(crate) fn is_running(pid: i32) -> bool {
 }
 
 /// Builds a two-layer image: a static busybox with applet symlinks, and a few files on top.
-pub(crate) fn image(place: &Box_) -> stead_driver::ImageRoot {
-    let base = place.path("layers/base");
-    drop(fs::remove_dir_all(place.path("layers")));
+pub(crate) fn image(fixture: &Fixture) -> stead_driver::ImageRoot {
+    let base = fixture.path("layers/base");
+    drop(fs::remove_dir_all(fixture.path("layers")));
     for dir in ["bin", "etc", "tmp", "srv"] {
         fs::create_dir_all(base.join(dir)).unwrap();
     }
-    fs::copy("/bin/busybox", base.join("bin/busybox")).expect("the busybox-static package is installed");
+    fs::copy("/bin/busybox", base.join("bin/busybox"))
+        .expect("the busybox-static package is installed");
     for name in
         "sh cat echo id sleep mknod dd head tail touch grep stat ls mount umount hostname tty stty true env ip unshare chroot od mkdir readlink kill"
             .split_whitespace()
@@ -253,7 +259,7 @@ pub(crate) fn image(place: &Box_) -> stead_driver::ImageRoot {
     .unwrap();
     fs::write(base.join("etc/group"), "root:x:0:\nweb:x:1002:\nextra:x:1003:web\n").unwrap();
     fs::write(base.join("srv/file"), "base\n").unwrap();
-    let top = place.path("layers/top");
+    let top = fixture.path("layers/top");
     fs::create_dir_all(top.join("srv")).unwrap();
     fs::write(top.join("srv/file"), "top\n").unwrap();
     stead_driver::ImageRoot {

@@ -12,25 +12,25 @@ use super::{Agent, eventually, examples, is_root};
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
-fn told(out: &Output) -> String {
+fn combined_output(out: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr))
 }
 
 /// Asserts that the command succeeded, and returns its stdout.
 #[track_caller]
-fn good(out: &Output) -> String {
-    assert!(out.status.success(), "{}", told(out));
+fn success_output(out: &Output) -> String {
+    assert!(out.status.success(), "{}", combined_output(out));
     String::from_utf8(out.stdout.clone()).unwrap()
 }
 
 /// Creates a policy and a token with that policy. Returns the token's secret.
 fn token(agent: &Agent, name: &str, rules: &str) -> String {
     let file = agent.job(&format!("{name}.hcl"), rules);
-    let applied = good(&agent.as_root(&["acl", "policy", "apply", name, &file]));
+    let applied = success_output(&agent.as_root(&["acl", "policy", "apply", name, &file]));
     assert_eq!(applied, format!("Successfully wrote \"{name}\" ACL policy!\n"));
     let args = ["acl", "token", "create", "-name", name, "-policy", name, "-json"];
-    let made: Value = serde_json::from_str(&good(&agent.as_root(&args))).unwrap();
-    made["SecretID"].as_str().unwrap().to_owned()
+    let created: Value = serde_json::from_str(&success_output(&agent.as_root(&args))).unwrap();
+    created["SecretID"].as_str().unwrap().to_owned()
 }
 
 /// Writes a job with one shell task, and returns the file's path.
@@ -53,41 +53,41 @@ fn shell(agent: &Agent, name: &str, script: &str) -> String {
 }
 
 #[test]
-fn root_needs_no_token_and_everybody_else_does() {
+fn only_root_needs_no_token() {
     if !is_root("root_needs_no_token_and_everybody_else_does") {
         return;
     }
     let mut agent = Agent::with(ACL);
     let denied = agent.cli(&["job", "status"]);
-    let said = told(&denied);
-    assert!(!denied.status.success() && said.contains("403 (Permission denied)"), "{said}");
-    assert!(said.contains("hint: requires `list-jobs` in namespace `default`"), "{said}");
-    assert!(good(&agent.as_root(&["acl", "token", "self"])).contains("= management"));
+    let text = combined_output(&denied);
+    assert!(!denied.status.success() && text.contains("403 (Permission denied)"), "{text}");
+    assert!(text.contains("hint: requires `list-jobs` in namespace `default`"), "{text}");
+    assert!(success_output(&agent.as_root(&["acl", "token", "self"])).contains("= management"));
 
     let server = agent.dir().join("data/server");
     let file = server.join("management.token");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     let secret = std::fs::read_to_string(file).unwrap();
-    good(&agent.cli(&["node", "status", "-token", secret.trim()]));
+    success_output(&agent.cli(&["node", "status", "-token", secret.trim()]));
 
     // Tools written for Nomad bootstrap their own token, which works once.
-    assert!(good(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
-    let again = told(&agent.cli(&["acl", "bootstrap"]));
+    assert!(success_output(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
+    let again = combined_output(&agent.cli(&["acl", "bootstrap"]));
     let index = again.split("reset index: ").nth(1).and_then(|rest| rest.split(')').next());
     std::fs::write(server.join("acl-bootstrap-reset"), index.unwrap()).unwrap();
-    good(&agent.cli(&["acl", "bootstrap"]));
+    success_output(&agent.cli(&["acl", "bootstrap"]));
     assert!(!server.join("acl-bootstrap-reset").exists());
 
     let reader = token(&agent, "reader", "namespace \"default\" { policy = \"read\" }");
     agent.kill();
     agent.launch();
-    good(&agent.cli(&["job", "status", "-token", &reader]));
+    success_output(&agent.cli(&["job", "status", "-token", &reader]));
     assert!(!agent.cli(&["node", "status", "-token", &reader]).status.success());
     assert!(!agent.log().contains(&reader) && !agent.log().contains(secret.trim()));
 }
 
 #[test]
-fn root_in_a_container_is_not_root_on_this_machine() {
+fn root_in_a_container_is_not_host_root() {
     if !is_root("root_in_a_container_is_not_root_on_this_machine") {
         return;
     }
@@ -119,15 +119,15 @@ job "intruder" {{
   }}
 }}"#
     );
-    good(&agent.as_root(&["job", "run", "-detach", &agent.job("intruder.hcl", &job)]));
-    let said = eventually("the task has received a response", || {
+    success_output(&agent.as_root(&["job", "run", "-detach", &agent.job("intruder.hcl", &job)]));
+    let text = eventually("the task has received a response", || {
         let allocs = agent.as_root(&["operator", "api", "/v1/job/intruder/allocations"]).stdout;
         let allocs: Value = serde_json::from_slice(&allocs).ok()?;
         let alloc = allocs.get(0).filter(|alloc| alloc["ClientStatus"] == "complete")?;
-        Some(good(&agent.as_root(&["alloc", "logs", alloc["ID"].as_str()?])))
+        Some(success_output(&agent.as_root(&["alloc", "logs", alloc["ID"].as_str()?])))
     });
-    assert!(said.starts_with("HTTP/1.1 403 ") && !said.contains("SecretID"), "{said}");
-    assert!(good(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
+    assert!(text.starts_with("HTTP/1.1 403 ") && !text.contains("SecretID"), "{text}");
+    assert!(success_output(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
 }
 
 /// Runs `exec` as a browser does, sending the token in the first WebSocket message instead of a
@@ -139,17 +139,17 @@ fn exec_in_browser(agent: &Agent, alloc: &str, token: &str) -> String {
     let url = format!("ws://{address}/{path}&ws_handshake=true");
     let stream = TcpStream::connect(address).unwrap();
     let (mut socket, _) = tungstenite::client(url, stream).unwrap();
-    let introduction = json!({ "version": 1, "auth_token": token });
-    socket.send(Message::text(introduction.to_string())).unwrap();
-    let mut said = String::new();
+    let handshake = json!({ "version": 1, "auth_token": token });
+    socket.send(Message::text(handshake.to_string())).unwrap();
+    let mut text = String::new();
     while let Ok(message) = socket.read() {
-        said += message.to_text().unwrap_or_default();
+        text += message.to_text().unwrap_or_default();
     }
-    said
+    text
 }
 
 #[test]
-fn a_command_in_a_task_needs_the_right_to_run_it() {
+fn exec_requires_the_exec_capabilities() {
     if !is_root("a_command_in_a_task_needs_the_right_to_run_it") {
         return;
     }
@@ -160,25 +160,25 @@ fn a_command_in_a_task_needs_the_right_to_run_it() {
         r#"namespace "default" { capabilities = ["read-job", "alloc-exec", "alloc-node-exec"] }"#;
     let operator = token(&agent, "operator", rules);
     assert!(!agent.cli(&["job", "run", "-token", &operator, &job]).status.success());
-    good(&agent.cli(&["job", "run", "-token", &writer, &job]));
+    success_output(&agent.cli(&["job", "run", "-token", &writer, &job]));
     let path = "/v1/job/web/allocations";
-    let allocs = good(&agent.as_root(&["operator", "api", path]));
+    let allocs = success_output(&agent.as_root(&["operator", "api", path]));
     let allocs: Value = serde_json::from_str(&allocs).unwrap();
     let alloc = allocs[0]["ID"].as_str().unwrap();
 
     // A `raw_exec` task has no isolation, so `write` alone is not enough.
     for (token, works) in [(&operator, true), (&writer, false), (&String::new(), false)] {
-        let said = exec_in_browser(&agent, alloc, token);
-        let echoed = said.contains("aW4gaXQK");
-        assert!(echoed == works && (works || said.contains("Permission denied")), "{said}");
+        let text = exec_in_browser(&agent, alloc, token);
+        let echoed = text.contains("aW4gaXQK");
+        assert!(echoed == works && (works || text.contains("Permission denied")), "{text}");
     }
     let exec = ["alloc", "exec", "-token", &operator, alloc, "echo", "in it"];
-    assert_eq!(good(&agent.cli(&exec)), "in it\n");
-    good(&agent.cli(&["job", "stop", "-purge", "-token", &writer, "web"]));
+    assert_eq!(success_output(&agent.cli(&exec)), "in it\n");
+    success_output(&agent.cli(&["job", "stop", "-purge", "-token", &writer, "web"]));
 }
 
 /// Starts a streaming command and waits for its first output.
-fn listen(agent: &Agent, token: &str, args: &[&str]) -> std::process::Child {
+fn start_streaming(agent: &Agent, token: &str, args: &[&str]) -> std::process::Child {
     eventually(&format!("{args:?} produces output"), || {
         let mut listener = std::process::Command::new(env!("CARGO_BIN_EXE_stead"))
             .args(args)
@@ -190,35 +190,40 @@ fn listen(agent: &Agent, token: &str, args: &[&str]) -> std::process::Child {
             .spawn()
             .unwrap();
         let mut first = [0; 5];
-        let heard = listener.stdout.as_mut().unwrap().read_exact(&mut first);
-        if heard.is_err() {
+        let first_read = listener.stdout.as_mut().unwrap().read_exact(&mut first);
+        if first_read.is_err() {
             listener.wait().unwrap();
         }
-        heard.is_ok().then_some(listener)
+        first_read.is_ok().then_some(listener)
     })
 }
 
 #[test]
-fn whoever_listens_hears_no_more_without_its_token() {
+fn streams_close_when_their_token_is_deleted() {
     if !is_root("whoever_listens_hears_no_more_without_its_token") {
         return;
     }
     let agent = Agent::with(ACL);
     let job = shell(&agent, "talker", "while :; do echo more; sleep 0.1; done");
-    good(&agent.as_root(&["job", "run", "-detach", &job]));
+    success_output(&agent.as_root(&["job", "run", "-detach", &job]));
     let rules = "namespace \"default\" { capabilities = [\"list-jobs\", \"read-job\", \"read-logs\", \"alloc-exec\", \"alloc-node-exec\"] }";
     let reader = token(&agent, "reader", rules);
     let talks = "while :; do echo more; sleep 0.1; done";
     let logs = ["alloc", "logs", "-f", "-stdout", "-job", "talker"];
     let exec = ["alloc", "exec", "-t=false", "-i=false", "-job", "talker", "/bin/sh", "-c", talks];
-    let mut listeners = [&logs[..], &exec].map(|args| listen(&agent, &reader, args));
+    let mut listeners = [&logs[..], &exec].map(|args| start_streaming(&agent, &reader, args));
     for listener in &mut listeners {
         assert!(listener.try_wait().unwrap().is_none());
     }
-    let tokens = good(&agent.as_root(&["acl", "token", "list", "-json"]));
+    let tokens = success_output(&agent.as_root(&["acl", "token", "list", "-json"]));
     let tokens: Value = serde_json::from_str(&tokens).unwrap();
     let own = tokens.as_array().unwrap().iter().find(|token| token["Name"] == "reader").unwrap();
-    good(&agent.as_root(&["acl", "token", "delete", own["AccessorID"].as_str().unwrap()]));
+    success_output(&agent.as_root(&[
+        "acl",
+        "token",
+        "delete",
+        own["AccessorID"].as_str().unwrap(),
+    ]));
     for mut listener in listeners {
         // This blocks forever unless the agent closes the stream.
         let mut rest = Vec::new();

@@ -30,23 +30,23 @@ job "app" {{
     )
 }
 
-fn refused(agent: &Agent, args: &[&str], said: &str) {
+fn assert_rejected(agent: &Agent, args: &[&str], expected: &str) {
     let out = agent.cli(args);
-    let told = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(!out.status.success() && told.contains(said), "{told}");
+    let message = String::from_utf8_lossy(&out.stderr).into_owned();
+    assert!(!out.status.success() && message.contains(expected), "{message}");
 }
 
 #[test]
-fn a_task_has_no_name_that_leads_out_of_its_directory() {
+fn task_names_cannot_traverse_directories() {
     let agent = Agent::start();
     for name in ["..", ".", "a/b"] {
         let file = agent.job("app.hcl", &job("default", name, "raw_exec"));
-        refused(&agent, &["job", "run", &file], "validation failed: 1 error");
+        assert_rejected(&agent, &["job", "run", &file], "validation failed: 1 error");
     }
 }
 
 #[test]
-fn a_namespace_keeps_drivers_out_also_those_of_old_versions() {
+fn namespace_driver_limits_also_apply_to_reverts() {
     if !is_root("a_namespace_keeps_drivers_out_also_those_of_old_versions") {
         return;
     }
@@ -60,14 +60,14 @@ fn a_namespace_keeps_drivers_out_also_those_of_old_versions() {
     assert!(run("raw_exec").status.success() && run("exec").status.success());
     let limits = r#"{"Name": "team", "Capabilities": {"DisabledTaskDrivers": ["raw_exec"]}}"#;
     agent.ok(&["operator", "api", "-X", "PUT", "/v1/namespace/team", limits]);
-    let told = "used task driver \"raw_exec\" is not allowed in namespace \"team\"";
-    assert!(String::from_utf8_lossy(&run("raw_exec").stderr).contains(told));
-    refused(&agent, &["job", "revert", "-namespace", "team", "app", "0"], told);
+    let message = "used task driver \"raw_exec\" is not allowed in namespace \"team\"";
+    assert!(String::from_utf8_lossy(&run("raw_exec").stderr).contains(message));
+    assert_rejected(&agent, &["job", "revert", "-namespace", "team", "app", "0"], message);
     assert!(agent.ok(&["job", "status", "-namespace", "team", "app"]).contains("app"));
 }
 
 #[test]
-fn a_count_that_somebody_set_may_be_kept() {
+fn preserve_counts_keeps_a_scaled_count() {
     if !is_root("a_count_that_somebody_set_may_be_kept") {
         return;
     }
@@ -80,18 +80,18 @@ fn a_count_that_somebody_set_may_be_kept() {
     assert_eq!(count(), 2);
     agent.ok(&["job", "run", "-detach", &file]);
     assert_eq!(count(), 1);
-    refused(&agent, &["job", "scale", "-check-index", "1", "app", "3"], "job modify index");
+    assert_rejected(&agent, &["job", "scale", "-check-index", "1", "app", "3"], "job modify index");
     let index = agent.api("/v1/job/app")["JobModifyIndex"].to_string();
     agent.ok(&["job", "scale", "-detach", "-check-index", &index, "app", "3"]);
     assert_eq!(count(), 3);
     let history = agent.ok(&["job", "history", "-diff-version", "0", "-version", "1", "app"]);
     assert!(history.contains("+/- Count: \"1\" => \"2\""), "{history}");
-    let whole = agent.ok(&["job", "history", "-full", "-version", "0", "app"]);
-    assert!(whole.contains("\"Driver\": \"raw_exec\""), "{whole}");
+    let full = agent.ok(&["job", "history", "-full", "-version", "0", "app"]);
+    assert!(full.contains("\"Driver\": \"raw_exec\""), "{full}");
 }
 
 #[test]
-fn scripts_for_nomad_find_their_flags() {
+fn nomad_flags_used_by_scripts_work() {
     let agent = Agent::start();
     let text = job("default", "main", "mock_driver")
         .replacen("job", "variable \"size\" {\n  type = number\n}\njob", 1)
@@ -103,8 +103,8 @@ fn scripts_for_nomad_find_their_flags() {
     let source = agent.ok(&["job", "inspect", "-hcl", "-with-vars", "app"]);
     assert!(source.starts_with("\nvariable") && source.contains("\nsize = \"1\""), "{source}");
     let dry = ["operator", "api", "-dryrun", "-H", "X-A: it's", "-X", "PUT", "/v1/jobs"];
-    let asked = format!("curl -X PUT -H 'X-A: it'\\''s' '{}/v1/jobs'\n", agent.address());
-    assert_eq!(agent.ok(&dry), asked);
+    let expected_curl = format!("curl -X PUT -H 'X-A: it'\\''s' '{}/v1/jobs'\n", agent.address());
+    assert_eq!(agent.ok(&dry), expected_curl);
     agent.ok(&["operator", "api", "-H", "X-A: b", "/v1/jobs"]);
     let id = agent.api("/v1/nodes")[0]["ID"].as_str().unwrap().to_owned();
     let drain = ["node", "drain", "-enable", "-detach", "-m", "why", "-meta", "ticket=7", &id];
@@ -119,7 +119,7 @@ fn scripts_for_nomad_find_their_flags() {
 }
 
 #[test]
-fn a_container_of_a_group_without_a_network_mode_answers_on_its_published_port() {
+fn ports_are_published_without_a_group_network_mode() {
     if !is_root("a_container_of_a_group_without_a_network_mode_answers_on_its_published_port") {
         return;
     }
@@ -167,7 +167,7 @@ job "plain" {{
 }
 
 #[test]
-fn without_access_control_a_job_reads_every_variable() {
+fn without_acls_a_job_can_read_any_variable() {
     if !is_root("without_access_control_a_job_reads_every_variable") {
         return;
     }

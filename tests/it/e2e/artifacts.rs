@@ -7,13 +7,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::variables::places;
+use super::variables::find_secret;
 use super::{Agent, eventually, free_port, is_root};
 
 const SECRET: &str = "token-of-an-artifact-91c2e0";
 
 /// Python script that generates the served files.
-const MAKE: &str = r##"
+const GENERATE_FILES: &str = r##"
 import gzip, io, os, tarfile, zipfile
 def tar(name, how, files):
     with tarfile.open(name, how) as archive:
@@ -33,29 +33,29 @@ with open("tool", "w") as file:
 "##;
 
 /// HTTP file server that counts requests. The file `tool` requires the secret in a header.
-struct Web {
+struct FileServer {
     address: String,
-    asked: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
 }
 
-impl Web {
+impl FileServer {
     fn serve(dir: PathBuf) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
-        let asked = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&asked);
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&requests);
         // The thread is detached and exits with the test process.
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 counted.fetch_add(1, Ordering::Relaxed);
-                answer(&stream, &dir).unwrap_or_default();
+                respond(&stream, &dir).unwrap_or_default();
             }
         });
-        Self { address, asked }
+        Self { address, requests }
     }
 }
 
-fn answer(mut stream: &TcpStream, dir: &Path) -> std::io::Result<()> {
+fn respond(mut stream: &TcpStream, dir: &Path) -> std::io::Result<()> {
     let lines = BufReader::new(stream).lines().map_while(Result::ok);
     let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let name = request[0].split([' ', '?']).nth(1).unwrap().trim_start_matches('/');
@@ -130,9 +130,11 @@ fn a_task_finds_its_artifacts() {
         return;
     }
     let dir = tempfile::Builder::new().prefix("stead-artifacts-").tempdir().unwrap();
-    let made = Command::new("python3").args(["-c", MAKE]).current_dir(&dir).status().unwrap();
-    assert!(made.success());
-    let (web, repository) = (Web::serve(dir.path().to_owned()), Repository::serve(dir.path()));
+    let generated =
+        Command::new("python3").args(["-c", GENERATE_FILES]).current_dir(&dir).status().unwrap();
+    assert!(generated.success());
+    let (web, repository) =
+        (FileServer::serve(dir.path().to_owned()), Repository::serve(dir.path()));
     let agent = Agent::start();
     agent.ok(&["var", "put", "nomad/jobs/tool", &format!("token={SECRET}")]);
     let (url, sum) = (&web.address, sum(&dir.path().join("tool")));
@@ -188,31 +190,38 @@ job "tool" {{
     eventually("the task has read all artifacts", || (logs() == all).then_some(()));
     let owned = agent.ok(&["alloc", "fs", &id, "reader/local/repo"]);
     assert!(owned.contains("file") && !owned.contains(".git"), "{owned}");
-    assert_eq!(places(&agent, SECRET), Vec::<String>::new());
+    assert_eq!(find_secret(&agent, SECRET), Vec::<String>::new());
 
     // Restarting the task does not download them again.
-    let asked = web.asked.load(Ordering::Relaxed);
+    let requests = web.requests.load(Ordering::Relaxed);
     agent.ok(&["alloc", "restart", &id]);
-    eventually("the restarted task has read all artifacts", || (logs() == [all, all].concat()).then_some(()));
-    assert_eq!((asked, web.asked.load(Ordering::Relaxed)), (6, 6));
+    eventually("the restarted task has read all artifacts", || {
+        (logs() == [all, all].concat()).then_some(())
+    });
+    assert_eq!((requests, web.requests.load(Ordering::Relaxed)), (6, 6));
     agent.ok(&["job", "stop", "-purge", "tool"]);
 }
 
 #[test]
-fn what_cannot_be_had_is_told() {
+fn download_failures_are_reported_in_task_events() {
     if !is_root("what_cannot_be_had_is_told") {
         return;
     }
     let dir = tempfile::Builder::new().prefix("stead-artifacts-").tempdir().unwrap();
-    let made = Command::new("python3").args(["-c", MAKE]).current_dir(&dir).status().unwrap();
-    assert!(made.success());
-    let (web, agent) = (Web::serve(dir.path().to_owned()), Agent::start());
+    let generated =
+        Command::new("python3").args(["-c", GENERATE_FILES]).current_dir(&dir).status().unwrap();
+    assert!(generated.success());
+    let (web, agent) = (FileServer::serve(dir.path().to_owned()), Agent::start());
     let url = &web.address;
     let zeros = "0".repeat(64);
-    for (number, (source, options, told)) in [
+    for (number, (source, options, expected)) in [
         (format!("{url}/none?key=hidden"), "", "/none\": the server responded with 404 Not Found"),
         (format!("{url}/tool"), "", "the server responded with 403 Forbidden"),
-        (format!("{url}/words.gz"), &format!("checksum = \"sha256:{zeros}\""), "checksum mismatch: got"),
+        (
+            format!("{url}/words.gz"),
+            &format!("checksum = \"sha256:{zeros}\""),
+            "checksum mismatch: got",
+        ),
         (format!("{url}/hostile.tar.gz"), "", "`../../stead-escaped` escapes the destination"),
         (format!("{url}/data.txz//four"), "", "no archive entry matches `four`"),
         ("http://127.0.0.1:1/x".to_owned(), "", "Connection refused"),
@@ -253,7 +262,7 @@ job "{name}" {{
         let id = agent.alloc_with(&name, "failed");
         let status = agent.ok(&["alloc", "status", &id]);
         assert!(status.contains("Failed Artifact Download"), "{source}: {status}");
-        assert!(status.contains(told) && !status.contains("hidden"), "{source}: {status}");
+        assert!(status.contains(expected) && !status.contains("hidden"), "{source}: {status}");
     }
     assert!(!agent.dir().join("data/stead-escaped").exists());
 }

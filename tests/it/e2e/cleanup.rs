@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use super::{Agent, eventually, free_port, is_root};
 
-const MANY: usize = 20;
+const ALLOC_COUNT: usize = 20;
 
 /// Tasks that take half a second to exit, each in its own network namespace.
 const SLOW: &str = r#"
@@ -51,7 +51,7 @@ pub(super) fn runtime_dir(alloc: &str) -> (PathBuf, String) {
 }
 
 #[test]
-fn an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_them() {
+fn shutdown_while_tasks_are_stopping_leaves_nothing_behind() {
     if !is_root("an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_them") {
         return;
     }
@@ -60,16 +60,16 @@ fn an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_the
     let running = eventually("all allocations are running", || {
         let mut allocs = agent.allocs("slow");
         allocs.retain(|alloc| alloc["ClientStatus"] == "running");
-        (allocs.len() == MANY).then_some(allocs)
+        (allocs.len() == ALLOC_COUNT).then_some(allocs)
     });
     let (dir, bridge) = runtime_dir(running[0]["ID"].as_str().unwrap());
     agent.ok(&["job", "stop", "-detach", "slow"]);
     eventually("all allocations are stopping", || {
-        let is_told = |alloc: &serde_json::Value| {
+        let is_signalled = |alloc: &serde_json::Value| {
             let events = alloc["TaskStates"]["main"]["Events"].as_array();
             events.is_some_and(|events| events.iter().any(|event| event["Type"] == "Killing"))
         };
-        agent.allocs("slow").iter().all(is_told).then_some(())
+        agent.allocs("slow").iter().all(is_signalled).then_some(())
     });
     agent.terminate();
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
@@ -82,7 +82,7 @@ fn an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_the
 }
 
 #[test]
-fn a_task_that_ignores_its_signal_is_killed_also_while_no_agent_runs() {
+fn kill_timeout_is_enforced_while_the_agent_is_down() {
     if !is_root("a_task_that_ignores_its_signal_is_killed_also_while_no_agent_runs") {
         return;
     }
@@ -103,21 +103,24 @@ job "deaf" {
     let mut agent = Agent::start();
     agent.ok(&["job", "run", "-detach", &agent.job("deaf.hcl", job)]);
     let alloc = agent.alloc_with("deaf", "running");
-    let pid: u32 =
-        eventually("the task ignores signals", || agent.ok(&["alloc", "logs", &alloc]).trim().parse().ok());
+    let pid: u32 = eventually("the task ignores signals", || {
+        agent.ok(&["alloc", "logs", &alloc]).trim().parse().ok()
+    });
     agent.ok(&["job", "stop", "-detach", "deaf"]);
     eventually("the task has been signalled", || {
         agent.ok(&["alloc", "status", &alloc]).contains("Killing").then_some(())
     });
     agent.kill();
-    eventually("the task is killed", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+    eventually("the task is killed", || {
+        (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())
+    });
     agent.launch();
     assert_eq!(agent.alloc_with("deaf", "complete"), alloc);
     assert!(agent.ok(&["alloc", "status", &alloc]).contains("Exit Code: 137"));
 }
 
 /// Starts a `-dev` agent with its temporary files in `dir`.
-fn trial(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
+fn dev_agent(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
     let config = dir.join("trial.hcl");
     let text = format!(
         "ports {{\n  http = {http}\n  rpc = {rpc}\n}}\nplugin \"raw_exec\" {{\n  config {{\n    enabled = true\n  }}\n}}\n"
@@ -130,7 +133,7 @@ fn trial(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
 }
 
 #[test]
-fn what_a_killed_trial_left_ends_with_the_next() {
+fn a_dev_agent_cleans_up_after_a_killed_one() {
     if !is_root("what_a_killed_trial_left_ends_with_the_next") {
         return;
     }
@@ -153,33 +156,33 @@ job "left" {
 }
 "#;
     let job = agent.job("left.hcl", job);
-    let trials = || {
+    let dev_dirs = || {
         let entries = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
         entries.filter(|path| path.is_dir()).collect::<Vec<_>>()
     };
-    let mut first = trial(&dir, &agent, ports);
+    let mut first = dev_agent(&dir, &agent, ports);
     eventually("the job is accepted", || {
         let run = agent.cli(&["job", "run", "-detach", "-address", &address, &job]);
         run.status.success().then_some(())
     });
     let pid = eventually("the task is running", || {
-        let allocs = std::fs::read_dir(trials().first()?.join("alloc")).ok()?;
+        let allocs = std::fs::read_dir(dev_dirs().first()?.join("alloc")).ok()?;
         let mut pids = allocs.map(|alloc| alloc.unwrap().path().join("alloc/pid"));
         let text = std::fs::read_to_string(pids.next()?).ok()?;
         text.ends_with('\n').then(|| PathBuf::from("/proc").join(text.trim()))
     });
     first.kill().unwrap();
     first.wait().unwrap();
-    assert!(pid.exists() && trials().len() == 1);
+    assert!(pid.exists() && dev_dirs().len() == 1);
 
-    let mut second = trial(&dir, &agent, ports);
+    let mut second = dev_agent(&dir, &agent, ports);
     eventually("the second dev agent is ready", || {
         agent.cli(&["node", "status", "-address", &address]).status.success().then_some(())
     });
     let log = std::fs::read_to_string(dir.join("trial.log")).unwrap();
-    assert!(!pid.exists() && trials().len() == 1, "{log}");
-    let told = Pid::from_raw(i32::try_from(second.id()).unwrap());
-    kill(told, Signal::SIGTERM).unwrap();
+    assert!(!pid.exists() && dev_dirs().len() == 1, "{log}");
+    let second_pid = Pid::from_raw(i32::try_from(second.id()).unwrap());
+    kill(second_pid, Signal::SIGTERM).unwrap();
     second.wait().unwrap();
-    assert!(trials().is_empty(), "{log}");
+    assert!(dev_dirs().is_empty(), "{log}");
 }

@@ -18,7 +18,7 @@ fn has(program: &str, test: &str) -> bool {
     found
 }
 
-fn passed(out: &Output, agent: &Agent) {
+fn assert_passed(out: &Output, agent: &Agent) {
     let text =
         format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
     assert!(out.status.success() && text.contains("done"), "{text}\n-- agent --\n{}", agent.log());
@@ -40,7 +40,10 @@ fn nomads_go_sdk_works_unmodified() {
         .output()
         .unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    passed(&Command::new(program).env("NOMAD_ADDR", agent.address()).output().unwrap(), &agent);
+    assert_passed(
+        &Command::new(program).env("NOMAD_ADDR", agent.address()).output().unwrap(),
+        &agent,
+    );
 }
 
 #[test]
@@ -55,13 +58,13 @@ fn python_nomad_works_unmodified() {
         "python3 -m venv {0} && {0}/bin/pip install --quiet --disable-pip-version-check python-nomad==2.1.0",
         venv.display()
     );
-    let made = Command::new("sh").args(["-c", &script]).output().unwrap();
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let installed = Command::new("sh").args(["-c", &script]).output().unwrap();
+    assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
     let client = format!("{}/tests/clients/python/client.py", env!("CARGO_MANIFEST_DIR"));
     let ran = Command::new(venv.join("bin/python"))
         .arg(client)
         .env("NOMAD_ADDR", agent.address())
         .output()
         .unwrap();
-    passed(&ran, &agent);
+    assert_passed(&ran, &agent);
 }

@@ -40,7 +40,7 @@ fn stderr(out: &std::process::Output) -> String {
 }
 
 #[test]
-fn who_follows_a_deployment_is_told_why_it_fails() {
+fn monitoring_a_deployment_reports_why_it_failed() {
     if !is_root("who_follows_a_deployment_is_told_why_it_fails") {
         return;
     }
@@ -61,7 +61,7 @@ fn who_follows_a_deployment_is_told_why_it_fails() {
 }
 
 #[test]
-fn stopping_a_job_in_the_middle_of_its_deployment_is_no_failure() {
+fn stopping_a_job_during_its_deployment_succeeds() {
     if !is_root("stopping_a_job_in_the_middle_of_its_deployment_is_no_failure") {
         return;
     }
@@ -73,7 +73,7 @@ fn stopping_a_job_in_the_middle_of_its_deployment_is_no_failure() {
 }
 
 #[test]
-fn a_finished_task_is_looked_at_by_the_name_of_its_job() {
+fn logs_of_a_finished_task_are_found_by_job_name() {
     if !is_root("a_finished_task_is_looked_at_by_the_name_of_its_job") {
         return;
     }
@@ -88,7 +88,7 @@ fn a_finished_task_is_looked_at_by_the_name_of_its_job() {
 }
 
 #[test]
-fn the_last_lines_of_a_log_are_whole_also_when_it_is_followed() {
+fn tail_prints_whole_lines_when_following() {
     if !is_root("the_last_lines_of_a_log_are_whole_also_when_it_is_followed") {
         return;
     }
@@ -134,7 +134,7 @@ fn zombies(agent: &Agent) -> Vec<String> {
 }
 
 #[test]
-fn what_could_not_be_run_keeps_nothing_from_ending() {
+fn a_missing_executable_is_reported_and_does_not_block_shutdown() {
     if !is_root("what_could_not_be_run_keeps_nothing_from_ending") {
         return;
     }
@@ -154,13 +154,11 @@ fn what_could_not_be_run_keeps_nothing_from_ending() {
     agent.alloc_with("app", "complete");
     let shown = agent.ok(&["alloc", "status", &alloc]);
     assert!(shown.contains("Exit Code: 0"), "the task exited cleanly: {shown}");
-    eventually("the agent has no zombie children", || {
-        zombies(&agent).is_empty().then_some(())
-    });
+    eventually("the agent has no zombie children", || zombies(&agent).is_empty().then_some(()));
 }
 
 #[test]
-fn what_a_job_may_be_and_how_it_is_placed_is_the_owners_word() {
+fn server_configuration_sets_job_limits_and_scheduler_defaults() {
     if !is_root("what_a_job_may_be_and_how_it_is_placed_is_the_owners_word") {
         return;
     }
@@ -190,18 +188,18 @@ server {
     let text = job("small", "batch", "raw_exec", "true");
     agent.ok(&["job", "run", "-detach", &agent.job("small.hcl", &text)]);
     assert_eq!(agent.api("/v1/job/small")["Priority"], 60);
-    for (place, with, why) in [
+    for (place, with, expected) in [
         ("  type = ", "priority = 201", "must be between [1, 200]"),
         ("    task ", "count = 3", "job_max_count: 3 > 2"),
     ] {
         let text = text.replace(place, &format!("{with}\n{place}"));
         let out = agent.cli(&["job", "run", &agent.job("large.hcl", &text)]);
-        assert!(!out.status.success() && stderr(&out).contains(why), "{}", stderr(&out));
+        assert!(!out.status.success() && stderr(&out).contains(expected), "{}", stderr(&out));
     }
 }
 
 #[test]
-fn habits_of_compose_are_answered_before_anything_runs() {
+fn plan_warns_about_compose_style_volumes_and_ports() {
     if !is_root("habits_of_compose_are_answered_before_anything_runs") {
         return;
     }
@@ -210,13 +208,16 @@ fn habits_of_compose_are_answered_before_anything_runs() {
     let text = job("db", "service", "docker", "true")
         .replace("config {\n", &format!("config {{\n        {config}"));
     let out = agent.cli(&["job", "plan", &agent.job("db.hcl", &text)]);
-    let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), stderr(&out));
-    assert!(said.contains("volume \"dbdata\" is inside the allocation directory"), "{said}");
-    assert!(said.contains("static = 8080") && !said.contains("local/x"), "{said}");
+    let text_out = format!("{}{}", String::from_utf8_lossy(&out.stdout), stderr(&out));
+    assert!(
+        text_out.contains("volume \"dbdata\" is inside the allocation directory"),
+        "{text_out}"
+    );
+    assert!(text_out.contains("static = 8080") && !text_out.contains("local/x"), "{text_out}");
 }
 
 #[test]
-fn no_job_answers_in_the_agents_place() {
+fn a_job_cannot_take_the_agents_port() {
     if !is_root("no_job_answers_in_the_agents_place") {
         return;
     }
@@ -228,6 +229,6 @@ fn no_job_answers_in_the_agents_place() {
     let text = job("thief", "batch", "exec", "true").replace("restart {", &network);
     agent.ok(&["job", "run", "-detach", &agent.job("thief.hcl", &text)]);
     let alloc = agent.alloc_with("thief", "failed");
-    let told = agent.ok(&["alloc", "status", &alloc]);
-    assert!(told.contains(port) && told.contains("is in use by"), "{told}");
+    let status = agent.ok(&["alloc", "status", &alloc]);
+    assert!(status.contains(port) && status.contains("is in use by"), "{status}");
 }

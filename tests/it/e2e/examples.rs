@@ -30,7 +30,7 @@ pub(super) fn image() -> &'static str {
         std::fs::write(files.join("etc/passwd"), users).unwrap();
         std::fs::write(files.join("etc/group"), "root:x:0:\nnogroup:x:65534:\nnobody:x:65534:\n")
             .unwrap();
-        open_up(&files);
+        make_world_readable(&files);
         let made = Command::new("bash")
             .arg(format!("{ROOT}/examples/image.sh"))
             .args([&out, Path::new("all"), &files, Path::new("[]")])
@@ -42,7 +42,7 @@ pub(super) fn image() -> &'static str {
     })
 }
 
-fn open_up(dir: &Path) {
+fn make_world_readable(dir: &Path) {
     let opened = Command::new("chmod").args(["-R", "go+rX"]).arg(dir).status().unwrap();
     assert!(opened.success());
 }
@@ -78,10 +78,12 @@ fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
             }
             app(&agent, version);
             late.push((body(version), healthy_since(&agent)));
-            eventually("the new version responds", || get(&address).filter(|b| *b == body(version)));
+            eventually("the new version responds", || {
+                get(&address).filter(|b| *b == body(version))
+            });
         }
     });
-    let (asked, failed) = (seen.asked, &seen.failed);
+    let (asked, failed) = (seen.requests, &seen.failed);
     println!("{} of {asked} requests to {front} failed", failed.len());
     let late = late.iter().map(|(body, healthy)| seen.first[body].duration_since(*healthy));
     let mut late: Vec<_> = late.map(|late| late.as_millis()).collect();
@@ -104,28 +106,28 @@ fn healthy_since(agent: &Agent) -> Timestamp {
 }
 
 #[test]
-fn nobody_notices_that_a_service_behind_caddy_is_replaced() {
+fn rollout_behind_caddy_drops_no_requests() {
     if is_root("nobody_notices_that_a_service_behind_caddy_is_replaced") {
         replace_behind("caddy.hcl", &[], 8081, 20);
     }
 }
 
 #[test]
-fn nobody_notices_that_a_service_behind_caddy_on_the_host_is_replaced() {
+fn rollout_behind_host_mode_caddy_drops_no_requests() {
     if is_root("nobody_notices_that_a_service_behind_caddy_on_the_host_is_replaced") {
         replace_behind("caddy.hcl", &["-var", "mode=host"], 8083, 20);
     }
 }
 
 #[test]
-fn nobody_notices_that_a_service_behind_nginx_in_a_container_is_replaced() {
+fn rollout_behind_containerized_nginx_drops_no_requests() {
     if is_root("nobody_notices_that_a_service_behind_nginx_in_a_container_is_replaced") {
         replace_behind("nginx.hcl", &[], 8082, 5);
     }
 }
 
 #[test]
-fn nobody_notices_that_a_service_is_restarted() {
+fn job_restart_drops_no_requests() {
     if !is_root("nobody_notices_that_a_service_is_restarted") {
         return;
     }
@@ -135,18 +137,18 @@ fn nobody_notices_that_a_service_is_restarted() {
     let address = "127.0.0.1:8084";
     eventually("the proxy responds", || get(address));
     let seen = during(address, || {
-        let said = agent.ok(&["job", "restart", "app"]);
-        assert_eq!(said.matches("Restarting running tasks").count(), 2, "{said}");
+        let stdout = agent.ok(&["job", "restart", "app"]);
+        assert_eq!(stdout.matches("Restarting running tasks").count(), 2, "{stdout}");
         let before = agent.allocs("app").len();
-        let said = agent.ok(&["job", "restart", "-reschedule", "app"]);
-        assert_eq!(said.matches("Rescheduling allocation").count(), 2, "{said}");
+        let stdout = agent.ok(&["job", "restart", "-reschedule", "app"]);
+        assert_eq!(stdout.matches("Rescheduling allocation").count(), 2, "{stdout}");
         assert_eq!(agent.allocs("app").len(), before + 2);
     });
-    assert!(seen.failed.is_empty(), "of {}: {:#?}\n{}", seen.asked, seen.failed, agent.log());
+    assert!(seen.failed.is_empty(), "of {}: {:#?}\n{}", seen.requests, seen.failed, agent.log());
 }
 
 /// Returns the upstreams in nginx's rendered configuration.
-fn known(agent: &Agent) -> BTreeSet<String> {
+fn nginx_upstreams(agent: &Agent) -> BTreeSet<String> {
     let alloc = agent.alloc_with("nginx", "running");
     let file = agent.dir().join(format!("data/alloc/{alloc}/nginx/local/nginx.conf"));
     let text = std::fs::read_to_string(&file)
@@ -156,7 +158,7 @@ fn known(agent: &Agent) -> BTreeSet<String> {
 }
 
 /// Returns the instances in the service catalog.
-fn listed(agent: &Agent) -> BTreeSet<String> {
+fn catalog_instances(agent: &Agent) -> BTreeSet<String> {
     let services = agent.api("/v1/service/app");
     let services = services.as_array().unwrap().iter();
     services.map(|s| format!("{}:{};", s["Address"].as_str().unwrap(), s["Port"])).collect()
@@ -167,7 +169,7 @@ fn listed(agent: &Agent) -> BTreeSet<String> {
 type Reached = fn(&Agent, &BTreeSet<String>, u32) -> bool;
 
 #[test]
-fn an_agent_may_be_killed_at_any_step_of_a_replacement() {
+fn rollout_survives_an_agent_kill_at_every_step() {
     if !is_root("an_agent_may_be_killed_at_any_step_of_a_replacement") {
         return;
     }
@@ -189,10 +191,18 @@ fn an_agent_may_be_killed_at_any_step_of_a_replacement() {
             let is_new = |alloc: &serde_json::Value| alloc["JobVersion"] == version;
             agent.allocs("app").iter().any(|a| is_new(a) && a["ClientStatus"] == "running")
         }),
-        ("the new instance is in the catalog", |agent, before, _| !listed(agent).is_subset(before)),
-        ("the new instance is in nginx.conf", |agent, before, _| !known(agent).is_subset(before)),
-        ("the new instance serves requests", |_, _, version| get("127.0.0.1:8085") == Some(body(version))),
-        ("an old instance is removed from nginx.conf", |agent, before, _| !known(agent).is_superset(before)),
+        ("the new instance is in the catalog", |agent, before, _| {
+            !catalog_instances(agent).is_subset(before)
+        }),
+        ("the new instance is in nginx.conf", |agent, before, _| {
+            !nginx_upstreams(agent).is_subset(before)
+        }),
+        ("the new instance serves requests", |_, _, version| {
+            get("127.0.0.1:8085") == Some(body(version))
+        }),
+        ("an old instance is removed from nginx.conf", |agent, before, _| {
+            !nginx_upstreams(agent).is_superset(before)
+        }),
         ("an old instance has stopped", |agent, _, version| {
             let is_last = |alloc: &serde_json::Value| alloc["JobVersion"] == version - 1;
             agent.allocs("app").iter().any(|a| is_last(a) && a["ClientStatus"] == "complete")
@@ -200,7 +210,7 @@ fn an_agent_may_be_killed_at_any_step_of_a_replacement() {
     ];
     let seen = during(address, || {
         for ((name, reached), version) in steps.iter().zip(1..) {
-            let before = known(&agent);
+            let before = nginx_upstreams(&agent);
             app(&agent, version);
             eventually(name, || reached(&agent, &before, version).then_some(()));
             println!("{} killed when {name}", Timestamp::now());
@@ -212,18 +222,18 @@ fn an_agent_may_be_killed_at_any_step_of_a_replacement() {
                 let all_new = run.clone().count() == 2 && run.all(|a| a["JobVersion"] == version);
                 // Compare with the catalog rather than with `before`, because a new instance may
                 // reuse an old port.
-                (all_new && known(&agent) == listed(&agent)).then_some(())
+                (all_new && nginx_upstreams(&agent) == catalog_instances(&agent)).then_some(())
             });
         }
     });
-    println!("{} of {} requests failed", seen.failed.len(), seen.asked);
+    println!("{} of {} requests failed", seen.failed.len(), seen.requests);
     assert!(seen.failed.is_empty(), "{:#?}", &seen.failed[..seen.failed.len().min(10)]);
 }
 
 const PASSWORD: &str = "never-seen-again-51f3";
 
 #[test]
-fn redis_waits_for_its_password_which_is_found_nowhere_else() {
+fn redis_waits_for_its_password_and_does_not_leak_it() {
     if !is_root("redis_waits_for_its_password_which_is_found_nowhere_else") {
         return;
     }
@@ -287,7 +297,7 @@ fn the_last_line_of_a_leader_is_shipped() {
 }
 
 #[test]
-fn the_readme_updates_a_job_and_takes_it_back() {
+fn documented_update_and_revert_commands_work() {
     if !is_root("the_readme_updates_a_job_and_takes_it_back") {
         return;
     }

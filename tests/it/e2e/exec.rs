@@ -35,16 +35,16 @@ fn session(agent: &Agent, args: &[&str]) -> Command {
 }
 
 #[test]
-fn a_command_ends_when_whoever_asked_for_it_has_gone() {
+fn exec_command_is_killed_when_the_client_disconnects() {
     if !is_root("a_command_ends_when_whoever_asked_for_it_has_gone") {
         return;
     }
     let (agent, alloc) = sleeper();
     let script = "echo $$; exec sleep 100000";
-    let mut asker =
+    let mut client =
         session(&agent, &["-i=false", &alloc, "/bin/sh", "-c", script]).spawn().unwrap();
     let mut pid = String::new();
-    let mut output = asker.stdout.take().unwrap();
+    let mut output = client.stdout.take().unwrap();
     while !pid.ends_with('\n') {
         let mut byte = [0];
         output.read_exact(&mut byte).unwrap();
@@ -52,33 +52,35 @@ fn a_command_ends_when_whoever_asked_for_it_has_gone() {
     }
     let process = format!("/proc/{}", pid.trim());
     assert!(std::path::Path::new(&process).exists());
-    asker.kill().unwrap();
-    asker.wait().unwrap();
-    eventually("the command has exited", || (!std::path::Path::new(&process).exists()).then_some(()));
+    client.kill().unwrap();
+    client.wait().unwrap();
+    eventually("the command has exited", || {
+        (!std::path::Path::new(&process).exists()).then_some(())
+    });
 }
 
 #[test]
-fn a_command_may_answer_while_it_is_still_being_told() {
+fn exec_streams_input_and_output_concurrently() {
     if !is_root("a_command_may_answer_while_it_is_still_being_told") {
         return;
     }
     let (agent, alloc) = sleeper();
     // Larger than all buffers along the path combined.
     let sent: Vec<u8> = (0..4_u32 << 20).flat_map(u32::to_le_bytes).collect();
-    let mut asker = session(&agent, &["-t=false", &alloc, "cat"]).spawn().unwrap();
-    let mut input = asker.stdin.take().unwrap();
-    let said = std::thread::scope(|scope| {
+    let mut client = session(&agent, &["-t=false", &alloc, "cat"]).spawn().unwrap();
+    let mut input = client.stdin.take().unwrap();
+    let out = std::thread::scope(|scope| {
         scope.spawn(|| {
             input.write_all(&sent).unwrap();
             drop(input);
         });
-        asker.wait_with_output().unwrap()
+        client.wait_with_output().unwrap()
     });
-    assert!(said.status.success() && said.stdout == sent, "received {} bytes", said.stdout.len());
+    assert!(out.status.success() && out.stdout == sent, "received {} bytes", out.stdout.len());
 }
 
 #[test]
-fn a_followed_log_does_not_seem_to_end_when_the_agent_stops() {
+fn following_a_log_fails_when_the_agent_stops() {
     if !is_root("a_followed_log_does_not_seem_to_end_when_the_agent_stops") {
         return;
     }
@@ -90,7 +92,7 @@ fn a_followed_log_does_not_seem_to_end_when_the_agent_stops() {
     let mut follower = follow.stdout(Stdio::piped()).spawn().unwrap();
     follower.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     agent.terminate();
-    let ended = follower.wait().unwrap();
+    let status = follower.wait().unwrap();
     agent.launch();
-    assert!(!ended.success());
+    assert!(!status.success());
 }

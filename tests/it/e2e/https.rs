@@ -11,17 +11,17 @@ fn stead(dir: &Path, args: &[&str]) -> Output {
 }
 
 #[test]
-fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
+fn https_api_reloads_certificates_without_a_restart() {
     let files = tempfile::tempdir().unwrap();
-    let make = |args: &[&str]| {
+    let run_tls = |args: &[&str]| {
         let made = stead(files.path(), &[&["tls"], args].concat());
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     };
-    make(&["ca", "create"]);
+    run_tls(&["ca", "create"]);
     let again = stead(files.path(), &["tls", "ca", "create"]);
     assert!(String::from_utf8_lossy(&again.stderr).contains("already exists"));
-    make(&["cert", "create", "-server"]);
-    make(&["cert", "create", "-cli"]);
+    run_tls(&["cert", "create", "-server"]);
+    run_tls(&["cert", "create", "-cli"]);
     let shown = stead(files.path(), &["tls", "cert", "info", "global-server-nomad.pem"]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert!(shown.contains("= [server.global.nomad localhost]"), "{shown}");
@@ -33,15 +33,15 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
         "tls {{\n  http = true\n  verify_https_client = true\n  ca_file = \"{ca}\"\n  cert_file = \"{cert}\"\n  key_file = \"{key}\"\n}}"
     ));
     let address = agent.address().replace("http://", "https://");
-    let ask = |flags: &[&str]| {
+    let node_status = |flags: &[&str]| {
         let words = [&["node", "status", "-address", &address, "-ca-cert", &ca], flags].concat();
         stead(files.path(), &words)
     };
     let (own, own_key) = (file("global-cli-nomad.pem"), file("global-cli-nomad-key.pem"));
     let shown = ["-client-cert", &own, "-client-key", &own_key];
-    let told = ask(&shown);
-    assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
-    assert!(!ask(&[]).status.success(), "a client without a certificate is rejected");
+    let out = node_status(&shown);
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(!node_status(&[]).status.success(), "a client without a certificate is rejected");
     let curl = Command::new("curl")
         .args(["-sS", "--cacert", &ca, "--cert", &own, "--key", &own_key])
         .arg(format!("{address}/v1/status/leader"))
@@ -50,11 +50,13 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     assert!(curl.status.success(), "{}", String::from_utf8_lossy(&curl.stderr));
 
     let renamed = [&shown[..], &["-tls-server-name", "new.example"]].concat();
-    assert!(!ask(&renamed).status.success(), "the certificate does not cover this name");
+    assert!(!node_status(&renamed).status.success(), "the certificate does not cover this name");
     std::fs::remove_file(&cert).unwrap();
     std::fs::remove_file(&key).unwrap();
-    make(&["cert", "create", "-server", "-additional-dnsname", "new.example"]);
-    eventually("the new certificate is served", || ask(&renamed).status.success().then_some(()));
+    run_tls(&["cert", "create", "-server", "-additional-dnsname", "new.example"]);
+    eventually("the new certificate is served", || {
+        node_status(&renamed).status.success().then_some(())
+    });
 
     let (old, old_key) = (file("old.crt"), file("old.key"));
     std::fs::rename(&own, &old).unwrap();
@@ -62,10 +64,10 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     for path in [&cert, &key, &ca, &file("nomad-agent-ca-key.pem")] {
         std::fs::remove_file(path).unwrap();
     }
-    make(&["ca", "create"]);
-    make(&["cert", "create", "-server"]);
-    make(&["cert", "create", "-cli"]);
-    eventually("the new CA is trusted", || ask(&shown).status.success().then_some(()));
-    let of_before = ask(&["-client-cert", &old, "-client-key", &old_key]);
-    assert!(!of_before.status.success(), "the old CA is no longer trusted");
+    run_tls(&["ca", "create"]);
+    run_tls(&["cert", "create", "-server"]);
+    run_tls(&["cert", "create", "-cli"]);
+    eventually("the new CA is trusted", || node_status(&shown).status.success().then_some(()));
+    let with_old_cert = node_status(&["-client-cert", &old, "-client-key", &old_key]);
+    assert!(!with_old_cert.status.success(), "the old CA is no longer trusted");
 }

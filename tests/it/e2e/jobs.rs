@@ -34,7 +34,7 @@ job "sleeper" {
 "#;
 
 #[test]
-fn a_job_runs_is_looked_at_and_stops() {
+fn a_job_can_be_run_inspected_and_stopped() {
     if !is_root("a_job_runs_is_looked_at_and_stops") {
         return;
     }
@@ -79,7 +79,7 @@ fn alloc_job(agent: &Agent) -> String {
 }
 
 #[test]
-fn a_change_replaces_what_runs_and_keeps_versions() {
+fn an_update_replaces_allocations_and_keeps_versions() {
     if !is_root("a_change_replaces_what_runs_and_keeps_versions") {
         return;
     }
@@ -110,7 +110,7 @@ fn a_change_replaces_what_runs_and_keeps_versions() {
 }
 
 #[test]
-fn what_cannot_be_placed_says_why_and_starts_when_there_is_room() {
+fn a_blocked_job_reports_the_cause_and_starts_when_unblocked() {
     if !is_root("what_cannot_be_placed_says_why_and_starts_when_there_is_room") {
         return;
     }
@@ -127,13 +127,16 @@ fn what_cannot_be_placed_says_why_and_starts_when_there_is_room() {
     let out = agent.cli(&["job", "run", &agent.job("waiter.hcl", &with_port("waiter"))]);
     let shown = String::from_utf8_lossy(&out.stdout).into_owned();
     assert_eq!(out.status.code(), Some(2), "{shown}{}", String::from_utf8_lossy(&out.stderr));
-    assert!(shown.contains("http") && shown.contains("holder"), "the output names the job that has the port: {shown}");
+    assert!(
+        shown.contains("http") && shown.contains("holder"),
+        "the output names the job that has the port: {shown}"
+    );
     agent.ok(&["job", "stop", "-detach", "holder"]);
     agent.alloc_with("waiter", "running");
 }
 
 #[test]
-fn bad_input_is_refused_with_its_place() {
+fn invalid_input_is_rejected_with_its_location() {
     if !is_root("bad_input_is_refused_with_its_place") {
         return;
     }
@@ -150,7 +153,7 @@ fn bad_input_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_groups_hostname_may_be_made_of_what_the_allocation_is() {
+fn group_hostname_is_interpolated() {
     if !is_root("a_groups_hostname_may_be_made_of_what_the_allocation_is") {
         return;
     }
@@ -224,8 +227,8 @@ job "old" {{
         let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer).ok().filter(|()| answer == *b"HTTP/")
+        let mut response = [0; 5];
+        stream.read_exact(&mut response).ok().filter(|()| response == *b"HTTP/")
     });
     let environment = agent.ok(&["alloc", "logs", "-job", "old"]);
     let has = |line: &str| environment.lines().any(|one| one.starts_with(line));
@@ -234,7 +237,7 @@ job "old" {{
 }
 
 #[test]
-fn who_asks_for_cores_has_them_alone() {
+fn reserved_cores_are_exclusive() {
     if !is_root("who_asks_for_cores_has_them_alone") {
         return;
     }
@@ -247,8 +250,8 @@ fn who_asks_for_cores_has_them_alone() {
     let cores_of = |job: &str| {
         let script = "grep ^Cpus_allowed_list /proc/self/status";
         let alloc = agent.alloc_with(job, "running");
-        let said = agent.ok(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", script]);
-        said.split_whitespace().last().unwrap().to_owned()
+        let stdout = agent.ok(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", script]);
+        stdout.split_whitespace().last().unwrap().to_owned()
     };
     agent.ok(&["job", "run", "-detach", &agent.job("before.hcl", &named("before"))]);
     let all = cores_of("before");
@@ -304,7 +307,7 @@ job "site" {{
     let job = agent.job("site.hcl", &text);
     agent.ok(&["job", "run", &job]);
     agent.ok(&["job", "stop", "-detach", "site"]);
-    let said = agent.ok(&["job", "run", &job]);
-    assert!(said.contains("(held by job `site`, which is ending)"), "{said}");
+    let stdout = agent.ok(&["job", "run", &job]);
+    assert!(stdout.contains("(held by job `site`, which is ending)"), "{stdout}");
     agent.alloc_with("site", "running");
 }

@@ -12,7 +12,7 @@ use rusqlite::{Connection, OpenFlags};
 use super::{Agent, eventually, examples, is_root};
 
 /// Driver and network settings of the task under test.
-struct Way {
+struct TaskSetup {
     driver: &'static str,
     network: &'static str,
     config: String,
@@ -39,24 +39,24 @@ job "killed" {
 const SLEEP: &str = "command = \"/bin/sleep\"\n args = [\"WORD\"]";
 
 /// Counts the agent's commits through a read-only connection to its database.
-struct Journal {
+struct CommitCounter {
     file: Connection,
     version: i64,
     seen: usize,
 }
 
-impl Journal {
-    fn of(agent: &Agent) -> Self {
+impl CommitCounter {
+    fn new(agent: &Agent) -> Self {
         let path = agent.dir().join("data/client/client.db");
         let file = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).unwrap();
-        let mut journal = Self { file, version: 0, seen: 0 };
-        journal.look();
-        journal.seen = 0;
-        journal
+        let mut commits = Self { file, version: 0, seen: 0 };
+        commits.poll();
+        commits.seen = 0;
+        commits
     }
 
     /// Returns the number of commits observed so far.
-    fn look(&mut self) -> usize {
+    fn poll(&mut self) -> usize {
         // The value changes whenever another connection commits
         // (sqlite.org/pragma.html#pragma_data_version).
         let version = self.file.query_row("PRAGMA data_version", [], |row| row.get(0)).unwrap();
@@ -72,26 +72,26 @@ fn killed_at(
     agent: &mut Agent,
     step: usize,
     act: impl FnOnce(&Agent),
-    over: impl Fn(&Agent) -> bool + Sync,
+    is_done: impl Fn(&Agent) -> bool + Sync,
 ) -> bool {
-    let mut journal = Journal::of(agent);
+    let mut commits = CommitCounter::new(agent);
     act(agent);
     let (is_over, is_killed) = (AtomicBool::new(false), AtomicBool::new(false));
     let pid = nix::unistd::Pid::from_raw(agent.pid().try_into().unwrap());
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // An API query takes far longer than a commit, so it runs on its own thread.
-            while !is_killed.load(Ordering::Relaxed) && !over(agent) {
+            while !is_killed.load(Ordering::Relaxed) && !is_done(agent) {
                 std::hint::spin_loop();
             }
             is_over.store(true, Ordering::Relaxed);
         });
-        while journal.look() < step && !is_over.load(Ordering::Relaxed) {}
+        while commits.poll() < step && !is_over.load(Ordering::Relaxed) {}
         is_killed.store(true, Ordering::Relaxed);
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
     });
     agent.kill();
-    journal.look() >= step
+    commits.poll() >= step
 }
 
 /// Returns the processes whose last argument is `word`.
@@ -120,22 +120,23 @@ fn traces(agent: &Agent, alloc: &str) -> Vec<String> {
     mounts.chain(found).collect()
 }
 
-fn at_every_step(way: &Way) {
+fn at_every_step(setup: &TaskSetup) {
     let mut agent = Agent::with_bridge();
     let mut allocs = BTreeSet::new();
     let (mut up, mut down) = (true, true);
     for step in 1.. {
         let word = format!("{}{step:03}", agent.address().rsplit(':').next().unwrap());
         let text = JOB
-            .replace("NETWORK", way.network)
-            .replace("DRIVER", way.driver)
-            .replace("CONFIG", &way.config.replace("WORD", &word));
+            .replace("NETWORK", setup.network)
+            .replace("DRIVER", setup.driver)
+            .replace("CONFIG", &setup.config.replace("WORD", &word));
         let file = agent.job("killed.hcl", &text);
         // The agent may be killed before it responds.
         let one = |agent: &Agent, status: &str| {
-            let told = agent.cli(&["operator", "api", "/v1/job/killed/allocations"]).stdout;
-            let told: serde_json::Value = serde_json::from_slice(&told).ok()?;
-            let found = told.as_array()?.iter().find(|alloc| alloc["ClientStatus"] == status)?;
+            let response = agent.cli(&["operator", "api", "/v1/job/killed/allocations"]).stdout;
+            let response: serde_json::Value = serde_json::from_slice(&response).ok()?;
+            let found =
+                response.as_array()?.iter().find(|alloc| alloc["ClientStatus"] == status)?;
             Some(found["ID"].as_str()?.to_owned())
         };
         let run = |agent: &Agent| drop(agent.ok(&["job", "run", "-detach", &file]));
@@ -172,8 +173,8 @@ fn at_every_step(way: &Way) {
 }
 
 #[test]
-fn an_agent_may_be_killed_at_any_step_of_a_plain_process() {
-    at_every_step(&Way {
+fn raw_exec_task_survives_an_agent_kill_at_every_step() {
+    at_every_step(&TaskSetup {
         driver: "raw_exec",
         network: "network {\n port \"http\" {}\n }",
         config: SLEEP.to_owned(),
@@ -181,11 +182,11 @@ fn an_agent_may_be_killed_at_any_step_of_a_plain_process() {
 }
 
 #[test]
-fn an_agent_may_be_killed_at_any_step_of_an_isolated_process() {
+fn exec_task_survives_an_agent_kill_at_every_step() {
     if !is_root("an_agent_may_be_killed_at_any_step_of_an_isolated_process") {
         return;
     }
-    at_every_step(&Way {
+    at_every_step(&TaskSetup {
         driver: "exec",
         network: "network {\n mode = \"none\"\n }",
         config: SLEEP.to_owned(),
@@ -193,13 +194,13 @@ fn an_agent_may_be_killed_at_any_step_of_an_isolated_process() {
 }
 
 #[test]
-fn an_agent_may_be_killed_at_any_step_of_a_container() {
+fn container_survives_an_agent_kill_at_every_step() {
     if !is_root("an_agent_may_be_killed_at_any_step_of_a_container") {
         return;
     }
     let image = examples::image().replacen('=', " = \"", 1);
     let config = format!("{image}\"\n command = \"/bin/busybox\"\n args = [\"sleep\", \"WORD\"]");
-    at_every_step(&Way {
+    at_every_step(&TaskSetup {
         driver: "container",
         network: "network {\n mode = \"bridge\"\n port \"http\" {\n to = 80\n }\n }",
         config,

@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Deadline for any condition that a test waits on.
-const PATIENCE: Duration = Duration::from_mins(1);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether the process is root. If not, reports `test` as skipped.
 pub(crate) fn is_root(test: &str) -> bool {
@@ -51,13 +51,16 @@ pub(crate) fn is_root(test: &str) -> bool {
 }
 
 /// Polls `check` until it returns a value. Panics with `condition` after the deadline.
-pub(crate) fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) fn eventually<T>(condition: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(value) = check() {
             return value;
         }
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out after {WAIT_TIMEOUT:?} waiting until {condition}"
+        );
         std::thread::yield_now();
         // The condition depends on another process, so it has to be polled.
         std::thread::park_timeout(Duration::from_millis(10));
@@ -98,15 +101,15 @@ pub(crate) fn free_port() -> u16 {
 /// Returns configuration for a dynamic port range that no concurrent test agent uses. Each agent
 /// assumes that it owns its range.
 fn dynamic_ports() -> String {
-    const EACH: u16 = 500;
+    const PORTS_PER_AGENT: u16 = 500;
     static NUMBER: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + NUMBER.fetch_add(1, Ordering::Relaxed) % 24 * EACH;
-    let last = first + EACH - 1;
+    let first = 20_000 + NUMBER.fetch_add(1, Ordering::Relaxed) % 24 * PORTS_PER_AGENT;
+    let last = first + PORTS_PER_AGENT - 1;
     format!("client {{\n  min_dynamic_port = {first}\n  max_dynamic_port = {last}\n}}\n")
 }
 
 /// Disables ACLs. A later configuration file can override it.
-const OPEN: &str = "acl {\n  enabled = false\n}\n";
+const ACL_DISABLED: &str = "acl {\n  enabled = false\n}\n";
 
 impl Agent {
     /// Starts an agent with `raw_exec` and the mock driver enabled, and waits until its node is
@@ -157,7 +160,7 @@ plugin "mock_driver" {{
             dir.path().join("data").display()
         );
         std::fs::write(dir.path().join("agent.hcl"), config).unwrap();
-        std::fs::write(dir.path().join("ports.hcl"), dynamic_ports() + OPEN).unwrap();
+        std::fs::write(dir.path().join("ports.hcl"), dynamic_ports() + ACL_DISABLED).unwrap();
         let program = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
         let address = format!("http://127.0.0.1:{http}");
         let mut agent = Self { dir, child: None, address, program };
@@ -167,11 +170,11 @@ plugin "mock_driver" {{
 
     /// Starts or restarts the agent process and waits until its node is ready.
     pub(crate) fn launch(&mut self) {
-        self.begin();
-        self.is_ready();
+        self.spawn();
+        self.wait_until_ready();
     }
 
-    fn is_ready(&mut self) {
+    fn wait_until_ready(&mut self) {
         eventually("the node is ready", || {
             if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().unwrap()) {
                 panic!("the agent exited with {status}:\n{}", self.log());
@@ -182,13 +185,13 @@ plugin "mock_driver" {{
     }
 
     /// Starts or restarts the agent process without waiting for it.
-    pub(crate) fn begin(&mut self) {
+    pub(crate) fn spawn(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
         let child = Command::new(&self.program)
             // Set as under systemd, but with no listener.
             .env("NOTIFY_SOCKET", self.dir.path().join("notify.sock"))
-            .env("PATH", format!("{}:{path}", self.programs().display()))
+            .env("PATH", format!("{}:{path}", self.stub_bin_dir().display()))
             .args(["agent", "-config"])
             .arg(self.dir.path().join("ports.hcl"))
             .arg("-config")
@@ -230,17 +233,17 @@ plugin "mock_driver" {{
 
     /// Like [`Agent::terminate`], during a simulated host shutdown: a stub `systemctl` reports
     /// `stopping`.
-    pub(crate) fn terminate_with_the_machine(&mut self) {
-        let program = self.programs().join("systemctl");
-        std::fs::create_dir(self.programs()).unwrap();
+    pub(crate) fn terminate_for_host_shutdown(&mut self) {
+        let program = self.stub_bin_dir().join("systemctl");
+        std::fs::create_dir(self.stub_bin_dir()).unwrap();
         std::fs::write(&program, "#!/bin/sh\necho stopping\n").unwrap();
         std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
         self.terminate();
-        std::fs::remove_dir_all(self.programs()).unwrap();
+        std::fs::remove_dir_all(self.stub_bin_dir()).unwrap();
     }
 
     /// Returns the directory that is first in the agent's `PATH`.
-    fn programs(&self) -> PathBuf {
+    fn stub_bin_dir(&self) -> PathBuf {
         self.dir.path().join("bin")
     }
 
@@ -318,15 +321,15 @@ plugin "mock_driver" {{
     }
 
     /// Prints the status and checks of unfinished allocations, to help debug a failed test.
-    fn tell_allocs(&self) {
+    fn dump_allocs(&self) {
         let running = "/v1/allocations?namespace=*&filter=ClientStatus%20!=%20complete";
         let allocs = self.as_root(&["operator", "api", running]);
         let allocs: serde_json::Value = serde_json::from_slice(&allocs.stdout).unwrap_or_default();
         let ids = allocs.as_array().into_iter().flatten().filter_map(|alloc| alloc["ID"].as_str());
         for id in ids {
             for args in [&["alloc", "status", "-verbose", id][..], &["alloc", "checks", id]] {
-                let told = self.as_root(args);
-                eprintln!("{}", String::from_utf8_lossy(&told.stdout));
+                let out = self.as_root(args);
+                eprintln!("{}", String::from_utf8_lossy(&out.stdout));
             }
         }
     }
@@ -343,14 +346,14 @@ plugin "mock_driver" {{
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        let ended = |child: &mut Child| child.try_wait().is_ok_and(|status| status.is_some());
-        if self.child.as_mut().is_none_or(ended) {
-            self.begin();
+        let has_exited = |child: &mut Child| child.try_wait().is_ok_and(|status| status.is_some());
+        if self.child.as_mut().is_none_or(has_exited) {
+            self.spawn();
         }
-        self.is_ready();
+        self.wait_until_ready();
         if std::thread::panicking() {
             eprintln!("-- agent log --\n{}", self.log());
-            self.tell_allocs();
+            self.dump_allocs();
         }
         let jobs = self.as_root(&["operator", "api", "/v1/jobs?namespace=*"]);
         let jobs: serde_json::Value = serde_json::from_slice(&jobs.stdout).unwrap_or_default();
@@ -365,7 +368,7 @@ impl Drop for Agent {
                 job["ID"].as_str().unwrap_or_default(),
             ]);
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < deadline {
             let out = self.as_root(&["operator", "api", "/v1/allocations?namespace=*"]);
             let text = String::from_utf8_lossy(&out.stdout);

@@ -33,7 +33,7 @@ struct Prometheus {
 impl Prometheus {
     /// Starts Prometheus with the documented configuration, changing only the agent's port and the
     /// scrape interval.
-    fn watching(agent: &Agent) -> Self {
+    fn scraping(agent: &Agent) -> Self {
         let readme = std::fs::read_to_string(format!("{}/README.md", env!("CARGO_MANIFEST_DIR")));
         let readme = readme.unwrap();
         let shown = readme.split("```yaml\n").find(|text| text.starts_with("scrape_configs:"));
@@ -57,13 +57,13 @@ impl Prometheus {
     /// Whether a query returns any series.
     fn finds(&self, query: &str) -> bool {
         let url = format!("http://127.0.0.1:{}/api/v1/query", self.port);
-        let asked = Command::new("curl")
+        let out = Command::new("curl")
             .args(["-sG", "--max-time", "5", &url, "--data-urlencode"])
             .arg(format!("query={query}"))
             .output()
             .unwrap();
-        let answer: Value = serde_json::from_slice(&asked.stdout).unwrap_or_default();
-        answer["data"]["result"].as_array().is_some_and(|found| !found.is_empty())
+        let response: Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
+        response["data"]["result"].as_array().is_some_and(|found| !found.is_empty())
     }
 }
 
@@ -75,7 +75,7 @@ impl Drop for Prometheus {
 }
 
 #[test]
-fn prometheus_watches_an_agent_and_its_tasks() {
+fn prometheus_scrapes_an_agent_and_its_tasks() {
     const TEST: &str = "prometheus_watches_an_agent_and_its_tasks";
     if !is_root(TEST) {
         return;
@@ -87,7 +87,7 @@ fn prometheus_watches_an_agent_and_its_tasks() {
     let agent = Agent::start();
     let job = agent.job("shop.hcl", JOB);
     agent.ok(&["job", "run", &job]);
-    let prometheus = Prometheus::watching(&agent);
+    let prometheus = Prometheus::scraping(&agent);
     for holds in [
         "up{job=\"stead\"} == 1",
         "nomad_nomad_job_summary_running{exported_job=\"shop\"} == 1",

@@ -122,7 +122,7 @@ job "many" {
             (run == 50 && allocs.len() == 50).then_some(allocs)
         })
     };
-    let begun = running(&agent);
+    let started = running(&agent);
     let dir = agent.dir().join("data/alloc");
     let pids = |allocs: &[serde_json::Value]| -> Vec<String> {
         let read = |alloc: &serde_json::Value| {
@@ -133,7 +133,7 @@ job "many" {
         };
         allocs.iter().map(read).collect()
     };
-    let before = pids(&begun);
+    let before = pids(&started);
     let clock = std::time::Instant::now();
     for turn in 0..50 {
         agent.kill();
@@ -144,7 +144,7 @@ job "many" {
             continue;
         }
         let logged = agent.log().len();
-        agent.begin();
+        agent.spawn();
         eventually("the agent has started logging", || (agent.log().len() > logged).then_some(()));
     }
     println!("50 restarts took {:?}", clock.elapsed());
@@ -159,7 +159,7 @@ job "many" {
 }
 
 #[test]
-fn when_the_machine_goes_down_tasks_end_in_order_and_run_again_where_they_were() {
+fn host_shutdown_stops_tasks_gracefully_and_they_restart_in_place() {
     let mut agent = Agent::start();
     let script = "echo $$ >> ${NOMAD_TASK_DIR}/runs; trap 'echo ended > ${NOMAD_TASK_DIR}/end; exit 0' INT; while :; do sleep 0.1; done";
     let job = format!(
@@ -170,7 +170,7 @@ fn when_the_machine_goes_down_tasks_end_in_order_and_run_again_where_they_were()
     let local = agent.dir().join("data/alloc").join(&alloc).join("t/local");
     let runs = || std::fs::read_to_string(local.join("runs")).unwrap_or_default().lines().count();
     eventually("the task has started", || (runs() == 1).then_some(()));
-    agent.terminate_with_the_machine();
+    agent.terminate_for_host_shutdown();
     assert_eq!(std::fs::read_to_string(local.join("end")).unwrap(), "ended\n");
     agent.launch();
     eventually("the task has started again", || (runs() == 2).then_some(()));
@@ -179,7 +179,7 @@ fn when_the_machine_goes_down_tasks_end_in_order_and_run_again_where_they_were()
     assert_eq!((&state["Restarts"], &state["Failed"]), (&0.into(), &false.into()), "{state}");
 }
 
-const MANY: usize = 12;
+const ALLOC_COUNT: usize = 12;
 
 const BRIDGED: &str = r#"
 job "bridged" {
@@ -217,11 +217,11 @@ fn after_a_reboot_tasks_run_again_in_their_own_networks() {
         let texts = texts.filter_map(|file| std::fs::read_to_string(file).ok());
         texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
     };
-    let all = |times| move |all: &Vec<String>| all.len() == MANY * times;
+    let all = |times| move |all: &Vec<String>| all.len() == ALLOC_COUNT * times;
     eventually("all tasks have started", || Some(networks()).filter(all(1)));
     let alloc = agent.allocs("bridged")[0]["ID"].as_str().unwrap().to_owned();
     agent.kill();
-    forget_this_boot(&data.join("client/tasks"), &runtime_dir(&alloc).0);
+    simulate_reboot(&data.join("client/tasks"), &runtime_dir(&alloc).0);
     agent.launch();
     let networks = eventually("all tasks have started again", || Some(networks()).filter(all(2)));
     let host = std::fs::read_link("/proc/self/ns/net").unwrap();
@@ -230,7 +230,7 @@ fn after_a_reboot_tasks_run_again_in_their_own_networks() {
 
 /// Simulates a reboot: kills the processes, removes the network namespaces and changes the recorded
 /// boot ID.
-fn forget_this_boot(tasks: &Path, runtime: &Path) {
+fn simulate_reboot(tasks: &Path, runtime: &Path) {
     for dir in std::fs::read_dir(tasks).unwrap() {
         let run = dir.unwrap().path().join("main/run.json");
         let mut record: serde_json::Value =

@@ -28,7 +28,7 @@ job "reader" {
 "#;
 
 #[test]
-fn a_task_starts_again_with_its_last_good_files() {
+fn a_restarted_task_keeps_its_last_rendered_templates() {
     if !is_root("a_task_starts_again_with_its_last_good_files") {
         return;
     }
@@ -36,31 +36,31 @@ fn a_task_starts_again_with_its_last_good_files() {
     agent.ok(&["var", "put", "nomad/jobs/reader", "word=one"]);
     agent.ok(&["job", "run", "-detach", &agent.job("reader.hcl", READER)]);
     let alloc = agent.alloc_with("reader", "running");
-    let says = |lines: &str| {
+    let wait_for_log = |lines: &str| {
         eventually(&format!("the log is {lines:?}"), || {
             (agent.ok(&["alloc", "logs", "-stdout", &alloc]) == lines).then_some(())
         });
     };
-    says("one one\n");
+    wait_for_log("one one\n");
     agent.ok(&["var", "purge", "nomad/jobs/reader"]);
     agent.ok(&["alloc", "restart", &alloc]);
-    says("one one\none one\n");
+    wait_for_log("one one\none one\n");
     agent.ok(&["var", "put", "nomad/jobs/reader", "word=two"]);
     let file = agent.dir().join(format!("data/alloc/{alloc}/main/local/conf"));
     eventually("the template is re-rendered", || {
         (std::fs::read_to_string(&file).unwrap() == "two").then_some(())
     });
     agent.ok(&["alloc", "restart", &alloc]);
-    says("one one\none one\ntwo two\n");
+    wait_for_log("one one\none one\ntwo two\n");
 
     let broken = READER.replace("{{ .word }}{{ end }}", "{{ .word }}");
     let refused = agent.cli(&["job", "run", &agent.job("broken.hcl", &broken)]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("local/conf:1:"), "{said}");
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && stderr.contains("local/conf:1:"), "{stderr}");
 }
 
 #[test]
-fn a_job_does_not_wait_for_what_became_of_another_of_its_name() {
+fn a_job_ignores_failures_of_a_purged_job_with_its_id() {
     if !is_root("a_job_does_not_wait_for_what_became_of_another_of_its_name") {
         return;
     }
@@ -175,27 +175,27 @@ fn a_task_waits_for_an_item_and_for_the_first_instance() {
     );
     agent.ok(&["var", "put", "nomad/jobs/patient", "password=p"]);
     agent.ok(&["job", "run", "-detach", &agent.job("patient.hcl", PATIENT)]);
-    let tells = |what: &str| {
-        eventually(&format!("a task event contains {what:?}"), || {
-            agent.allocs("patient").first()?.to_string().contains(what).then_some(())
+    let wait_for_event = |expected: &str| {
+        eventually(&format!("a task event contains {expected:?}"), || {
+            agent.allocs("patient").first()?.to_string().contains(expected).then_some(())
         });
     };
-    tells("Missing: item `user` of variable");
+    wait_for_event("Missing: item `user` of variable");
     agent.ok(&["var", "put", "-force", "nomad/jobs/patient", "user=u"]);
-    tells("Missing: nomad.service(db)");
+    wait_for_event("Missing: nomad.service(db)");
     agent.ok(&["job", "run", "-detach", &agent.job("db.hcl", DB)]);
     let alloc = agent.alloc_with("patient", "running");
     eventually("the task has the secret and the port", || {
         (agent.ok(&["alloc", "logs", "-stdout", &alloc]) == "u at 15432\n").then_some(())
     });
     // The node lists the unhealthy instance, and `service info` warns about it.
-    let said = agent.cli(&["service", "info", "db"]);
-    let said = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(said.contains("is failing its health checks"), "{said}");
+    let stderr = agent.cli(&["service", "info", "db"]);
+    let stderr = String::from_utf8_lossy(&stderr.stderr).into_owned();
+    assert!(stderr.contains("is failing its health checks"), "{stderr}");
 }
 
 #[test]
-fn a_system_job_has_its_allocation_replaced_where_it_was() {
+fn rescheduling_a_system_job_replaces_its_allocation() {
     if !is_root("a_system_job_has_its_allocation_replaced_where_it_was") {
         return;
     }
@@ -216,8 +216,8 @@ job "everywhere" {
 "#;
     agent.ok(&["job", "run", "-detach", &agent.job("everywhere.hcl", text)]);
     let before = agent.alloc_with("everywhere", "running");
-    let said = agent.ok(&["job", "restart", "-reschedule", "everywhere"]);
-    assert!(said.contains("Job restarted successfully!"), "{said}");
+    let stderr = agent.ok(&["job", "restart", "-reschedule", "everywhere"]);
+    assert!(stderr.contains("Job restarted successfully!"), "{stderr}");
     let after = agent.alloc_with("everywhere", "running");
     assert_ne!(after, before);
     assert_eq!(agent.api(&format!("/v1/allocation/{after}"))["PreviousAllocation"], before);

@@ -68,7 +68,7 @@ job "web" {
 "#;
 
 #[test]
-fn on_a_full_disk_works_what_frees_room() {
+fn cleanup_operations_work_on_a_full_disk() {
     if !is_root("on_a_full_disk_works_what_frees_room") {
         return;
     }
@@ -86,8 +86,8 @@ fn on_a_full_disk_works_what_frees_room() {
 
     disk.fill();
     let refused = agent.cli(&["var", "put", "b", "k=v"]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("the server's data disk is full"), "{said}");
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(stderr.contains("the server's data disk is full"), "{stderr}");
     let health = agent.cli(&["operator", "api", "/v1/agent/health"]);
     assert!(String::from_utf8_lossy(&health.stderr).contains("is full"), "{health:?}");
     agent.ok(&["var", "purge", "a"]);
@@ -108,9 +108,9 @@ fn on_a_full_disk_works_what_frees_room() {
 }
 
 /// A loop-mounted ext4 filesystem that can be made to fail.
-struct Fragile(TempDir);
+struct FaultyDisk(TempDir);
 
-impl Fragile {
+impl FaultyDisk {
     /// Returns `None` if loop mounts are unavailable.
     fn new() -> Option<Self> {
         let dir = tempfile::Builder::new().prefix("stead-disk-").tempdir().unwrap();
@@ -142,7 +142,7 @@ impl Fragile {
     }
 }
 
-impl Drop for Fragile {
+impl Drop for FaultyDisk {
     fn drop(&mut self) {
         // The mount may have failed.
         umount2(&self.path(), MntFlags::MNT_DETACH).unwrap_or_default();
@@ -150,11 +150,11 @@ impl Drop for Fragile {
 }
 
 #[test]
-fn a_disk_that_fails_is_told_with_everything_that_can_still_be_read() {
+fn a_failed_disk_is_reported_and_reads_still_work() {
     if !is_root("a_disk_that_fails_is_told_with_everything_that_can_still_be_read") {
         return;
     }
-    let Some(disk) = Fragile::new() else {
+    let Some(disk) = FaultyDisk::new() else {
         println!("skipped: loop mounts are unavailable");
         return;
     };
@@ -167,66 +167,69 @@ fn a_disk_that_fails_is_told_with_everything_that_can_still_be_read() {
     agent.ok(&["var", "put", "a", "k=v"]);
 
     disk.fail();
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let refused = agent.cli(&["var", "put", "a", "k=w"]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("is full or read-only"), "{said}");
-    assert!(begun.elapsed().as_secs() < 8, "the write blocked for {:?}", begun.elapsed());
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && stderr.contains("is full or read-only"), "{stderr}");
+    assert!(started.elapsed().as_secs() < 8, "the write blocked for {:?}", started.elapsed());
     let status = agent.cli(&["node", "status"]);
-    let said = String::from_utf8_lossy(&status.stderr).into_owned();
-    assert!(status.status.success() && said.contains("is full or read-only"), "{status:?}");
+    let stderr = String::from_utf8_lossy(&status.stderr).into_owned();
+    assert!(status.status.success() && stderr.contains("is full or read-only"), "{status:?}");
     assert!(agent.ok(&["var", "get", "-out=json", "a"]).contains("\"v\""));
 }
 
 /// Sets the soft open file limit of a process.
-fn allow_files(pid: u32, most: usize) {
+fn set_file_limit(pid: u32, limit: usize) {
     let mut prlimit = Command::new("prlimit");
-    let done = prlimit.args([format!("--pid={pid}"), format!("--nofile={most}:20000")]).status();
+    let done = prlimit.args([format!("--pid={pid}"), format!("--nofile={limit}:20000")]).status();
     assert!(done.unwrap().success());
 }
 
 #[test]
-fn an_agent_that_can_hardly_open_a_file_says_so_with_its_node() {
+fn nearing_the_file_limit_emits_a_node_event() {
     if !is_root("an_agent_that_can_hardly_open_a_file_says_so_with_its_node") {
         return;
     }
     let agent = Agent::with("server {\n  min_heartbeat_ttl = \"500ms\"\n}");
     let open = std::fs::read_dir(format!("/proc/{}/fd", agent.pid())).unwrap().count();
-    allow_files(agent.pid(), open + open / 16);
-    let says = |what: &str| {
-        eventually(what, || {
+    set_file_limit(agent.pid(), open + open / 16);
+    let wait_for_node_event = |expected: &str| {
+        eventually(expected, || {
             let out = agent.cli(&["node", "status", "-self"]);
-            String::from_utf8_lossy(&out.stdout).contains(what).then_some(())
+            String::from_utf8_lossy(&out.stdout).contains(expected).then_some(())
         });
     };
-    says("files open, so tasks and connections fail");
-    allow_files(agent.pid(), 20_000);
-    says("The agent can open files again");
+    wait_for_node_event("files open, so tasks and connections fail");
+    set_file_limit(agent.pid(), 20_000);
+    wait_for_node_event("The agent can open files again");
 }
 
 #[test]
-fn an_agent_that_can_open_no_file_refuses_with_the_reason_until_it_can() {
+fn requests_are_rejected_with_a_reason_at_the_file_limit() {
     if !is_root("an_agent_that_can_open_no_file_refuses_with_the_reason_until_it_can") {
         return;
     }
     let agent = Agent::start();
     let open = std::fs::read_dir(format!("/proc/{}/fd", agent.pid())).unwrap().count();
-    allow_files(agent.pid(), open + 8);
-    let mut crowd = Vec::new();
-    let said = eventually("a write is rejected", || {
-        crowd.push(kept_connection(agent.address()));
+    set_file_limit(agent.pid(), open + 8);
+    let mut connections = Vec::new();
+    let stderr = eventually("a write is rejected", || {
+        connections.push(keep_alive_connection(agent.address()));
         let out = agent.cli(&["var", "put", "-force", "a", "k=v"]);
         (!out.status.success()).then(|| String::from_utf8_lossy(&out.stderr).into_owned())
     });
-    assert!(said.contains("out of file descriptors") && said.contains("LimitNOFILE"), "{said}");
-    drop(crowd);
+    assert!(
+        stderr.contains("out of file descriptors") && stderr.contains("LimitNOFILE"),
+        "{stderr}"
+    );
+    drop(connections);
     eventually("a write is accepted", || {
         agent.cli(&["var", "put", "b", "k=v"]).status.success().then_some(())
     });
 }
 
 /// Opens a keep-alive connection and completes one request on it.
-fn kept_connection(address: &str) -> TcpStream {
+fn keep_alive_connection(address: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     stream.write_all(b"GET /v1/regions HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
@@ -238,7 +241,7 @@ fn kept_connection(address: &str) -> TcpStream {
 struct Pids(PathBuf);
 
 impl Pids {
-    fn of(agent: &Agent) -> Self {
+    fn new(agent: &Agent) -> Self {
         let v1 = Path::new("/sys/fs/cgroup/pids");
         let root = if v1.exists() { v1 } else { Path::new("/sys/fs/cgroup") };
         let pids = Self(root.join(format!("stead-test-pids-{}", agent.pid())));
@@ -247,8 +250,8 @@ impl Pids {
         pids
     }
 
-    fn allow(&self, most: &str) {
-        std::fs::write(self.0.join("pids.max"), most).unwrap();
+    fn allow(&self, limit: &str) {
+        std::fs::write(self.0.join("pids.max"), limit).unwrap();
     }
 }
 
@@ -265,12 +268,12 @@ impl Drop for Pids {
 }
 
 #[test]
-fn tasks_start_when_the_machine_has_processes_again() {
+fn tasks_start_once_the_pid_limit_is_lifted() {
     if !is_root("tasks_start_when_the_machine_has_processes_again") {
         return;
     }
     let agent = Agent::start();
-    let pids = Pids::of(&agent);
+    let pids = Pids::new(&agent);
     pids.allow("1");
     // This has to wait for time to pass, because a retained idle thread is not observable.
     let limited = std::time::Instant::now();

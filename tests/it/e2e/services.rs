@@ -85,13 +85,13 @@ job "web" {{
 }
 
 /// Returns the catalog entries that the server printed on SIGTERM.
-fn last_look(agent: &Agent, alloc: &str) -> String {
+fn catalog_at_shutdown(agent: &Agent, alloc: &str) -> String {
     let log = agent.ok(&["alloc", "logs", "-task", "server", "-stdout", alloc]);
     log.lines().find(|line| line.starts_with("listed at the end: ")).unwrap().to_owned()
 }
 
 #[test]
-fn a_service_is_listed_when_it_is_well_and_gone_before_it_is_signalled() {
+fn a_service_is_registered_when_healthy_and_deregistered_before_its_signal() {
     if !is_root("a_service_is_listed_when_it_is_well_and_gone_before_it_is_signalled") {
         return;
     }
@@ -109,12 +109,12 @@ fn a_service_is_listed_when_it_is_well_and_gone_before_it_is_signalled() {
     assert!(agent.ok(&["service", "list"]).contains("web"));
     agent.ok(&["job", "stop", "web"]);
     agent.alloc_with("web", "complete");
-    assert_eq!(last_look(&agent, &alloc), "listed at the end: []");
+    assert_eq!(catalog_at_shutdown(&agent, &alloc), "listed at the end: []");
     assert!(agent.ok(&["service", "list"]).contains("No service registrations found"));
 }
 
 #[test]
-fn a_service_that_is_not_well_fails_its_deployment() {
+fn an_unhealthy_service_fails_its_deployment() {
     if !is_root("a_service_that_is_not_well_fails_its_deployment") {
         return;
     }
@@ -131,7 +131,7 @@ fn a_service_that_is_not_well_fails_its_deployment() {
 }
 
 #[test]
-fn a_service_leaves_the_catalogue_also_when_its_node_ends_it() {
+fn a_service_is_deregistered_when_its_leader_task_exits() {
     if !is_root("a_service_leaves_the_catalogue_also_when_its_node_ends_it") {
         return;
     }
@@ -169,11 +169,11 @@ fn a_service_leaves_the_catalogue_also_when_its_node_ends_it() {
         let log = agent.cli(&["alloc", "logs", "-task", "server", "-stdout", &alloc]).stdout;
         String::from_utf8_lossy(&log).contains("listed at the end").then_some(())
     });
-    assert_eq!(last_look(&agent, &alloc), "listed at the end: []");
+    assert_eq!(catalog_at_shutdown(&agent, &alloc), "listed at the end: []");
 }
 
 #[test]
-fn a_service_whose_job_names_no_provider_is_in_the_catalogue() {
+fn a_service_without_a_provider_is_registered() {
     if !is_root("a_service_whose_job_names_no_provider_is_in_the_catalogue") {
         return;
     }
@@ -206,7 +206,7 @@ job "old" {
 }
 
 #[test]
-fn the_time_without_an_agent_does_not_fail_a_deployment() {
+fn agent_downtime_does_not_fail_a_deployment() {
     if !is_root("the_time_without_an_agent_does_not_fail_a_deployment") {
         return;
     }

@@ -7,13 +7,13 @@ use std::process::{Command, Stdio};
 use super::{Agent, eventually, free_port, is_root};
 
 /// Whether any process has a command line that ends with `suffix`.
-fn runs(end: &str) -> bool {
+fn runs(suffix: &str) -> bool {
     let listed = Command::new("ps").args(["-eo", "args"]).output().unwrap();
-    String::from_utf8_lossy(&listed.stdout).lines().any(|line| line.ends_with(end))
+    String::from_utf8_lossy(&listed.stdout).lines().any(|line| line.ends_with(suffix))
 }
 
 #[test]
-fn an_agent_ends_the_tasks_of_its_node_when_asked_and_the_next_one_runs_the_jobs_again() {
+fn end_tasks_stops_tasks_and_the_next_agent_restarts_them() {
     let mut agent = Agent::start();
     let seconds = format!("777{}", std::process::id());
     let job = format!(
@@ -73,7 +73,7 @@ fn stubborn(agent: &Agent) -> (PathBuf, PathBuf) {
 }
 
 #[test]
-fn a_task_that_was_being_ended_ends_although_the_agent_died_meanwhile() {
+fn an_interrupted_end_tasks_is_completed_by_the_next_agent() {
     let mut agent = Agent::start();
     let (process, _) = stubborn(&agent);
     agent.terminate();
@@ -97,7 +97,7 @@ fn a_task_that_was_being_ended_ends_although_the_agent_died_meanwhile() {
 }
 
 #[test]
-fn tasks_that_no_record_is_left_of_do_not_run_on() {
+fn tasks_are_killed_when_the_client_database_is_lost() {
     let mut agent = Agent::start();
     let (process, _) = stubborn(&agent);
     agent.kill();
@@ -109,7 +109,7 @@ fn tasks_that_no_record_is_left_of_do_not_run_on() {
 }
 
 #[test]
-fn the_doctor_says_what_is_wrong_and_ends_accordingly() {
+fn doctor_reports_problems_and_sets_its_exit_code() {
     let agent = Agent::start();
     let out = agent.cli(&["doctor", "-json"]);
     let findings: Vec<serde_json::Value> = serde_json::from_slice(&out.stdout).unwrap();
@@ -145,8 +145,8 @@ fn two_agents_never_share_their_data() {
     );
     let config = agent.job("second.hcl", &text);
     let out = agent.cli(&["agent", "-config", &config]);
-    let said = String::from_utf8_lossy(&out.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
     assert!(!out.status.success());
-    assert!(said.contains(&format!("another agent (pid {})", agent.pid())), "{said}");
+    assert!(stderr.contains(&format!("another agent (pid {})", agent.pid())), "{stderr}");
     agent.ok(&["var", "put", "a", "k=v"]);
 }

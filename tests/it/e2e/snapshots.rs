@@ -5,7 +5,8 @@ use std::path::Path;
 use super::{Agent, eventually, is_root};
 
 /// Server configuration that detects missed heartbeats quickly.
-const SOON: &str = "server {\n  min_heartbeat_ttl = \"500ms\"\n  heartbeat_grace = \"1s\"\n}";
+const FAST_HEARTBEATS: &str =
+    "server {\n  min_heartbeat_ttl = \"500ms\"\n  heartbeat_grace = \"1s\"\n}";
 
 /// A job whose task records its PID on each start.
 const NOTES: &str = r#"
@@ -42,7 +43,7 @@ fn starts(agent: &Agent, alloc: &str) -> Vec<String> {
     })
 }
 
-fn lives(pid: &str) -> bool {
+fn is_alive(pid: &str) -> bool {
     Path::new("/proc").join(pid).exists()
 }
 
@@ -51,7 +52,7 @@ fn write(agent: &Agent, name: &str, text: &str) -> String {
 }
 
 #[test]
-fn a_snapshot_brings_jobs_and_variables_to_another_box() {
+fn a_snapshot_moves_jobs_and_variables_to_another_host() {
     if !is_root("a_snapshot_brings_jobs_and_variables_to_another_box") {
         return;
     }
@@ -64,29 +65,38 @@ fn a_snapshot_brings_jobs_and_variables_to_another_box() {
     let again = old.cli(&["operator", "snapshot", "save", &file]);
     assert!(String::from_utf8_lossy(&again.stderr).contains("already exists"));
     let shown = old.ok(&["operator", "snapshot", "inspect", &file]);
-    assert!(shown.contains("jobs") && shown.contains("encrypted with the snapshot's passphrase"), "{shown}");
+    assert!(
+        shown.contains("jobs") && shown.contains("encrypted with the snapshot's passphrase"),
+        "{shown}"
+    );
     let state = old.ok(&["operator", "snapshot", "state", &file]);
     let state: serde_json::Value = serde_json::from_str(&state).unwrap();
     assert_eq!(state["Jobs"][0]["ID"], "notes");
     assert!(!state.to_string().contains("plain-text-of-an-item"), "variables stay encrypted");
 
-    let mut new = Agent::with(SOON);
+    let mut new = Agent::with(FAST_HEARTBEATS);
     run(&new, "own");
-    let refused = |args: &[&str], said: &str| {
+    let assert_rejected = |args: &[&str], expected: &str| {
         let out = new.cli(&[&["operator", "snapshot", "restore"], args].concat());
         let err = String::from_utf8_lossy(&out.stderr).into_owned();
-        assert!(!out.status.success() && err.contains(said), "{err}");
-        assert!(new.ok(&["job", "status", "own"]).contains("running"), "a rejected restore changes nothing");
+        assert!(!out.status.success() && err.contains(expected), "{err}");
+        assert!(
+            new.ok(&["job", "status", "own"]).contains("running"),
+            "a rejected restore changes nothing"
+        );
     };
-    refused(&[&file], "this server has a different key");
+    assert_rejected(&[&file], "this server has a different key");
     let wrong = write(&new, "wrong", "a long talk");
-    refused(&["-passphrase-file", &wrong, &file], "the passphrase is wrong");
-    let mut spoilt = std::fs::read(&file).unwrap();
-    let middle = spoilt.len() / 2;
-    spoilt[middle] ^= 1;
-    let spoilt_file = new.dir().join("snapshot");
-    std::fs::write(&spoilt_file, spoilt).unwrap();
-    refused(&["-passphrase-file", &passphrase, &spoilt_file.display().to_string()], "snapshot");
+    assert_rejected(&["-passphrase-file", &wrong, &file], "the passphrase is wrong");
+    let mut corrupt = std::fs::read(&file).unwrap();
+    let middle = corrupt.len() / 2;
+    corrupt[middle] ^= 1;
+    let corrupt_file = new.dir().join("snapshot");
+    std::fs::write(&corrupt_file, corrupt).unwrap();
+    assert_rejected(
+        &["-passphrase-file", &passphrase, &corrupt_file.display().to_string()],
+        "snapshot",
+    );
 
     new.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
     let password = new.ok(&["var", "get", "-item", "password", "nomad/jobs/notes"]);
@@ -102,9 +112,9 @@ fn a_snapshot_brings_jobs_and_variables_to_another_box() {
     new.ok(&["var", "put", "nomad/jobs/notes", "-force", "password=new"]);
     // No server has a record of the job `own` any more, so its task keeps running and a node event
     // reports it.
-    let told = "Tasks from a previous cluster are still running";
+    let event = "Tasks from a previous cluster are still running";
     eventually("a node event reports the orphaned tasks", || {
-        new.ok(&["node", "status", "-self", "-verbose"]).contains(told).then_some(())
+        new.ok(&["node", "status", "-self", "-verbose"]).contains(event).then_some(())
     });
     new.terminate();
     let config = new.dir().join("agent.hcl").display().to_string();
@@ -112,20 +122,20 @@ fn a_snapshot_brings_jobs_and_variables_to_another_box() {
 }
 
 #[test]
-fn the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it() {
+fn token_secrets_are_encrypted_in_a_snapshot_and_valid_after_restore() {
     if !is_root("the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it") {
         return;
     }
-    let guarded = || Agent::with("acl {\n  enabled = true\n}");
-    let (old, new) = (guarded(), guarded());
+    let with_acls = || Agent::with("acl {\n  enabled = true\n}");
+    let (old, new) = (with_acls(), with_acls());
     let as_root = |agent: &Agent, args: &[&str]| {
         let out = agent.as_root(args);
         assert!(out.status.success(), "{out:?}");
         String::from_utf8(out.stdout).unwrap()
     };
-    let made = as_root(&old, &["acl", "token", "create", "-type", "management", "-json"]);
-    let made: serde_json::Value = serde_json::from_str(&made).unwrap();
-    let secret = made["SecretID"].as_str().unwrap();
+    let created = as_root(&old, &["acl", "token", "create", "-type", "management", "-json"]);
+    let created: serde_json::Value = serde_json::from_str(&created).unwrap();
+    let secret = created["SecretID"].as_str().unwrap();
     let passphrase = write(&old, "passphrase", "a long walk\n");
     let file = old.dir().join("backup.snap").display().to_string();
     as_root(&old, &["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
@@ -141,7 +151,10 @@ fn the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it() {
     let other = old.dir().join("other.snap").display().to_string();
     let save = ["operator", "snapshot", "save", "-token", backup.trim()];
     let with_key = old.cli(&[&save[..], &["-passphrase-file", &passphrase, &other]].concat());
-    assert!(!with_key.status.success(), "`snapshot-save` alone cannot export the keys: {with_key:?}");
+    assert!(
+        !with_key.status.success(),
+        "`snapshot-save` alone cannot export the keys: {with_key:?}"
+    );
     old.ok(&[&save[..], &[&other]].concat());
 
     let with_token = ["var", "list", "-token", secret];
@@ -151,11 +164,11 @@ fn the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it() {
 }
 
 #[test]
-fn what_runs_outlives_the_loss_of_the_servers_data_and_is_adopted() {
+fn tasks_survive_server_data_loss_and_are_adopted_after_restore() {
     if !is_root("what_runs_outlives_the_loss_of_the_servers_data_and_is_adopted") {
         return;
     }
-    let mut agent = Agent::with(SOON);
+    let mut agent = Agent::with(FAST_HEARTBEATS);
     let alloc = run(&agent, "notes");
     let replaced = run(&agent, "replaced");
     let file = agent.dir().join("backup.snap").display().to_string();
@@ -170,26 +183,26 @@ fn what_runs_outlives_the_loss_of_the_servers_data_and_is_adopted() {
     agent.launch();
     assert_eq!(agent.api("/v1/jobs"), serde_json::json!([]), "are unknown to the servers");
     // The new allocation replaces the one from the previous cluster.
-    let anew = run(&agent, "replaced");
-    assert_ne!(anew, replaced);
-    assert!(!lives(&old[0]), "the old task is stopped before its replacement starts");
-    assert!(lives(&before[0]), "a job that was not resubmitted keeps running");
+    let resubmitted = run(&agent, "replaced");
+    assert_ne!(resubmitted, replaced);
+    assert!(!is_alive(&old[0]), "the old task is stopped before its replacement starts");
+    assert!(is_alive(&before[0]), "a job that was not resubmitted keeps running");
 
     agent.ok(&["operator", "snapshot", "restore", "-passphrase-file", &key, &file]);
     assert_eq!(agent.alloc_with("notes", "running"), alloc);
     assert_eq!(agent.ok(&["var", "get", "-item", "k", "a"]), "v");
     assert_eq!(starts(&agent, &alloc), before, "the task was not restarted");
-    assert!(lives(&before[0]));
+    assert!(is_alive(&before[0]));
     agent.ok(&["job", "stop", "-detach", "notes"]);
-    eventually("the adopted task is stopped", || (!lives(&before[0])).then_some(()));
+    eventually("the adopted task is stopped", || (!is_alive(&before[0])).then_some(()));
 }
 
 #[test]
-fn what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot() {
+fn restore_after_server_data_loss_reverts_later_changes() {
     if !is_root("what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot") {
         return;
     }
-    let mut agent = Agent::with(SOON);
+    let mut agent = Agent::with(FAST_HEARTBEATS);
     let (old, stopped) = (run(&agent, "notes"), run(&agent, "stopped"));
     let file = agent.dir().join("backup.snap").display().to_string();
     let passphrase = write(&agent, "passphrase", "a long walk\n");
@@ -198,7 +211,7 @@ fn what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot() {
     let changed = agent.job("changed.hcl", &NOTES.replace("1000", "2000"));
     agent.ok(&["job", "run", "-detach", &changed]);
     eventually("both tasks have exited", || {
-        let ends = |id: &str| !lives(&starts(&agent, id)[0]);
+        let ends = |id: &str| !is_alive(&starts(&agent, id)[0]);
         (ends(&old) && ends(&stopped)).then_some(())
     });
     let changed = agent.alloc_with("notes", "running");
@@ -212,17 +225,19 @@ fn what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot() {
             let runs = agent.allocs(job).into_iter().find(|a| a["ClientStatus"] == "running")?;
             Some(runs["ID"].as_str().unwrap().to_owned()).filter(|id| id != ended)
         });
-        assert!(lives(&starts(&agent, &again)[0]));
+        assert!(is_alive(&starts(&agent, &again)[0]));
     }
-    eventually("the task that is not in the snapshot has exited", || (!lives(&pid)).then_some(()));
+    eventually("the task that is not in the snapshot has exited", || {
+        (!is_alive(&pid)).then_some(())
+    });
 }
 
 #[test]
-fn what_ran_before_all_data_was_lost_does_not_run_beside_its_successor() {
+fn tasks_are_not_duplicated_after_total_data_loss() {
     if !is_root("what_ran_before_all_data_was_lost_does_not_run_beside_its_successor") {
         return;
     }
-    let mut agent = Agent::with(SOON);
+    let mut agent = Agent::with(FAST_HEARTBEATS);
     let alloc = run(&agent, "notes");
     let before = starts(&agent, &alloc).remove(0);
     let file = agent.dir().join("backup.snap").display().to_string();
@@ -238,9 +253,9 @@ fn what_ran_before_all_data_was_lost_does_not_run_beside_its_successor() {
         }
     }
     std::fs::remove_dir_all(&data).unwrap();
-    assert!(lives(&before));
+    assert!(is_alive(&before));
     agent.launch();
-    assert!(!lives(&before), "{}", agent.log());
+    assert!(!is_alive(&before), "{}", agent.log());
     agent.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
     let node = agent.api("/v1/agent/self")["stats"]["client"]["node_id"].clone();
     let again = eventually("the job runs again", || {
@@ -252,7 +267,7 @@ fn what_ran_before_all_data_was_lost_does_not_run_beside_its_successor() {
 }
 
 #[test]
-fn what_was_stopped_since_runs_again_and_what_came_since_goes() {
+fn restore_restarts_stopped_jobs_and_stops_newer_ones() {
     if !is_root("what_was_stopped_since_runs_again_and_what_came_since_goes") {
         return;
     }
@@ -276,5 +291,7 @@ fn what_was_stopped_since_runs_again_and_what_came_since_goes() {
         });
         assert_eq!(starts(&agent, &again).len(), 1);
     }
-    eventually("the task that is not in the snapshot has exited", || (!lives(&pid)).then_some(()));
+    eventually("the task that is not in the snapshot has exited", || {
+        (!is_alive(&pid)).then_some(())
+    });
 }

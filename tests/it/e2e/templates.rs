@@ -115,7 +115,7 @@ job "front" {
 "#;
 
 #[test]
-fn nobody_notices_that_a_service_behind_nginx_is_replaced() {
+fn rollout_behind_nginx_drops_no_requests() {
     if !is_root("nobody_notices_that_a_service_behind_nginx_is_replaced") {
         return;
     }
@@ -139,7 +139,7 @@ fn nobody_notices_that_a_service_behind_nginx_is_replaced() {
             eventually("the new version responds", || get(&address).and_then(is_new));
         }
     });
-    let (asked, failed) = (seen.asked, &seen.failed);
+    let (asked, failed) = (seen.requests, &seen.failed);
     println!("{} of {asked} requests failed while the service was replaced 4 times", failed.len());
     assert!(failed.is_empty(), "of {asked}: {failed:#?}\n{}", agent.log());
 }
@@ -175,7 +175,7 @@ job "slow" {
 "#;
 
 #[test]
-fn a_file_is_written_while_the_task_is_told_of_another() {
+fn a_slow_change_script_does_not_block_other_templates() {
     if !is_root("a_file_is_written_while_the_task_is_told_of_another") {
         return;
     }
@@ -235,8 +235,8 @@ job "reader" {{
     assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
     let id = agent.alloc_with("reader", "running");
     let refused = job("{{ index (parseJSON `[]`) 3 }}");
-    let told = String::from_utf8_lossy(&refused.stdout);
-    assert_eq!(refused.status.code(), Some(1), "{told}");
+    let stdout = String::from_utf8_lossy(&refused.stdout);
+    assert_eq!(refused.status.code(), Some(1), "{stdout}");
     let status = agent.ok(&["alloc", "status", &id]);
     assert!(status.contains("Template not rendered by healthy_deadline of 2s"), "{status}");
     assert_eq!(agent.ok(&["alloc", "fs", &id, "t/local/x"]), "one");

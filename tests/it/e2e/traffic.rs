@@ -11,24 +11,24 @@ use jiff::Timestamp;
 
 /// Returns the response body, or `None` unless the status is 200.
 pub(super) fn get(address: &str) -> Option<String> {
-    ask(address).ok()
+    fetch(address).ok()
 }
 
-fn ask(address: &str) -> io::Result<String> {
+fn fetch(address: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    match answer.split_once("\r\n\r\n") {
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
-        _ => Err(io::Error::other(format!("unexpected response {answer:?}"))),
+        _ => Err(io::Error::other(format!("unexpected response {response:?}"))),
     }
 }
 
 /// Results of a traffic run.
-pub(super) struct Seen {
-    pub(super) asked: u32,
+pub(super) struct TrafficReport {
+    pub(super) requests: u32,
     /// Start time, duration and error of each failed request.
     pub(super) failed: Vec<String>,
     /// Time at which each distinct response body was first received.
@@ -36,34 +36,35 @@ pub(super) struct Seen {
 }
 
 /// Delay between requests, so that the load generator does not starve the system under test.
-const PAUSE: Duration = Duration::from_millis(2);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Sends requests to `address` until `work` returns.
-pub(super) fn during(address: &str, work: impl FnOnce()) -> Seen {
+pub(super) fn during(address: &str, work: impl FnOnce()) -> TrafficReport {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let visitor = scope.spawn(|| {
-            let mut seen = Seen { asked: 0, failed: Vec::new(), first: BTreeMap::new() };
+        let generator = scope.spawn(|| {
+            let mut report =
+                TrafficReport { requests: 0, failed: Vec::new(), first: BTreeMap::new() };
             while !stop.load(Ordering::Relaxed) {
-                seen.asked += 1;
+                report.requests += 1;
                 let (time, began) = (Timestamp::now(), Instant::now());
-                match ask(address) {
+                match fetch(address) {
                     Ok(body) => {
-                        seen.first.entry(body).or_insert_with(Timestamp::now);
+                        report.first.entry(body).or_insert_with(Timestamp::now);
                     }
                     Err(error) => {
-                        seen.failed.push(format!("{time} after {:?}: {error}", began.elapsed()));
+                        report.failed.push(format!("{time} after {:?}: {error}", began.elapsed()));
                     }
                 }
-                std::thread::park_timeout(PAUSE);
+                std::thread::park_timeout(REQUEST_INTERVAL);
             }
-            seen
+            report
         });
         let done = catch_unwind(AssertUnwindSafe(work));
         stop.store(true, Ordering::Relaxed);
         if let Err(panic) = done {
             resume_unwind(panic);
         }
-        visitor.join().unwrap()
+        generator.join().unwrap()
     })
 }

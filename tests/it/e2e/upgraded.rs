@@ -46,33 +46,33 @@ job "stays" {
 
 /// Returns the user-visible state of the jobs: task start times, logs, exec output and service
 /// ports.
-fn seen(agent: &Agent) -> Vec<String> {
-    let mut seen = Vec::new();
+fn observed(agent: &Agent) -> Vec<String> {
+    let mut observed = Vec::new();
     for job in ["app", "stays"] {
         for alloc in agent.allocs(job) {
             let id = alloc["ID"].as_str().unwrap();
             for (task, state) in alloc["TaskStates"].as_object().unwrap() {
                 let logs = agent.ok(&["alloc", "logs", "-stdout", id, task]);
                 let command = ["alloc", "exec", "-task", task, id, "/bin/busybox", "echo", "here"];
-                let said = agent.ok(&command);
+                let exec_output = agent.ok(&command);
                 let (state, since) = (&state["State"], &state["StartedAt"]);
-                seen.push(format!("{id} {task} {state} {since} {logs:?} {said:?}"));
+                observed.push(format!("{id} {task} {state} {since} {logs:?} {exec_output:?}"));
             }
         }
         let services = agent.api(&format!("/v1/service/{job}"));
         let ports = services.as_array().unwrap().iter().map(|one| one["Port"].as_u64().unwrap());
         for port in ports {
-            let answers = job == "stays" || get(&format!("127.0.0.1:{port}")).is_some();
-            seen.push(format!("{job} at {port}: {answers}"));
+            let responds = job == "stays" || get(&format!("127.0.0.1:{port}")).is_some();
+            observed.push(format!("{job} at {port}: {responds}"));
         }
     }
-    seen.push(agent.ok(&["var", "get", "-item", "word", "nomad/jobs/stays"]));
-    seen.sort();
-    seen
+    observed.push(agent.ok(&["var", "get", "-item", "word", "nomad/jobs/stays"]));
+    observed.sort();
+    observed
 }
 
 #[test]
-fn an_older_binary_and_a_newer_one_take_over_from_each_other() {
+fn upgrade_and_downgrade_preserve_tasks_and_state() {
     const TEST: &str = "an_older_binary_and_a_newer_one_take_over_from_each_other";
     let Some(before) = std::env::var_os("STEAD_TEST_BEFORE").map(PathBuf::from) else {
         eprintln!("skipped: {TEST} needs STEAD_TEST_BEFORE, the path of an older binary");
@@ -86,13 +86,13 @@ fn an_older_binary_and_a_newer_one_take_over_from_each_other() {
     agent.ok(&["var", "put", "nomad/jobs/stays", "word=one"]);
     agent.ok(&["job", "run", &agent.job("stays.hcl", JOB)]);
     agent.ok(&["job", "run", "-var", image(), &example("app.hcl")]);
-    let first = seen(&agent);
+    let first = observed(&agent);
     assert_eq!(first.len(), 11, "{first:#?}");
     for (turn, program) in [&before, &now, &before, &now].into_iter().enumerate() {
         agent.terminate();
         agent.program.clone_from(program);
         agent.launch();
-        assert_eq!(seen(&agent), first, "after turn {turn}, {}", program.display());
+        assert_eq!(observed(&agent), first, "after turn {turn}, {}", program.display());
         // The next binary must be able to read this binary's writes.
         let name = format!("turn-{turn}");
         let job =

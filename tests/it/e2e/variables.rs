@@ -28,7 +28,7 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 
 /// Returns the agent's files, process command lines and environments that contain `secret`, plain
 /// or in base64. The secret must have at least 20 bytes.
-pub(super) fn places(agent: &Agent, secret: &str) -> Vec<String> {
+pub(super) fn find_secret(agent: &Agent, secret: &str) -> Vec<String> {
     // The base64 encoding depends on the offset modulo three, so search for all three alignments.
     let base64 = |from: usize| STANDARD.encode(&secret[from..from + 18]).into_bytes();
     let needles = [secret.as_bytes().to_vec(), base64(0), base64(1), base64(2)];
@@ -46,7 +46,7 @@ pub(super) fn places(agent: &Agent, secret: &str) -> Vec<String> {
 }
 
 /// Runs `stead` with `input` on stdin.
-fn fed(agent: &Agent, args: &[&str], input: &str) -> String {
+fn run_with_stdin(agent: &Agent, args: &[&str], input: &str) -> String {
     let mut child = Command::new(env!("CARGO_BIN_EXE_stead"))
         .args(args)
         .env("STEAD_ADDR", agent.address())
@@ -61,32 +61,32 @@ fn fed(agent: &Agent, args: &[&str], input: &str) -> String {
 }
 
 #[test]
-fn nothing_of_a_variable_can_be_read_from_outside() {
+fn variable_values_never_appear_in_plaintext() {
     if !is_root("nothing_of_a_variable_can_be_read_from_outside") {
         return;
     }
     let mut agent = Agent::start();
-    fed(&agent, &["var", "put", "nomad/jobs/db", "password=-"], SECRET);
+    run_with_stdin(&agent, &["var", "put", "nomad/jobs/db", "password=-"], SECRET);
     let spec = format!("path = \"other\"\nitems {{\n  password = \"{SECRET}\"\n}}\n");
-    fed(&agent, &["var", "put", "-in", "hcl", "-out", "none", "-"], &spec);
+    run_with_stdin(&agent, &["var", "put", "-in", "hcl", "-out", "none", "-"], &spec);
     let read = |agent: &Agent| agent.ok(&["var", "get", "-item", "password", "nomad/jobs/db"]);
     assert_eq!(read(&agent), SECRET);
     let rotated = agent.ok(&["operator", "root", "keyring", "rotate", "-full", "-now"]);
     assert!(rotated.contains("active"), "{rotated}");
-    assert_eq!(places(&agent, SECRET), Vec::<String>::new());
+    assert_eq!(find_secret(&agent, SECRET), Vec::<String>::new());
 
     agent.kill();
     agent.launch();
     assert_eq!(read(&agent), SECRET);
     assert_eq!(agent.ok(&["var", "get", "-item", "password", "other"]), SECRET);
-    assert_eq!(places(&agent, SECRET), Vec::<String>::new());
+    assert_eq!(find_secret(&agent, SECRET), Vec::<String>::new());
     for path in ["nomad/jobs/db", "other"] {
         agent.ok(&["var", "purge", path]);
     }
 }
 
 #[test]
-fn a_command_runs_while_nobody_else_holds_the_lock() {
+fn var_lock_is_mutually_exclusive() {
     if !is_root("a_command_runs_while_nobody_else_holds_the_lock") {
         return;
     }
@@ -94,15 +94,15 @@ fn a_command_runs_while_nobody_else_holds_the_lock() {
     let stead = env!("CARGO_BIN_EXE_stead");
     let locked = format!("{stead} var lock -early-return locks/a true; echo $?; exit 7");
     let out = agent.cli(&["var", "lock", "-ttl", "10s", "locks/a", &locked]);
-    let told = String::from_utf8_lossy(&out.stderr);
-    assert_eq!((out.status.code(), out.stdout.as_slice()), (Some(7), &b"1\n"[..]), "{told}");
-    assert!(told.contains("held by another"), "{told}");
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert_eq!((out.status.code(), out.stdout.as_slice()), (Some(7), &b"1\n"[..]), "{stderr}");
+    assert!(stderr.contains("held by another"), "{stderr}");
     let waits = format!("{stead} var lock locks/a echo second & echo first");
     assert_eq!(agent.ok(&["var", "lock", "locks/a", &waits]), "first\nsecond\n");
 }
 
 #[test]
-fn a_variable_holds_jobs_to_begin_with() {
+fn job_init_reads_templates_from_variables() {
     if !is_root("a_variable_holds_jobs_to_begin_with") {
         return;
     }

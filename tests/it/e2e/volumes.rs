@@ -33,7 +33,7 @@ job "photos" {{
 }
 
 #[test]
-fn a_job_keeps_its_data_in_a_volume_of_the_host() {
+fn a_job_stores_data_in_a_host_volume() {
     if !is_root("a_job_keeps_its_data_in_a_volume_of_the_host") {
         return;
     }
@@ -56,26 +56,28 @@ client {{
 }}
 "#
     ));
-    let ended = |text: &str| {
+    let run_to_completion = |text: &str| {
         let file = agent.job("photos.hcl", text);
         agent.ok(&["job", "run", "-detach", &file]);
         let alloc = agent.alloc_with("photos", "complete");
-        let said = agent.ok(&["alloc", "logs", &alloc]);
+        let logs = agent.ok(&["alloc", "logs", &alloc]);
         agent.ok(&["job", "stop", "-purge", "photos"]);
-        said
+        logs
     };
-    ended(&job("photos", "", "echo one > /srv/data/file"));
+    run_to_completion(&job("photos", "", "echo one > /srv/data/file"));
     assert_eq!(std::fs::read_to_string(disk.path().join("file")).unwrap(), "one\n");
     let tried = "cat /srv/data/file; echo two > /srv/data/file || echo kept";
-    assert_eq!(ended(&job("archive", "read_only = true", tried)), "one\nkept\n");
+    assert_eq!(run_to_completion(&job("archive", "read_only = true", tried)), "one\nkept\n");
 
     // A writable mount cannot be placed on a read-only volume, and a volume whose path is missing
     // is not advertised.
     for source in ["archive", "unplugged"] {
         let file = agent.job("photos.hcl", &job(source, "", "true"));
         agent.ok(&["job", "run", "-detach", &file]);
-        let why = format!("missing compatible host volumes: {source}");
-        eventually(&why, || agent.ok(&["job", "status", "photos"]).contains(&why).then_some(()));
+        let reason = format!("missing compatible host volumes: {source}");
+        eventually(&reason, || {
+            agent.ok(&["job", "status", "photos"]).contains(&reason).then_some(())
+        });
         agent.ok(&["job", "stop", "-purge", "photos"]);
     }
 }

@@ -4,12 +4,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
-use super::variables::places;
+use super::variables::find_secret;
 use super::{Agent, eventually, is_root};
 
 /// Python script that calls the task API with and without its token, and writes the responses to a
 /// file.
-const ASK: &str = r#"
+const PROBE_SCRIPT: &str = r#"
 import http.client, json, os, socket
 
 class Task(http.client.HTTPConnection):
@@ -44,7 +44,7 @@ os.rename(os.environ["NOMAD_TASK_DIR"] + "/told.tmp", os.environ["NOMAD_TASK_DIR
 
 fn job(agent: &Agent) -> String {
     let program = agent.dir().join("ask.py");
-    std::fs::write(&program, ASK).unwrap();
+    std::fs::write(&program, PROBE_SCRIPT).unwrap();
     let text = format!(
         r#"
 job "asker" {{
@@ -88,7 +88,7 @@ fn part(token: &str, number: usize) -> Value {
 }
 
 #[test]
-fn a_task_is_known_by_its_token_and_reaches_what_is_its_own() {
+fn a_workload_token_grants_access_to_the_tasks_own_variables() {
     if !is_root("a_task_is_known_by_its_token_and_reaches_what_is_its_own") {
         return;
     }
@@ -99,26 +99,28 @@ fn a_task_is_known_by_its_token_and_reaches_what_is_its_own() {
     assert!(!run.contains("no effect"), "{run}");
     let alloc = agent.alloc_with("asker", "complete");
     let file = format!("data/alloc/{alloc}/main/local/told");
-    let told = std::fs::read_to_string(agent.dir().join(file)).unwrap();
-    let told: Value = serde_json::from_str(&told).unwrap();
+    let results = std::fs::read_to_string(agent.dir().join(file)).unwrap();
+    let results: Value = serde_json::from_str(&results).unwrap();
 
-    assert_eq!(told["password"], "open sesame");
-    assert_eq!(told["nobody"], serde_json::json!([401, "Unauthorized"]));
-    assert_eq!(told["forged"], serde_json::json!([403, "Forbidden"]));
-    assert!(told["own"][0] == 200 && told["own"][1].as_str().unwrap().contains("open sesame"));
+    assert_eq!(results["password"], "open sesame");
+    assert_eq!(results["nobody"], serde_json::json!([401, "Unauthorized"]));
+    assert_eq!(results["forged"], serde_json::json!([403, "Forbidden"]));
+    assert!(
+        results["own"][0] == 200 && results["own"][1].as_str().unwrap().contains("open sesame")
+    );
     for refused in ["other", "jobs", "purge"] {
-        let why = if refused == "purge" { ": the task API socket is read-only" } else { "" };
-        let said = format!("Permission denied{why}");
-        assert_eq!(told[refused], serde_json::json!([403, said]), "{refused}");
+        let detail = if refused == "purge" { ": the task API socket is read-only" } else { "" };
+        let message = format!("Permission denied{detail}");
+        assert_eq!(results[refused], serde_json::json!([403, message]), "{refused}");
     }
-    let list: Value = serde_json::from_str(told["list"][1].as_str().unwrap()).unwrap();
+    let list: Value = serde_json::from_str(results["list"][1].as_str().unwrap()).unwrap();
     let paths: Vec<&Value> = list.as_array().unwrap().iter().map(|one| &one["Path"]).collect();
     assert_eq!(paths, ["nomad/jobs/asker"]);
-    assert_eq!(told["services"][0], 200);
+    assert_eq!(results["services"][0], 200);
 
     let keys = agent.api("/.well-known/jwks.json");
     for (token, algorithm) in [("token", "EdDSA"), ("aws", "RS256")] {
-        let token = told[token].as_str().unwrap();
+        let token = results[token].as_str().unwrap();
         let (header, claims) = (part(token, 0), part(token, 1));
         assert_eq!(header["alg"], algorithm);
         let known = keys["keys"].as_array().unwrap();
@@ -178,7 +180,7 @@ job "holders" {
 "#;
 
 #[test]
-fn what_a_task_is_given_is_on_no_disk_while_it_runs() {
+fn task_secrets_are_never_written_to_disk() {
     if !is_root("what_a_task_is_given_is_on_no_disk_while_it_runs") {
         return;
     }
@@ -194,22 +196,22 @@ fn what_a_task_is_given_is_on_no_disk_while_it_runs() {
             std::fs::read_to_string(&seen).ok().filter(|text| *text == format!("{SECRET}\n"))
         });
     }
-    nobody_else_has_it(&agent);
+    assert_secret_not_leaked(&agent);
     // A restarted agent can still build the task's environment for `exec`.
     agent.kill();
     agent.launch();
     for task in ["exec", "raw"] {
-        let told =
+        let results =
             agent.ok(&["alloc", "exec", "-task", task, &alloc, "/bin/sh", "-c", "echo $PASSWORD"]);
-        assert_eq!(told, format!("{SECRET}\n"));
+        assert_eq!(results, format!("{SECRET}\n"));
     }
-    nobody_else_has_it(&agent);
+    assert_secret_not_leaked(&agent);
 }
 
 /// Asserts that the secret is only in the tasks' environments, which only root and the tasks can
 /// read.
-fn nobody_else_has_it(agent: &Agent) {
-    let mut places = places(agent, SECRET);
+fn assert_secret_not_leaked(agent: &Agent) {
+    let mut places = find_secret(agent, SECRET);
     places.retain(|place| !place.ends_with("/environ"));
     assert_eq!(places, Vec::<String>::new());
 }

@@ -8,15 +8,15 @@ use futures::StreamExt as _;
 use serde_json::Value;
 use stead_http::{Context, router};
 use stead_model::{Node, Timestamp};
-use stead_state::{Command, EventBatch, Intent, State, Watch, apply};
+use stead_state::{Command, EventBatch, Operation, State, Watch, apply};
 use tower::ServiceExt as _;
 
-use super::{Alone, ask};
+use super::{StubAgent, send};
 
 fn register(watch: &Watch, id: &str) {
     let mut state = State::clone(&watch.state());
     let node = Node { id: id.into(), secret_id: "secret".to_owned(), ..Node::default() };
-    let command = Command { time: Timestamp(1), intent: Intent::RegisterNode(Box::new(node)) };
+    let command = Command { time: Timestamp(1), intent: Operation::RegisterNode(Box::new(node)) };
     let index = state.index() + 1;
     let applied = apply(&mut state, &command, index);
     let batch = EventBatch { index, events: applied.events };
@@ -30,7 +30,7 @@ async fn follow(watch: &Watch, query: &str) -> BodyDataStream {
         watch,
         local: None,
         others: None,
-        facts: Arc::new(Alone),
+        facts: Arc::new(StubAgent),
         acl: None,
     };
     let request = Request::builder().uri(format!("/v1/event/stream?{query}"));
@@ -46,7 +46,7 @@ async fn line(stream: &mut BodyDataStream) -> Value {
 }
 
 #[tokio::test]
-async fn a_subscriber_hears_of_its_topics_from_its_index_on() {
+async fn streams_matching_topics_from_the_requested_index() {
     let watch = Watch::new(Arc::new(State::new()));
     for id in ["a", "b", "a"] {
         register(&watch, id);
@@ -64,8 +64,8 @@ async fn a_subscriber_hears_of_its_topics_from_its_index_on() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_of_a_subscription_is_told() {
+async fn invalid_index_is_rejected() {
     let path = "/v1/event/stream?index=x";
-    let told = "Unable to parse index: strconv.Atoi: parsing \"x\": invalid syntax";
-    assert_eq!(ask("GET", path, &[], "").await.text, told);
+    let expected = "Unable to parse index: strconv.Atoi: parsing \"x\": invalid syntax";
+    assert_eq!(send("GET", path, &[], "").await.text, expected);
 }

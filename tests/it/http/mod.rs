@@ -10,15 +10,15 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use serde_json::{Value, json};
-use stead_http::{Contact, Context, Facts, router};
+use stead_http::{AgentInfoSource, Context, LeaderContact, router};
 use stead_scheduler::input::Algorithm;
 use tower::ServiceExt as _;
 
-use crate::server::harness::Crowd;
+use crate::server::harness::Harness;
 
-struct Alone;
+struct StubAgent;
 
-impl Facts for Alone {
+impl AgentInfoSource for StubAgent {
     fn agent_self(&self) -> Arc<Value> {
         Arc::new(json!({ "config": {} }))
     }
@@ -28,8 +28,8 @@ impl Facts for Alone {
     fn leader(&self) -> String {
         String::new()
     }
-    fn contact(&self) -> Contact {
-        Contact { is_leader_known: false, last: Duration::ZERO }
+    fn contact(&self) -> LeaderContact {
+        LeaderContact { is_leader_known: false, last: Duration::ZERO }
     }
     fn peers(&self) -> Vec<String> {
         Vec::new()
@@ -48,19 +48,19 @@ struct Reply {
     text: String,
 }
 
-async fn ask(method: &str, path: &str, headers: &[(&str, &str)], body: &'static str) -> Reply {
+async fn send(method: &str, path: &str, headers: &[(&str, &str)], body: &'static str) -> Reply {
     let cx = Context {
         server: None,
         watch: None,
         local: None,
         others: None,
-        facts: Arc::new(Alone),
+        facts: Arc::new(StubAgent),
         acl: None,
     };
-    ask_of(cx, method, path, headers, body).await
+    send_to(cx, method, path, headers, body).await
 }
 
-async fn ask_of(
+async fn send_to(
     cx: Context,
     method: &str,
     path: &str,
@@ -79,43 +79,43 @@ async fn ask_of(
 }
 
 async fn get(path: &str) -> (u16, String) {
-    let reply = ask("GET", path, &[], "").await;
+    let reply = send("GET", path, &[], "").await;
     (reply.status.as_u16(), reply.text)
 }
 
 #[tokio::test]
-async fn paths_that_lead_nowhere_are_404_without_a_word() {
+async fn unknown_paths_return_an_empty_404() {
     for path in ["/v1/nope", "/v1/jobs/", "/v2/jobs", "/v1/agent", "/favicon.ico"] {
         assert_eq!(get(path).await, (404, String::new()), "{path}");
     }
 }
 
 #[tokio::test]
-async fn paths_that_are_not_clean_are_sent_to_clean_ones() {
-    for (path, place) in [
+async fn unclean_paths_are_redirected() {
+    for (path, location) in [
         ("/", "/ui/"),
         ("/?token=x&y", "/ui/?token=x&y"),
         ("//v1/jobs", "/v1/jobs"),
         ("/v1/deployment", "/v1/deployment/"),
         ("/v1/client/fs", "/v1/client/fs/"),
     ] {
-        let reply = ask("GET", path, &[], "").await;
+        let reply = send("GET", path, &[], "").await;
         assert_eq!(reply.status, 307, "{path}");
-        assert_eq!(reply.headers["location"], place);
+        assert_eq!(reply.headers["location"], location);
     }
 }
 
 #[tokio::test]
-async fn a_path_never_leads_to_another_host() {
+async fn redirects_never_leave_the_host() {
     for path in ["///evil.example", "//evil.example/..", "/v1/../..//evil.example"] {
-        let reply = ask("GET", path, &[], "").await;
-        let place = reply.headers["location"].to_str().unwrap();
-        assert!(place.starts_with('/') && !place.starts_with("//"), "{path}: {place}");
+        let reply = send("GET", path, &[], "").await;
+        let location = reply.headers["location"].to_str().unwrap();
+        assert!(location.starts_with('/') && !location.starts_with("//"), "{path}: {location}");
     }
 }
 
 #[tokio::test]
-async fn methods_that_a_route_has_not_are_405() {
+async fn unsupported_methods_return_405() {
     for (method, path) in [
         ("DELETE", "/v1/jobs"),
         ("PUT", "/v1/nodes"),
@@ -124,28 +124,28 @@ async fn methods_that_a_route_has_not_are_405() {
         ("GET", "/v1/system/gc"),
         ("OPTIONS", "/v1/jobs"),
     ] {
-        let reply = ask(method, path, &[], "").await;
+        let reply = send(method, path, &[], "").await;
         assert_eq!((reply.status.as_u16(), reply.text.as_str()), (405, "Invalid method"), "{path}");
     }
-    assert_eq!(ask("HEAD", "/v1/jobs", &[], "").await.status, 405);
+    assert_eq!(send("HEAD", "/v1/jobs", &[], "").await.status, 405);
 }
 
 #[tokio::test]
-async fn an_agent_that_is_no_server_or_client_says_so() {
+async fn missing_server_or_client_returns_501() {
     assert_eq!(get("/v1/jobs").await, (501, "server is not enabled".to_owned()));
     let path = "/v1/client/fs/ls/00000000-0000-0000-0000-000000000000";
     assert_eq!(get(path).await, (501, "client is not enabled".to_owned()));
 }
 
 #[tokio::test]
-async fn other_regions_are_not_here() {
+async fn other_regions_are_rejected() {
     assert_eq!(get("/v1/jobs?region=mars").await, (500, "No path to region".to_owned()));
 }
 
 #[tokio::test]
-async fn json_is_compressed_and_indented_when_asked() {
+async fn json_is_compressed_and_indented_on_request() {
     let headers = [("accept-encoding", "gzip")];
-    let reply = ask("GET", "/v1/agent/members", &headers, "").await;
+    let reply = send("GET", "/v1/agent/members", &headers, "").await;
     assert_eq!(reply.headers["content-encoding"], "gzip");
     assert_eq!(reply.headers["vary"], "Accept-Encoding");
     let (_, text) = get("/v1/agent/members?pretty").await;
@@ -153,42 +153,42 @@ async fn json_is_compressed_and_indented_when_asked() {
 }
 
 #[tokio::test]
-async fn browsers_may_read_what_the_interface_reads_of_other_agents() {
+async fn cors_headers_are_limited_to_ui_routes() {
     let headers = [("origin", "http://ui.example")];
-    let reply = ask("GET", "/v1/vars", &headers, "").await;
+    let reply = send("GET", "/v1/vars", &headers, "").await;
     assert_eq!(reply.headers["access-control-allow-origin"], "*");
-    let reply = ask("GET", "/v1/agent/members", &headers, "").await;
+    let reply = send("GET", "/v1/agent/members", &headers, "").await;
     assert!(!reply.headers.contains_key("access-control-allow-origin"));
 }
 
 #[tokio::test]
-async fn what_comes_later_says_so() {
+async fn unimplemented_routes_return_501() {
     for (method, path) in [
         ("PUT", "/v1/agent/reload"),
         ("PUT", "/v1/agent/schedulers"),
         ("GET", "/v1/client/identity"),
     ] {
-        let reply = ask(method, path, &[], "").await;
+        let reply = send(method, path, &[], "").await;
         assert_eq!(reply.status, 501, "{path}");
         assert!(reply.text.ends_with("not supported in this version"), "{path}: {}", reply.text);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_of_the_scheduler_are_read_whole_or_refused() {
-    let crowd = Crowd::new().await;
-    let (server, watch) = (Some(crowd.server.clone()), Some(crowd.server.watch().clone()));
+async fn invalid_scheduler_config_changes_nothing() {
+    let harness = Harness::new().await;
+    let (server, watch) = (Some(harness.server.clone()), Some(harness.server.watch().clone()));
     let cx =
-        Context { server, watch, local: None, others: None, facts: Arc::new(Alone), acl: None };
+        Context { server, watch, local: None, others: None, facts: Arc::new(StubAgent), acl: None };
     let path = "/v1/operator/scheduler/configuration";
-    let set = async |body| ask_of(cx.clone(), "PUT", path, &[], body).await;
+    let set = async |body| send_to(cx.clone(), "PUT", path, &[], body).await;
     let good = set(r#"{"schedulerAlgorithm": "spread", "MemoryOversubscriptionEnabled": true}"#);
     assert_eq!(good.await.status, 200);
-    let refused = set(r#"{"SchedulerAlgorithm": "", "PauseEvalBroker": "yes"}"#).await;
-    assert_eq!(refused.status, 400);
-    assert!(refused.text.contains("PauseEvalBroker"), "{}", refused.text);
-    let config = crowd.server.scheduler_config();
+    let rejected = set(r#"{"SchedulerAlgorithm": "", "PauseEvalBroker": "yes"}"#).await;
+    assert_eq!(rejected.status, 400);
+    assert!(rejected.text.contains("PauseEvalBroker"), "{}", rejected.text);
+    let config = harness.server.scheduler_config();
     assert_eq!(config.scheduler_algorithm, Algorithm::Spread);
     assert!(config.memory_oversubscription_enabled && !config.pause_eval_broker);
-    crowd.shutdown().await;
+    harness.shutdown().await;
 }

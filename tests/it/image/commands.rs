@@ -7,9 +7,10 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use super::fake::{Answer, Fake, blob_path};
+use super::fake::{FakeRegistry, Response, blob_path};
 use super::fixture::{
-    Built, Compression, Layer, busybox, busybox_with, digest, is_root, runtime, skopeo, wait_until,
+    Compression, Layer, TestImage, busybox, busybox_with, digest, is_root, runtime, skopeo,
+    wait_until,
 };
 use super::registry::Registry;
 use crate::e2e::{Agent, eventually, free_port};
@@ -40,12 +41,12 @@ fn stead(agent: &Agent, args: &[&str], stdin: Option<&[u8]>, env: &[(&str, &str)
 }
 
 /// Runs a command that must exit with status 1, and returns its stderr.
-fn refused(agent: &Agent, args: &[&str]) -> String {
+fn run_failing(agent: &Agent, args: &[&str]) -> String {
     let out = agent.cli(args);
-    let told = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert_eq!(out.status.code(), Some(1), "stead {}: {told}", args.join(" "));
+    let message = String::from_utf8_lossy(&out.stderr).into_owned();
+    assert_eq!(out.status.code(), Some(1), "stead {}: {message}", args.join(" "));
     assert!(out.stdout.is_empty(), "{}", String::from_utf8_lossy(&out.stdout));
-    told
+    message
 }
 
 fn images(agent: &Agent) -> Vec<Value> {
@@ -71,7 +72,7 @@ fn spooled(agent: &Agent) -> usize {
 
 fn push(
     registry: &Registry,
-    image: &Built,
+    image: &TestImage,
     dir: &Path,
     name: &str,
     credentials: &[&str],
@@ -122,58 +123,63 @@ fn an_image_is_pulled_listed_and_removed() {
     let removed = agent.ok(&["image", "remove", short]);
     assert!(removed.contains(short) && removed.contains("freed"), "{removed}");
     assert_eq!(images(&agent), Vec::<Value>::new());
-    assert!(refused(&agent, &["image", "remove", short]).contains("is not in the store"));
-    assert!(refused(&agent, &["image", "remove", &name]).contains("is not in the store"));
+    assert!(run_failing(&agent, &["image", "remove", short]).contains("is not in the store"));
+    assert!(run_failing(&agent, &["image", "remove", &name]).contains("is not in the store"));
     assert_eq!(leftovers(&agent), 0);
 }
 
 #[test]
-fn what_cannot_be_pulled_is_told_by_its_cause() {
+fn pull_errors_name_their_cause() {
     let Some(registry) = Registry::start(None) else { return };
     let agent = agent(&registry.host);
     let name = push(&registry, &busybox(), agent.dir(), "app:1", &[]);
     let pull = |args: &[&str]| {
         let args: Vec<&str> = ["image", "pull"].iter().chain(args).copied().collect();
-        refused(&agent, &args)
+        run_failing(&agent, &args)
     };
-    let told = pull(&[&format!("{}/app:none", registry.host)]);
-    assert!(told.contains("not found in registry") && told.contains("app:none"), "{told}");
-    let told = pull(&["Not A Name"]);
-    assert!(told.contains("image reference `Not A Name`"), "{told}");
-    let told = pull(&[&format!("127.0.0.1:{}/app:1", free_port())]);
-    assert!(told.contains("is not reachable") || told.contains("not trusted"), "{told}");
-    let told = pull(&["-platform", "linux", &name]);
-    assert!(told.contains("invalid platform `linux`"), "{told}");
-    let told = pull(&["oci:/nowhere:v1"]);
-    assert!(told.contains("failed to open `/nowhere`"), "{told}");
-    let told = pull(&["oci:here"]);
-    assert!(told.contains("must be absolute"), "{told}");
+    let message = pull(&[&format!("{}/app:none", registry.host)]);
+    assert!(message.contains("not found in registry") && message.contains("app:none"), "{message}");
+    let message = pull(&["Not A Name"]);
+    assert!(message.contains("image reference `Not A Name`"), "{message}");
+    let message = pull(&[&format!("127.0.0.1:{}/app:1", free_port())]);
+    assert!(message.contains("is not reachable") || message.contains("not trusted"), "{message}");
+    let message = pull(&["-platform", "linux", &name]);
+    assert!(message.contains("invalid platform `linux`"), "{message}");
+    let message = pull(&["oci:/nowhere:v1"]);
+    assert!(message.contains("failed to open `/nowhere`"), "{message}");
+    let message = pull(&["oci:here"]);
+    assert!(message.contains("must be absolute"), "{message}");
     let host = registry.host.clone();
     drop(registry);
-    let told = pull(&[&format!("{host}/app:2")]);
-    assert!(told.contains(&format!("registry `{host}` is not reachable")), "{told}");
-    let agent_away = stead(&agent, &["image", "list", "-address", "http://127.0.0.1:1"], None, &[]);
-    assert_eq!(agent_away.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&agent_away.stderr).contains("check that the agent is running"));
+    let message = pull(&[&format!("{host}/app:2")]);
+    assert!(message.contains(&format!("registry `{host}` is not reachable")), "{message}");
+    let unreachable =
+        stead(&agent, &["image", "list", "-address", "http://127.0.0.1:1"], None, &[]);
+    assert_eq!(unreachable.status.code(), Some(1));
+    assert!(
+        String::from_utf8_lossy(&unreachable.stderr).contains("check that the agent is running")
+    );
     assert_eq!(images(&agent), Vec::<Value>::new());
     assert_eq!(leftovers(&agent), 0);
 }
 
 #[test]
-fn a_platform_is_chosen_from_an_index_or_missed_by_name() {
+fn platform_is_selected_from_an_index_or_reported_missing() {
     if !is_root() {
         return;
     }
     let runtime = runtime();
-    let fake = runtime.block_on(Fake::start());
+    let fake = runtime.block_on(FakeRegistry::start());
     let agent = agent(&fake.host);
     let layer = |text: &str| Layer::new().file(text, text, 0o644).end(Compression::Gzip);
-    let (ours, theirs) =
-        (Built::new(vec![layer("ours")]), Built::for_architecture(vec![layer("theirs")], "s390x"));
+    let (ours, theirs) = (
+        TestImage::new(vec![layer("ours")]),
+        TestImage::for_architecture(vec![layer("theirs")], "s390x"),
+    );
     fake.serve_image("app", "ours", &ours);
     fake.serve_image("app", "theirs", &theirs);
     let host = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-    let entry = |image: &Built, architecture: &str| {
+    let entry = |image: &TestImage, architecture: &str| {
         serde_json::json!({
             "mediaType": "application/vnd.oci.image.manifest.v1+json", "digest": digest(&image.manifest),
             "size": image.manifest.len(), "platform": {"os": "linux", "architecture": architecture},
@@ -183,13 +189,13 @@ fn a_platform_is_chosen_from_an_index_or_missed_by_name() {
         "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json",
         "manifests": [entry(&ours, host), entry(&theirs, "s390x")],
     });
-    fake.answer("/v2/app/manifests/1", Answer::ok(index.to_string()));
+    fake.response("/v2/app/manifests/1", Response::ok(index.to_string()));
     let name = format!("{}/app:1", fake.host);
     assert_eq!(agent.ok(&["image", "pull", "-quiet", &name]).trim(), ours.id());
     let pulled = agent.ok(&["image", "pull", "-quiet", "-platform", "linux/s390x", &name]);
     assert_eq!(pulled.trim(), theirs.id());
-    let told = refused(&agent, &["image", "pull", "-platform", "linux/riscv64", &name]);
-    assert!(told.contains("linux/riscv64") && told.contains("linux/s390x"), "{told}");
+    let message = run_failing(&agent, &["image", "pull", "-platform", "linux/riscv64", &name]);
+    assert!(message.contains("linux/riscv64") && message.contains("linux/s390x"), "{message}");
     // Each platform's image has its own name and is removed separately.
     agent.ok(&["image", "remove", "-platform", "linux/s390x", &name]);
     let left = images(&agent);
@@ -198,8 +204,8 @@ fn a_platform_is_chosen_from_an_index_or_missed_by_name() {
 
 #[test]
 fn credentials_come_from_standard_input_the_environment_or_a_file() {
-    let made = Command::new("htpasswd").args(["-Bbn", "user", "pa:ss word"]).output();
-    let Ok(users) = made else {
+    let htpasswd = Command::new("htpasswd").args(["-Bbn", "user", "pa:ss word"]).output();
+    let Ok(users) = htpasswd else {
         println!("skipped: htpasswd is not installed");
         return;
     };
@@ -209,15 +215,23 @@ fn credentials_come_from_standard_input_the_environment_or_a_file() {
     let agent = agent(&registry.host);
     let name =
         push(&registry, &busybox(), agent.dir(), "private:1", &["--dest-creds=user:pa:ss word"]);
-    let told = refused(&agent, &["image", "pull", &name]);
-    assert!(told.contains("refuses") && told.contains("hint: log in with -username"), "{told}");
+    let message = run_failing(&agent, &["image", "pull", &name]);
+    assert!(
+        message.contains("refuses") && message.contains("hint: log in with -username"),
+        "{message}"
+    );
     let login = ["image", "pull", "-username", "user", "-password-stdin", &name];
     let wrong = stead(&agent, &login, Some(b"wrong\n"), &[]);
-    let told = String::from_utf8_lossy(&wrong.stderr);
+    let message = String::from_utf8_lossy(&wrong.stderr);
     assert_eq!(wrong.status.code(), Some(1));
-    assert!(told.contains("the credentials are wrong") && !told.contains("wrong\n\n"), "{told}");
+    assert!(
+        message.contains("the credentials are wrong") && !message.contains("wrong\n\n"),
+        "{message}"
+    );
     let empty = stead(&agent, &login, Some(b"\n"), &[]);
-    assert!(String::from_utf8_lossy(&empty.stderr).contains("the password read from stdin is empty"));
+    assert!(
+        String::from_utf8_lossy(&empty.stderr).contains("the password read from stdin is empty")
+    );
     let none = stead(&agent, &["image", "pull", "-username", "user", &name], None, &[]);
     assert!(String::from_utf8_lossy(&none.stderr).contains("missing registry password for user"));
     let right = stead(&agent, &login, Some(b"pa:ss word\r\n"), &[]);
@@ -232,10 +246,11 @@ fn credentials_come_from_standard_input_the_environment_or_a_file() {
         format!(r#"{{"auths":{{"{}":{{"auth":"dXNlcjpwYTpzcyB3b3Jk"}}}}}}"#, registry.host);
     let file = agent.job("config.json", &config);
     agent.ok(&["image", "pull", "-auth", &file, &name]);
-    let told = refused(&agent, &["image", "pull", "-auth", &file, "elsewhere.example/app:1"]);
+    let message =
+        run_failing(&agent, &["image", "pull", "-auth", &file, "elsewhere.example/app:1"]);
     assert!(
-        told.contains("has no credentials for the registry of elsewhere.example/app:1"),
-        "{told}"
+        message.contains("has no credentials for the registry of elsewhere.example/app:1"),
+        "{message}"
     );
     assert!(!agent.log().contains("pa:ss"), "{}", agent.log());
     drop(agent);
@@ -279,21 +294,24 @@ fn an_image_that_an_allocation_uses_stays() {
     let mut agent = agent(&registry.host);
     let name = push(&registry, &busybox(), agent.dir(), "used:1", &[]);
     let other = Layer::new().file("other", "other", 0o644).end(Compression::Gzip);
-    let unused = push(&registry, &Built::new(vec![other]), agent.dir(), "unused:1", &[]);
+    let unused = push(&registry, &TestImage::new(vec![other]), agent.dir(), "unused:1", &[]);
     agent.ok(&["image", "pull", &unused]);
     agent.ok(&["job", "run", "-detach", &agent.job("user.hcl", &JOB.replace("IMAGE", &name))]);
     let alloc = agent.alloc_with("user", "running");
-    let refusals = |agent: &Agent| {
-        for what in [name.as_str(), &busybox().id()[7..19]] {
-            let told = refused(agent, &["image", "remove", what]);
+    let assert_removal_fails = |agent: &Agent| {
+        for target in [name.as_str(), &busybox().id()[7..19]] {
+            let message = run_failing(agent, &["image", "remove", target]);
             assert!(
-                told.contains("is in use by allocation") && told.contains(&alloc[..8]),
-                "{told}"
+                message.contains("is in use by allocation") && message.contains(&alloc[..8]),
+                "{message}"
             );
-            assert!(told.contains("job `user`, task `main`") && told.contains("hint: "), "{told}");
+            assert!(
+                message.contains("job `user`, task `main`") && message.contains("hint: "),
+                "{message}"
+            );
         }
     };
-    refusals(&agent);
+    assert_removal_fails(&agent);
     let listed = agent.ok(&["image", "list"]);
     let row = listed.lines().find(|line| line.contains("/used:1")).unwrap();
     assert!(row.ends_with(&alloc[..8]), "{listed}");
@@ -305,12 +323,12 @@ fn an_image_that_an_allocation_uses_stays() {
     eventually("the task is reattached", || {
         (images(&agent)[0]["Users"][0]["AllocID"] == alloc.as_str()).then_some(())
     });
-    refusals(&agent);
+    assert_removal_fails(&agent);
     agent.ok(&["job", "stop", "-detach", "user"]);
     agent.alloc_with("user", "complete");
     eventually("the image is unused", || (images(&agent)[0]["InUse"] == false).then_some(()));
-    let told = agent.ok(&["image", "gc"]);
-    assert!(told.starts_with("Removed 1 image and 2 layers"), "{told}");
+    let message = agent.ok(&["image", "gc"]);
+    assert!(message.starts_with("Removed 1 image and 2 layers"), "{message}");
     assert_eq!(agent.ok(&["image", "gc"]), "Removed 0 images and 0 layers: 0 B freed\n");
 }
 
@@ -330,22 +348,22 @@ fn archives_and_directories_are_loaded() {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(&fs::read(&oci).unwrap()).unwrap();
     fs::write(&zipped, encoder.finish().unwrap()).unwrap();
-    let forget = |agent: &Agent| drop(agent.ok(&["image", "gc"]));
+    let collect_garbage = |agent: &Agent| drop(agent.ok(&["image", "gc"]));
     let loaded = agent.ok(&["image", "load", &docker]);
     assert!(loaded.contains("docker.io/team/app:2") && loaded.contains("2 layers"), "{loaded}");
-    forget(&agent);
+    collect_garbage(&agent);
     // A bare tag in an OCI archive is not a name, so the image needs `-name` or is known only by
     // ID.
     assert_eq!(agent.ok(&["image", "load", "-quiet", &oci]).trim(), image.id());
     assert!(agent.ok(&["image", "list"]).contains("<none>"));
-    forget(&agent);
+    collect_garbage(&agent);
     let loaded = agent.ok(&["image", "load", "-name", "my/app:3", &zipped]);
     assert!(loaded.contains("docker.io/my/app:3"), "{loaded}");
-    forget(&agent);
+    collect_garbage(&agent);
     // Load from stdin, and a directory by relative path.
     let out = stead(&agent, &["image", "load", "-"], Some(&fs::read(&docker).unwrap()), &[]);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    forget(&agent);
+    collect_garbage(&agent);
     let loaded = agent.ok(&["image", "load", "-name", "my/dir:1", "layout"]);
     assert!(loaded.contains("docker.io/my/dir:1"), "{loaded}");
     assert_eq!(images(&agent).len(), 1);
@@ -374,7 +392,7 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     changed[middle..middle + 64].fill(0x55);
     let empty = tar::Builder::new(Vec::new()).into_inner().unwrap();
     let bad_zip = [&[0x1f, 0x8b][..], &[7; 500]].concat();
-    for (bytes, told) in [
+    for (bytes, message) in [
         (half, "the archive is truncated in `blobs/"),
         (&changed, "sha256:"),
         (b"no archive at all, whatever its length may be", "not a tar archive"),
@@ -385,15 +403,19 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
         let out = stead(&agent, &["image", "load", "-"], Some(bytes), &[]);
         let shown = String::from_utf8_lossy(&out.stderr);
         assert_eq!(out.status.code(), Some(1), "{shown}");
-        assert!(shown.contains("Error loading -: ") && shown.contains(told), "{told}: {shown}");
+        assert!(
+            shown.contains("Error loading -: ") && shown.contains(message),
+            "{message}: {shown}"
+        );
     }
-    let told = refused(&agent, &["image", "load", "nowhere.tar"]);
-    assert!(told.contains("No such file"), "{told}");
-    let told = refused(&agent, &["image", "load", "-name", "Bad Name", &oci.to_string_lossy()]);
-    assert!(told.contains("image reference `Bad Name`"), "{told}");
+    let message = run_failing(&agent, &["image", "load", "nowhere.tar"]);
+    assert!(message.contains("No such file"), "{message}");
+    let message =
+        run_failing(&agent, &["image", "load", "-name", "Bad Name", &oci.to_string_lossy()]);
+    assert!(message.contains("image reference `Bad Name`"), "{message}");
     fs::create_dir(agent.dir().join("empty")).unwrap();
-    let told = refused(&agent, &["image", "load", "empty"]);
-    assert!(told.contains("not an image: found neither"), "{told}");
+    let message = run_failing(&agent, &["image", "load", "empty"]);
+    assert!(message.contains("not an image: found neither"), "{message}");
     assert_eq!(images(&agent), Vec::<Value>::new());
     wait_until("temporary files are removed", || leftovers(&agent) == 0 && spooled(&agent) == 0);
 }
@@ -404,7 +426,7 @@ fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
         return;
     }
     let runtime = runtime();
-    let fake = runtime.block_on(Fake::start());
+    let fake = runtime.block_on(FakeRegistry::start());
     let agent = agent(&fake.host);
     let start = |args: &[&str]| {
         Command::new(env!("CARGO_BIN_EXE_stead"))
@@ -424,12 +446,13 @@ fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
     wait_until("the upload is removed", || spooled(&agent) == 0 && leftovers(&agent) == 0);
     let noise: Vec<u8> =
         (0..400_000_u32).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()[1]).collect();
-    let image = Built::new(vec![Layer::new().file("noise", noise, 0o644).end(Compression::Plain)]);
+    let image =
+        TestImage::new(vec![Layer::new().file("noise", noise, 0o644).end(Compression::Plain)]);
     fake.serve_image("app", "1", &image);
     let bytes = image.layers[0].bytes.clone();
     let gate = std::sync::Arc::new(tokio::sync::Notify::new());
     let path = blob_path("app", &image.layers[0].digest());
-    fake.answer(path, Answer { gate: Some(gate), ..Answer::ok(bytes) });
+    fake.response(path, Response { gate: Some(gate), ..Response::ok(bytes) });
     let mut pull = start(&["image", "pull", &format!("{}/app:1", fake.host)]);
     wait_until("the layer download has started", || leftovers(&agent) == 1);
     pull.kill().unwrap();
@@ -440,7 +463,7 @@ fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
 }
 
 #[test]
-fn a_bar_runs_on_a_terminal() {
+fn progress_bar_is_shown_on_a_terminal() {
     let Some(registry) = Registry::start(None) else { return };
     let agent = agent(&registry.host);
     let name = push(&registry, &busybox(), agent.dir(), "app:1", &[]);
@@ -459,17 +482,17 @@ fn a_bar_runs_on_a_terminal() {
 }
 
 #[test]
-fn the_routes_refuse_what_they_are_not_for() {
+fn image_routes_reject_invalid_requests() {
     if !is_root() {
         return;
     }
     let agent = agent("");
     let api = |args: &[&str]| {
         let args: Vec<&str> = ["operator", "api"].iter().chain(args).copied().collect();
-        refused(&agent, &args)
+        run_failing(&agent, &args)
     };
-    let told = api(&["/v1/client/images?node_id=00000000-0000-0000-0000-000000000001"]);
-    assert!(told.contains("Unknown node"), "{told}");
+    let message = api(&["/v1/client/images?node_id=00000000-0000-0000-0000-000000000001"]);
+    assert!(message.contains("Unknown node"), "{message}");
     assert!(api(&["-X", "DELETE", "/v1/client/images"]).contains("must provide an image"));
     assert!(api(&["/v1/client/images/pull"]).contains("405"));
     assert!(api(&["/v1/client/images/nope"]).contains("404"));
@@ -480,7 +503,7 @@ fn the_routes_refuse_what_they_are_not_for() {
 }
 
 #[test]
-fn the_commands_of_the_readme_do_what_it_says() {
+fn documented_image_commands_work() {
     let Some(registry) = Registry::start(None) else { return };
     let (agent, image) = (agent(&registry.host), busybox_with(Compression::Gzip));
     let name = push(&registry, &image, agent.dir(), "app:1", &[]);
@@ -495,7 +518,7 @@ fn the_commands_of_the_readme_do_what_it_says() {
     ]);
     let readme = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_stead")).parent().unwrap();
-    let mut told = Vec::new();
+    let mut message = Vec::new();
     for line in readme.lines().filter(|line| line.starts_with("stead image ")) {
         let out = Command::new("sh")
             .args(["-ec", &line.replace("registry.lan:5000", &registry.host)])
@@ -506,10 +529,10 @@ fn the_commands_of_the_readme_do_what_it_says() {
             .output()
             .unwrap();
         assert!(out.status.success(), "{line}: {}", String::from_utf8_lossy(&out.stderr));
-        told.push(String::from_utf8(out.stdout).unwrap());
+        message.push(String::from_utf8(out.stdout).unwrap());
     }
-    let [pulled, again, loaded, listed, removed, collected] = told.as_slice() else {
-        panic!("{told:?}")
+    let [pulled, again, loaded, listed, removed, collected] = message.as_slice() else {
+        panic!("{message:?}")
     };
     assert!(pulled.contains(&name) && again.contains(&name), "{pulled}{again}");
     assert!(loaded.contains("docker.io/library/app:1"), "{loaded}");

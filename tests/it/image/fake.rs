@@ -10,11 +10,11 @@ use tokio::io::{
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
-use super::fixture::{Built, digest};
+use super::fixture::{TestImage, digest};
 
 /// The response for one path.
 #[derive(Clone, Default)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) status: u16,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Vec<u8>,
@@ -26,7 +26,7 @@ pub(super) struct Answer {
     pub(super) endless: bool,
 }
 
-impl Answer {
+impl Response {
     pub(super) fn ok(body: impl Into<Vec<u8>>) -> Self {
         Self { status: 200, body: body.into(), ..Self::default() }
     }
@@ -34,28 +34,28 @@ impl Answer {
 
 #[derive(Default)]
 struct Shared {
-    answers: Mutex<HashMap<String, Answer>>,
+    responses: Mutex<HashMap<String, Response>>,
     /// The requests received so far.
-    asked: Mutex<Vec<Asked>>,
+    recorded: Mutex<Vec<RecordedRequest>>,
     /// The required `Authorization` value, and the challenge to send without it.
     guard: Mutex<Option<(String, String)>>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct RecordedRequest {
     pub(super) path: String,
     pub(super) range: Option<String>,
     pub(super) authorization: Option<String>,
 }
 
 /// A fake registry that serves until dropped.
-pub(super) struct Fake {
+pub(super) struct FakeRegistry {
     pub(super) host: String,
     shared: Arc<Shared>,
     _serving: tokio::task::JoinSet<()>,
 }
 
-impl Fake {
+impl FakeRegistry {
     pub(super) async fn start() -> Self {
         Self::serve(None).await
     }
@@ -91,18 +91,19 @@ impl Fake {
         Self { host: format!("{name}:{port}"), shared, _serving: tasks }
     }
 
-    pub(super) fn answer(&self, path: impl Into<String>, answer: Answer) {
-        self.shared.answers.lock().unwrap().insert(path.into(), answer);
+    pub(super) fn response(&self, path: impl Into<String>, response: Response) {
+        self.shared.responses.lock().unwrap().insert(path.into(), response);
     }
 
     /// Serves a correct copy of an image.
-    pub(super) fn serve_image(&self, repository: &str, tag: &str, image: &Built) {
+    pub(super) fn serve_image(&self, repository: &str, tag: &str, image: &TestImage) {
         let media_type = ("Content-Type", "application/vnd.oci.image.manifest.v1+json".to_owned());
-        let manifest = Answer { headers: vec![media_type], ..Answer::ok(image.manifest.clone()) };
-        self.answer(format!("/v2/{repository}/manifests/{tag}"), manifest.clone());
-        self.answer(format!("/v2/{repository}/manifests/{}", digest(&image.manifest)), manifest);
+        let manifest =
+            Response { headers: vec![media_type], ..Response::ok(image.manifest.clone()) };
+        self.response(format!("/v2/{repository}/manifests/{tag}"), manifest.clone());
+        self.response(format!("/v2/{repository}/manifests/{}", digest(&image.manifest)), manifest);
         for bytes in image.layers.iter().map(|layer| &layer.bytes).chain([&image.config]) {
-            self.answer(blob_path(repository, &digest(bytes)), Answer::ok(bytes.clone()));
+            self.response(blob_path(repository, &digest(bytes)), Response::ok(bytes.clone()));
         }
     }
 
@@ -111,13 +112,13 @@ impl Fake {
         *self.shared.guard.lock().unwrap() = Some((authorization.to_owned(), challenge.to_owned()));
     }
 
-    pub(super) fn asked(&self, path: &str) -> Vec<Asked> {
+    pub(super) fn recorded(&self, path: &str) -> Vec<RecordedRequest> {
         self.shared
-            .asked
+            .recorded
             .lock()
             .unwrap()
             .iter()
-            .filter(|asked| asked.path == path)
+            .filter(|recorded| recorded.path == path)
             .cloned()
             .collect()
     }
@@ -129,89 +130,98 @@ pub(super) fn blob_path(repository: &str, digest: &str) -> String {
 
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: Arc<Shared>) {
     let mut stream = BufReader::new(stream);
-    while let Some(asked) = head(&mut stream).await {
-        shared.asked.lock().unwrap().push(asked.clone());
-        let path = asked.path.split('?').next().unwrap_or_default().to_owned();
+    while let Some(recorded) = head(&mut stream).await {
+        shared.recorded.lock().unwrap().push(recorded.clone());
+        let path = recorded.path.split('?').next().unwrap_or_default().to_owned();
         let guard = shared.guard.lock().unwrap().clone();
-        let mut answer = shared.answers.lock().unwrap().get(&path).cloned().unwrap_or_else(|| {
-            Answer { status: if path == "/v2/" { 200 } else { 404 }, ..Answer::default() }
-        });
-        let challenge = guard.filter(|(wanted, _)| {
-            path.starts_with("/v2/") && asked.authorization.as_ref() != Some(wanted)
+        let mut response =
+            shared.responses.lock().unwrap().get(&path).cloned().unwrap_or_else(|| Response {
+                status: if path == "/v2/" { 200 } else { 404 },
+                ..Response::default()
+            });
+        let challenge = guard.filter(|(required, _)| {
+            path.starts_with("/v2/") && recorded.authorization.as_ref() != Some(required)
         });
         if let Some((_, challenge)) = challenge {
-            answer = Answer {
+            response = Response {
                 status: 401,
                 headers: vec![("WWW-Authenticate", challenge)],
-                ..Answer::default()
+                ..Response::default()
             };
         }
-        if answer.break_after.is_some() {
-            shared.answers.lock().unwrap().get_mut(&path).unwrap().break_after = None;
+        if response.break_after.is_some() {
+            shared.responses.lock().unwrap().get_mut(&path).unwrap().break_after = None;
         }
-        if respond(&mut stream, &asked, answer).await.is_err() {
+        if respond(&mut stream, &recorded, response).await.is_err() {
             return;
         }
     }
 }
 
-async fn head<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> Option<Asked> {
+async fn head<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> Option<RecordedRequest> {
     let mut line = String::new();
     if stream.read_line(&mut line).await.ok()? == 0 {
         return None;
     }
-    let mut asked =
-        Asked { path: line.split(' ').nth(1)?.to_owned(), range: None, authorization: None };
+    let mut recorded = RecordedRequest {
+        path: line.split(' ').nth(1)?.to_owned(),
+        range: None,
+        authorization: None,
+    };
     loop {
         let mut line = String::new();
         stream.read_line(&mut line).await.ok()?;
-        let Some((name, value)) = line.trim_end().split_once(": ") else { return Some(asked) };
+        let Some((name, value)) = line.trim_end().split_once(": ") else { return Some(recorded) };
         match name.to_ascii_lowercase().as_str() {
-            "range" => asked.range = Some(value.to_owned()),
-            "authorization" => asked.authorization = Some(value.to_owned()),
+            "range" => recorded.range = Some(value.to_owned()),
+            "authorization" => recorded.authorization = Some(value.to_owned()),
             _ => {}
         }
     }
 }
 
-async fn respond<S>(stream: &mut BufReader<S>, asked: &Asked, answer: Answer) -> std::io::Result<()>
+async fn respond<S>(
+    stream: &mut BufReader<S>,
+    recorded: &RecordedRequest,
+    response: Response,
+) -> std::io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let start = asked
+    let start = recorded
         .range
         .as_deref()
         .and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok());
     let (status, body) = match start {
-        Some(start) => (206, answer.body.get(start..).unwrap_or_default()),
-        None => (answer.status, answer.body.as_slice()),
+        Some(start) => (206, response.body.get(start..).unwrap_or_default()),
+        None => (response.status, response.body.as_slice()),
     };
     let mut head = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n", body.len());
-    for (name, value) in &answer.headers {
+    for (name, value) in &response.headers {
         head = format!("{head}{name}: {value}\r\n");
     }
-    if answer.endless {
+    if response.endless {
         stream.write_all(format!("HTTP/1.1 {status} X\r\n\r\n").as_bytes()).await?;
         loop {
             stream.write_all(&[b' '; 8 * 1024]).await?;
         }
     }
     stream.write_all(format!("{head}\r\n").as_bytes()).await?;
-    if let Some(length) = answer.break_after {
+    if let Some(length) = response.break_after {
         stream.write_all(&body[..length]).await?;
         stream.flush().await?;
         return Err(std::io::ErrorKind::ConnectionAborted.into());
     }
-    let (first, second) = body.split_at(if answer.gate.is_some() { body.len() / 2 } else { 0 });
+    let (first, second) = body.split_at(if response.gate.is_some() { body.len() / 2 } else { 0 });
     stream.write_all(first).await?;
     stream.flush().await?;
-    if let Some(gate) = answer.gate {
+    if let Some(gate) = response.gate {
         // Wait until the test opens the gate or the client disconnects.
-        let mut gone = [0];
+        let mut probe = [0];
         tokio::select! {
             biased;
             () = gate.notified() => {}
-            _ = stream.read(&mut gone) => return Err(std::io::ErrorKind::ConnectionAborted.into()),
+            _ = stream.read(&mut probe) => return Err(std::io::ErrorKind::ConnectionAborted.into()),
         }
     }
     stream.write_all(second).await?;

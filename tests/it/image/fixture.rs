@@ -111,13 +111,13 @@ impl Layer {
 
 /// A test image: its layers, config and manifest.
 #[derive(Clone)]
-pub(super) struct Built {
+pub(super) struct TestImage {
     pub(super) layers: Vec<Blob>,
     pub(super) config: Vec<u8>,
     pub(super) manifest: Vec<u8>,
 }
 
-impl Built {
+impl TestImage {
     pub(super) fn new(layers: Vec<Blob>) -> Self {
         Self::for_architecture(
             layers,
@@ -168,13 +168,13 @@ impl Built {
 }
 
 /// Returns a runnable busybox image whose second layer overrides and deletes files of the first.
-pub(super) fn busybox() -> Built {
+pub(super) fn busybox() -> TestImage {
     busybox_with(Compression::Zstd)
 }
 
 /// Like [`busybox`], with a chosen compression for the second layer. Docker's formats do not
 /// support zstd.
-pub(super) fn busybox_with(second: Compression) -> Built {
+pub(super) fn busybox_with(second: Compression) -> TestImage {
     let lower = Layer::new()
         .dir("bin")
         .file("bin/busybox", fs::read("/bin/busybox").unwrap(), 0o755)
@@ -192,12 +192,12 @@ pub(super) fn busybox_with(second: Compression) -> Built {
         .dir("data")
         .file("data/.wh..wh..opq", "", 0o644)
         .file("data/new", "upper\n", 0o644);
-    Built::new(vec![lower.end(Compression::Gzip), upper.end(second)])
+    TestImage::new(vec![lower.end(Compression::Gzip), upper.end(second)])
 }
 
 /// Retries while the store is locked. A process that another test is spawning holds a copy of the
 /// previous store's lock until it execs.
-fn once_free(open: impl Fn() -> Result<Store, ImageError>) -> Store {
+fn open_when_unlocked(open: impl Fn() -> Result<Store, ImageError>) -> Store {
     eventually("the store is unlocked", || match open() {
         Err(ImageError::Locked { .. }) => None,
         opened => Some(opened.unwrap()),
@@ -205,11 +205,11 @@ fn once_free(open: impl Fn() -> Result<Store, ImageError>) -> Store {
 }
 
 /// A temporary directory for a store and its inputs.
-pub(super) struct Place {
+pub(super) struct TestDir {
     pub(super) dir: tempfile::TempDir,
 }
 
-impl Place {
+impl TestDir {
     pub(super) fn new() -> Self {
         Self { dir: tempfile::tempdir().unwrap() }
     }
@@ -223,7 +223,7 @@ impl Place {
     }
 
     pub(super) fn store_with(&self, registry: &RegistryConfig) -> Store {
-        once_free(|| self.try_store_with(registry.clone()))
+        open_when_unlocked(|| self.try_store_with(registry.clone()))
     }
 
     fn try_store_with(&self, registry: RegistryConfig) -> Result<Store, ImageError> {
@@ -232,7 +232,7 @@ impl Place {
 
     /// Opens a store that may use plain HTTP with one registry.
     pub(super) fn store_for(&self, host: &str) -> Store {
-        once_free(|| self.try_store_for(host))
+        open_when_unlocked(|| self.try_store_for(host))
     }
 
     pub(super) fn try_store_for(&self, host: &str) -> Result<Store, ImageError> {
@@ -262,10 +262,13 @@ pub(super) async fn ensure(
 }
 
 /// Waits up to ten seconds for `condition`.
-pub(super) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(super) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = stead_sys::clock::monotonic() + std::time::Duration::from_secs(10);
     while !condition() {
-        assert!(stead_sys::clock::monotonic() < deadline, "{what}: timed out after ten seconds");
+        assert!(
+            stead_sys::clock::monotonic() < deadline,
+            "{description}: timed out after ten seconds"
+        );
         std::thread::yield_now();
         std::thread::park_timeout(std::time::Duration::from_millis(5));
     }

@@ -8,7 +8,7 @@ use stead_image::{PullPolicy, overlay};
 use stead_sys::command::command;
 use stead_sys::error::chain;
 
-use super::fixture::{Built, Compression, Layer, Place, busybox, ensure, is_root, runtime};
+use super::fixture::{Compression, Layer, TestDir, TestImage, busybox, ensure, is_root, runtime};
 
 /// Unmounts on drop.
 struct Mounted(PathBuf);
@@ -19,10 +19,10 @@ impl Drop for Mounted {
     }
 }
 
-fn directories(place: &Place) -> [PathBuf; 3] {
+fn directories(test_dir: &TestDir) -> [PathBuf; 3] {
     // The upper directory cannot itself be on an overlay, which `/tmp` may be. A tmpfs works.
     ["upper", "work", "merged"].map(|name| {
-        let path = place.path(name);
+        let path = test_dir.path(name);
         fs::create_dir_all(&path).unwrap();
         path
     })
@@ -37,12 +37,12 @@ fn the_layers_of_an_image_are_one_file_system_that_runs() {
     if !is_root() {
         return;
     }
-    let (place, image) = (Place::new(), busybox());
-    image.write_layout(&place.path("layout"), "v1");
-    let store = place.store();
-    let name = format!("oci:{}", place.path("layout").display());
+    let (test_dir, image) = (TestDir::new(), busybox());
+    image.write_layout(&test_dir.path("layout"), "v1");
+    let store = test_dir.store();
+    let name = format!("oci:{}", test_dir.path("layout").display());
     let image = runtime().block_on(ensure(&store, &name, PullPolicy::IfNotPresent)).unwrap();
-    let [upper, work, merged] = directories(&place);
+    let [upper, work, merged] = directories(&test_dir);
     overlay::mount(&image.layers, &upper, &work, &merged).unwrap();
     let _mounted = Mounted(merged.clone());
     assert_eq!(read(&merged.join("etc/motd")), "upper\n");
@@ -80,13 +80,13 @@ fn a_layer_that_an_image_has_twice_is_mounted_once() {
         return;
     }
     let layer = |text: &str| Layer::new().file("top", text, 0o644).end(Compression::Gzip);
-    let (place, empty) = (Place::new(), Layer::new().end(Compression::Gzip));
+    let (test_dir, empty) = (TestDir::new(), Layer::new().end(Compression::Gzip));
     let layers = vec![layer("a"), empty.clone(), layer("b"), empty, layer("a")];
-    Built::new(layers).write_layout(&place.path("layout"), "v1");
-    let store = place.store();
-    let name = format!("oci:{}", place.path("layout").display());
+    TestImage::new(layers).write_layout(&test_dir.path("layout"), "v1");
+    let store = test_dir.store();
+    let name = format!("oci:{}", test_dir.path("layout").display());
     let image = runtime().block_on(ensure(&store, &name, PullPolicy::IfNotPresent)).unwrap();
-    let [upper, work, merged] = directories(&place);
+    let [upper, work, merged] = directories(&test_dir);
     overlay::mount(&image.layers, &upper, &work, &merged).unwrap();
     let _mounted = Mounted(merged.clone());
     assert_eq!(read(&merged.join("top")), "a");
@@ -97,19 +97,19 @@ fn as_many_layers_as_an_image_may_have_are_mounted() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let test_dir = TestDir::new();
     let layers: Vec<PathBuf> = (0..127)
         .map(|n| {
             // Use paths as long as a real store's, with characters that are special in mount
             // options.
-            let path = place.path("layers").join(format!("{n:064}")).join("di:f,f\\");
+            let path = test_dir.path("layers").join(format!("{n:064}")).join("di:f,f\\");
             fs::create_dir_all(&path).unwrap();
             fs::write(path.join("top"), n.to_string()).unwrap();
             fs::write(path.join(format!("of-{n}")), "").unwrap();
             path
         })
         .collect();
-    let [upper, work, merged] = directories(&place);
+    let [upper, work, merged] = directories(&test_dir);
     overlay::mount(&layers, &upper, &work, &merged).unwrap();
     let mounted = Mounted(merged.clone());
     assert_eq!(read(&merged.join("top")), "126");
@@ -118,7 +118,7 @@ fn as_many_layers_as_an_image_may_have_are_mounted() {
     assert!(!merged.join("top").exists());
     // Unmounting twice is not an error.
     overlay::unmount(&merged).unwrap();
-    let error = overlay::mount(&[place.path("none")], &upper, &work, &merged).unwrap_err();
+    let error = overlay::mount(&[test_dir.path("none")], &upper, &work, &merged).unwrap_err();
     assert!(chain(&error).contains("none`: No such file"), "{}", chain(&error));
 }
 
@@ -127,7 +127,7 @@ fn the_root_of_a_container_is_like_the_root_of_its_image() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let test_dir = TestDir::new();
     let mut layer = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Directory);
@@ -137,18 +137,18 @@ fn the_root_of_a_container_is_like_the_root_of_its_image() {
     header.set_size(0);
     layer.append_data(&mut header, "./", [].as_slice()).unwrap();
     let plain = layer.into_inner().unwrap();
-    let empty = Built::new(vec![]);
-    let built = Built::new(vec![super::fixture::Blob {
+    let empty = TestImage::new(vec![]);
+    let built = TestImage::new(vec![super::fixture::Blob {
         diff_id: super::fixture::digest(&plain),
         bytes: plain,
         media_type: "application/vnd.oci.image.layer.v1.tar",
     }]);
-    built.write_layout(&place.path("layout"), "one");
-    empty.write_layout(&place.path("layout"), "none");
-    let store = place.store();
-    let [upper, work, merged] = directories(&place);
+    built.write_layout(&test_dir.path("layout"), "one");
+    empty.write_layout(&test_dir.path("layout"), "none");
+    let store = test_dir.store();
+    let [upper, work, merged] = directories(&test_dir);
     for (tag, mode, owner) in [("one", 0o1750, 7), ("none", 0o755, 0)] {
-        let name = format!("oci:{}:{tag}", place.path("layout").display());
+        let name = format!("oci:{}:{tag}", test_dir.path("layout").display());
         let image = runtime().block_on(ensure(&store, &name, PullPolicy::IfNotPresent)).unwrap();
         overlay::mount(&image.layers, &upper, &work, &merged).unwrap();
         let _mounted = Mounted(merged.clone());

@@ -10,17 +10,17 @@ use stead_image::{
     RegistryError, Request,
 };
 use stead_sys::command::command;
-use stead_sys::error::{Kind, chain};
-use stead_sys::http_client::Way;
+use stead_sys::error::{ErrorKind, chain};
+use stead_sys::http_client::HttpClientConfig;
 use tokio::sync::Notify;
 
-use super::fake::{Answer, Fake, blob_path};
+use super::fake::{FakeRegistry, Response, blob_path};
 use super::fixture::{
-    Built, Compression, Layer, Place, busybox, digest, ensure, is_root, runtime, wait_until,
+    Compression, Layer, TestDir, TestImage, busybox, digest, ensure, is_root, runtime, wait_until,
 };
 
 /// Returns an image with incompressible layers, large enough to interrupt halfway.
-fn image(seed: u8, layers: usize) -> Built {
+fn image(seed: u8, layers: usize) -> TestImage {
     let data = |layer: usize| -> Vec<u8> {
         let mut state = (u64::from(seed) << 32) + layer as u64 + 1;
         let mut byte = || {
@@ -32,7 +32,7 @@ fn image(seed: u8, layers: usize) -> Built {
         (0..300_000).map(|_| byte()).collect()
     };
     let layer = |n| Layer::new().file(&format!("file-{n}"), data(n), 0o644).end(Compression::Gzip);
-    Built::new((0..layers).map(layer).collect())
+    TestImage::new((0..layers).map(layer).collect())
 }
 
 fn test(body: impl AsyncFnOnce()) {
@@ -42,45 +42,45 @@ fn test(body: impl AsyncFnOnce()) {
 }
 
 #[test]
-fn a_layer_that_is_not_what_its_digest_says_is_refused_and_leaves_nothing() {
+fn layer_with_a_wrong_digest_is_rejected_and_leaves_nothing() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 2));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 2));
         fake.serve_image("app", "1", &image);
-        let lie = Layer::new().file("evil", "evil", 0o644).end(Compression::Gzip);
-        fake.answer(blob_path("app", &image.layers[1].digest()), Answer::ok(lie.bytes));
-        let store = place.store_for(&fake.host);
+        let wrong_layer = Layer::new().file("evil", "evil", 0o644).end(Compression::Gzip);
+        fake.response(blob_path("app", &image.layers[1].digest()), Response::ok(wrong_layer.bytes));
+        let store = test_dir.store_for(&fake.host);
         let name = format!("{}/app:1", fake.host);
         let error = ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap_err();
-        let told = chain(&error);
+        let message = chain(&error);
         assert!(
-            told.contains(&name)
-                && told.contains(&image.layers[1].diff_id)
-                && told.contains("blob has digest"),
-            "{told}"
+            message.contains(&name)
+                && message.contains(&image.layers[1].diff_id)
+                && message.contains("blob has digest"),
+            "{message}"
         );
-        assert_eq!(error.kind(), Kind::Invalid);
+        assert_eq!(error.kind(), ErrorKind::Invalid);
         assert_eq!(store.list(), []);
-        wait_until("the temporary directory is removed", || place.leftovers() == 0);
+        wait_until("the temporary directory is removed", || test_dir.leftovers() == 0);
         // A retry succeeds with the correct blob, without unpacking the other layer again.
         fake.serve_image("app", "1", &image);
         let pulled = ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
         assert_eq!(pulled.id.to_string(), image.id());
-        assert!(fake.asked(&blob_path("app", &image.layers[0].digest())).len() <= 2);
+        assert!(fake.recorded(&blob_path("app", &image.layers[0].digest())).len() <= 2);
     });
 }
 
 #[test]
 fn a_manifest_or_configuration_of_another_digest_is_refused() {
     test(async || {
-        let (fake, place, good, evil) =
-            (Fake::start().await, Place::new(), image(1, 1), image(2, 1));
+        let (fake, test_dir, good, evil) =
+            (FakeRegistry::start().await, TestDir::new(), image(1, 1), image(2, 1));
         fake.serve_image("app", "1", &good);
         fake.serve_image("app", "evil", &evil);
-        let wanted = digest(&good.manifest);
-        fake.answer(format!("/v2/app/manifests/{wanted}"), Answer::ok(evil.manifest.clone()));
-        let store = place.store_for(&fake.host);
+        let expected = digest(&good.manifest);
+        fake.response(format!("/v2/app/manifests/{expected}"), Response::ok(evil.manifest.clone()));
+        let store = test_dir.store_for(&fake.host);
         let error =
-            ensure(&store, &format!("{}/app@{wanted}", fake.host), PullPolicy::IfNotPresent)
+            ensure(&store, &format!("{}/app@{expected}", fake.host), PullPolicy::IfNotPresent)
                 .await
                 .unwrap_err();
         assert!(
@@ -88,7 +88,7 @@ fn a_manifest_or_configuration_of_another_digest_is_refused() {
             "{}",
             chain(&error)
         );
-        fake.answer(blob_path("app", &good.id()), Answer::ok(evil.config));
+        fake.response(blob_path("app", &good.id()), Response::ok(evil.config));
         let error = ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
             .await
             .unwrap_err();
@@ -102,15 +102,15 @@ fn a_manifest_or_configuration_of_another_digest_is_refused() {
 }
 
 #[test]
-fn what_is_no_image_is_refused_by_what_it_is() {
+fn invalid_manifests_give_specific_errors() {
     test(async || {
-        let (fake, place) = (Fake::start().await, Place::new());
-        let store = place.store_for(&fake.host);
+        let (fake, test_dir) = (FakeRegistry::start().await, TestDir::new());
+        let store = test_dir.store_for(&fake.host);
         let image = image(1, 1);
         fake.serve_image("app", "1", &image);
         let index = serde_json::json!({"schemaVersion": 2, "manifests": [
             {"digest": digest(b"x"), "size": 1, "platform": {"os": "linux", "architecture": "s390x"}}]});
-        let windows = Built {
+        let windows = TestImage {
             config: String::from_utf8(image.config.clone())
                 .unwrap()
                 .replace("linux", "windows")
@@ -121,10 +121,10 @@ fn what_is_no_image_is_refused_by_what_it_is() {
             .unwrap()
             .replace(&image.id(), &windows.id())
             .into_bytes();
-        fake.answer(blob_path("app", &windows.id()), Answer::ok(windows.config.clone()));
+        fake.response(blob_path("app", &windows.id()), Response::ok(windows.config.clone()));
         let short = String::from_utf8(image.manifest.clone()).unwrap();
         let short = short.replace(&short[short.find("\"layers\":[").unwrap()..], "\"layers\":[]}");
-        for (body, told) in [
+        for (body, message) in [
             (r#"{"schemaVersion":1,"name":"app","fsLayers":[]}"#.into(), "schema 1"),
             (r#"{"schemaVersion":2,"mediaType":"text/plain"}"#.into(), "`text/plain`"),
             (b"<html>".to_vec(), "invalid manifest JSON"),
@@ -132,12 +132,12 @@ fn what_is_no_image_is_refused_by_what_it_is() {
             (windows_manifest, "for `windows`"),
             (short.into_bytes(), "config lists 1 layers, but the manifest lists 0"),
         ] {
-            fake.answer("/v2/app/manifests/bad", Answer::ok(body));
+            fake.response("/v2/app/manifests/bad", Response::ok(body));
             let error = ensure(&store, &format!("{}/app:bad", fake.host), PullPolicy::Always)
                 .await
                 .unwrap_err();
-            assert!(chain(&error).contains(told), "{told}: {}", chain(&error));
-            assert_eq!(error.kind(), Kind::Invalid, "{told}");
+            assert!(chain(&error).contains(message), "{message}: {}", chain(&error));
+            assert_eq!(error.kind(), ErrorKind::Invalid, "{message}");
         }
     });
 }
@@ -145,19 +145,19 @@ fn what_is_no_image_is_refused_by_what_it_is() {
 #[test]
 fn the_platform_of_this_machine_is_taken_from_an_index() {
     test(async || {
-        let (fake, place, ours) = (Fake::start().await, Place::new(), image(1, 1));
-        let theirs = Built::for_architecture(image(2, 1).layers, "s390x");
+        let (fake, test_dir, ours) = (FakeRegistry::start().await, TestDir::new(), image(1, 1));
+        let theirs = TestImage::for_architecture(image(2, 1).layers, "s390x");
         fake.serve_image("app", "ours", &ours);
         fake.serve_image("app", "theirs", &theirs);
-        let entry = |built: &Built, architecture: &str| {
+        let entry = |built: &TestImage, architecture: &str| {
             serde_json::json!({"mediaType": "application/vnd.oci.image.manifest.v1+json", "digest": digest(&built.manifest),
                 "size": built.manifest.len(), "platform": {"os": "linux", "architecture": architecture}})
         };
         let here = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
         let index = serde_json::json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json",
             "manifests": [entry(&theirs, "s390x"), entry(&ours, here)]});
-        fake.answer("/v2/app/manifests/multi", Answer::ok(index.to_string()));
-        let store = place.store_for(&fake.host);
+        fake.response("/v2/app/manifests/multi", Response::ok(index.to_string()));
+        let store = test_dir.store_for(&fake.host);
         let pulled = ensure(&store, &format!("{}/app:multi", fake.host), PullPolicy::IfNotPresent)
             .await
             .unwrap();
@@ -173,21 +173,21 @@ fn the_platform_of_this_machine_is_taken_from_an_index() {
 }
 
 #[test]
-fn a_broken_download_goes_on_where_it_broke() {
+fn interrupted_download_resumes() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 1));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 1));
         fake.serve_image("app", "1", &image);
         let path = blob_path("app", &image.layers[0].digest());
-        fake.answer(
+        fake.response(
             path.clone(),
-            Answer { break_after: Some(100_000), ..Answer::ok(image.layers[0].bytes.clone()) },
+            Response { break_after: Some(100_000), ..Response::ok(image.layers[0].bytes.clone()) },
         );
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent).await.unwrap();
-        let asked = fake.asked(&path);
-        assert_eq!(asked.len(), 2, "{asked:?}");
+        let recorded = fake.recorded(&path);
+        assert_eq!(recorded.len(), 2, "{recorded:?}");
         // The download resumes after the last complete chunk, so at most at the break.
-        let from: usize = asked[1].range.as_ref().unwrap()["bytes=".len()..]
+        let from: usize = recorded[1].range.as_ref().unwrap()["bytes=".len()..]
             .trim_end_matches('-')
             .parse()
             .unwrap();
@@ -196,13 +196,13 @@ fn a_broken_download_goes_on_where_it_broke() {
 }
 
 #[test]
-fn what_is_asked_for_twice_at_once_is_fetched_once() {
+fn concurrent_pulls_fetch_each_layer_once() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 3));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 3));
         fake.serve_image("app", "1", &image);
         fake.serve_image("app", "2", &image);
         fake.serve_image("other", "1", &image);
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         let names: Vec<String> =
             ["app:1", "app:1", "app:2", "other:1"].map(|n| format!("{}/{n}", fake.host)).into();
         // Use a separate tokio task for each pull, as task runners do.
@@ -217,37 +217,37 @@ fn what_is_asked_for_twice_at_once_is_fetched_once() {
             pulled.unwrap().unwrap();
         }
         for layer in &image.layers {
-            let asked = ["app", "other"]
-                .map(|repository| fake.asked(&blob_path(repository, &layer.digest())).len());
-            assert_eq!(asked.iter().sum::<usize>(), 1);
+            let recorded = ["app", "other"]
+                .map(|repository| fake.recorded(&blob_path(repository, &layer.digest())).len());
+            assert_eq!(recorded.iter().sum::<usize>(), 1);
         }
         let list = store.list();
-        assert_eq!((list.len(), list[0].references.len(), place.layers()), (1, 3, 3));
+        assert_eq!((list.len(), list[0].references.len(), test_dir.layers()), (1, 3, 3));
     });
 }
 
 #[test]
 fn an_image_of_known_layers_costs_two_requests_and_an_unchanged_one_less() {
     test(async || {
-        let (fake, place, first) = (Fake::start().await, Place::new(), image(1, 2));
+        let (fake, test_dir, first) = (FakeRegistry::start().await, TestDir::new(), image(1, 2));
         let mut layers = first.layers.clone();
         layers.push(Layer::new().file("more", "more", 0o644).end(Compression::Plain));
-        let second = Built::new(layers);
+        let second = TestImage::new(layers);
         fake.serve_image("app", "1", &first);
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         let name = format!("{}/app:1", fake.host);
         let one = ensure(&store, &name, PullPolicy::Always).await.unwrap();
         let again = ensure(&store, &name, PullPolicy::Always).await.unwrap();
-        assert_eq!((one.id, fake.asked(&blob_path("app", &first.id())).len()), (again.id, 1));
-        assert_eq!(fake.asked("/v2/app/manifests/1").len(), 2);
+        assert_eq!((one.id, fake.recorded(&blob_path("app", &first.id())).len()), (again.id, 1));
+        assert_eq!(fake.recorded("/v2/app/manifests/1").len(), 2);
         ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
-        assert_eq!(fake.asked("/v2/app/manifests/1").len(), 2);
+        assert_eq!(fake.recorded("/v2/app/manifests/1").len(), 2);
         // After the tag moves, the new image is pulled but shared layers are not.
         fake.serve_image("app", "1", &second);
         let moved = ensure(&store, &name, PullPolicy::Always).await.unwrap();
         assert_eq!(moved.id.to_string(), second.id());
         assert_eq!(moved.layers[..2], one.layers[..]);
-        assert_eq!(fake.asked(&blob_path("app", &first.layers[0].digest())).len(), 1);
+        assert_eq!(fake.recorded(&blob_path("app", &first.layers[0].digest())).len(), 1);
         // The old image has lost its name but stays while it is in use.
         assert!(
             store
@@ -259,14 +259,14 @@ fn an_image_of_known_layers_costs_two_requests_and_an_unchanged_one_less() {
 }
 
 #[test]
-fn a_pull_tells_how_far_it_is() {
+fn pull_reports_progress() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 2));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 2));
         fake.serve_image("app", "1", &image);
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         let events = Arc::new(Mutex::new(Vec::new()));
-        let told = Arc::clone(&events);
-        let progress = Progress::new(move |event| told.lock().unwrap().push(event));
+        let message = Arc::clone(&events);
+        let progress = Progress::new(move |event| message.lock().unwrap().push(event));
         let reference: Reference = format!("{}/app:1", fake.host).parse().unwrap();
         store.ensure(&Request::new(reference.clone()), &progress).await.unwrap();
         let events = std::mem::take(&mut *events.lock().unwrap());
@@ -286,40 +286,43 @@ fn a_pull_tells_how_far_it_is() {
 }
 
 #[test]
-fn a_pull_given_up_leaves_only_whole_layers() {
+fn cancelled_pull_leaves_only_complete_layers() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 2));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 2));
         fake.serve_image("app", "1", &image);
         let gate = Arc::new(Notify::new());
         let path = blob_path("app", &image.layers[1].digest());
-        fake.answer(
+        fake.response(
             path.clone(),
-            Answer { gate: Some(Arc::clone(&gate)), ..Answer::ok(image.layers[1].bytes.clone()) },
+            Response {
+                gate: Some(Arc::clone(&gate)),
+                ..Response::ok(image.layers[1].bytes.clone())
+            },
         );
         let name = format!("{}/app:1", fake.host);
-        let store = place.store_for(&fake.host);
-        let given_up = tokio::time::timeout(Duration::from_secs(2), async {
+        let store = test_dir.store_for(&fake.host);
+        let cancelled = tokio::time::timeout(Duration::from_secs(2), async {
             tokio::select! {
                 biased;
                 result = ensure(&store, &name, PullPolicy::IfNotPresent) => panic!("{result:?}"),
-                () = until(|| place.layers() == 1 && place.leftovers() > 0) => {}
+                () = until(|| test_dir.layers() == 1 && test_dir.leftovers() > 0) => {}
             }
         });
-        given_up.await.unwrap();
-        until(|| place.leftovers() == 0).await;
+        cancelled.await.unwrap();
+        until(|| test_dir.leftovers() == 0).await;
         drop(store);
         // The unpacking thread may hold the store a little longer.
         let mut store = None;
         until(|| {
-            store = place.try_store_for(&fake.host).ok();
+            store = test_dir.try_store_for(&fake.host).ok();
             store.is_some()
         })
         .await;
         let store = store.unwrap();
-        assert_eq!((store.list().len(), place.layers()), (0, 1));
-        fake.answer(path, Answer::ok(image.layers[1].bytes.clone()));
+        assert_eq!((store.list().len(), test_dir.layers()), (0, 1));
+        fake.response(path, Response::ok(image.layers[1].bytes.clone()));
         ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
-        assert_eq!(fake.asked(&blob_path("app", &image.layers[0].digest())).len(), 1);
+        assert_eq!(fake.recorded(&blob_path("app", &image.layers[0].digest())).len(), 1);
     });
 }
 
@@ -350,47 +353,47 @@ fn a_pull_for_the_parent_to_kill() {
 #[test]
 fn a_pull_killed_in_the_middle_leaves_a_store_that_works() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 2));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 2));
         fake.serve_image("app", "1", &image);
         let gate = Arc::new(Notify::new());
         let path = blob_path("app", &image.layers[1].digest());
-        fake.answer(
+        fake.response(
             path.clone(),
-            Answer { gate: Some(gate), ..Answer::ok(image.layers[1].bytes.clone()) },
+            Response { gate: Some(gate), ..Response::ok(image.layers[1].bytes.clone()) },
         );
         let mut child = command(std::env::current_exe().unwrap())
             .args(["image::pull::a_pull_for_the_parent_to_kill", "--exact"])
             .env("STEAD_TEST_HOST", &fake.host)
-            .env("STEAD_TEST_DIR", place.path("store"))
+            .env("STEAD_TEST_DIR", test_dir.path("store"))
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
         let halfway = until(|| {
-            fs::exists(place.path("store/tmp")).unwrap_or(false)
-                && place.layers() == 1
-                && place.leftovers() > 0
+            fs::exists(test_dir.path("store/tmp")).unwrap_or(false)
+                && test_dir.layers() == 1
+                && test_dir.leftovers() > 0
         });
         let reached = tokio::time::timeout(Duration::from_secs(10), halfway).await;
         child.kill().unwrap();
         child.wait().unwrap();
         reached.unwrap();
-        assert!(place.leftovers() > 0);
-        let store = place.store_for(&fake.host);
-        until(|| place.leftovers() == 0).await;
-        assert_eq!((store.list().len(), place.layers()), (0, 1));
-        fake.answer(path, Answer::ok(image.layers[1].bytes.clone()));
+        assert!(test_dir.leftovers() > 0);
+        let store = test_dir.store_for(&fake.host);
+        until(|| test_dir.leftovers() == 0).await;
+        assert_eq!((store.list().len(), test_dir.layers()), (0, 1));
+        fake.response(path, Response::ok(image.layers[1].bytes.clone()));
         let pulled = ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
             .await
             .unwrap();
         assert!(pulled.layers.iter().all(|layer| layer.is_dir()));
-        assert_eq!(fake.asked(&blob_path("app", &image.layers[0].digest())).len(), 1);
+        assert_eq!(fake.recorded(&blob_path("app", &image.layers[0].digest())).len(), 1);
     });
 }
 
 #[test]
-fn a_hostile_layer_is_told_by_image_layer_and_entry() {
+fn malicious_layer_error_names_image_layer_and_entry() {
     test(async || {
-        let (fake, place) = (Fake::start().await, Place::new());
+        let (fake, test_dir) = (FakeRegistry::start().await, TestDir::new());
         let mut header = tar::Header::new_gnu();
         header.as_old_mut().name[..11].copy_from_slice(b"../../evil\0");
         header.set_size(4);
@@ -407,44 +410,44 @@ fn a_hostile_layer_is_told_by_image_layer_and_entry() {
             bytes,
             media_type: "application/vnd.oci.image.layer.v1.tar",
         };
-        let image = Built::new(vec![layer]);
+        let image = TestImage::new(vec![layer]);
         fake.serve_image("app", "1", &image);
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         let error = ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
             .await
             .unwrap_err();
         let ImageError::Layer { source, .. } = &error else { panic!("{error:?}") };
         assert!(matches!(**source, LayerError::Entry { .. }));
-        let wanted = format!(
+        let expected = format!(
             "image `{}/app:1`: layer `{}`: entry `../../evil`: refused: path escapes the \
              image with `..`",
             fake.host, image.layers[0].diff_id
         );
-        assert_eq!(chain(&error), wanted);
-        assert_eq!((place.layers(), place.leftovers()), (0, 0));
-        assert!(!place.path("store/evil").exists() && !place.path("evil").exists());
+        assert_eq!(chain(&error), expected);
+        assert_eq!((test_dir.layers(), test_dir.leftovers()), (0, 0));
+        assert!(!test_dir.path("store/evil").exists() && !test_dir.path("evil").exists());
     });
 }
 
 #[test]
-fn a_token_is_fetched_with_the_password_where_the_registry_says() {
+fn token_is_fetched_from_the_realm_with_the_password() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 1));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 1));
         fake.serve_image("app", "1", &image);
-        fake.answer("/token", Answer::ok(r#"{"token":"secret-token"}"#));
+        fake.response("/token", Response::ok(r#"{"token":"secret-token"}"#));
         fake.guard(
             "Bearer secret-token",
             &format!(r#"Bearer realm="http://{}/token",service="fake""#, fake.host),
         );
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         let reference: Reference = format!("{}/app:1", fake.host).parse().unwrap();
         let auth = Auth::Basic { username: "user".into(), password: "pass".into() };
         store.ensure(&Request::new(reference.clone()).auth(auth), &Progress::none()).await.unwrap();
-        let asked = fake.asked("/token?scope=repository%3Aapp%3Apull&service=fake");
-        assert_eq!(asked[0].authorization.as_deref(), Some("Basic dXNlcjpwYXNz"));
+        let recorded = fake.recorded("/token?scope=repository%3Aapp%3Apull&service=fake");
+        assert_eq!(recorded[0].authorization.as_deref(), Some("Basic dXNlcjpwYXNz"));
         // An explicit bearer token is sent unchanged.
-        let place = Place::new();
-        let store = place.store_for(&fake.host);
+        let test_dir = TestDir::new();
+        let store = test_dir.store_for(&fake.host);
         let auth = Auth::Bearer("secret-token".into());
         store.ensure(&Request::new(reference.clone()).auth(auth), &Progress::none()).await.unwrap();
         let wrong = Auth::Bearer("wrong".into());
@@ -455,52 +458,61 @@ fn a_token_is_fetched_with_the_password_where_the_registry_says() {
             )
             .await
             .unwrap_err();
-        assert_eq!(error.kind(), Kind::Denied, "{}", chain(&error));
+        assert_eq!(error.kind(), ErrorKind::Denied, "{}", chain(&error));
     });
 }
 
 #[test]
-fn a_password_goes_only_where_it_is_asked_for_and_a_token_is_used_until_it_is_refused() {
+fn password_is_sent_only_on_challenge_and_tokens_are_cached() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 1));
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 1));
         fake.serve_image("app", "1", &image);
-        let store = place.store_for(&fake.host);
+        let store = test_dir.store_for(&fake.host);
         let auth = Auth::Basic { username: "user".into(), password: "pass".into() };
         let request = Request::new(format!("{}/app:1", fake.host).parse().unwrap()).auth(auth);
         let request = request.policy(PullPolicy::Always);
         let pull = async || store.ensure(&request, &Progress::none()).await;
         pull().await.unwrap();
         let path = "/v2/app/manifests/1";
-        assert_eq!(fake.asked(path)[0].authorization, None);
+        assert_eq!(fake.recorded(path)[0].authorization, None);
         let challenge = format!(r#"Bearer realm="http://{}/token",service="fake""#, fake.host);
         let token = "/token?scope=repository%3Aapp%3Apull&service=fake";
         for (round, name) in ["first", "second"].into_iter().enumerate() {
-            fake.answer("/token", Answer::ok(format!(r#"{{"access_token":"{name}"}}"#)));
+            fake.response("/token", Response::ok(format!(r#"{{"access_token":"{name}"}}"#)));
             fake.guard(&format!("Bearer {name}"), &challenge);
             pull().await.unwrap();
             pull().await.unwrap();
-            assert_eq!(fake.asked(token).len(), round + 1);
+            assert_eq!(fake.recorded(token).len(), round + 1);
         }
         let password = Some("Basic dXNlcjpwYXNz");
-        assert!(fake.asked(path).iter().all(|asked| asked.authorization.as_deref() != password));
+        assert!(
+            fake.recorded(path)
+                .iter()
+                .all(|recorded| recorded.authorization.as_deref() != password)
+        );
         // The password is never sent to a token realm that uses neither HTTPS nor permitted HTTP.
         fake.guard("Bearer third", r#"Bearer realm="ftp://127.0.0.1/token""#);
         let error = pull().await.unwrap_err();
         assert!(chain(&error).contains("the token realm does not use TLS"), "{}", chain(&error));
-        fake.answer("/token", Answer::ok("{}"));
+        fake.response("/token", Response::ok("{}"));
         fake.guard("Bearer third", &challenge);
         let error = pull().await.unwrap_err();
-        assert!(chain(&error).contains("the token response contains no token"), "{}", chain(&error));
+        assert!(
+            chain(&error).contains("the token response contains no token"),
+            "{}",
+            chain(&error)
+        );
     });
 }
 
 #[test]
-fn a_host_that_the_registry_redirects_to_cannot_ask_for_its_password() {
+fn redirect_target_cannot_obtain_the_password() {
     test(async || {
-        let (fake, other, place) = (Fake::start().await, Fake::start().await, Place::new());
+        let (fake, other, test_dir) =
+            (FakeRegistry::start().await, FakeRegistry::start().await, TestDir::new());
         let path = "/v2/app/manifests/1";
         let headers = vec![("Location", format!("http://{}{path}", other.host))];
-        fake.answer(path, Answer { status: 307, headers, ..Answer::default() });
+        fake.response(path, Response { status: 307, headers, ..Response::default() });
         other.guard(
             "Bearer any",
             &format!(r#"Bearer realm="http://{}/token",service="other""#, other.host),
@@ -508,57 +520,57 @@ fn a_host_that_the_registry_redirects_to_cannot_ask_for_its_password() {
         let auth = Auth::Basic { username: "user".into(), password: "pass".into() };
         let request = Request::new(format!("{}/app:1", fake.host).parse().unwrap()).auth(auth);
         let error =
-            place.store_for(&fake.host).ensure(&request, &Progress::none()).await.unwrap_err();
-        assert_eq!(error.kind(), Kind::Denied, "{}", chain(&error));
-        assert_eq!(other.asked(path).len(), 1);
-        assert!(other.asked("/token?scope=repository%3Aapp%3Apull&service=other").is_empty());
+            test_dir.store_for(&fake.host).ensure(&request, &Progress::none()).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Denied, "{}", chain(&error));
+        assert_eq!(other.recorded(path).len(), 1);
+        assert!(other.recorded("/token?scope=repository%3Aapp%3Apull&service=other").is_empty());
     });
 }
 
 #[test]
-fn an_answer_without_end_is_cut_off() {
+fn endless_responses_are_size_limited() {
     test(async || {
-        let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 1));
-        let store = place.store_for(&fake.host);
-        let endless = |status| Answer { status, endless: true, ..Answer::default() };
+        let (fake, test_dir, image) = (FakeRegistry::start().await, TestDir::new(), image(1, 1));
+        let store = test_dir.store_for(&fake.host);
+        let endless = |status| Response { status, endless: true, ..Response::default() };
         let pull = async |tag: &str| {
             let name = format!("{}/app:{tag}", fake.host);
             let pulled = ensure(&store, &name, PullPolicy::Always);
             tokio::time::timeout(Duration::from_secs(20), pulled).await.unwrap().unwrap_err()
         };
-        let too_long = |error: &ImageError, wanted: &str| {
+        let too_long = |error: &ImageError, expected: &str| {
             let ImageError::Registry { source: RegistryError::TooLong { what, .. }, .. } = error
             else {
                 panic!("{}", chain(error))
             };
-            assert_eq!((*what, error.kind()), (wanted, Kind::Invalid));
+            assert_eq!((*what, error.kind()), (expected, ErrorKind::Invalid));
         };
-        fake.answer("/v2/app/manifests/endless", endless(200));
+        fake.response("/v2/app/manifests/endless", endless(200));
         too_long(&pull("endless").await, "manifest");
         // Rejected by its `Content-Length`, before the body is read.
         let gate = Some(Arc::new(Notify::new()));
-        let long = Answer { gate, ..Answer::ok(vec![b' '; (4 << 20) + 1]) };
-        fake.answer("/v2/app/manifests/long", long);
+        let long = Response { gate, ..Response::ok(vec![b' '; (4 << 20) + 1]) };
+        fake.response("/v2/app/manifests/long", long);
         too_long(&pull("long").await, "manifest");
         // A manifest exactly at the limit is read and parsed.
-        fake.answer("/v2/app/manifests/most", Answer::ok(vec![b' '; 4 << 20]));
+        fake.response("/v2/app/manifests/most", Response::ok(vec![b' '; 4 << 20]));
         assert!(chain(&pull("most").await).contains("invalid manifest JSON"));
-        fake.answer("/v2/app/manifests/error", endless(500));
-        assert_eq!(pull("error").await.kind(), Kind::Busy);
+        fake.response("/v2/app/manifests/error", endless(500));
+        assert_eq!(pull("error").await.kind(), ErrorKind::Busy);
         fake.serve_image("app", "config", &image);
-        fake.answer(blob_path("app", &image.id()), endless(200));
+        fake.response(blob_path("app", &image.id()), endless(200));
         too_long(&pull("config").await, "configuration");
-        fake.answer("/token", endless(200));
+        fake.response("/token", endless(200));
         fake.guard("Bearer x", &format!(r#"Bearer realm="http://{}/token""#, fake.host));
         too_long(&pull("token").await, "token");
     });
 }
 
 #[test]
-fn a_registry_that_cannot_be_had_is_told_by_the_reason() {
+fn registry_failures_are_classified() {
     test(async || {
-        let (fake, place) = (Fake::start().await, Place::new());
-        let store = place.store_for(&fake.host);
+        let (fake, test_dir) = (FakeRegistry::start().await, TestDir::new());
+        let store = test_dir.store_for(&fake.host);
         let closed = {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             listener.local_addr().unwrap()
@@ -566,23 +578,24 @@ fn a_registry_that_cannot_be_had_is_told_by_the_reason() {
         let missing = ensure(&store, &format!("{}/none:1", fake.host), PullPolicy::IfNotPresent)
             .await
             .unwrap_err();
-        assert_eq!(missing.kind(), Kind::NotFound, "{}", chain(&missing));
-        let away =
+        assert_eq!(missing.kind(), ErrorKind::NotFound, "{}", chain(&missing));
+        let unreachable =
             ensure(&store, &format!("{closed}/app:1"), PullPolicy::IfNotPresent).await.unwrap_err();
-        assert_eq!(away.kind(), Kind::Unavailable);
+        assert_eq!(unreachable.kind(), ErrorKind::Unavailable);
         assert!(
-            chain(&away).contains("is not reachable: ") && chain(&away).contains("refused"),
+            chain(&unreachable).contains("is not reachable: ")
+                && chain(&unreachable).contains("refused"),
             "{}",
-            chain(&away)
+            chain(&unreachable)
         );
-        fake.answer("/v2/app/manifests/1", Answer { status: 503, ..Answer::default() });
+        fake.response("/v2/app/manifests/1", Response { status: 503, ..Response::default() });
         let busy = ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
             .await
             .unwrap_err();
-        assert_eq!(busy.kind(), Kind::Busy, "{}", chain(&busy));
+        assert_eq!(busy.kind(), ErrorKind::Busy, "{}", chain(&busy));
         // A registry that is not listed as insecure is contacted with TLS, even on loopback.
         let error = ensure(
-            &Place::new().store(),
+            &TestDir::new().store(),
             &format!("{}/app:1", fake.host),
             PullPolicy::IfNotPresent,
         )
@@ -596,12 +609,12 @@ fn a_registry_that_cannot_be_had_is_told_by_the_reason() {
         let never =
             ensure(&store, &format!("{}/app:2", fake.host), PullPolicy::Never).await.unwrap_err();
         assert!(matches!(never, ImageError::NotPresent { .. }));
-        assert_eq!(fake.asked("/v2/app/manifests/2").len(), 0);
+        assert_eq!(fake.recorded("/v2/app/manifests/2").len(), 0);
     });
 }
 
 #[test]
-fn a_registry_is_trusted_by_the_authority_it_is_given() {
+fn registry_is_trusted_through_a_configured_ca() {
     test(async || {
         let key = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -615,18 +628,22 @@ fn a_registry_is_trusted_by_the_authority_it_is_given() {
                     .unwrap(),
             )
             .unwrap();
-        let (fake, place, image) = (Fake::start_tls(config).await, Place::new(), busybox());
+        let (fake, test_dir, image) =
+            (FakeRegistry::start_tls(config).await, TestDir::new(), busybox());
         fake.serve_image("app", "1", &image);
         let name = format!("{}/app:1", fake.host);
-        let error = ensure(&place.store(), &name, PullPolicy::IfNotPresent).await.unwrap_err();
+        let error = ensure(&test_dir.store(), &name, PullPolicy::IfNotPresent).await.unwrap_err();
         assert!(
             matches!(&error, ImageError::Registry { source: RegistryError::Tls { .. }, .. }),
             "{}",
             chain(&error)
         );
-        fs::write(place.path("ca.pem"), key.cert.pem()).unwrap();
-        let store = place.store_with(&RegistryConfig {
-            way: Way { ca_certificates: vec![place.path("ca.pem")], ..Way::default() },
+        fs::write(test_dir.path("ca.pem"), key.cert.pem()).unwrap();
+        let store = test_dir.store_with(&RegistryConfig {
+            way: HttpClientConfig {
+                ca_certificates: vec![test_dir.path("ca.pem")],
+                ..HttpClientConfig::default()
+            },
             ..RegistryConfig::default()
         });
         ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
@@ -638,23 +655,27 @@ fn a_registry_is_trusted_by_the_authority_it_is_given() {
 fn a_proxy_in_the_environment_is_not_used() {
     if std::env::var_os("http_proxy").is_some() {
         return test(async || {
-            let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 1));
+            let (fake, test_dir, image) =
+                (FakeRegistry::start().await, TestDir::new(), image(1, 1));
             fake.serve_image("app", "1", &image);
-            let store = place.store_for(&fake.host);
+            let store = test_dir.store_for(&fake.host);
             ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
                 .await
                 .unwrap();
             // A configured proxy is used: this one is unreachable, so the pull fails.
-            let place = Place::new();
-            let store = place.store_with(&RegistryConfig {
+            let test_dir = TestDir::new();
+            let store = test_dir.store_with(&RegistryConfig {
                 insecure: vec![fake.host.clone()],
-                way: Way { proxy: Some("http://127.0.0.1:1".into()), ..Way::default() },
+                way: HttpClientConfig {
+                    proxy: Some("http://127.0.0.1:1".into()),
+                    ..HttpClientConfig::default()
+                },
                 ..RegistryConfig::default()
             });
             let error = ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
                 .await
                 .unwrap_err();
-            assert_eq!(error.kind(), Kind::Unavailable, "{}", chain(&error));
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{}", chain(&error));
         });
     }
     let output = command(std::env::current_exe().unwrap())

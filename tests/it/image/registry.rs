@@ -6,10 +6,11 @@ use std::process::Child;
 
 use stead_image::{Auth, Progress, PullPolicy, Reference, RegistryConfig, Request};
 use stead_sys::command::command;
-use stead_sys::error::{Kind, chain};
+use stead_sys::error::{ErrorKind, chain};
 
 use super::fixture::{
-    Built, Compression, Layer, Place, busybox, digest, ensure, is_root, runtime, skopeo, wait_until,
+    Compression, Layer, TestDir, TestImage, busybox, digest, ensure, is_root, runtime, skopeo,
+    wait_until,
 };
 
 /// A `docker-registry` process on its own port, killed on drop.
@@ -68,13 +69,13 @@ impl Registry {
 #[test]
 fn an_image_is_pulled_by_tag_and_by_digest() {
     let Some(registry) = Registry::start(None) else { return };
-    let (place, image) = (Place::new(), busybox());
-    image.write_layout(&place.path("layout"), "v1");
-    let source = format!("oci:{}:v1", place.path("layout").display());
+    let (test_dir, image) = (TestDir::new(), busybox());
+    image.write_layout(&test_dir.path("layout"), "v1");
+    let source = format!("oci:{}:v1", test_dir.path("layout").display());
     let name = format!("{}/team/busybox:1", registry.host);
     skopeo(&["copy", "--dest-tls-verify=false", &source, &format!("docker://{name}")]);
     runtime().block_on(async {
-        let store = place.store_for(&registry.host);
+        let store = test_dir.store_for(&registry.host);
         let pulled = ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
         assert_eq!(pulled.id.to_string(), image.id());
         assert_eq!(pulled.layers.len(), 2);
@@ -95,14 +96,14 @@ fn an_image_is_pulled_by_tag_and_by_digest() {
         )
         .await
         .unwrap_err();
-        assert_eq!(missing.kind(), Kind::NotFound);
+        assert_eq!(missing.kind(), ErrorKind::NotFound);
         assert!(chain(&missing).contains("team/busybox:none"), "{}", chain(&missing));
     });
     // A Docker schema 2 manifest, as Docker's own tools push.
-    let docker_place = Place::new();
+    let docker_dir = TestDir::new();
     let layer = Layer::new().file("docker", "docker", 0o644).end(Compression::Gzip);
-    Built::new(vec![layer]).write_layout(&docker_place.path("layout"), "v1");
-    let source = format!("oci:{}:v1", docker_place.path("layout").display());
+    TestImage::new(vec![layer]).write_layout(&docker_dir.path("layout"), "v1");
+    let source = format!("oci:{}:v1", docker_dir.path("layout").display());
     let docker = format!("{}/team/docker:1", registry.host);
     skopeo(&[
         "copy",
@@ -114,7 +115,7 @@ fn an_image_is_pulled_by_tag_and_by_digest() {
     ]);
     runtime().block_on(async {
         let pulled =
-            ensure(&docker_place.store_for(&registry.host), &docker, PullPolicy::IfNotPresent)
+            ensure(&docker_dir.store_for(&registry.host), &docker, PullPolicy::IfNotPresent)
                 .await
                 .unwrap();
         assert_eq!(fs::read_to_string(pulled.layers[0].join("docker")).unwrap(), "docker");
@@ -122,19 +123,19 @@ fn an_image_is_pulled_by_tag_and_by_digest() {
 }
 
 #[test]
-fn a_password_opens_a_private_registry() {
-    let made = command("htpasswd").args(["-Bbn", "user", "pass"]).output();
-    let Ok(users) = made else {
+fn private_registry_accepts_a_password() {
+    let htpasswd = command("htpasswd").args(["-Bbn", "user", "pass"]).output();
+    let Ok(users) = htpasswd else {
         println!("skipped: htpasswd is not installed");
         return;
     };
     let Some(registry) = Registry::start(Some(&String::from_utf8(users.stdout).unwrap())) else {
         return;
     };
-    let (place, image) = (Place::new(), busybox());
-    image.write_layout(&place.path("layout"), "v1");
+    let (test_dir, image) = (TestDir::new(), busybox());
+    image.write_layout(&test_dir.path("layout"), "v1");
     let name = format!("{}/private:1", registry.host);
-    let source = format!("oci:{}:v1", place.path("layout").display());
+    let source = format!("oci:{}:v1", test_dir.path("layout").display());
     skopeo(&[
         "copy",
         "--dest-tls-verify=false",
@@ -143,7 +144,7 @@ fn a_password_opens_a_private_registry() {
         &format!("docker://{name}"),
     ]);
     fs::write(
-        place.path("config.json"),
+        test_dir.path("config.json"),
         format!(r#"{{"auths":{{"{}":{{"auth":"dXNlcjpwYXNz"}}}}}}"#, registry.host),
     )
     .unwrap();
@@ -151,13 +152,13 @@ fn a_password_opens_a_private_registry() {
         let reference: Reference = name.parse().unwrap();
         let basic =
             |password: &str| Auth::Basic { username: "user".into(), password: password.into() };
-        let store = place.store_for(&registry.host);
+        let store = test_dir.store_for(&registry.host);
         for auth in [Auth::Configured, basic("wrong")] {
             let error = store
                 .ensure(&Request::new(reference.clone()).auth(auth), &Progress::none())
                 .await
                 .unwrap_err();
-            assert_eq!(error.kind(), Kind::Denied, "{}", chain(&error));
+            assert_eq!(error.kind(), ErrorKind::Denied, "{}", chain(&error));
             assert!(!chain(&error).contains("wrong,"), "{}", chain(&error));
         }
         // The correct password works after a wrong one was used with the same registry.
@@ -166,10 +167,10 @@ fn a_password_opens_a_private_registry() {
             .await
             .unwrap();
         drop(store);
-        let other = Place::new();
+        let other = TestDir::new();
         let store = other.store_with(&RegistryConfig {
             insecure: vec![registry.host.clone()],
-            docker_config: Some(place.path("config.json")),
+            docker_config: Some(test_dir.path("config.json")),
             ..RegistryConfig::default()
         });
         store.ensure(&Request::new(reference.clone()), &Progress::none()).await.unwrap();

@@ -6,23 +6,23 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use stead_image::{Image, ImageError, Progress, PullPolicy, Reference, Store};
-use stead_sys::error::{Kind, chain};
+use stead_sys::error::{ErrorKind, chain};
 
-use super::fixture::{Blob, Built, Compression, Layer, Place, ensure, is_root, runtime};
+use super::fixture::{Blob, Compression, Layer, TestDir, TestImage, ensure, is_root, runtime};
 
 fn layer(text: &str) -> Blob {
     Layer::new().file(text, text, 0o644).end(Compression::Gzip)
 }
 
 /// Writes a layout with two images that share a layer.
-fn two_images(place: &Place) -> [String; 2] {
-    let layout = place.path("layout");
-    Built::new(vec![layer("base"), layer("a")]).write_layout(&layout, "one");
-    Built::new(vec![layer("base"), layer("b")]).write_layout(&layout, "two");
+fn two_images(test_dir: &TestDir) -> [String; 2] {
+    let layout = test_dir.path("layout");
+    TestImage::new(vec![layer("base"), layer("a")]).write_layout(&layout, "one");
+    TestImage::new(vec![layer("base"), layer("b")]).write_layout(&layout, "two");
     ["one", "two"].map(|tag| format!("oci:{}:{tag}", layout.display()))
 }
 
-async fn take(store: &Store, name: &str) -> Image {
+async fn ensure_image(store: &Store, name: &str) -> Image {
     ensure(store, name, PullPolicy::IfNotPresent).await.unwrap()
 }
 
@@ -35,14 +35,14 @@ fn an_image_in_use_is_not_removed_and_a_shared_layer_stays() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let [one, two] = two_images(&place);
+    let test_dir = TestDir::new();
+    let [one, two] = two_images(&test_dir);
     runtime().block_on(async {
-        let store = place.store();
-        let (first, second) = (take(&store, &one).await, take(&store, &two).await);
-        assert_eq!(place.layers(), 3);
+        let store = test_dir.store();
+        let (first, second) = (ensure_image(&store, &one).await, ensure_image(&store, &two).await);
+        assert_eq!(test_dir.layers(), 3);
         let error = store.remove(&reference(&one)).await.unwrap_err();
-        assert!(matches!(error, ImageError::InUse { .. }) && error.kind() == Kind::Conflict);
+        assert!(matches!(error, ImageError::InUse { .. }) && error.kind() == ErrorKind::Conflict);
         let id = first.id;
         let second_use = first.clone();
         drop(first);
@@ -51,35 +51,36 @@ fn an_image_in_use_is_not_removed_and_a_shared_layer_stays() {
         let removed = store.remove(&reference(&one)).await.unwrap();
         assert_eq!((removed.images, removed.layers), (vec![id], 1));
         assert!(removed.bytes > 0);
-        assert_eq!((place.layers(), place.leftovers()), (2, 0));
+        assert_eq!((test_dir.layers(), test_dir.leftovers()), (2, 0));
         assert!(second.layers.iter().all(|layer| layer.is_dir()));
         let error = store.remove(&reference(&one)).await.unwrap_err();
-        assert_eq!(error.kind(), Kind::NotFound);
+        assert_eq!(error.kind(), ErrorKind::NotFound);
         // The removal persists after reopening.
         drop(second);
         drop(store);
-        assert_eq!(place.store().list().len(), 1);
+        assert_eq!(test_dir.store().list().len(), 1);
     });
 }
 
 #[test]
-fn what_tasks_ran_goes_after_its_time_unless_somebody_brought_it_by_hand() {
+fn task_images_expire_unless_loaded() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let [one, two] = two_images(&place);
-    let archive = place.path("layout");
+    let test_dir = TestDir::new();
+    let [one, two] = two_images(&test_dir);
+    let archive = test_dir.path("layout");
     runtime().block_on(async {
-        let store = place.store();
+        let store = test_dir.store();
         let loaded = store.load(&archive, None, &Progress::none()).await.unwrap();
         drop((loaded, store));
         // The loaded flag persists after reopening.
-        let store = place.store();
-        Built::new(vec![layer("c")]).write_layout(&place.path("other"), "three");
-        let third = take(&store, &format!("oci:{}:three", place.path("other").display())).await;
+        let store = test_dir.store();
+        TestImage::new(vec![layer("c")]).write_layout(&test_dir.path("other"), "three");
+        let third =
+            ensure_image(&store, &format!("oci:{}:three", test_dir.path("other").display())).await;
         for name in [&one, &two] {
-            store.note_task(&take(&store, name).await);
+            store.note_task(&ensure_image(&store, name).await);
         }
         store.note_task(&third);
         let (removed, next) = store.collect_spent(Duration::ZERO).await.unwrap();
@@ -97,24 +98,24 @@ fn what_tasks_ran_goes_after_its_time_unless_somebody_brought_it_by_hand() {
 }
 
 #[test]
-fn garbage_is_what_nobody_uses_and_nobody_used_lately() {
+fn gc_removes_only_unused_idle_images() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let [one, two] = two_images(&place);
+    let test_dir = TestDir::new();
+    let [one, two] = two_images(&test_dir);
     runtime().block_on(async {
-        let store = place.store();
-        let first = take(&store, &one).await;
-        let second = take(&store, &two).await.id;
+        let store = test_dir.store();
+        let first = ensure_image(&store, &one).await;
+        let second = ensure_image(&store, &two).await.id;
         assert_eq!(store.gc(&BTreeSet::new(), Duration::from_mins(1)).await.unwrap().images, []);
         assert_eq!(store.gc(&BTreeSet::from([second]), Duration::ZERO).await.unwrap().images, []);
         let removed = store.gc(&BTreeSet::new(), Duration::ZERO).await.unwrap();
-        assert_eq!((removed.images, removed.layers, place.layers()), (vec![second], 1, 2));
+        assert_eq!((removed.images, removed.layers, test_dir.layers()), (vec![second], 1, 2));
         drop(first);
         store.gc(&BTreeSet::new(), Duration::ZERO).await.unwrap();
-        assert_eq!((store.list().len(), place.layers(), place.leftovers()), (0, 0, 0));
-        assert_eq!(fs::read_dir(place.path("store/images")).unwrap().count(), 0);
+        assert_eq!((store.list().len(), test_dir.layers(), test_dir.leftovers()), (0, 0, 0));
+        assert_eq!(fs::read_dir(test_dir.path("store/images")).unwrap().count(), 0);
     });
 }
 
@@ -123,23 +124,23 @@ fn a_store_is_the_same_after_it_is_opened_again() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let [one, two] = two_images(&place);
+    let test_dir = TestDir::new();
+    let [one, two] = two_images(&test_dir);
     runtime().block_on(async {
-        let store = place.store();
-        let (first, _) = (take(&store, &one).await, take(&store, &two).await);
+        let store = test_dir.store();
+        let (first, _) = (ensure_image(&store, &one).await, ensure_image(&store, &two).await);
         let before: Vec<_> = store
             .list()
             .into_iter()
             .map(|image| (image.id, image.references, image.size))
             .collect();
         let busy =
-            Store::open(&place.path("store"), stead_image::StoreConfig::default()).unwrap_err();
+            Store::open(&test_dir.path("store"), stead_image::StoreConfig::default()).unwrap_err();
         assert!(matches!(busy, ImageError::Locked { .. }), "{}", chain(&busy));
         let id = first.id;
         drop(first);
         drop(store);
-        let store = place.store();
+        let store = test_dir.store();
         let after: Vec<_> = store
             .list()
             .into_iter()
@@ -148,76 +149,80 @@ fn a_store_is_the_same_after_it_is_opened_again() {
         assert_eq!(before, after);
         let again = store.get(&Reference::Id(id)).unwrap();
         assert_eq!(again.layers.len(), 2);
-        assert_eq!(fs::metadata(place.path("store")).unwrap().permissions().mode() & 0o7777, 0o700);
+        assert_eq!(
+            fs::metadata(test_dir.path("store")).unwrap().permissions().mode() & 0o7777,
+            0o700
+        );
     });
 }
 
 #[test]
-fn what_is_damaged_is_left_out_and_comes_back_with_the_next_pull() {
+fn damaged_images_are_dropped_and_pulled_again() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let [one, two] = two_images(&place);
+    let test_dir = TestDir::new();
+    let [one, two] = two_images(&test_dir);
     runtime().block_on(async {
-        let store = place.store();
-        let first = take(&store, &one).await.id;
+        let store = test_dir.store();
+        let first = ensure_image(&store, &one).await.id;
         let (second, own_layer) = {
-            let second = take(&store, &two).await;
+            let second = ensure_image(&store, &two).await;
             (second.id, second.layers[1].clone())
         };
         // Delete a layer while the store is open.
         fs::remove_dir_all(&own_layer).unwrap();
         assert!(store.get(&reference(&two)).is_none());
         fs::remove_dir_all(own_layer.parent().unwrap()).unwrap();
-        assert_eq!(take(&store, &two).await.layers[1], own_layer);
+        assert_eq!(ensure_image(&store, &two).await.layers[1], own_layer);
         drop(store);
         // While the store is closed: truncate a record, delete a layer, empty the names file and
         // add unknown entries.
-        fs::write(place.path("store/images").join(format!("{}.json", first.hex())), "{").unwrap();
+        fs::write(test_dir.path("store/images").join(format!("{}.json", first.hex())), "{")
+            .unwrap();
         fs::remove_dir_all(own_layer.parent().unwrap()).unwrap();
-        fs::write(place.path("store/names.json"), "").unwrap();
-        fs::create_dir_all(place.path("store/tmp/torn/deep")).unwrap();
-        fs::create_dir_all(place.path("store/layers").join("0".repeat(64))).unwrap();
-        let store = place.store();
+        fs::write(test_dir.path("store/names.json"), "").unwrap();
+        fs::create_dir_all(test_dir.path("store/tmp/torn/deep")).unwrap();
+        fs::create_dir_all(test_dir.path("store/layers").join("0".repeat(64))).unwrap();
+        let store = test_dir.store();
         assert_eq!(store.list(), []);
         assert!(store.get(&Reference::Id(second)).is_none());
-        super::fixture::wait_until("leftovers are removed", || place.leftovers() == 0);
-        assert!(!place.path("store/layers").join("0".repeat(64)).exists());
-        assert_eq!(take(&store, &one).await.id, first);
-        assert_eq!(take(&store, &two).await.id, second);
+        super::fixture::wait_until("leftovers are removed", || test_dir.leftovers() == 0);
+        assert!(!test_dir.path("store/layers").join("0".repeat(64)).exists());
+        assert_eq!(ensure_image(&store, &one).await.id, first);
+        assert_eq!(ensure_image(&store, &two).await.id, second);
     });
 }
 
 #[test]
-fn after_a_power_cut_only_layers_of_whole_images_are_believed() {
+fn unreferenced_layers_are_dropped_after_a_reboot() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
-    let [one, two] = two_images(&place);
+    let test_dir = TestDir::new();
+    let [one, two] = two_images(&test_dir);
     runtime().block_on(async {
-        let store = place.store();
-        let (first, second) = (take(&store, &one).await, take(&store, &two).await);
-        let record = place.path("store/images").join(format!("{}.json", second.id.hex()));
-        let (kept, doubtful) = (first.layers[1].clone(), second.layers[1].clone());
+        let store = test_dir.store();
+        let (first, second) = (ensure_image(&store, &one).await, ensure_image(&store, &two).await);
+        let record = test_dir.path("store/images").join(format!("{}.json", second.id.hex()));
+        let (kept, unreferenced) = (first.layers[1].clone(), second.layers[1].clone());
         drop((first, second, store));
         // Simulate a crash before the second image's record was written.
         fs::remove_file(record).unwrap();
-        let store = place.store();
-        assert!(doubtful.is_dir(), "unreferenced layers must survive a process crash");
+        let store = test_dir.store();
+        assert!(unreferenced.is_dir(), "unreferenced layers must survive a process crash");
         drop(store);
-        fs::write(place.path("store/boot"), "another boot").unwrap();
-        let store = place.store();
-        assert!(!doubtful.exists() && kept.is_dir());
-        assert_eq!(take(&store, &two).await.layers[1], doubtful);
+        fs::write(test_dir.path("store/boot"), "another boot").unwrap();
+        let store = test_dir.store();
+        assert!(!unreferenced.exists() && kept.is_dir());
+        assert_eq!(ensure_image(&store, &two).await.layers[1], unreferenced);
     });
 }
 
 /// A 2 MiB tmpfs.
-struct Small(std::path::PathBuf);
+struct SmallFs(std::path::PathBuf);
 
-impl Small {
+impl SmallFs {
     fn mounted(path: std::path::PathBuf) -> Self {
         fs::create_dir(&path).unwrap();
         let flags = nix::mount::MsFlags::empty();
@@ -226,29 +231,32 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallFs {
     fn drop(&mut self) {
         nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH).unwrap();
     }
 }
 
 #[test]
-fn an_image_that_does_not_fit_leaves_room_for_one_that_does() {
+fn failed_pull_on_a_full_disk_frees_its_space() {
     if !is_root() {
         return;
     }
-    let place = Place::new();
+    let test_dir = TestDir::new();
     let big = Layer::new().file("big", vec![7; 3 << 20], 0o644).end(Compression::Gzip);
-    Built::new(vec![layer("base"), big]).write_layout(&place.path("layout"), "big");
-    Built::new(vec![layer("base"), layer("a")]).write_layout(&place.path("layout"), "small");
-    let _small = Small::mounted(place.path("store"));
-    let name = |tag: &str| format!("oci:{}:{tag}", place.path("layout").display());
+    TestImage::new(vec![layer("base"), big]).write_layout(&test_dir.path("layout"), "big");
+    TestImage::new(vec![layer("base"), layer("a")]).write_layout(&test_dir.path("layout"), "small");
+    let _small = SmallFs::mounted(test_dir.path("store"));
+    let name = |tag: &str| format!("oci:{}:{tag}", test_dir.path("layout").display());
     runtime().block_on(async {
-        let store = place.store();
+        let store = test_dir.store();
         let error = ensure(&store, &name("big"), PullPolicy::IfNotPresent).await.unwrap_err();
-        let told = chain(&error);
-        assert!(told.contains("entry `big`: failed to write the file: No space left on device"), "{told}");
-        assert_eq!((error.kind(), place.leftovers()), (Kind::Internal, 0));
-        take(&store, &name("small")).await;
+        let message = chain(&error);
+        assert!(
+            message.contains("entry `big`: failed to write the file: No space left on device"),
+            "{message}"
+        );
+        assert_eq!((error.kind(), test_dir.leftovers()), (ErrorKind::Internal, 0));
+        ensure_image(&store, &name("small")).await;
     });
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use stead_network::Reach;
+use stead_network::ForwardingMode;
 
 use super::harness::{
-    CLIENT, CLIENT_V6, HOST, HOST_V6, World, blocking, bridge, inside, port, within,
+    CLIENT, CLIENT_V6, HOST, HOST_V6, Harness, blocking, bridge, inside, port, within,
 };
 
 const DROP: &str = "nft -f - <<'EOF'
@@ -13,10 +13,10 @@ table ip filter { chain FORWARD { type filter hook forward priority 0; policy dr
 EOF";
 
 #[test]
-fn a_published_port_survives_a_drop_policy_and_the_operator_is_told() {
-    let Some(world) = World::new() else { return };
-    world.host.sh(DROP);
-    world.with_network(|world, network| async move {
+fn drop_policy_is_detected_and_ports_fall_back_to_the_proxy() {
+    let Some(harness) = Harness::new() else { return };
+    harness.host.sh(DROP);
+    harness.with_network(|harness, network| async move {
         let status = network
             .setup(&bridge("docker", vec![port("http", "0.0.0.0", 18080, 80)]))
             .await
@@ -24,39 +24,44 @@ fn a_published_port_survives_a_drop_policy_and_the_operator_is_told() {
         let own = inside(&status);
         let _server = own.serve(80);
         let mut reach = network.reach();
-        let found =
-            tokio::time::timeout(Duration::from_secs(5), reach.wait_for(|r| *r == Reach::Proxied));
+        let found = tokio::time::timeout(
+            Duration::from_secs(5),
+            reach.wait_for(|r| *r == ForwardingMode::Proxied),
+        );
         drop(found.await.expect("the probe detects the drop policy").unwrap());
 
         // Outbound traffic is dropped.
-        let (outside, outward) = (world.client.serve(9000), own.clone());
+        let (outside, outward) = (harness.client.serve(9000), own.clone());
         assert!(blocking(move || outward.tcp(CLIENT, 9000)).await.is_err());
         drop(outside);
 
         // The userland proxy hides the client's address, but the port responds from the LAN, the
         // host and the allocation.
-        for (from, to) in
-            [(&world.client, HOST), (&world.host, "127.0.0.1"), (&world.host, "::1"), (&own, HOST)]
-        {
+        for (from, to) in [
+            (&harness.client, HOST),
+            (&harness.host, "127.0.0.1"),
+            (&harness.host, "::1"),
+            (&own, HOST),
+        ] {
             let (from, to) = (from.clone(), to.to_owned());
-            let answers = blocking(move || (from.tcp(&to, 18080), from.udp(&to, 18080))).await;
-            assert!(answers.0.is_ok() && answers.1.is_ok(), "{answers:?}");
+            let responses = blocking(move || (from.tcp(&to, 18080), from.udp(&to, 18080))).await;
+            assert!(responses.0.is_ok() && responses.1.is_ok(), "{responses:?}");
         }
 
         // Once the operator adds the suggested rules, DNAT resumes and preserves the client's
         // address.
-        let host = world.host.clone();
+        let host = harness.host.clone();
         blocking(move || {
             host.sh("nft insert rule ip filter FORWARD iifname stead0 accept
                      nft insert rule ip filter FORWARD oifname stead0 accept")
         })
         .await;
-        let client = world.client.clone();
+        let client = harness.client.clone();
         within(Duration::from_secs(1), "forwarded again", move || {
             client.tcp(HOST, 18080).is_ok_and(|seen| seen == CLIENT)
         })
         .await;
-        assert_eq!(*network.reach().borrow(), Reach::Forwarded);
+        assert_eq!(*network.reach().borrow(), ForwardingMode::Forwarded);
         network.teardown("docker").await.unwrap();
     });
 }
@@ -70,10 +75,10 @@ fn docker(iptables: &str) -> String {
 }
 
 fn docker_lets_the_bridge_through(iptables: &'static str) {
-    let Some(world) = World::new() else { return };
-    world.host.sh(&docker(iptables));
-    world.with_network(move |world, network| async move {
-        let host = world.host.clone();
+    let Some(harness) = Harness::new() else { return };
+    harness.host.sh(&docker(iptables));
+    harness.with_network(move |harness, network| async move {
+        let host = harness.host.clone();
         let chain = move || host.sh(&format!("{iptables} -S DOCKER-USER"));
         let before = blocking(chain.clone()).await;
         let status = network
@@ -81,14 +86,14 @@ fn docker_lets_the_bridge_through(iptables: &'static str) {
             .await
             .unwrap();
         let own = inside(&status);
-        let (_server, _outside) = (own.serve(80), world.client.serve(9000));
+        let (_server, _outside) = (own.serve(80), harness.client.serve(9000));
         within(Duration::from_secs(5), "outbound traffic passes", move || {
             own.tcp(CLIENT, 9000).is_ok_and(|seen| seen == HOST)
         })
         .await;
-        let client = world.client.clone();
+        let client = harness.client.clone();
         assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
-        assert_eq!(*network.reach().borrow(), Reach::Forwarded);
+        assert_eq!(*network.reach().borrow(), ForwardingMode::Forwarded);
         let during = blocking(chain.clone()).await;
         assert!(
             during.lines().nth(1) == before.lines().nth(1),
@@ -113,21 +118,21 @@ fn docker_lets_the_bridge_through_with_legacy_iptables() {
 
 #[test]
 fn a_drop_policy_that_comes_later_is_noticed() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|world, network| async move {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|harness, network| async move {
         let status = network
             .setup(&bridge("later", vec![port("http", "0.0.0.0", 18080, 80)]))
             .await
             .unwrap();
         let _server = inside(&status).serve(80);
-        let (client, host) = (world.client.clone(), world.host.clone());
+        let (client, host) = (harness.client.clone(), harness.host.clone());
         let seen = blocking(move || {
             let seen = client.tcp(HOST, 18080);
             host.sh(DROP);
             seen
         });
         assert_eq!(seen.await.unwrap(), CLIENT);
-        let client = world.client.clone();
+        let client = harness.client.clone();
         within(Duration::from_secs(1), "proxied", move || {
             client.tcp(HOST, 18080).is_ok_and(|seen| seen == "172.26.64.1")
         })
@@ -137,19 +142,19 @@ fn a_drop_policy_that_comes_later_is_noticed() {
 }
 
 #[test]
-fn a_drop_policy_for_ipv6_alone_costs_ipv4_nothing() {
-    let Some(world) = World::new() else { return };
-    world.host.sh(&DROP.replace("table ip ", "table ip6 "));
-    world.with_network(|world, network| async move {
+fn ipv6_drop_policy_does_not_affect_ipv4() {
+    let Some(harness) = Harness::new() else { return };
+    harness.host.sh(&DROP.replace("table ip ", "table ip6 "));
+    harness.with_network(|harness, network| async move {
         let ports = vec![port("http", "0.0.0.0", 18080, 80)];
         let status = network.setup(&bridge("six", ports)).await.unwrap();
         let _server = inside(&status).serve(80);
-        let (client, host) = (world.client.clone(), world.host.clone());
-        let asking = client.clone();
-        within(Duration::from_secs(10), "proxied", move || asking.tcp(HOST_V6, 18080).is_ok())
+        let (client, host) = (harness.client.clone(), harness.host.clone());
+        let requester = client.clone();
+        within(Duration::from_secs(10), "proxied", move || requester.tcp(HOST_V6, 18080).is_ok())
             .await;
-        let asking = client.clone();
-        assert_eq!(blocking(move || asking.tcp(HOST, 18080)).await.unwrap(), CLIENT);
+        let requester = client.clone();
+        assert_eq!(blocking(move || requester.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         blocking(move || host.sh("nft delete table ip6 filter")).await;
         within(Duration::from_secs(10), "forwarded again", move || {
             client.tcp(HOST_V6, 18080).is_ok_and(|seen| seen == CLIENT_V6)

@@ -15,7 +15,7 @@ use stead_network::{
     Mode, Network, NetworkConfig, NetworkPlan, NetworkRequest, NetworkStatus, PortRequest,
     Protocols, Restored,
 };
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 
 pub(super) const HOST: &str = "10.77.0.1";
 pub(super) const HOST_V6: &str = "fd77::1";
@@ -101,7 +101,7 @@ impl Namespace {
 
     /// Like [`Self::serve`], on one address.
     pub(super) fn serve_at(&self, address: &'static str, port: u16) -> Server {
-        let stop = Stop::new();
+        let stop = CancellationToken::new();
         let (ready, started) = std::sync::mpsc::channel();
         let until = stop.clone();
         let thread = self.spawn(move || {
@@ -132,7 +132,7 @@ impl Namespace {
 
 /// A running test server. Stops on drop.
 pub(super) struct Server {
-    stop: Stop,
+    stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -151,16 +151,16 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// A host namespace and a client namespace, connected by a veth pair.
 #[derive(Clone)]
-pub(super) struct World {
+pub(super) struct Harness {
     pub(super) host: Namespace,
     pub(super) client: Namespace,
-    runtime: Arc<Runtime>,
+    runtime: Arc<RuntimeDir>,
 }
 
 /// The network's runtime directory. Its mounts are removed on drop, even if the test fails.
-struct Runtime(tempfile::TempDir);
+struct RuntimeDir(tempfile::TempDir);
 
-impl Drop for Runtime {
+impl Drop for RuntimeDir {
     fn drop(&mut self) {
         let Ok(entries) = std::fs::read_dir(self.0.path().join("netns")) else { return };
         for entry in entries.flatten() {
@@ -170,7 +170,7 @@ impl Drop for Runtime {
     }
 }
 
-impl World {
+impl Harness {
     /// Returns `None` and prints the reason when not run as root.
     pub(super) fn new() -> Option<Self> {
         if !nix::unistd::geteuid().is_root() {
@@ -194,7 +194,7 @@ impl World {
         host.sh(&format!(
             "ip route add default via {CLIENT}; ip -6 route add default via {CLIENT_V6}"
         ));
-        let runtime = Arc::new(Runtime(tempfile::tempdir().unwrap()));
+        let runtime = Arc::new(RuntimeDir(tempfile::tempdir().unwrap()));
         Some(Self { host, client, runtime })
     }
 
@@ -213,7 +213,7 @@ impl World {
     where
         F: Future<Output = ()>,
     {
-        self.with_plans(Vec::new(), |world, network, _| test(world, network));
+        self.with_plans(Vec::new(), |harness, network, _| test(harness, network));
     }
 
     /// Like [`Self::with_network`], recovering `plans` as after a restart.
@@ -224,9 +224,9 @@ impl World {
     ) where
         F: Future<Output = ()>,
     {
-        self.with_runtime(|world| async move {
-            let (network, restored) = world.open(world.config(), plans).await;
-            test(world, network.clone(), restored).await;
+        self.with_runtime(|harness| async move {
+            let (network, restored) = harness.open(harness.config(), plans).await;
+            test(harness, network.clone(), restored).await;
             network.close().await;
         });
     }
@@ -244,7 +244,7 @@ impl World {
             !String::from_utf8_lossy(&sockets).contains("@stead-network:")
         })
         .await;
-        Network::open(config, plans, &Stop::new()).await.unwrap()
+        Network::open(config, plans, &CancellationToken::new()).await.unwrap()
     }
 
     /// Runs `test` in the host namespace.
@@ -252,8 +252,8 @@ impl World {
     where
         F: Future<Output = ()>,
     {
-        let world = self.clone();
-        self.host.run(move || block_on(test(world)));
+        let harness = self.clone();
+        self.host.run(move || block_on(test(harness)));
     }
 }
 
@@ -280,7 +280,7 @@ pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 /// Waits until `condition` holds. Panics with `description` after `limit`.
 pub(super) async fn within(
     limit: Duration,
-    what: &str,
+    description: &str,
     condition: impl Fn() -> bool + Send + Sync + 'static,
 ) {
     let deadline = stead_sys::clock::monotonic() + limit;
@@ -291,7 +291,10 @@ pub(super) async fn within(
     })
     .await
     {
-        assert!(stead_sys::clock::monotonic() < deadline, "timed out after {limit:?}: {what}");
+        assert!(
+            stead_sys::clock::monotonic() < deadline,
+            "timed out after {limit:?}: {description}"
+        );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -4,28 +4,28 @@ use std::net::{Ipv6Addr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use stead_network::{Mode, Network, NetworkConfig, NetworkError, NetworkRequest};
-use stead_sys::error::Kind;
-use stead_sys::tasks::Stop;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::CancellationToken;
 
-use super::harness::{World, blocking, bridge, inside, port, within};
+use super::harness::{Harness, blocking, bridge, inside, port, within};
 
 #[test]
 fn a_published_port_cannot_be_bound_by_others_and_is_seen_by_ss() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|world, network| async move {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|harness, network| async move {
         network.setup(&bridge("held", vec![port("http", "0.0.0.0", 18080, 80)])).await.unwrap();
         assert!(TcpListener::bind("0.0.0.0:18080").is_err());
         assert!(TcpListener::bind("127.0.0.1:18080").is_err());
         assert!(TcpListener::bind((Ipv6Addr::UNSPECIFIED, 18080)).is_err());
         assert!(UdpSocket::bind("0.0.0.0:18080").is_err());
-        let host = world.host.clone();
+        let host = harness.host.clone();
         let listening = blocking(move || host.sh("ss -Hltun")).await;
         assert_eq!(listening.matches("*:18080").count(), 2, "{listening}");
 
         // The port is released when teardown returns, but processes forked by other tests hold
         // copies of the sockets until they exec.
         network.teardown("held").await.unwrap();
-        let host = world.host.clone();
+        let host = harness.host.clone();
         within(Duration::from_millis(500), "the port is free", move || {
             host.run(|| {
                 TcpListener::bind("0.0.0.0:18080").is_ok()
@@ -37,30 +37,30 @@ fn a_published_port_cannot_be_bound_by_others_and_is_seen_by_ss() {
 }
 
 #[test]
-fn a_port_that_something_else_holds_is_refused_with_its_name_and_pid() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|world, network| async move {
+fn port_in_use_error_names_the_process() {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|harness, network| async move {
         let listener = TcpListener::bind("127.0.0.1:18080").unwrap();
-        let asked = bridge("refused", vec![port("http", "0.0.0.0", 18080, 80)]);
-        let error = network.setup(&asked).await.unwrap_err();
+        let request = bridge("refused", vec![port("http", "0.0.0.0", 18080, 80)]);
+        let error = network.setup(&request).await.unwrap_err();
         let comm = std::fs::read_to_string("/proc/self/comm").unwrap();
-        let holder = format!("in use by {} (pid {}", comm.trim(), std::process::id());
-        assert!(error.to_string().contains(&holder), "{error}");
+        let owner = format!("in use by {} (pid {}", comm.trim(), std::process::id());
+        assert!(error.to_string().contains(&owner), "{error}");
         assert!(error.to_string().starts_with("port `http`: 18080/tcp"), "{error}");
-        assert_eq!(error.kind(), Kind::Conflict);
+        assert_eq!(error.kind(), ErrorKind::Conflict);
 
         // The failed setup leaves nothing behind, and succeeds once the port is free.
-        assert!(!world.runtime_dir().join("netns/refused").exists());
+        assert!(!harness.runtime_dir().join("netns/refused").exists());
         drop(listener);
-        network.setup(&asked).await.unwrap();
+        network.setup(&request).await.unwrap();
         network.teardown("refused").await.unwrap();
     });
 }
 
 #[test]
 fn two_allocations_do_not_get_the_same_port() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|_, network| async move {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|_, network| async move {
         network.setup(&bridge("first", vec![port("a", "0.0.0.0", 18080, 0)])).await.unwrap();
         let error = network
             .setup(&bridge("second", vec![port("b", "0.0.0.0", 18080, 0)]))
@@ -75,17 +75,17 @@ fn two_allocations_do_not_get_the_same_port() {
 
 #[test]
 fn in_host_mode_a_port_is_checked_but_left_to_the_task() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|_, network| async move {
-        let asked = |id: &str| NetworkRequest {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|_, network| async move {
+        let request = |id: &str| NetworkRequest {
             mode: Mode::Host,
             ..bridge(id, vec![port("http", "127.0.0.1", 18080, 0)])
         };
-        let status = network.setup(&asked("host")).await.unwrap();
+        let status = network.setup(&request("host")).await.unwrap();
         assert_eq!((status.netns, status.address), (None, None));
         let task = TcpListener::bind("127.0.0.1:18080").unwrap();
         network.teardown("host").await.unwrap();
-        let error = network.setup(&asked("host-2")).await.unwrap_err();
+        let error = network.setup(&request("host-2")).await.unwrap_err();
         assert!(matches!(error, NetworkError::PortHeld { .. }), "{error}");
         drop(task);
     });
@@ -93,10 +93,10 @@ fn in_host_mode_a_port_is_checked_but_left_to_the_task() {
 
 #[test]
 fn mode_none_has_a_namespace_with_loopback_only() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|_, network| async move {
-        let asked = NetworkRequest { mode: Mode::None, ..bridge("none", vec![]) };
-        let status = network.setup(&asked).await.unwrap();
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|_, network| async move {
+        let request = NetworkRequest { mode: Mode::None, ..bridge("none", vec![]) };
+        let status = network.setup(&request).await.unwrap();
         let own = inside(&status);
         let links = blocking(move || own.sh("ip -o link; ip -o addr show lo")).await;
         assert_eq!(links.lines().filter(|line| line.contains("link/")).count(), 1, "{links}");
@@ -106,7 +106,7 @@ fn mode_none_has_a_namespace_with_loopback_only() {
 }
 
 #[test]
-fn without_root_the_room_opens_and_host_mode_works() {
+fn host_mode_works_without_root() {
     if nix::unistd::geteuid().is_root() {
         println!("skipped: this test needs a non-root user");
         return;
@@ -115,13 +115,14 @@ fn without_root_the_room_opens_and_host_mode_works() {
     let config = NetworkConfig::new(directory.path().to_owned());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (network, _) = Network::open(config, Vec::new(), &Stop::new()).await.unwrap();
+        let (network, _) =
+            Network::open(config, Vec::new(), &CancellationToken::new()).await.unwrap();
         let ports = vec![port("http", "127.0.0.1", 18080, 0)];
-        let asked = NetworkRequest { mode: Mode::Host, ..bridge("host", ports.clone()) };
-        network.setup(&asked).await.unwrap();
+        let request = NetworkRequest { mode: Mode::Host, ..bridge("host", ports.clone()) };
+        network.setup(&request).await.unwrap();
         network.teardown("host").await.unwrap();
         let error = network.setup(&bridge("bridge", ports)).await.unwrap_err();
-        assert_eq!(error.kind(), Kind::Internal);
+        assert_eq!(error.kind(), ErrorKind::Internal);
         network.close().await;
     });
 }

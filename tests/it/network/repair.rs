@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::harness::{CLIENT, HOST, Namespace, World, blocking, bridge, inside, port, within};
+use super::harness::{CLIENT, HOST, Harness, Namespace, blocking, bridge, inside, port, within};
 
 /// Returns the number of lines in the `nft` listing of stead's table.
 fn rules(host: &Namespace) -> usize {
@@ -11,27 +11,27 @@ fn rules(host: &Namespace) -> usize {
 
 #[test]
 fn a_flushed_ruleset_is_repaired_within_a_second() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|world, network| async move {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|harness, network| async move {
         let status = network
             .setup(&bridge("flush", vec![port("http", "0.0.0.0", 18080, 80)]))
             .await
             .unwrap();
         let _server = inside(&status).serve(80);
-        let host = world.host.clone();
-        let whole = blocking(move || rules(&host)).await;
+        let host = harness.host.clone();
+        let line_count = blocking(move || rules(&host)).await;
         for command in [
             "nft flush ruleset",
             "nft delete table inet stead",
             "nft flush chain inet stead prerouting",
         ] {
-            let host = world.host.clone();
+            let host = harness.host.clone();
             blocking(move || host.sh(command)).await;
             // Do not poll by connecting: a connection opened without the table can break when it is
             // restored.
-            let host = world.host.clone();
-            within(Duration::from_secs(1), command, move || rules(&host) == whole).await;
-            let client = world.client.clone();
+            let host = harness.host.clone();
+            within(Duration::from_secs(1), command, move || rules(&host) == line_count).await;
+            let client = harness.client.clone();
             assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         }
         network.teardown("flush").await.unwrap();
@@ -40,18 +40,19 @@ fn a_flushed_ruleset_is_repaired_within_a_second() {
 
 #[test]
 fn tables_of_others_are_left_alone() {
-    let Some(world) = World::new() else { return };
+    let Some(harness) = Harness::new() else { return };
     let theirs = "table inet filter { set s { type ipv4_addr; elements = { 192.0.2.7 } }; chain forward { type filter hook forward priority 0; policy accept; ip saddr @s counter drop; }; }
         table ip nat { chain prerouting { type nat hook prerouting priority -100; tcp dport 7 redirect to :8; }; }";
-    world.host.sh(&format!("nft -f - <<'EOF'\n{theirs}\nEOF"));
-    let list =
-        |world: &World| world.host.sh("nft -a list table inet filter; nft -a list table ip nat");
-    let before = list(&world);
-    world.with_network(|_, network| async move {
+    harness.host.sh(&format!("nft -f - <<'EOF'\n{theirs}\nEOF"));
+    let list = |harness: &Harness| {
+        harness.host.sh("nft -a list table inet filter; nft -a list table ip nat")
+    };
+    let before = list(&harness);
+    harness.with_network(|_, network| async move {
         network.setup(&bridge("others", vec![port("http", "0.0.0.0", 18080, 80)])).await.unwrap();
         network.teardown("others").await.unwrap();
         network.remove_all().await.unwrap();
     });
-    assert_eq!(list(&world), before);
-    assert!(!world.host.sh("nft list tables").contains("stead"));
+    assert_eq!(list(&harness), before);
+    assert!(!harness.host.sh("nft list tables").contains("stead"));
 }

@@ -3,42 +3,45 @@
 use std::time::Duration;
 
 use stead_network::Network;
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 
-use super::harness::{CLIENT, HOST, World, blocking, bridge, inside, port, within};
+use super::harness::{CLIENT, HOST, Harness, blocking, bridge, inside, port, within};
 
 #[test]
 fn a_running_allocation_keeps_its_network_and_is_adopted() {
-    let Some(world) = World::new() else { return };
+    let Some(harness) = Harness::new() else { return };
     let (sender, journal) = std::sync::mpsc::channel();
-    world.with_network(move |_, network| async move {
+    harness.with_network(move |_, network| async move {
         for (id, number) in [("kept", 18080), ("forgotten", 18081)] {
-            let asked = bridge(id, vec![port("http", "0.0.0.0", number, 80)]);
-            sender.send(network.setup(&asked).await.unwrap()).unwrap();
+            let request = bridge(id, vec![port("http", "0.0.0.0", number, 80)]);
+            sender.send(network.setup(&request).await.unwrap()).unwrap();
         }
     });
     let kept = journal.recv().unwrap();
     let server = inside(&kept).serve(80);
 
     // The port stays reachable from the LAN while no agent is running.
-    assert_eq!(world.client.tcp(HOST, 18080).unwrap(), CLIENT);
+    assert_eq!(harness.client.tcp(HOST, 18080).unwrap(), CLIENT);
 
     let mut vanished = kept.plan.clone();
     vanished.alloc_id = "vanished".to_owned();
     vanished.attachment =
         serde_json::from_value(serde_json::json!({"mode": "none", "netns": "vanished"})).unwrap();
     let plans = vec![kept.plan.clone(), vanished];
-    world.with_plans(plans, move |world, network, restored| async move {
+    harness.with_plans(plans, move |harness, network, restored| async move {
         assert_eq!(restored.adopted, ["kept"]);
         assert_eq!(restored.missing, ["vanished"]);
         assert_eq!(restored.removed[0], "forgotten");
         assert!(restored.unheld.is_empty());
 
-        let client = world.client.clone();
-        let answers = blocking(move || (client.tcp(HOST, 18080), client.tcp(HOST, 18081))).await;
-        assert_eq!(answers.0.unwrap(), CLIENT);
-        assert!(answers.1.is_err());
-        assert!(std::net::TcpListener::bind("0.0.0.0:18080").is_err(), "the port is reserved again");
+        let client = harness.client.clone();
+        let responses = blocking(move || (client.tcp(HOST, 18080), client.tcp(HOST, 18081))).await;
+        assert_eq!(responses.0.unwrap(), CLIENT);
+        assert!(responses.1.is_err());
+        assert!(
+            std::net::TcpListener::bind("0.0.0.0:18080").is_err(),
+            "the port is reserved again"
+        );
 
         // Its address and port are still leased.
         let next = network.setup(&bridge("next", vec![])).await.unwrap();
@@ -49,7 +52,7 @@ fn a_running_allocation_keeps_its_network_and_is_adopted() {
         drop(server);
         network.teardown("kept").await.unwrap();
         network.teardown("next").await.unwrap();
-        let host = world.host.clone();
+        let host = harness.host.clone();
         within(Duration::from_secs(3), "links are gone", move || {
             !host.sh("ip -o link").contains(" vs")
         })
@@ -59,23 +62,23 @@ fn a_running_allocation_keeps_its_network_and_is_adopted() {
 }
 
 #[test]
-fn a_port_taken_meanwhile_is_reported_and_the_allocation_goes_on() {
-    let Some(world) = World::new() else { return };
+fn port_taken_during_restart_is_reported_and_the_allocation_keeps_running() {
+    let Some(harness) = Harness::new() else { return };
     let (sender, journal) = std::sync::mpsc::channel();
-    world.with_network(move |_, network| async move {
-        let asked = bridge("kept", vec![port("http", "0.0.0.0", 18080, 80)]);
-        sender.send(network.setup(&asked).await.unwrap()).unwrap();
+    harness.with_network(move |_, network| async move {
+        let request = bridge("kept", vec![port("http", "0.0.0.0", 18080, 80)]);
+        sender.send(network.setup(&request).await.unwrap()).unwrap();
     });
     let kept = journal.recv().unwrap();
     let _server = inside(&kept).serve(80);
-    let squatter = world.host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").unwrap());
-    world.with_plans(vec![kept.plan], |world, network, restored| async move {
+    let squatter = harness.host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").unwrap());
+    harness.with_plans(vec![kept.plan], |harness, network, restored| async move {
         assert_eq!(restored.adopted, ["kept"]);
         assert!(restored.unheld[0].1.to_string().contains("is in use by"), "{:?}", restored.unheld);
-        let client = world.client.clone();
+        let client = harness.client.clone();
         assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         drop(squatter);
-        let host = world.host.clone();
+        let host = harness.host.clone();
         let is_held = move || host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").is_err());
         within(Duration::from_secs(20), "the port is reserved once it is free", is_held).await;
         network.teardown("kept").await.unwrap();
@@ -84,8 +87,8 @@ fn a_port_taken_meanwhile_is_reported_and_the_allocation_goes_on() {
 
 #[test]
 fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
-    let Some(world) = World::new() else { return };
-    world.with_network(|world, network| async move {
+    let Some(harness) = Harness::new() else { return };
+    harness.with_network(|harness, network| async move {
         let status = network
             .setup(&bridge("first", vec![port("http", "0.0.0.0", 18080, 80)]))
             .await
@@ -93,8 +96,8 @@ fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
         let _server = inside(&status).serve(80);
 
         // A second agent with the same bridge name cannot use the bridge.
-        let stop = Stop::new();
-        let (guest, restored) = Network::open(world.config(), vec![], &stop).await.unwrap();
+        let stop = CancellationToken::new();
+        let (guest, restored) = Network::open(harness.config(), vec![], &stop).await.unwrap();
         assert!(restored.removed.is_empty() && restored.failures.is_empty(), "{restored:?}");
         let error = guest.setup(&bridge("second", vec![])).await.unwrap_err();
         let owner = format!("owned by the agent with pid {};", std::process::id());
@@ -103,7 +106,7 @@ fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
         guest.close().await;
 
         // A second agent with its own bridge and subnet runs alongside the first.
-        let mut config = world.config();
+        let mut config = harness.config();
         config.bridge = "stead1".to_owned();
         config.settings.subnet_v4 = "10.99.0.0/24".parse().unwrap();
         config.settings.subnet_v6 = Some("fd99::/64".parse().unwrap());
@@ -111,16 +114,16 @@ fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
         let second = bridge("second", vec![port("http", "0.0.0.0", 18081, 80)]);
         let second = beside.setup(&second).await.unwrap();
         let _second = inside(&second).serve(80);
-        let client = world.client.clone();
-        let answers = blocking(move || (client.tcp(HOST, 18080), client.tcp(HOST, 18081))).await;
+        let client = harness.client.clone();
+        let responses = blocking(move || (client.tcp(HOST, 18080), client.tcp(HOST, 18081))).await;
         assert_eq!(
-            (answers.0.unwrap(), answers.1.unwrap()),
+            (responses.0.unwrap(), responses.1.unwrap()),
             (CLIENT.to_owned(), CLIENT.to_owned())
         );
         beside.teardown("second").await.unwrap();
         beside.remove_all().await.unwrap();
         beside.close().await;
-        let client = world.client.clone();
+        let client = harness.client.clone();
         assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         network.teardown("first").await.unwrap();
         network.remove_all().await.unwrap();
@@ -128,11 +131,11 @@ fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
 }
 
 #[test]
-fn who_knew_an_addresses_earlier_owner_reaches_the_next_one() {
-    let Some(world) = World::new() else { return };
+fn reused_address_is_reachable_despite_a_cached_arp_entry() {
+    let Some(harness) = Harness::new() else { return };
     // Each agent starts leasing at the first address.
     for ids in [["one", "two"], ["three", "four"]] {
-        world.with_network(move |world, network| async move {
+        harness.with_network(move |harness, network| async move {
             // The first allocation sends the forwarding probe, which refreshes its ARP entry, so
             // test the second.
             network.setup(&bridge(ids[0], vec![])).await.unwrap();
@@ -140,14 +143,14 @@ fn who_knew_an_addresses_earlier_owner_reaches_the_next_one() {
             let address = status.address.unwrap().to_string();
             assert_eq!(address, "172.26.64.3");
             let server = inside(&status).serve(80);
-            let host = world.host.clone();
+            let host = harness.host.clone();
             blocking(move || host.tcp(&address, 80)).await.unwrap();
             drop(server);
             if ids[0] == "one" {
                 // Keep a port on the bridge, which flushes its neighbour table when it loses the
                 // last one.
-                world.host.sh("ip link add other up type veth peer name end");
-                world.host.sh("ip link set end up master stead0");
+                harness.host.sh("ip link add other up type veth peer name end");
+                harness.host.sh("ip link set end up master stead0");
             }
             for id in ids {
                 network.teardown(id).await.unwrap();

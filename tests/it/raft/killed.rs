@@ -16,7 +16,7 @@ async fn writes_until_it_is_killed() {
     let Ok(dir) = std::env::var(DIRECTORY) else { return };
     let net = Arc::new(Net::default());
     let server = net.start("a", Path::new(&dir), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     let first = value(&server, "k0").map_or(0, |last| last + 1);
     let until = std::env::var(ROUNDS).map_or(u64::MAX, |rounds| rounds.parse().unwrap());
     for round in first..until {
@@ -62,7 +62,7 @@ fn write_and_kill(dir: &Path, rounds: usize) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_a_kill() {
+async fn acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     for rounds in [20, 3, 150] {
         let path = dir.path().to_owned();
@@ -70,7 +70,7 @@ async fn what_was_acknowledged_survives_a_kill() {
         let (round, index) = killed.await.unwrap();
         let net = Arc::new(Net::default());
         let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-        lead(&server).await;
+        wait_until_leader(&server).await;
         assert!(server.state().index() >= index, "{} of {index}", server.state().index());
         for n in 0..8 {
             let kept = value(&server, &format!("k{n}"));

@@ -18,10 +18,10 @@ use stead_raft::{
     Bootstrap, Leadership, Member, RaftConfig, RaftHandle, Retention, RpcKind, Storage, Timing,
     Transport, TransportError, open,
 };
-use stead_state::{Intent, Reply, RowTable};
+use stead_state::{Operation, Reply, RowTable};
 
 /// Timeout of every wait.
-const LONG: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Servers by ID. Servers in `cut` can neither send nor receive.
 #[derive(Debug, Default)]
@@ -60,11 +60,13 @@ impl Transport for Link {
                 reason: reason.to_owned(),
             };
             let Some(server) = server else { return Err(unreachable("partitioned")) };
-            let answer = tokio::time::timeout(timeout, server.handle_rpc(kind, &body)).await;
-            answer.map_err(|_| unreachable("timed out"))?.map_err(|error| TransportError::Refused {
-                target,
-                address: address.clone(),
-                reason: error.to_string(),
+            let response = tokio::time::timeout(timeout, server.handle_rpc(kind, &body)).await;
+            response.map_err(|_| unreachable("timed out"))?.map_err(|error| {
+                TransportError::Refused {
+                    target,
+                    address: address.clone(),
+                    reason: error.to_string(),
+                }
             })
         })
     }
@@ -102,10 +104,10 @@ impl Net {
     }
 }
 
-async fn lead(server: &RaftHandle) {
+async fn wait_until_leader(server: &RaftHandle) {
     let mut leadership = server.leadership();
     let leads = leadership.wait_for(Leadership::is_leader);
-    drop(tokio::time::timeout(LONG, leads).await.expect("the server becomes leader").unwrap());
+    drop(tokio::time::timeout(TIMEOUT, leads).await.expect("the server becomes leader").unwrap());
 }
 
 async fn put(server: &RaftHandle, key: &str, value: u64) -> Index {
@@ -114,8 +116,8 @@ async fn put(server: &RaftHandle, key: &str, value: u64) -> Index {
     index
 }
 
-fn row(key: &str, value: u64) -> Intent {
-    Intent::PutRow {
+fn row(key: &str, value: u64) -> Operation {
+    Operation::PutRow {
         table: RowTable::SchedulerConfig,
         key: key.to_owned(),
         row: json!({ "Value": value }),
@@ -128,8 +130,8 @@ fn value(server: &RaftHandle, key: &str) -> Option<u64> {
     state.row(RowTable::SchedulerConfig, key)?.value["Value"].as_u64()
 }
 
-async fn reaches(server: &RaftHandle, index: Index) {
+async fn wait_for_index(server: &RaftHandle, index: Index) {
     let mut states = server.watch().follow();
     let reached = states.wait_for(|state| state.index() >= index);
-    drop(tokio::time::timeout(LONG, reached).await.expect("the server catches up").unwrap());
+    drop(tokio::time::timeout(TIMEOUT, reached).await.expect("the server catches up").unwrap());
 }

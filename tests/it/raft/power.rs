@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use stead_scheduler::rng::Sequence;
+use stead_scheduler::rng::Rng;
 
 use super::killed::{DIRECTORY, ROUNDS};
 use super::*;
@@ -105,8 +105,8 @@ impl Parser {
 }
 
 fn acknowledged(call: &str) -> Option<Event> {
-    let said = String::from_utf8(text(call)?).ok()?;
-    let (round, index) = said.trim().split_once("acknowledged ")?.1.split_once(' ')?;
+    let line = String::from_utf8(text(call)?).ok()?;
+    let (round, index) = line.trim().split_once("acknowledged ")?.1.split_once(' ')?;
     Some(Event::Acknowledged { round: round.parse().ok()?, index: index.parse().ok()? })
 }
 
@@ -124,7 +124,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 /// A file's synced content and the changes since.
 #[derive(Debug, Default)]
 struct OnDisk {
-    safe: Vec<u8>,
+    synced: Vec<u8>,
     since: Vec<Change>,
     length: usize,
 }
@@ -136,7 +136,7 @@ enum Change {
 }
 
 impl Change {
-    fn carry_out(&self, file: &mut Vec<u8>, is_written: &mut dyn FnMut() -> bool) {
+    fn apply(&self, file: &mut Vec<u8>, is_written: &mut dyn FnMut() -> bool) {
         match self {
             Self::Truncate(length) => {
                 if is_written() {
@@ -196,7 +196,7 @@ impl Machine {
                 }
                 let covered = covered.min(file.since.len());
                 for change in file.since.drain(..covered) {
-                    change.carry_out(&mut file.safe, &mut || true);
+                    change.apply(&mut file.synced, &mut || true);
                 }
             }
             Event::Acknowledged { round, index } => self.acknowledged = Some((round, index)),
@@ -204,13 +204,13 @@ impl Machine {
     }
 
     /// Writes a possible disk state after a power failure.
-    fn fail(&self, dir: &Path, random: &mut Sequence) {
+    fn fail(&self, dir: &Path, random: &mut Rng) {
         // Keep all, none or a random part of the unsynced sectors.
         let share = [0, 30, 70, 100][random.below(4) as usize];
         for (name, file) in &self.files {
-            let mut found = file.safe.clone();
+            let mut found = file.synced.clone();
             for change in &file.since {
-                change.carry_out(&mut found, &mut || random.below(100) < share);
+                change.apply(&mut found, &mut || random.below(100) < share);
             }
             let path = dir.join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -220,7 +220,7 @@ impl Machine {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_a_power_failure_at_any_moment() {
+async fn acknowledged_writes_survive_a_power_failure() {
     const FAILURES: usize = 60;
     let found = std::process::Command::new("strace").arg("-V").output();
     if found.is_err() {
@@ -232,7 +232,7 @@ async fn what_was_acknowledged_survives_a_power_failure_at_any_moment() {
     let events = tokio::task::spawn_blocking(move || record(&path)).await.unwrap();
     let is_first = |event: &Event| matches!(event, Event::Acknowledged { .. });
     let first = events.iter().position(is_first).expect("a write was acknowledged");
-    let mut random = Sequence::new(1);
+    let mut random = Rng::new(1);
     let after = u32::try_from(events.len() - first).unwrap();
     let moments: BTreeSet<usize> =
         (0..FAILURES).map(|_| first + random.below(after) as usize).collect();
@@ -246,7 +246,7 @@ async fn what_was_acknowledged_survives_a_power_failure_at_any_moment() {
         let after = tempfile::tempdir().unwrap();
         machine.fail(after.path(), &mut random);
         let server = Arc::new(Net::default()).start("a", after.path(), Bootstrap::Alone).await;
-        lead(&server).await;
+        wait_until_leader(&server).await;
         let known = server.state().index();
         assert!(known >= index, "moment {moment}: only {known} of {index} entries survived");
         for n in 0..8 {

@@ -2,16 +2,16 @@
 
 use stead_model::Evaluation;
 use stead_raft::{ProposeError, Role};
-use stead_state::Refusal;
+use stead_state::ApplyError;
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_leads_at_once_and_again_after_a_restart() {
+async fn becomes_leader_at_startup_and_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let net = Arc::new(Net::default());
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     let id = server.id();
     for n in 0..100 {
         put(&server, &format!("k{}", n % 7), n).await;
@@ -21,7 +21,7 @@ async fn it_leads_at_once_and_again_after_a_restart() {
 
     let begun = stead_sys::clock::monotonic();
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     println!("open → leader with its log applied: {:?}", begun.elapsed());
     assert_eq!(server.id(), id);
     assert_eq!(server.state().index(), 100);
@@ -39,7 +39,7 @@ async fn many_writers_share_a_sync_and_each_has_its_own_index() {
     let dir = tempfile::tempdir().unwrap();
     let net = Arc::new(Net::default());
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     let before = server.stats().transactions;
     let writers = (0..64).map(|writer| {
         let server = server.clone();
@@ -61,29 +61,29 @@ async fn many_writers_share_a_sync_and_each_has_its_own_index() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_is_a_reply_and_a_write_wakes_who_waits() {
+async fn rejection_is_a_reply_and_a_write_wakes_blocking_queries() {
     let server = open(RaftConfig::in_memory()).await.unwrap();
-    lead(&server).await;
-    let absent = Intent::DeleteRow { table: RowTable::SchedulerConfig, key: "x".into() };
+    wait_until_leader(&server).await;
+    let absent = Operation::DeleteRow { table: RowTable::SchedulerConfig, key: "x".into() };
     let (_, reply) = server.propose(absent).await.unwrap();
-    assert!(matches!(reply, Reply::Refused(Refusal::NotFound(_))));
+    assert!(matches!(reply, Reply::Refused(ApplyError::NotFound(_))));
     let topics = [stead_state::Topic::Table(stead_state::Table::SchedulerConfig)];
-    let waits = server.watch().block(&topics, 1, LONG, |state| {
+    let waits = server.watch().block(&topics, 1, TIMEOUT, |state| {
         (state.table_index(stead_state::Table::SchedulerConfig), ())
     });
     let (waited, index) = tokio::join!(waits, put(&server, "x", 1));
     assert_eq!(waited.1, index);
     server.shutdown().await;
-    let stopped = server.propose(Intent::Noop).await;
+    let stopped = server.propose(Operation::Noop).await;
     assert!(matches!(stopped, Err(ProposeError::Stopped(_))), "{stopped:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_before_a_snapshot_goes_and_nothing_is_lost() {
+async fn purging_the_log_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let net = Arc::new(Net::default());
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     for round in 0..60 {
         let writes = (0..64).map(|n| put(&server, if n % 2 == 0 { "a" } else { "b" }, round));
         futures::future::join_all(writes).await;
@@ -92,13 +92,13 @@ async fn the_log_before_a_snapshot_goes_and_nothing_is_lost() {
     let index = server.state().index();
     net.kill(server).await;
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     assert_eq!((server.state().index(), value(&server, "a")), (index, Some(59)));
     server.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_is_waited_out() {
+async fn writes_resume_after_a_full_disk() {
     if !crate::e2e::is_root("a_full_disk_is_waited_out") {
         return;
     }
@@ -108,13 +108,13 @@ async fn a_full_disk_is_waited_out() {
     nix::mount::mount(Some("tmpfs"), dir.path(), Some("tmpfs"), flags, size).unwrap();
     let net = Arc::new(Net::default());
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
-    lead(&server).await;
+    wait_until_leader(&server).await;
     put(&server, "before", 1).await;
     // Large writes fill the disk.
     let long = |n: u64| {
         let status_description = "x".repeat(512 * 1024);
         let id = format!("long{n}").into();
-        Intent::UpsertEvals(vec![Evaluation { id, status_description, ..Evaluation::default() }])
+        Operation::UpsertEvals(vec![Evaluation { id, status_description, ..Evaluation::default() }])
     };
     let mut written = 0;
     let error = loop {
@@ -126,8 +126,8 @@ async fn a_full_disk_is_waited_out() {
     };
     assert_eq!(error, ProposeError::NoSpace);
     // Later writes fail immediately, and reads still work.
-    let asked = tokio::time::timeout(Duration::from_millis(500), server.propose(row("late", 1)));
-    assert_eq!(asked.await.unwrap(), Err(ProposeError::NoSpace));
+    let proposal = tokio::time::timeout(Duration::from_millis(500), server.propose(row("late", 1)));
+    assert_eq!(proposal.await.unwrap(), Err(ProposeError::NoSpace));
     assert_eq!(value(&server, "before"), Some(1));
     let flags = nix::mount::MsFlags::MS_REMOUNT;
     nix::mount::mount(Some("tmpfs"), dir.path(), Some("tmpfs"), flags, Some("size=64m")).unwrap();
@@ -136,7 +136,7 @@ async fn a_full_disk_is_waited_out() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(LONG, again).await.expect("writes succeed again");
+    tokio::time::timeout(TIMEOUT, again).await.expect("writes succeed again");
     let waited = format!("long{written}").into();
     assert!(server.state().eval(&waited).is_some(), "the blocked write is applied too");
     server.shutdown().await;

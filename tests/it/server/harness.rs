@@ -9,32 +9,32 @@ use stead_model::node::DriverInfo;
 use stead_model::policy::{MigrateStrategy, UpdateStrategy};
 use stead_model::*;
 use stead_raft::{RaftConfig, RaftHandle, open};
-use stead_server::{JobChanged, RegisterJob, SeenAllocs, Server, ServerConfig};
+use stead_server::{AllocCursor, JobChanged, RegisterJob, Server, ServerConfig};
 use stead_state::State;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 
 /// Timeout of every wait.
-pub(crate) const LONG: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server and its fake nodes, which run in the background until the harness is dropped.
-pub(crate) struct Crowd {
+pub(crate) struct Harness {
     pub(crate) server: Server,
     raft: RaftHandle,
-    stop: Stop,
-    tasks: Tasks,
-    temper: Arc<Mutex<Temper>>,
+    stop: CancellationToken,
+    tasks: TaskSet,
+    behaviour: Arc<Mutex<NodeBehaviour>>,
 }
 
 /// Behaviour of the fake nodes.
 #[derive(Debug, Default, Clone)]
-struct Temper {
+struct NodeBehaviour {
     /// Client status to report, by job ID. Other jobs are running and healthy.
     by_job: HashMap<String, ClientStatus>,
     /// Nodes that send no updates.
     silent: Vec<NodeId>,
 }
 
-impl Drop for Crowd {
+impl Drop for Harness {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -97,7 +97,7 @@ pub(crate) fn changed(mut job: Job, value: &str) -> Job {
     job
 }
 
-impl Crowd {
+impl Harness {
     pub(crate) async fn new() -> Self {
         // Disable ACLs, so that callers need no token.
         let config = ServerConfig { has_acl: false, ..ServerConfig::default() };
@@ -105,48 +105,51 @@ impl Crowd {
     }
 
     pub(crate) async fn with(config: ServerConfig, log: RaftConfig) -> Self {
-        let stop = Stop::new();
+        let stop = CancellationToken::new();
         let raft = open(log).await.expect("the log opens");
         let server = Server::start(raft.clone(), config, &stop);
-        assert!(server.wait_until_leading(LONG).await, "the server did not become leader");
-        let tasks = Tasks::new("crowd", &stop);
-        Self { server, raft, stop, tasks, temper: Arc::default() }
+        assert!(server.wait_until_leading(TIMEOUT).await, "the server did not become leader");
+        let tasks = TaskSet::new("crowd", &stop);
+        Self { server, raft, stop, tasks, behaviour: Arc::default() }
     }
 
     /// Registers a fake node, which then reports on its allocations.
     pub(crate) async fn join(&self, node: Node) {
         let id = node.id.clone();
         self.server.register_node(node).await.expect("the node registers");
-        let (server, temper) = (self.server.clone(), Arc::clone(&self.temper));
+        let (server, behaviour) = (self.server.clone(), Arc::clone(&self.behaviour));
         let stop = self.tasks.stop_token();
         self.tasks.spawn("node", async move {
-            let (mut index, mut seen) = (0, SeenAllocs::default());
+            let (mut index, mut seen) = (0, AllocCursor::default());
             loop {
                 let desired = tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    answer = server.node_allocs(&id, index, seen) => answer,
+                    response = server.node_allocs(&id, index, seen) => response,
                 };
                 (index, seen) = (desired.index, desired.seen);
-                let temper = temper.lock().expect("the lock is not poisoned").clone();
-                if temper.silent.contains(&id) {
+                let behaviour = behaviour.lock().expect("the lock is not poisoned").clone();
+                if behaviour.silent.contains(&id) {
                     continue;
                 }
-                let told: Vec<Allocation> =
-                    desired.allocs.iter().filter_map(|alloc| obey(alloc, &temper)).collect();
-                if !told.is_empty() && server.update_allocs(told).await.is_err() {
+                let update: Vec<Allocation> = desired
+                    .allocs
+                    .iter()
+                    .filter_map(|alloc| status_update(alloc, &behaviour))
+                    .collect();
+                if !update.is_empty() && server.update_allocs(update).await.is_err() {
                     return;
                 }
             }
         });
     }
 
-    pub(crate) fn ending(&self, job: &str, status: ClientStatus) {
-        self.temper.lock().expect("the lock is not poisoned").by_job.insert(job.into(), status);
+    pub(crate) fn set_job_status(&self, job: &str, status: ClientStatus) {
+        self.behaviour.lock().expect("the lock is not poisoned").by_job.insert(job.into(), status);
     }
 
     pub(crate) fn silence(&self, node: &str) {
-        self.temper.lock().expect("the lock is not poisoned").silent.push(NodeId::from(node));
+        self.behaviour.lock().expect("the lock is not poisoned").silent.push(NodeId::from(node));
     }
 
     pub(crate) async fn register(&self, job: Job) -> JobChanged {
@@ -155,32 +158,38 @@ impl Crowd {
     }
 
     /// Waits until the state satisfies a condition. On timeout, panics with a dump of the state.
-    pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&State) -> bool) -> Arc<State> {
+    pub(crate) async fn until(
+        &self,
+        description: &str,
+        condition: impl Fn(&State) -> bool,
+    ) -> Arc<State> {
         let mut follow = self.server.watch().follow();
-        let found = follow.wait_for(|state| is_so(state));
-        match tokio::time::timeout(LONG, found).await.ok() {
+        let found = follow.wait_for(|state| condition(state));
+        match tokio::time::timeout(TIMEOUT, found).await.ok() {
             Some(state) => Arc::clone(&state.expect("the server is running")),
-            None => panic!("timed out waiting until: {what}\n{}", describe(&self.server.state())),
+            None => {
+                panic!("timed out waiting until: {description}\n{}", describe(&self.server.state()))
+            }
         }
     }
 
     pub(crate) async fn shutdown(self) {
         self.stop.cancel();
-        assert!(self.server.shutdown(LONG).await, "the loops did not stop");
+        assert!(self.server.shutdown(TIMEOUT).await, "the loops did not stop");
         self.raft.shutdown().await;
     }
 }
 
-fn obey(alloc: &Allocation, temper: &Temper) -> Option<Allocation> {
+fn status_update(alloc: &Allocation, behaviour: &NodeBehaviour) -> Option<Allocation> {
     if alloc.is_client_terminal() {
         return None;
     }
-    let mut told = alloc.clone();
+    let mut update = alloc.clone();
     if alloc.is_server_terminal() {
-        told.client_status = ClientStatus::Complete;
-        return Some(told);
+        update.client_status = ClientStatus::Complete;
+        return Some(update);
     }
-    let wanted = temper.by_job.get(&alloc.job_id).copied().unwrap_or(ClientStatus::Running);
+    let wanted = behaviour.by_job.get(&alloc.job_id).copied().unwrap_or(ClientStatus::Running);
     let healthy = wanted == ClientStatus::Running;
     // Like real clients, also report health for groups that a drain could migrate.
     let is_service = alloc.job.as_ref().is_some_and(|job| job.kind == JobType::Service);
@@ -190,16 +199,16 @@ fn obey(alloc: &Allocation, temper: &Temper) -> Option<Allocation> {
     if alloc.client_status == wanted && (!watched || known.is_some()) {
         return None;
     }
-    told.client_status = wanted;
+    update.client_status = wanted;
     if watched {
         let canary = alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
-        told.deployment_status = Some(AllocDeploymentStatus {
+        update.deployment_status = Some(AllocDeploymentStatus {
             healthy: Some(healthy),
             canary,
             ..AllocDeploymentStatus::default()
         });
     }
-    Some(told)
+    Some(update)
 }
 
 pub(crate) fn key(id: &str) -> JobKey {

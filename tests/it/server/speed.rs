@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 
 use stead_model::*;
 
-use super::harness::{Crowd, job, key, node};
+use super::harness::{Harness, job, key, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_jobs_are_registered_and_evaluated_soon() {
     const JOBS: usize = 300;
-    let crowd = Crowd::new().await;
-    crowd.server.register_node(node("a", 1_000_000, 1_000_000)).await.unwrap();
+    let harness = Harness::new().await;
+    harness.server.register_node(node("a", 1_000_000, 1_000_000)).await.unwrap();
     #[expect(clippy::disallowed_methods, reason = "the test measures elapsed time")]
     let start = Instant::now();
-    let all = (0..JOBS).map(|i| crowd.register(job(&format!("job-{i}"), JobType::Service, 1, 1)));
+    let all = (0..JOBS).map(|i| harness.register(job(&format!("job-{i}"), JobType::Service, 1, 1)));
     futures::future::join_all(all).await;
     let registered = start.elapsed();
-    let state = crowd.until("all are placed", |state| state.allocs().count() == JOBS).await;
+    let state = harness.until("all are placed", |state| state.allocs().count() == JOBS).await;
     let placed = start.elapsed();
     println!("{JOBS} jobs registered in {registered:?}, placed in {placed:?}");
     assert!(placed < Duration::from_secs(10));
     assert!(state.job(&key("job-0")).is_some());
-    crowd.shutdown().await;
+    harness.shutdown().await;
 }

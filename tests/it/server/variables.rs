@@ -6,10 +6,10 @@ use stead_model::root_key::Rotation;
 use stead_model::{Items, KeyId, Nanos, RootKeyState, VariableKey};
 use stead_raft::{RaftConfig, Storage};
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
-use stead_server::{Contested, PutVariable, Server, ServerConfig};
+use stead_server::{PutVariable, Server, ServerConfig, VariableConflict};
 use stead_state::State;
 
-use super::harness::Crowd;
+use super::harness::Harness;
 
 fn items(value: &str) -> Items {
     Items([("key".to_owned(), value.to_owned())].into())
@@ -30,17 +30,17 @@ fn value(server: &Server, path: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_variable_is_there_when_it_was_put_and_conflicts_show_what_is() {
-    let crowd = Crowd::new().await;
-    let server = &crowd.server;
-    let made = server.put_variable(put("a/b", "one")).await.unwrap().unwrap();
+async fn variable_round_trips_and_conflict_returns_the_current_value() {
+    let harness = Harness::new().await;
+    let server = &harness.server;
+    let created = server.put_variable(put("a/b", "one")).await.unwrap().unwrap();
     assert_eq!(value(server, "a/b").as_deref(), Some("one"));
     let late = PutVariable { check_index: Some(0), ..put("a/b", "two") };
     assert_eq!(
         server.put_variable(late).await.unwrap(),
-        Err(Contested::Changed(Box::new(made.clone())))
+        Err(VariableConflict::Changed(Box::new(created.clone())))
     );
-    assert_eq!(server.variables("default", "a/"), [made.metadata]);
+    assert_eq!(server.variables("default", "a/"), [created.metadata]);
     assert_eq!(server.variables("other", ""), []);
     let key = VariableKey::new("default", "a/b");
     server.delete_variable(&key, None).await.unwrap().unwrap();
@@ -49,77 +49,77 @@ async fn a_variable_is_there_when_it_was_put_and_conflicts_show_what_is() {
     {
         assert!(server.put_variable(wrong).await.is_err(), "{why}");
     }
-    crowd.shutdown().await;
+    harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn what_is_sealed_again_goes_on_where_a_stopped_server_left_it() {
+async fn rekeying_resumes_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let storage = Storage::Directory(dir.path().to_owned());
     let start = || async {
         let keyring = Keyring::new(KeyEncryptionKey::open(dir.path()).unwrap());
         let config = ServerConfig { keyring, ..ServerConfig::default() };
         let log = RaftConfig { storage: storage.clone(), ..RaftConfig::in_memory() };
-        Crowd::with(config, log).await
+        Harness::with(config, log).await
     };
     let path = |n: usize| format!("v{n}");
     let with = |state: &State, key: &KeyId| {
         state.variables().filter(|variable| variable.sealed.key_id == *key).count()
     };
-    let crowd = start().await;
+    let harness = start().await;
     for n in 0..40 {
         let large = format!("{n}:{}", "x".repeat(50_000));
-        crowd.server.put_variable(put(&path(n), &large)).await.unwrap().unwrap();
+        harness.server.put_variable(put(&path(n), &large)).await.unwrap().unwrap();
     }
-    let first = active(&crowd.server.state());
+    let first = active(&harness.server.state());
     let indexes = |state: &State| -> Vec<u64> {
         state.variables().map(|variable| variable.metadata.modify_index).collect()
     };
-    let before = indexes(&crowd.server.state());
-    crowd.server.rotate_root_key(Rotation::Full).await.unwrap();
-    crowd.until("some variables are re-encrypted", |state| with(state, &first) < 40).await;
-    let left = with(&crowd.server.state(), &first);
-    crowd.shutdown().await;
+    let before = indexes(&harness.server.state());
+    harness.server.rotate_root_key(Rotation::Full).await.unwrap();
+    harness.until("some variables are re-encrypted", |state| with(state, &first) < 40).await;
+    let left = with(&harness.server.state(), &first);
+    harness.shutdown().await;
     println!("{left} of 40 were left when the server stopped");
 
-    let crowd = start().await;
+    let harness = start().await;
     let is_done = |state: &State| {
         state.root_key(&first).is_some_and(|key| key.state == RootKeyState::Inactive)
     };
-    let state = crowd.until("all variables are re-encrypted", is_done).await;
+    let state = harness.until("all variables are re-encrypted", is_done).await;
     assert_eq!(with(&state, &active(&state)), 40);
     assert_eq!(indexes(&state), before, "re-encryption does not change modify indexes");
     for n in 0..40 {
-        assert!(value(&crowd.server, &path(n)).unwrap().starts_with(&format!("{n}:x")));
+        assert!(value(&harness.server, &path(n)).unwrap().starts_with(&format!("{n}:x")));
     }
-    crowd.server.remove_root_key(&first).await.unwrap();
-    crowd.shutdown().await;
+    harness.server.remove_root_key(&first).await.unwrap();
+    harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_prepublished_key_takes_over_at_its_time() {
-    let crowd = Crowd::new().await;
-    crowd.until("there is a first key", |state| state.active_root_key().is_some()).await;
+async fn prepublished_key_activates_at_its_publish_time() {
+    let harness = Harness::new().await;
+    harness.until("there is a first key", |state| state.active_root_key().is_some()).await;
     let soon = Duration::from_millis(50);
     let at = stead_sys::clock::unix_nanos() + i64::try_from(soon.as_nanos()).unwrap();
     let rotation = Rotation::Prepublish(stead_model::Timestamp(at));
-    let (_, key) = crowd.server.rotate_root_key(rotation).await.unwrap();
-    assert_ne!(active(&crowd.server.state()), key.id);
-    crowd.until("the next key is active", |state| active(state) == key.id).await;
+    let (_, key) = harness.server.rotate_root_key(rotation).await.unwrap();
+    assert_ne!(active(&harness.server.state()), key.id);
+    harness.until("the next key is active", |state| active(state) == key.id).await;
     assert!(stead_sys::clock::unix_nanos() >= at);
-    crowd.shutdown().await;
+    harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn root_keys_follow_one_another_by_themselves() {
+async fn root_keys_rotate_automatically() {
     let rotate_every = Nanos::from_millis(100);
     let config = ServerConfig { rotate_every, ..ServerConfig::default() };
-    let crowd = Crowd::with(config, RaftConfig::in_memory()).await;
-    crowd.until("there is a first key", |state| state.active_root_key().is_some()).await;
-    let first = active(&crowd.server.state());
-    crowd.until("the successor is prepublished", |state| state.root_keys().count() == 2).await;
-    crowd.until("the successor is active", |state| active(state) != first).await;
-    let state = crowd.server.state();
+    let harness = Harness::with(config, RaftConfig::in_memory()).await;
+    harness.until("there is a first key", |state| state.active_root_key().is_some()).await;
+    let first = active(&harness.server.state());
+    harness.until("the successor is prepublished", |state| state.root_keys().count() == 2).await;
+    harness.until("the successor is active", |state| active(state) != first).await;
+    let state = harness.server.state();
     assert_eq!(state.root_key(&first).unwrap().state, RootKeyState::Inactive);
-    crowd.shutdown().await;
+    harness.shutdown().await;
 }

@@ -6,17 +6,20 @@ use std::sync::LazyLock;
 use regex::Regex;
 use stead_model::{Affinity, Constraint, Spread};
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 use crate::{number, regexp};
 
-pub(super) fn constraints(list: &[Constraint], errors: &mut Errors) {
+pub(super) fn constraints(list: &[Constraint], errors: &mut MultiError) {
     for (at, constraint) in list.iter().enumerate() {
-        errors.nest(&format!("Constraint {} validation failed", at + 1), &one(constraint));
+        errors.nest(
+            &format!("Constraint {} validation failed", at + 1),
+            &validate_constraint(constraint),
+        );
     }
 }
 
 /// Validates affinities. System jobs must not have any.
-pub(super) fn affinities(list: &[Affinity], system: bool, errors: &mut Errors) {
+pub(super) fn affinities(list: &[Affinity], system: bool, errors: &mut MultiError) {
     if system && !list.is_empty() {
         errors.push("System jobs may not have an affinity block");
         return;
@@ -27,7 +30,7 @@ pub(super) fn affinities(list: &[Affinity], system: bool, errors: &mut Errors) {
 }
 
 /// Validates spreads. System jobs must not have any.
-pub(super) fn spreads(list: &[Spread], system: bool, errors: &mut Errors) {
+pub(super) fn spreads(list: &[Spread], system: bool, errors: &mut MultiError) {
     if system && !list.is_empty() {
         errors.push("System jobs may not have a spread block");
         return;
@@ -37,8 +40,8 @@ pub(super) fn spreads(list: &[Spread], system: bool, errors: &mut Errors) {
     }
 }
 
-pub(super) fn one(constraint: &Constraint) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn validate_constraint(constraint: &Constraint) -> MultiError {
+    let mut errors = MultiError::default();
     let (operator, right) = (constraint.operator.as_str(), constraint.right.as_str());
     if operator.is_empty() {
         errors.push("Missing constraint operand");
@@ -67,7 +70,7 @@ pub(super) fn one(constraint: &Constraint) -> Errors {
 }
 
 /// Validates operators whose right operand has its own syntax, and rejects unknown operators.
-fn pattern(operator: &str, right: &str, noun: &str, errors: &mut Errors) {
+fn pattern(operator: &str, right: &str, block: &str, errors: &mut MultiError) {
     match operator {
         "set_contains" | "set_contains_all" | "set_contains_any" => {
             errors.check(!right.is_empty(), || {
@@ -75,8 +78,8 @@ fn pattern(operator: &str, right: &str, noun: &str, errors: &mut Errors) {
             });
         }
         "regexp" => {
-            if let Err(why) = regexp::compile(right) {
-                errors.push(format!("Regular expression failed to compile: {why}"));
+            if let Err(reason) = regexp::compile(right) {
+                errors.push(format!("Regular expression failed to compile: {reason}"));
             }
         }
         "version" => {
@@ -89,11 +92,11 @@ fn pattern(operator: &str, right: &str, noun: &str, errors: &mut Errors) {
                 errors.push(format!("Semver constraint is invalid: Malformed constraint: {part}"));
             }
         }
-        _ => errors.push(format!("Unknown {noun} type \"{operator}\"")),
+        _ => errors.push(format!("Unknown {block} type \"{operator}\"")),
     }
 }
 
-fn allowed_count(right: &str, errors: &mut Errors) {
+fn allowed_count(right: &str, errors: &mut MultiError) {
     if right.is_empty() {
         return;
     }
@@ -109,7 +112,7 @@ fn allowed_count(right: &str, errors: &mut Errors) {
 }
 
 /// Validates a left operand: a literal, or a node or device attribute.
-fn attribute(left: &str, errors: &mut Errors) {
+fn attribute(left: &str, errors: &mut MultiError) {
     const NODE: [&str; 5] = [
         "${node.unique.id}",
         "${node.datacenter}",
@@ -145,8 +148,8 @@ fn bad_version<'a>(right: &'a str, pattern: &Regex) -> Option<&'a str> {
     right.split(',').find(|part| !pattern.is_match(part))
 }
 
-fn affinity(affinity: &Affinity) -> Errors {
-    let mut errors = Errors::default();
+fn affinity(affinity: &Affinity) -> MultiError {
+    let mut errors = MultiError::default();
     let (operator, right) = (affinity.operator.as_str(), affinity.right.as_str());
     if operator.is_empty() {
         errors.push("Missing affinity operand");
@@ -167,8 +170,8 @@ fn affinity(affinity: &Affinity) -> Errors {
     errors
 }
 
-fn spread(spread: &Spread) -> Errors {
-    let mut errors = Errors::default();
+fn spread(spread: &Spread) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(!spread.attribute.is_empty(), || "Missing spread attribute".to_owned());
     errors.check((1..=100).contains(&spread.weight), || {
         "Spread block must have a positive weight from 0 to 100".to_owned()

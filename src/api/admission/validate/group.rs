@@ -6,10 +6,10 @@ use stead_model::group::ScalingPolicy;
 use stead_model::{Job, JobType, TaskGroup};
 
 use super::{constraint, network, policy, service, task, volume};
-use crate::admission::Errors;
+use crate::admission::MultiError;
 
-pub(super) fn group(job: &Job, group: &TaskGroup) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn group(job: &Job, group: &TaskGroup) -> MultiError {
+    let mut errors = MultiError::default();
     if group.name.is_empty() {
         errors.push("Missing task group name");
     } else if group.name.contains('\0') {
@@ -29,37 +29,37 @@ pub(super) fn group(job: &Job, group: &TaskGroup) -> Errors {
     rollout(job, group, &mut errors);
     names(group, &mut errors);
     for (name, request) in &group.volumes {
-        let about = format!("Task group volume validation for {name} failed");
-        errors.nest(&about, &volume::request(request, job, group));
+        let prefix = format!("Task group volume validation for {name} failed");
+        errors.nest(&prefix, &volume::request(request, job, group));
     }
     errors.nest("Task group network validation failed", &network::networks(group));
-    errors.nest("Task group service validation failed", &service::of_group(group));
+    errors.nest("Task group service validation failed", &service::group_services(group));
     errors.nest("Task group service check validation failed", &service::script_checks(group));
     if let Some(scaling) = &group.scaling {
-        let about = "Task group scaling policy validation failed";
-        errors.nest(about, &self::scaling(scaling, group.count));
+        let prefix = "Task group scaling policy validation failed";
+        errors.nest(prefix, &self::scaling(scaling, group.count));
     }
     errors.check(
         group.tasks.is_empty() || group.tasks.iter().any(stead_model::Task::is_main),
         || format!("Task group {} must have at least one main task", group.name),
     );
     for task in &group.tasks {
-        let about = format!("Task {} validation failed", task.name);
-        errors.nest(&about, &task::task(job, group, task));
+        let prefix = format!("Task {} validation failed", task.name);
+        errors.nest(&prefix, &task::task(job, group, task));
     }
     errors
 }
 
-fn run_duration(job: &Job, group: &TaskGroup, errors: &mut Errors) {
-    let Some(longest) = group.max_run_duration else { return };
+fn run_duration(job: &Job, group: &TaskGroup, errors: &mut MultiError) {
+    let Some(max) = group.max_run_duration else { return };
     errors.check(matches!(job.kind, JobType::Batch | JobType::Sysbatch), || {
         format!("Job type \"{}\" does not allow max_run_duration", job.kind.as_str())
     });
-    errors.check(longest.0 > 0, || "MaxRunDuration must be greater than zero".to_owned());
+    errors.check(max.0 > 0, || "MaxRunDuration must be greater than zero".to_owned());
 }
 
 /// Validates the `reschedule`, `ephemeral_disk`, `update` and `migrate` blocks.
-fn rollout(job: &Job, group: &TaskGroup, errors: &mut Errors) {
+fn rollout(job: &Job, group: &TaskGroup, errors: &mut MultiError) {
     if let Some(reschedule) = &group.reschedule_policy {
         match job.kind {
             JobType::Service | JobType::Batch => policy::reschedule(reschedule, errors),
@@ -85,7 +85,7 @@ fn rollout(job: &Job, group: &TaskGroup, errors: &mut Errors) {
     }
 }
 
-fn names(group: &TaskGroup, errors: &mut Errors) {
+fn names(group: &TaskGroup, errors: &mut MultiError) {
     let mut seen: HashMap<&str, usize> = HashMap::new();
     for (at, task) in group.tasks.iter().enumerate() {
         let number = at + 1;
@@ -100,8 +100,8 @@ fn names(group: &TaskGroup, errors: &mut Errors) {
     });
 }
 
-fn scaling(policy: &ScalingPolicy, count: i64) -> Errors {
-    let mut errors = Errors::default();
+fn scaling(policy: &ScalingPolicy, count: i64) -> MultiError {
+    let mut errors = MultiError::default();
     let mut rule = |holds: bool, text: &str| {
         errors.check(holds, || format!("Scaling policy invalid: {text}"));
     };

@@ -6,16 +6,16 @@ use serde_json::Value;
 use stead_model::Task;
 use stead_model::task::WorkloadIdentity;
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 
-pub(super) fn identities(task: &Task, errors: &mut Errors) {
+pub(super) fn identities(task: &Task, errors: &mut MultiError) {
     for identity in task.identity.iter().chain(&task.identities) {
         errors.nest(&format!("Identity \"{}\" is invalid", identity.name), &one(identity));
     }
 }
 
-pub(super) fn one(identity: &WorkloadIdentity) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn one(identity: &WorkloadIdentity) -> MultiError {
+    let mut errors = MultiError::default();
     let name = identity.name.as_str();
     let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let valid = (1..=128).contains(&name.len()) && name.chars().all(known);
@@ -45,9 +45,9 @@ pub(super) fn one(identity: &WorkloadIdentity) -> Errors {
     errors
 }
 
-pub(super) fn vault(task: &Task, errors: &mut Errors) {
+pub(super) fn vault(task: &Task, errors: &mut MultiError) {
     let Some(vault) = &task.vault else { return };
-    let mut found = Errors::default();
+    let mut found = MultiError::default();
     let text = |key: &str| vault[key].as_str().unwrap_or_default();
     match text("ChangeMode") {
         "noop" | "restart" => {}
@@ -59,7 +59,7 @@ pub(super) fn vault(task: &Task, errors: &mut Errors) {
     errors.nest("Vault validation failed", &found);
 }
 
-pub(super) fn secrets(task: &Task, errors: &mut Errors) {
+pub(super) fn secrets(task: &Task, errors: &mut MultiError) {
     let mut seen = BTreeSet::new();
     for secret in &task.secrets {
         let text = |key: &str| secret[key].as_str().unwrap_or_default();
@@ -72,8 +72,8 @@ pub(super) fn secrets(task: &Task, errors: &mut Errors) {
     }
 }
 
-fn secret(secret: &Value) -> Errors {
-    let mut errors = Errors::default();
+fn secret(secret: &Value) -> MultiError {
+    let mut errors = MultiError::default();
     let text = |key: &str| secret[key].as_str().unwrap_or_default();
     let filled = |key: &str| secret[key].as_object().is_some_and(|map| !map.is_empty());
     let name = text("Name");

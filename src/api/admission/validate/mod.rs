@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use stead_model::{Job, JobType, Task};
 
-use super::{Errors, Surroundings};
+use super::{AdmissionContext, MultiError};
 
 mod constraint;
 mod group;
@@ -27,25 +27,25 @@ mod volume;
 pub(super) fn job(
     job: &Job,
     unknown_type: Option<&str>,
-    around: &Surroundings,
-    errors: &mut Errors,
+    context: &AdmissionContext,
+    errors: &mut MultiError,
 ) {
     vault_and_consul(job, errors);
-    if !around.namespaces.contains(&job.namespace) {
+    if !context.namespaces.contains(&job.namespace) {
         errors
             .push(format!("job \"{}\" is in nonexistent namespace \"{}\"", job.id, job.namespace));
     }
-    if !around.node_pools.contains(&job.node_pool) {
+    if !context.node_pools.contains(&job.node_pool) {
         errors
             .push(format!("job \"{}\" is in nonexistent node pool \"{}\"", job.id, job.node_pool));
     }
     errors.append(core(job, unknown_type));
-    limits(job, around, errors);
+    limits(job, context, errors);
     enterprise(job, errors);
 }
 
-fn core(job: &Job, unknown_type: Option<&str>) -> Errors {
-    let mut errors = Errors::default();
+fn core(job: &Job, unknown_type: Option<&str>) -> MultiError {
+    let mut errors = MultiError::default();
     names(job, &mut errors);
     if let Some(name) = unknown_type {
         errors.push(format!("Invalid job type: \"{name}\""));
@@ -62,8 +62,8 @@ fn core(job: &Job, unknown_type: Option<&str>) -> Errors {
     constraint::spreads(&job.spreads, system, &mut errors);
     groups(job, &mut errors);
     for group in &job.task_groups {
-        let about = format!("Task group {} validation failed", group.name);
-        errors.nest(&about, &group::group(job, group));
+        let prefix = format!("Task group {} validation failed", group.name);
+        errors.nest(&prefix, &group::group(job, group));
     }
     periodic::periodic(job, &mut errors);
     if let Some(ui) = &job.ui {
@@ -78,7 +78,7 @@ fn core(job: &Job, unknown_type: Option<&str>) -> Errors {
     errors
 }
 
-fn names(job: &Job, errors: &mut Errors) {
+fn names(job: &Job, errors: &mut MultiError) {
     if job.id.is_empty() {
         errors.push("Missing job ID");
     } else if job.id.contains(' ') {
@@ -98,7 +98,7 @@ fn names(job: &Job, errors: &mut Errors) {
     });
 }
 
-fn groups(job: &Job, errors: &mut Errors) {
+fn groups(job: &Job, errors: &mut MultiError) {
     let mut seen: HashMap<&str, usize> = HashMap::new();
     for (at, group) in job.task_groups.iter().enumerate() {
         let number = at + 1;
@@ -122,17 +122,17 @@ fn groups(job: &Job, errors: &mut Errors) {
     }
 }
 
-fn limits(job: &Job, around: &Surroundings, errors: &mut Errors) {
-    errors.check((1..=around.limits.max_priority).contains(&job.priority), || {
-        format!("job priority must be between [1, {}]", around.limits.max_priority)
+fn limits(job: &Job, context: &AdmissionContext, errors: &mut MultiError) {
+    errors.check((1..=context.limits.max_priority).contains(&job.priority), || {
+        format!("job priority must be between [1, {}]", context.limits.max_priority)
     });
     let total = job.task_groups.iter().fold(0i64, |sum, group| sum.saturating_add(group.count));
     // As in Nomad, zero means no limit.
-    let is_free = around.limits.max_count == 0;
-    errors.check(is_free || total <= around.limits.max_count, || {
+    let is_unlimited = context.limits.max_count == 0;
+    errors.check(is_unlimited || total <= context.limits.max_count, || {
         format!(
             "total count was greater than configured job_max_count: {total} > {}",
-            around.limits.max_count
+            context.limits.max_count
         )
     });
 }
@@ -142,7 +142,7 @@ fn tasks(job: &Job) -> impl Iterator<Item = &Task> {
 }
 
 /// Rejects jobs that need Vault or a non-default Consul cluster. Neither is supported.
-fn vault_and_consul(job: &Job, errors: &mut Errors) {
+fn vault_and_consul(job: &Job, errors: &mut MultiError) {
     let cluster = |task: &Task| {
         let vault = task.vault.as_ref()?;
         Some(vault["Cluster"].as_str().unwrap_or_default().to_owned())
@@ -177,7 +177,7 @@ fn vault_and_consul(job: &Job, errors: &mut Errors) {
     }
 }
 
-fn enterprise(job: &Job, errors: &mut Errors) {
+fn enterprise(job: &Job, errors: &mut MultiError) {
     let numa = |task: &Task| task.resources.numa.as_ref().is_some_and(|n| n.affinity != "none");
     errors.check(!tasks(job).any(numa), || "numa scheduling requires Nomad Enterprise".to_owned());
     errors.check(tasks(job).all(|task| task.schedule.is_none()), || {

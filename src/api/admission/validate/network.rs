@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::{NetworkResource, TaskGroup};
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 
 const MAX_PORT: i64 = 65_535;
 
 /// Validates the networks of a group and its tasks.
-pub(super) fn networks(group: &TaskGroup) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn networks(group: &TaskGroup) -> MultiError {
+    let mut errors = MultiError::default();
     let mut labels: BTreeMap<&str, String> = BTreeMap::new();
     let mut statics: BTreeMap<(&str, i64), String> = BTreeMap::new();
     let mut arguments: BTreeSet<&str> = BTreeSet::new();
@@ -34,7 +34,7 @@ pub(super) fn networks(group: &TaskGroup) -> Errors {
     errors
 }
 
-fn mode(network: &NetworkResource, errors: &mut Errors) {
+fn mode(network: &NetworkResource, errors: &mut MultiError) {
     let mode = network.mode.as_str();
     let known = ["", "host", "bridge", "none"].contains(&mode)
         || mode.strip_prefix("cni/").is_some_and(|name| !name.is_empty());
@@ -49,7 +49,7 @@ fn ports<'a>(
     network: &'a NetworkResource,
     owner: &str,
     (labels, statics): Taken<'a, '_>,
-    errors: &mut Errors,
+    errors: &mut MultiError,
 ) {
     for port in network.ports() {
         let label = port.label.as_str();
@@ -67,8 +67,8 @@ fn ports<'a>(
             let bound = if port.value < 0 { "less than 0" } else { "greater than 65535" };
             errors.push(format!("Port {label} ({}) cannot be {bound}", port.value));
         } else if port.value > 0 && !port.ignore_collision {
-            let place = (port.host_network.as_str(), port.value);
-            if let Some(other) = statics.insert(place, format!("{owner}:{label}")) {
+            let key = (port.host_network.as_str(), port.value);
+            if let Some(other) = statics.insert(key, format!("{owner}:{label}")) {
                 errors.push(format!("Static port {} already reserved by {other}", port.value));
             }
         }

@@ -6,16 +6,16 @@ use stead_model::cron::Cron;
 use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig};
 use stead_model::{Job, JobType};
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 
 /// Validates the `periodic` and `parameterized` blocks.
-pub(super) fn periodic(job: &Job, errors: &mut Errors) {
+pub(super) fn periodic(job: &Job, errors: &mut MultiError) {
     let batch = matches!(job.kind, JobType::Batch | JobType::Sysbatch);
     if let Some(periodic) = job.periodic.as_ref().filter(|periodic| periodic.enabled) {
         errors.check(batch, || {
             "Periodic can only be used with \"batch\" or \"sysbatch\" scheduler".to_owned()
         });
-        errors.nest_bare(&clock(periodic));
+        errors.nest_bare(&schedule(periodic));
     }
     if let Some(config) = &job.parameterized_job {
         errors.check(batch, || {
@@ -25,8 +25,8 @@ pub(super) fn periodic(job: &Job, errors: &mut Errors) {
     }
 }
 
-fn clock(periodic: &PeriodicConfig) -> Errors {
-    let mut errors = Errors::default();
+fn schedule(periodic: &PeriodicConfig) -> MultiError {
+    let mut errors = MultiError::default();
     if periodic.spec.is_empty() && periodic.specs.is_empty() {
         errors.push("Must specify a spec");
     }
@@ -40,8 +40,8 @@ fn clock(periodic: &PeriodicConfig) -> Errors {
     match periodic.spec_type.as_str() {
         "cron" => {
             for spec in periodic.crons() {
-                if let Err(why) = Cron::parse(spec) {
-                    errors.push(format!("Invalid cron spec \"{spec}\": {why}"));
+                if let Err(reason) = Cron::parse(spec) {
+                    errors.push(format!("Invalid cron spec \"{spec}\": {reason}"));
                 }
             }
         }
@@ -52,8 +52,8 @@ fn clock(periodic: &PeriodicConfig) -> Errors {
     errors
 }
 
-fn parameterized(config: &ParameterizedJobConfig) -> Errors {
-    let mut errors = Errors::default();
+fn parameterized(config: &ParameterizedJobConfig) -> MultiError {
+    let mut errors = MultiError::default();
     if !["optional", "required", "forbidden"].contains(&config.payload.as_str()) {
         errors.push(format!("Unknown payload requirement: \"{}\"", config.payload));
     }

@@ -6,14 +6,14 @@ use stead_model::policy::{
 };
 use stead_model::{JobType, Nanos};
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 use crate::duration;
 
 fn text(nanos: Nanos) -> String {
     duration::format(nanos)
 }
 
-pub(super) fn restart(policy: &RestartPolicy, errors: &mut Errors) {
+pub(super) fn restart(policy: &RestartPolicy, errors: &mut MultiError) {
     const MIN_INTERVAL: Nanos = Nanos::from_secs(5);
     errors.check(policy.mode == "delay" || policy.mode == "fail", || {
         format!("Unsupported restart mode: \"{}\"", policy.mode)
@@ -39,7 +39,7 @@ pub(super) fn restart(policy: &RestartPolicy, errors: &mut Errors) {
 }
 
 /// Validates a reschedule policy, unless it disables rescheduling.
-pub(super) fn reschedule(policy: &ReschedulePolicy, errors: &mut Errors) {
+pub(super) fn reschedule(policy: &ReschedulePolicy, errors: &mut MultiError) {
     const MIN_DELAY: Nanos = Nanos::from_secs(5);
     const MIN_INTERVAL: Nanos = Nanos::from_secs(15);
     const FUNCTIONS: [&str; 3] = ["constant", "exponential", "fibonacci"];
@@ -99,8 +99,8 @@ pub(super) fn reschedule(policy: &ReschedulePolicy, errors: &mut Errors) {
 }
 
 /// Checks that all attempts fit into the interval.
-fn attempts_fit(policy: &ReschedulePolicy, errors: &mut Errors) {
-    let (possible, needed) = viable(policy);
+fn attempts_fit(policy: &ReschedulePolicy, errors: &mut MultiError) {
+    let (possible, needed) = viable_attempts(policy);
     if possible >= policy.attempts {
         return;
     }
@@ -125,16 +125,16 @@ fn attempts_fit(policy: &ReschedulePolicy, errors: &mut Errors) {
 
 /// Returns the number of attempts that fit into the interval, and the interval that all attempts
 /// need.
-fn viable(policy: &ReschedulePolicy) -> (i64, Nanos) {
+fn viable_attempts(policy: &ReschedulePolicy) -> (i64, Nanos) {
     /// Attempts beyond this number are computed, not iterated.
-    const COUNTED: i64 = 10_000;
+    const MAX_ITERATIONS: i64 = 10_000;
     let (delay, ceiling, interval) = (policy.delay.0, policy.max_delay.0, policy.interval.0);
     if policy.delay_function == "constant" {
         let needed = policy.attempts.saturating_mul(delay);
         let possible = if interval >= needed { policy.attempts } else { interval / delay.max(1) };
         return (possible, Nanos(needed));
     }
-    let counted = policy.attempts.min(COUNTED);
+    let counted = policy.attempts.min(MAX_ITERATIONS);
     let (mut needed, mut possible) = (0i64, 0i64);
     let (mut last, mut before) = (delay, 0i64);
     for attempt in 0..counted {
@@ -156,7 +156,7 @@ fn viable(policy: &ReschedulePolicy) -> (i64, Nanos) {
     (if fits { policy.attempts } else { possible.min(counted) }, Nanos(needed))
 }
 
-pub(super) fn update(update: &UpdateStrategy, errors: &mut Errors) {
+pub(super) fn update(update: &UpdateStrategy, errors: &mut MultiError) {
     let zero = Nanos::ZERO;
     errors
         .check(["checks", "task_states", "manual"].contains(&update.health_check.as_str()), || {
@@ -200,7 +200,7 @@ pub(super) fn update(update: &UpdateStrategy, errors: &mut Errors) {
     });
 }
 
-pub(super) fn migrate(migrate: &MigrateStrategy, errors: &mut Errors) {
+pub(super) fn migrate(migrate: &MigrateStrategy, errors: &mut MultiError) {
     errors.check(migrate.max_parallel >= 0, || {
         format!("MaxParallel must be >= 0 but found {}", migrate.max_parallel)
     });
@@ -218,7 +218,7 @@ pub(super) fn migrate(migrate: &MigrateStrategy, errors: &mut Errors) {
     });
 }
 
-pub(super) fn disconnect(strategy: &DisconnectStrategy, kind: JobType, errors: &mut Errors) {
+pub(super) fn disconnect(strategy: &DisconnectStrategy, kind: JobType, errors: &mut MultiError) {
     const RECONCILE: [&str; 4] =
         ["best_score", "keep_original", "keep_replacement", "longest_running"];
     if let Some(stop_after) = strategy.stop_on_client_after {

@@ -3,14 +3,14 @@
 use stead_model::resources::{RequestedDevice, Resources};
 
 use super::constraint;
-use crate::admission::Errors;
+use crate::admission::MultiError;
 
-pub(super) fn resources(resources: &Resources) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn resources(resources: &Resources) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(resources.cores == 0 || resources.cpu == 0, || {
         "Task can only ask for 'cpu' or 'cores' resource, not both.".to_owned()
     });
-    errors.nest_bare(&minima(resources));
+    errors.nest_bare(&minimums(resources));
     for (at, device) in resources.devices.iter().enumerate() {
         errors.nest(&format!("device {} failed validation", at + 1), &self::device(device));
     }
@@ -43,8 +43,8 @@ pub(super) fn resources(resources: &Resources) -> Errors {
     errors
 }
 
-fn minima(resources: &Resources) -> Errors {
-    let mut errors = Errors::default();
+fn minimums(resources: &Resources) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(resources.cores != 0 || resources.cpu >= 1, || {
         format!("minimum CPU value is 1; got {}", resources.cpu)
     });
@@ -54,8 +54,8 @@ fn minima(resources: &Resources) -> Errors {
     errors
 }
 
-fn device(device: &RequestedDevice) -> Errors {
-    let mut errors = Errors::default();
+fn device(device: &RequestedDevice) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(!device.name.is_empty(), || "device name must be given".to_owned());
     for (at, one) in device.constraints.iter().enumerate() {
         if one.operator == "distinct_hosts" || one.operator == "distinct_property" {
@@ -65,7 +65,10 @@ fn device(device: &RequestedDevice) -> Errors {
                 one.operator
             ));
         } else {
-            errors.nest(&format!("Constraint {} validation failed", at + 1), &constraint::one(one));
+            errors.nest(
+                &format!("Constraint {} validation failed", at + 1),
+                &constraint::validate_constraint(one),
+            );
         }
     }
     constraint::affinities(&device.affinities, false, &mut errors);

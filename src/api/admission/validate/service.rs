@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use stead_model::{Nanos, NetworkResource, Service, ServiceCheck, Task, TaskGroup};
 
 use super::identity;
-use crate::admission::Errors;
+use crate::admission::MultiError;
 use crate::{duration, number};
 
 /// Validates a group's services, and the rules that span the services of the group and its tasks.
-pub(super) fn of_group(group: &TaskGroup) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn group_services(group: &TaskGroup) -> MultiError {
+    let mut errors = MultiError::default();
     let mut seen = BTreeSet::new();
-    let mut twice = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
     let mut providers = BTreeSet::new();
     for (at, service) in group.services.iter().enumerate() {
-        errors.nest(&format!("Service[{at}] {} validation failed", service.name), &one(service));
+        errors.nest(
+            &format!("Service[{at}] {} validation failed", service.name),
+            &validate_service(service),
+        );
         errors.check(service.address_mode != "driver", || {
             format!(
                 "service \"{}\" cannot use address_mode=\"driver\", only services defined in a \"task\" block can use this mode",
@@ -29,12 +32,12 @@ pub(super) fn of_group(group: &TaskGroup) -> Errors {
         if !seen.insert((owner, service.name.as_str(), service.port_label.as_str())) {
             let port = &service.port_label;
             let port = if port.is_empty() { String::new() } else { format!(":{port}") };
-            twice.insert(format!("{owner}->{}{port}", service.name));
+            duplicates.insert(format!("{owner}->{}{port}", service.name));
         }
     }
-    errors.check(twice.is_empty(), || {
-        let twice: Vec<&str> = twice.iter().map(String::as_str).collect();
-        format!("Services are not unique: [{}]", twice.join(" "))
+    errors.check(duplicates.is_empty(), || {
+        let duplicates: Vec<&str> = duplicates.iter().map(String::as_str).collect();
+        format!("Services are not unique: [{}]", duplicates.join(" "))
     });
     let known = providers.iter().filter(|p| **p == "consul" || **p == "nomad").count();
     errors.check(known <= 1, || {
@@ -44,8 +47,8 @@ pub(super) fn of_group(group: &TaskGroup) -> Errors {
 }
 
 /// A script check runs inside a task, so a group service must name that task.
-pub(super) fn script_checks(group: &TaskGroup) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn script_checks(group: &TaskGroup) -> MultiError {
+    let mut errors = MultiError::default();
     for service in &group.services {
         for check in service.checks.iter().filter(|check| check.kind == "script") {
             errors.check(!service.task_name.is_empty() || !check.task_name.is_empty(), || {
@@ -60,13 +63,16 @@ pub(super) fn script_checks(group: &TaskGroup) -> Errors {
 }
 
 /// Validates a task's services.
-pub(super) fn of_task(task: &Task, group: &TaskGroup) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn task_services(task: &Task, group: &TaskGroup) -> MultiError {
+    let mut errors = MultiError::default();
     let mut ports = Ports::default();
     let mut known = BTreeSet::new();
     for (at, service) in task.services.iter().enumerate() {
         let name = service.name.as_str();
-        errors.nest(&format!("service[{at}] \"{name}\" validation failed"), &one(service));
+        errors.nest(
+            &format!("service[{at}] \"{name}\" validation failed"),
+            &validate_service(service),
+        );
         let mode = service.address_mode.as_str();
         errors.check(mode != "alloc" && mode != "alloc_ipv6", || {
             format!(
@@ -77,20 +83,20 @@ pub(super) fn of_task(task: &Task, group: &TaskGroup) -> Errors {
             format!("service \"{name}\" is duplicate")
         });
         if !(service.port_label.is_empty() || mode == "driver" && is_number(&service.port_label)) {
-            ports.refer(&service.port_label, name);
+            ports.add(&service.port_label, name);
         }
         errors.check(service.connect.is_none(), || {
             format!(
                 "service \"{name}\" cannot have \"connect\" block, only services defined in a \"group\" block can"
             )
         });
-        checks_of_task(service, &mut ports, &mut errors);
+        task_checks(service, &mut ports, &mut errors);
     }
-    ports.unknown(task, group, &mut errors);
+    ports.report_undeclared(task, group, &mut errors);
     errors
 }
 
-fn checks_of_task<'a>(service: &'a Service, ports: &mut Ports<'a>, errors: &mut Errors) {
+fn task_checks<'a>(service: &'a Service, ports: &mut Ports<'a>, errors: &mut MultiError) {
     let mut known = BTreeSet::new();
     for check in &service.checks {
         let name = number::quote(&check.name);
@@ -103,7 +109,7 @@ fn checks_of_task<'a>(service: &'a Service, ports: &mut Ports<'a>, errors: &mut 
         if port.is_empty() {
             errors.push(format!("check {name} is missing a port"));
         } else if !is_number(port) {
-            ports.refer(port, &service.name);
+            ports.add(port, &service.name);
         } else if check.address_mode != "driver" {
             errors.push(format!(
                 "check {name} cannot use a numeric port {port} without setting address_mode=\"driver\""
@@ -117,11 +123,11 @@ fn checks_of_task<'a>(service: &'a Service, ports: &mut Ports<'a>, errors: &mut 
 struct Ports<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 
 impl<'a> Ports<'a> {
-    fn refer(&mut self, label: &'a str, service: &'a str) {
+    fn add(&mut self, label: &'a str, service: &'a str) {
         self.0.entry(label).or_default().insert(service);
     }
 
-    fn unknown(&self, task: &Task, group: &TaskGroup, errors: &mut Errors) {
+    fn report_undeclared(&self, task: &Task, group: &TaskGroup, errors: &mut MultiError) {
         let labels: BTreeSet<&str> = group
             .networks
             .iter()
@@ -147,7 +153,7 @@ fn requires_port(check: &ServiceCheck) -> bool {
     ["grpc", "http", "tcp"].contains(&check.kind.as_str())
 }
 
-fn one(service: &Service) -> Errors {
+fn validate_service(service: &Service) -> MultiError {
     const KINDS: [&str; 7] = [
         "",
         "api-gateway",
@@ -157,7 +163,7 @@ fn one(service: &Service) -> Errors {
         "connect-proxy",
         "consul",
     ];
-    let mut errors = Errors::default();
+    let mut errors = MultiError::default();
     name(&service.name, &mut errors);
     let mode = service.address_mode.as_str();
     errors.check(["", "auto", "host", "driver", "alloc", "alloc_ipv6"].contains(&mode), || {
@@ -175,9 +181,9 @@ fn one(service: &Service) -> Errors {
             errors.check(KINDS.contains(&service.kind.as_str()), || {
                 format!("Service {} kind must be one of consul service kind or empty", service.name)
             });
-            of_consul(service, &mut errors);
+            consul_service(service, &mut errors);
         }
-        "nomad" => of_nomad(service, &mut errors),
+        "nomad" => nomad_service(service, &mut errors),
         other => errors
             .push(format!("Service provider must be \"consul\", or \"nomad\"; not \"{other}\"")),
     }
@@ -194,7 +200,7 @@ fn one(service: &Service) -> Errors {
 }
 
 /// Checks that the name is an RFC 1123 label, ignoring interpolations.
-fn name(name: &str, errors: &mut Errors) {
+fn name(name: &str, errors: &mut MultiError) {
     let mut rest = name;
     let mut plain = String::new();
     while let Some((before, after)) = rest.split_once("${") {
@@ -227,7 +233,7 @@ fn missing_port(service: &Service, check: &ServiceCheck) -> Option<String> {
     })
 }
 
-fn of_consul(service: &Service, errors: &mut Errors) {
+fn consul_service(service: &Service, errors: &mut MultiError) {
     let sidecar = service.connect.as_ref().is_some_and(|c| !c["SidecarService"].is_null());
     for check in &service.checks {
         if let Some(text) = missing_port(service, check) {
@@ -240,16 +246,16 @@ fn of_consul(service: &Service, errors: &mut Errors) {
                 check.name
             ));
         }
-        if let Some(why) = common(check, &["grpc", "tcp", "http", "script"]) {
-            errors.push(format!("Check {} invalid: {why}", check.name));
+        if let Some(reason) = first_check_error(check, &["grpc", "tcp", "http", "script"]) {
+            errors.push(format!("Check {} invalid: {reason}", check.name));
         }
         let found = check_restart(check);
         errors.nest(&format!("Check {} invalid", check.name), &found);
     }
     if let Some(connect) = &service.connect {
         let set = |key: &str| usize::from(!connect[key].is_null());
-        let ways = usize::from(connect["Native"] == true) + set("SidecarService") + set("Gateway");
-        errors.check(ways == 1, || {
+        let modes = usize::from(connect["Native"] == true) + set("SidecarService") + set("Gateway");
+        errors.check(modes == 1, || {
             "Consul Connect must be exclusively native, make use of a sidecar, or represent a Gateway"
                 .to_owned()
         });
@@ -265,7 +271,7 @@ fn of_consul(service: &Service, errors: &mut Errors) {
     }
 }
 
-fn of_nomad(service: &Service, errors: &mut Errors) {
+fn nomad_service(service: &Service, errors: &mut MultiError) {
     for check in &service.checks {
         if let Some(text) = missing_port(service, check) {
             errors.push(text);
@@ -273,8 +279,8 @@ fn of_nomad(service: &Service, errors: &mut Errors) {
         }
         // Unlike Nomad's provider, the built-in catalog supports script and gRPC checks and
         // consecutive-result thresholds.
-        if let Some(why) = common(check, &["grpc", "tcp", "http", "script"]) {
-            errors.push(why);
+        if let Some(reason) = first_check_error(check, &["grpc", "tcp", "http", "script"]) {
+            errors.push(reason);
         }
         let consul_only = [
             (check.failures_before_warning != 0, "failures_before_warning"),
@@ -304,8 +310,8 @@ fn of_nomad(service: &Service, errors: &mut Errors) {
 }
 
 /// Returns the first error of a check, by the rules common to both providers.
-fn common(check: &ServiceCheck, kinds: &[&str]) -> Option<String> {
-    const SHORTEST: Nanos = Nanos::from_secs(1);
+fn first_check_error(check: &ServiceCheck, kinds: &[&str]) -> Option<String> {
+    const MIN_DURATION: Nanos = Nanos::from_secs(1);
     let kind = check.kind.as_str();
     if !kinds.contains(&kind) {
         return Some(format!(
@@ -329,7 +335,7 @@ fn common(check: &ServiceCheck, kinds: &[&str]) -> Option<String> {
         if value == Nanos::ZERO {
             return Some(format!("missing required value {name}. {title} cannot be less than 1s"));
         }
-        if value < SHORTEST {
+        if value < MIN_DURATION {
             let value = duration::format(value);
             return Some(format!("{name} ({value}) cannot be lower than 1s"));
         }
@@ -359,8 +365,8 @@ fn is_relative(path: &str) -> bool {
     !scheme.contains(':') && !path.starts_with("//")
 }
 
-fn check_restart(check: &ServiceCheck) -> Errors {
-    let mut errors = Errors::default();
+fn check_restart(check: &ServiceCheck) -> MultiError {
+    let mut errors = MultiError::default();
     let Some(restart) = &check.check_restart else { return errors };
     errors.check(restart.limit >= 0, || {
         format!("limit must be greater than or equal to 0 but found {}", restart.limit)

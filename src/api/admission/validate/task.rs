@@ -5,23 +5,23 @@ use std::collections::BTreeSet;
 use stead_model::{Job, JobType, Nanos, Task, TaskGroup};
 
 use super::{constraint, identity, policy, resources, service, template, volume};
-use crate::admission::Errors;
+use crate::admission::MultiError;
 use crate::duration;
 
 /// Log files and cgroups are named after the task with a suffix, and file names are limited to 255
 /// bytes.
-const LONGEST_NAME: usize = 200;
+const MAX_NAME_BYTES: usize = 200;
 
-pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> MultiError {
+    let mut errors = MultiError::default();
     name(task, &mut errors);
     errors.check(!task.driver.is_empty(), || "Missing task driver".to_owned());
-    times(job, group, task, &mut errors);
+    timeouts(job, group, task, &mut errors);
     errors.nest_bare(&resources::resources(&task.resources));
     constraints(task, &mut errors);
     constraint::affinities(&task.affinities, job.kind == JobType::System, &mut errors);
     errors.nest_bare(&logs(task, group.ephemeral_disk.size_mb));
-    errors.nest_bare(&service::of_task(task, group));
+    errors.nest_bare(&service::task_services(task, group));
     identity::vault(task, &mut errors);
     template::artifacts(&task.artifacts, &mut errors);
     template::templates(&task.templates, &mut errors);
@@ -39,7 +39,7 @@ pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> Errors {
         );
     }
     if task.restart_policy != group.restart_policy {
-        let mut found = Errors::default();
+        let mut found = MultiError::default();
         policy::restart(&task.restart_policy, &mut found);
         errors.nest("Restart policy validation failed", &found);
     }
@@ -51,7 +51,7 @@ pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> Errors {
     errors
 }
 
-fn name(task: &Task, errors: &mut Errors) {
+fn name(task: &Task, errors: &mut MultiError) {
     let name = task.name.as_str();
     if name.is_empty() {
         errors.push("Missing task name");
@@ -60,13 +60,13 @@ fn name(task: &Task, errors: &mut Errors) {
     errors.check(!name.contains('\0'), || "Task name cannot include null characters".to_owned());
     // Stricter than Nomad: the name is used as a directory name.
     errors.check(!matches!(name, "." | ".."), || format!("Task cannot be named \"{name}\""));
-    errors.check(name.len() <= LONGEST_NAME, || {
-        format!("Task name cannot be longer than {LONGEST_NAME} bytes")
+    errors.check(name.len() <= MAX_NAME_BYTES, || {
+        format!("Task name cannot be longer than {MAX_NAME_BYTES} bytes")
     });
     errors.check(name != "alloc", || "Task cannot be named \"alloc\"".to_owned());
 }
 
-fn times(job: &Job, group: &TaskGroup, task: &Task, errors: &mut Errors) {
+fn timeouts(job: &Job, group: &TaskGroup, task: &Task, errors: &mut MultiError) {
     errors.check(task.kill_timeout.0 >= 0, || "KillTimeout must be a positive value".to_owned());
     if let Some(update) = group.update.as_ref().filter(|_| job.kind == JobType::Service) {
         let deadline = update.progress_deadline;
@@ -82,17 +82,20 @@ fn times(job: &Job, group: &TaskGroup, task: &Task, errors: &mut Errors) {
         .check(task.shutdown_delay.0 >= 0, || "ShutdownDelay must be a positive value".to_owned());
 }
 
-fn constraints(task: &Task, errors: &mut Errors) {
+fn constraints(task: &Task, errors: &mut MultiError) {
     for (at, one) in task.constraints.iter().enumerate() {
-        errors.nest(&format!("Constraint {} validation failed", at + 1), &constraint::one(one));
+        errors.nest(
+            &format!("Constraint {} validation failed", at + 1),
+            &constraint::validate_constraint(one),
+        );
         errors.check(!one.operator.starts_with("distinct_"), || {
             format!("Constraint {} has disallowed Operand at task level: {}", at + 1, one.operator)
         });
     }
 }
 
-fn logs(task: &Task, disk: i64) -> Errors {
-    let mut errors = Errors::default();
+fn logs(task: &Task, disk: i64) -> MultiError {
+    let mut errors = MultiError::default();
     let log = &task.log_config;
     errors.check(log.max_files >= 1, || {
         format!("minimum number of files is 1; got {}", log.max_files)
@@ -107,7 +110,7 @@ fn logs(task: &Task, disk: i64) -> Errors {
     errors
 }
 
-fn plugin(task: &Task, errors: &mut Errors) {
+fn plugin(task: &Task, errors: &mut MultiError) {
     let Some(plugin) = &task.csi_plugin_config else { return };
     let text = |key: &str| plugin[key].as_str().unwrap_or_default();
     errors.check(!text("ID").is_empty(), || {
@@ -125,12 +128,12 @@ fn plugin(task: &Task, errors: &mut Errors) {
     });
 }
 
-fn actions(task: &Task, errors: &mut Errors) {
+fn actions(task: &Task, errors: &mut MultiError) {
     let mut seen = BTreeSet::new();
     for action in &task.actions {
         let name = action.name.as_str();
         errors.check(seen.insert(name), || format!("Action {name} defined multiple times"));
-        let mut found = Errors::default();
+        let mut found = MultiError::default();
         found.check(!action.command.is_empty(), || "command cannot be empty".to_owned());
         let valid = (1..=128).contains(&name.len())
             && !name.contains(|c: char| c.is_whitespace() || c == '\0');

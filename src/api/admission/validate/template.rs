@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use stead_model::task::{TaskArtifact, Template};
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 use crate::{duration, number};
 
 const ESCAPES: &str = "destination escapes allocation directory";
@@ -30,11 +30,11 @@ pub(super) fn escapes(path: &str, depth: i64) -> bool {
     false
 }
 
-pub(super) fn templates(templates: &[Template], errors: &mut Errors) {
+pub(super) fn templates(templates: &[Template], errors: &mut MultiError) {
     let mut destinations: HashMap<&str, usize> = HashMap::new();
     for (at, template) in templates.iter().enumerate() {
         let number = at + 1;
-        errors.nest(&format!("Template {number} validation failed"), &one(template));
+        errors.nest(&format!("Template {number} validation failed"), &validate_template(template));
         let destination = template.dest_path.as_str();
         if destination.is_empty() {
             continue;
@@ -45,8 +45,8 @@ pub(super) fn templates(templates: &[Template], errors: &mut Errors) {
     }
 }
 
-fn one(template: &Template) -> Errors {
-    let mut errors = Errors::default();
+fn validate_template(template: &Template) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(!template.source_path.is_empty() || !template.embedded_tmpl.is_empty(), || {
         "Must specify a source path or have an embedded template".to_owned()
     });
@@ -97,14 +97,14 @@ fn one(template: &Template) -> Errors {
     errors
 }
 
-pub(super) fn artifacts(artifacts: &[TaskArtifact], errors: &mut Errors) {
+pub(super) fn artifacts(artifacts: &[TaskArtifact], errors: &mut MultiError) {
     for (at, artifact) in artifacts.iter().enumerate() {
         errors.nest(&format!("Artifact {} validation failed", at + 1), &self::artifact(artifact));
     }
 }
 
-fn artifact(artifact: &TaskArtifact) -> Errors {
-    let mut errors = Errors::default();
+fn artifact(artifact: &TaskArtifact) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(!artifact.getter_source.is_empty(), || "source must be specified".to_owned());
     let mode = artifact.getter_mode.as_str();
     errors.check(["", "any", "file", "dir"].contains(&mode), || {
@@ -112,9 +112,9 @@ fn artifact(artifact: &TaskArtifact) -> Errors {
     });
     errors.check(!escapes(&artifact.relative_dest, TASK_DEPTH), || ESCAPES.to_owned());
     if let Some(checksum) = artifact.getter_options.get("checksum")
-        && let Err(why) = self::checksum(checksum)
+        && let Err(reason) = self::checksum(checksum)
     {
-        errors.push(why);
+        errors.push(reason);
     }
     errors
 }

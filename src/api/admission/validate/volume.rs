@@ -3,10 +3,10 @@
 use stead_model::volume::{VolumeMount, VolumeRequest};
 use stead_model::{Job, JobType, TaskGroup};
 
-use crate::admission::Errors;
+use crate::admission::MultiError;
 
-pub(super) fn request(request: &VolumeRequest, job: &Job, group: &TaskGroup) -> Errors {
-    let mut errors = Errors::default();
+pub(super) fn request(request: &VolumeRequest, job: &Job, group: &TaskGroup) -> MultiError {
+    let mut errors = MultiError::default();
     errors.check(!request.source.is_empty(), || "volume has an empty source".to_owned());
     if request.per_alloc {
         errors.check(matches!(job.kind, JobType::Service | JobType::Batch), || {
@@ -27,7 +27,7 @@ pub(super) fn request(request: &VolumeRequest, job: &Job, group: &TaskGroup) -> 
     errors
 }
 
-fn host(request: &VolumeRequest, errors: &mut Errors) {
+fn host(request: &VolumeRequest, errors: &mut MultiError) {
     const MODES: [&str; 5] = [
         "",
         "single-node-reader-only",
@@ -46,7 +46,7 @@ fn host(request: &VolumeRequest, errors: &mut Errors) {
     });
 }
 
-fn csi(request: &VolumeRequest, count: i64, errors: &mut Errors) {
+fn csi(request: &VolumeRequest, count: i64, errors: &mut MultiError) {
     let (access, attachment) = (request.access_mode.as_str(), request.attachment_mode.as_str());
     match attachment {
         "" => errors.push("CSI volumes must have an attachment mode"),
@@ -75,7 +75,7 @@ fn csi(request: &VolumeRequest, count: i64, errors: &mut Errors) {
     }
 }
 
-pub(super) fn mounts(mounts: &[VolumeMount], group: &TaskGroup, errors: &mut Errors) {
+pub(super) fn mounts(mounts: &[VolumeMount], group: &TaskGroup, errors: &mut MultiError) {
     for (at, mount) in mounts.iter().enumerate() {
         let found = self::mount(mount);
         errors.check(found.is_empty(), || {
@@ -87,8 +87,8 @@ pub(super) fn mounts(mounts: &[VolumeMount], group: &TaskGroup, errors: &mut Err
     }
 }
 
-fn mount(mount: &VolumeMount) -> Errors {
-    let mut errors = Errors::default();
+fn mount(mount: &VolumeMount) -> MultiError {
+    let mut errors = MultiError::default();
     let propagation = mount.propagation_mode.as_str();
     errors.check(["", "private", "host-to-task", "bidirectional"].contains(&propagation), || {
         format!("volume mount has an invalid propagation mode: \"{propagation}\"")

@@ -2,14 +2,14 @@
 
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
-use stead_api::admission::{Surroundings, admit};
-use stead_api::filter::{Filter, Shape};
+use stead_api::admission::{AdmissionContext, admit};
+use stead_api::filter::{FieldType, Filter};
 use stead_api::job::Job;
 use stead_api::{decode, diff, duration};
 use stead_model::Nanos;
 
 /// Returns a job that sets every kind of block.
-fn rich() -> Value {
+fn full_job() -> Value {
     json!({
         "ID": "x", "Type": "service", "Priority": 50, "Datacenters": ["*"], "Meta": {"a": "b"},
         "Constraints": [{"LTarget": "${attr.x}", "Operand": "regexp", "RTarget": "a{2}"}],
@@ -80,7 +80,7 @@ fn leaf() -> impl Strategy<Value = Value> {
     ]
 }
 
-fn anything() -> impl Strategy<Value = Value> {
+fn any_json() -> impl Strategy<Value = Value> {
     leaf().prop_recursive(3, 12, 4, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),
@@ -109,12 +109,12 @@ fn replace(target: &mut Value, path: &[usize], value: Value) {
     }
 }
 
-fn survive(value: Value) {
+fn process_job(value: Value) {
     let Ok((job, dropped)) = Job::decode(value) else { return };
     let written = serde_json::to_value(&job).unwrap();
     let (again, _) = Job::decode(written).unwrap();
     assert_eq!(again, job, "decoding is idempotent");
-    if let Ok((job, warnings)) = admit(job, &dropped, &Surroundings::default()) {
+    if let Ok((job, warnings)) = admit(job, &dropped, &AdmissionContext::default()) {
         let text = warnings.text();
         assert!(text.is_empty() || text.contains("warning"));
         let mut diff = diff::between(None, Some(&job));
@@ -125,39 +125,39 @@ fn survive(value: Value) {
 }
 
 #[test]
-fn a_rich_job_is_read_whole() {
-    let (_, dropped) = Job::decode(rich()).unwrap();
+fn full_job_has_no_unknown_keys() {
+    let (_, dropped) = Job::decode(full_job()).unwrap();
     assert!(dropped.is_empty(), "{dropped:?}");
 }
 
 #[test]
-fn a_name_that_no_file_could_bear_is_refused() {
+fn overlong_task_name_is_rejected() {
     let task = json!({"Name": "n".repeat(250), "Driver": "exec"});
     let job = json!({"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
     let (job, dropped) = Job::decode(job).unwrap();
-    let refused = admit(job, &dropped, &Surroundings::default()).unwrap_err().to_string();
+    let refused = admit(job, &dropped, &AdmissionContext::default()).unwrap_err().to_string();
     assert!(refused.contains("longer than 200 bytes"), "{refused}");
 }
 
 #[test]
-fn many_attempts_are_not_counted_one_by_one() {
-    let mut job = rich();
+fn huge_attempt_count_terminates() {
+    let mut job = full_job();
     job["TaskGroups"][0]["ReschedulePolicy"]["Attempts"] = json!(i64::MAX);
-    survive(job);
+    process_job(job);
 }
 
 #[test]
-fn deep_and_long_filters_end() {
+fn deep_and_long_filters_terminate() {
     let deep = format!("{}A == 1{}", "(".repeat(5000), ")".repeat(5000));
     assert!(Filter::parse(&deep).is_err());
     assert!(Filter::parse(&"not ".repeat(5000)).is_err());
     let long = vec!["A == 2"; 20_000].join(" or ");
     let filter = Filter::parse(&long).unwrap();
-    assert_eq!(filter.matches(&json!({"A": 1}), &Shape::Noun), Ok(false));
+    assert_eq!(filter.matches(&json!({"A": 1}), &FieldType::Noun), Ok(false));
 }
 
 #[test]
-fn deep_json_is_refused() {
+fn deep_json_is_rejected() {
     let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
     assert!(decode::from_slice::<Value>(deep.as_bytes()).is_err());
 }
@@ -166,34 +166,34 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn jobs_with_anything_anywhere_are_survived(
-        changes in prop::collection::vec((prop::collection::vec(any::<usize>(), 1..7), anything()), 0..4),
+    fn mutated_jobs_do_not_panic(
+        changes in prop::collection::vec((prop::collection::vec(any::<usize>(), 1..7), any_json()), 0..4),
     ) {
-        let mut job = rich();
+        let mut job = full_job();
         for (path, value) in changes {
             replace(&mut job, &path, value);
         }
-        survive(job);
+        process_job(job);
     }
 
     #[test]
-    fn bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _read = decode::from_slice::<Job>(&bytes).is_ok();
     }
 
     #[test]
-    fn filters_of_any_text_are_survived(
+    fn arbitrary_filters_do_not_panic(
         text in "[A-Za-z0-9_./\"`\\[\\](){}, =!\\\\-]{0,60}|(any|all|not|A|B|in|is|empty|and|or|==|\"x\"|\\{|\\}|\\(|\\)|as| ){0,25}",
-        object in anything(),
+        object in any_json(),
     ) {
         if let Ok(filter) = Filter::parse(&text) {
-            let _asked = filter.matches(&object, &Shape::Noun).is_ok();
-            let _asked = filter.matches(&object, &Shape::Free).is_ok();
+            let _matched = filter.matches(&object, &FieldType::Noun).is_ok();
+            let _matched = filter.matches(&object, &FieldType::Free).is_ok();
         }
     }
 
     #[test]
-    fn durations_are_written_and_read_back(nanos in any::<i64>(), text in "\\PC{0,20}") {
+    fn durations_round_trip(nanos in any::<i64>(), text in "\\PC{0,20}") {
         let written = duration::format(Nanos(nanos));
         prop_assert_eq!(duration::parse(&written), Ok(Nanos(nanos)));
         let _read = duration::parse(&text).is_ok();

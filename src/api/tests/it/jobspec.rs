@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use stead_api::admission::{Surroundings, admit};
+use stead_api::admission::{AdmissionContext, admit};
 use stead_api::job::Job;
 
 use super::conformance;
@@ -27,7 +27,7 @@ pub(crate) fn outputs() -> Vec<(String, Value)> {
 }
 
 #[test]
-fn a_job_that_was_read_is_written_as_it_was() {
+fn jobs_round_trip() {
     let outputs = outputs();
     for (name, output) in &outputs {
         let (job, dropped) = Job::decode(output.clone()).unwrap();
@@ -56,16 +56,16 @@ const FREE: &[&str] = &[
     "Set",
 ];
 
-fn fold(value: &Value) -> Value {
+fn lowercase_keys(value: &Value) -> Value {
     match value {
         Value::Object(map) => map
             .iter()
             .map(|(key, value)| {
                 let free = FREE.contains(&key.as_str());
-                (key.to_lowercase(), if free { value.clone() } else { fold(value) })
+                (key.to_lowercase(), if free { value.clone() } else { lowercase_keys(value) })
             })
             .collect(),
-        Value::Array(items) => items.iter().map(fold).collect(),
+        Value::Array(items) => items.iter().map(lowercase_keys).collect(),
         other => other.clone(),
     }
 }
@@ -73,7 +73,7 @@ fn fold(value: &Value) -> Value {
 #[test]
 fn the_case_of_keys_does_not_matter() {
     for (name, output) in outputs() {
-        let (job, _) = Job::decode(fold(&output)).unwrap();
+        let (job, _) = Job::decode(lowercase_keys(&output)).unwrap();
         assert_eq!(serde_json::to_value(&job).unwrap(), output["Job"], "{name}");
     }
 }
@@ -115,13 +115,13 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn a_registered_job_has_nomads_defaults_and_implied_constraints_or_is_refused() {
+fn admission_matches_nomad() {
     let Some(dir) = conformance("jobspec/registered") else { return };
     let mut differences = Vec::new();
     let outputs = outputs();
     for (name, output) in &outputs {
         let (job, dropped) = Job::decode(output.clone()).unwrap();
-        let admitted = admit(job, &dropped, &Surroundings::default());
+        let admitted = admit(job, &dropped, &AdmissionContext::default());
         let recorded = fs::read_to_string(dir.join(format!("{name}.json"))).ok();
         let mut found = Vec::new();
         match (admitted, recorded) {
@@ -151,7 +151,10 @@ fn a_registered_job_has_nomads_defaults_and_implied_constraints_or_is_refused() 
         for (_, path, _) in DIFFERENT.iter().filter(|(job, _, _)| job == name) {
             let before = found.len();
             found.retain(|difference| !difference.contains(path));
-            assert!(found.len() < before, "{name}: {path} no longer differs; remove it from the list");
+            assert!(
+                found.len() < before,
+                "{name}: {path} no longer differs; remove it from the list"
+            );
         }
         differences.extend(found.iter().map(|d| format!("{name}: {d}")));
     }
@@ -161,7 +164,7 @@ fn a_registered_job_has_nomads_defaults_and_implied_constraints_or_is_refused() 
 }
 
 #[test]
-fn a_job_that_a_server_showed_can_be_sent_back_unchanged() {
+fn registered_jobs_can_be_resubmitted_unchanged() {
     let Some(dir) = conformance("jobspec/registered") else { return };
     let mut differences = Vec::new();
     for (name, _) in outputs() {
@@ -169,11 +172,11 @@ fn a_job_that_a_server_showed_can_be_sent_back_unchanged() {
         let mut recorded: Value = serde_json::from_str(&recorded).unwrap();
         let (job, dropped) = Job::decode(recorded["Job"].clone()).unwrap();
         assert!(dropped.is_empty(), "{name}: {dropped:?}");
-        let (job, _) = admit(job, &dropped, &Surroundings::default()).unwrap();
+        let (job, _) = admit(job, &dropped, &AdmissionContext::default()).unwrap();
         // Round-trip through the storage encoding.
-        let kept = stead_model::sparse_json::text(&job).unwrap();
-        let kept: stead_model::Job = serde_json::from_str(&kept).unwrap();
-        assert_eq!(kept, job, "{name}");
+        let stored = stead_model::sparse_json::text(&job).unwrap();
+        let stored: stead_model::Job = serde_json::from_str(&stored).unwrap();
+        assert_eq!(stored, job, "{name}");
         let mut ours = serde_json::to_value(&job).unwrap();
         ignore(&mut ours);
         ignore(&mut recorded["Job"]);

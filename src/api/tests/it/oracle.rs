@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use stead_api::filter::{Filter, Shape};
+use stead_api::filter::{FieldType, Filter};
 use stead_api::{duration, number, size};
 use stead_model::cron::{Cron, CronError};
 use stead_model::policy::PeriodicConfig;
@@ -48,9 +48,9 @@ fn answer(op: &str, input: &Value) -> Option<Value> {
 }
 
 #[test]
-fn durations_sizes_and_numbers_are_read_and_written_as_go_does() {
+fn durations_sizes_and_numbers_match_go() {
     let (_, cases) = table("duration_size.json");
-    let (mut asked, mut differences) = (0, Vec::new());
+    let (mut checked, mut differences) = (0, Vec::new());
     for case in &cases {
         let expected = match case.get("error") {
             Some(error) => json!({ "error": error }),
@@ -58,42 +58,42 @@ fn durations_sizes_and_numbers_are_read_and_written_as_go_does() {
         };
         // The table also covers operations that stead does not implement.
         let Some(ours) = answer(case["op"].as_str().unwrap(), &case["in"]) else { continue };
-        asked += 1;
+        checked += 1;
         if ours != expected {
             differences.push(format!("{}: {} {expected} became {ours}", case["name"], case["in"]));
         }
     }
-    println!("{asked} of {} cases checked", cases.len());
+    println!("{checked} of {} cases checked", cases.len());
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }
 
-fn shape(kind: &Value) -> Shape {
+fn shape(kind: &Value) -> FieldType {
     if let Some(name) = kind.as_str() {
         return match name {
-            "bool" => Shape::Bool,
-            "int" | "int64" => Shape::Int,
-            "uint64" => Shape::Uint,
-            "float64" => Shape::Float,
-            "string" => Shape::Text,
-            "interface" => Shape::Free,
+            "bool" => FieldType::Bool,
+            "int" | "int64" => FieldType::Int,
+            "uint64" => FieldType::Uint,
+            "float64" => FieldType::Float,
+            "string" => FieldType::Text,
+            "interface" => FieldType::Free,
             other => panic!("{other}"),
         };
     }
     if let Some(inner) = kind.get("optional") {
-        return Shape::Optional(Box::new(shape(inner)));
+        return FieldType::Optional(Box::new(shape(inner)));
     }
     if let Some(inner) = kind.get("list") {
-        return Shape::List(Box::new(shape(inner)));
+        return FieldType::List(Box::new(shape(inner)));
     }
     if let Some(inner) = kind.get("map") {
-        return Shape::Map(Box::new(shape(inner)));
+        return FieldType::Map(Box::new(shape(inner)));
     }
     let fields = kind["struct"].as_object().unwrap();
-    Shape::Struct(fields.iter().map(|(name, kind)| (name.clone(), shape(kind))).collect())
+    FieldType::Struct(fields.iter().map(|(name, kind)| (name.clone(), shape(kind))).collect())
 }
 
 /// Returns the outcome of a case: the match result, or the stage and text of its error.
-fn filtered(text: &str, object: &Value, shape: &Shape) -> Value {
+fn filtered(text: &str, object: &Value, shape: &FieldType) -> Value {
     match Filter::parse(text) {
         Err(error) => json!({"stage": "parse", "error": error.to_string()}),
         Ok(filter) => match filter.matches(object, shape) {
@@ -107,7 +107,7 @@ fn filtered(text: &str, object: &Value, shape: &Shape) -> Value {
 const DIFFERENT_FILTERS: &[(&str, &str)] = &[("node/376", "the library panics")];
 
 #[test]
-fn filters_match_what_nomads_match_and_refuse_the_rest_in_its_words() {
+fn filters_match_go_bexpr() {
     let (notes, cases) = table("bexpr.json");
     let mut differences = Vec::new();
     for case in &cases {
@@ -130,7 +130,7 @@ fn filters_match_what_nomads_match_and_refuse_the_rest_in_its_words() {
 }
 
 /// Cron expressions that Nomad misinterprets, with their intended meaning.
-const MEANT: &[(&str, &str)] = &[
+const INTENDED_DIFFERENCES: &[(&str, &str)] = &[
     ("0 0 * * 01", "it is Monday"),
     ("0 0 * * 03", "it is Wednesday"),
     ("0 0 * * 0-0", "it is Sunday"),
@@ -160,7 +160,7 @@ fn cron_expressions_fire_as_in_go() {
             .map(|next| Timestamp::parse_rfc3339(next.as_str().unwrap()).unwrap())
             .collect();
         let crons: Result<Vec<Cron>, _> = specs.iter().map(|spec| Cron::parse(spec)).collect();
-        let is_refused = match &crons {
+        let is_rejected = match &crons {
             Ok(_) => false,
             // Nomad accepts backward ranges and never fires.
             Err(CronError::Backwards(..)) => true,
@@ -178,12 +178,13 @@ fn cron_expressions_fire_as_in_go() {
             at = next;
         }
         // In Nomad, an exhausted expression other than the first stops the whole schedule.
-        let ended = specs.len() > 1 && expected.is_empty();
-        let is_meant = MEANT.iter().any(|(spec, _)| [(*spec).to_owned()] == *specs)
-            || HALF_AN_HOUR.contains(&text(&case["name"]).as_str());
+        let exhausted = specs.len() > 1 && expected.is_empty();
+        let is_intended =
+            INTENDED_DIFFERENCES.iter().any(|(spec, _)| [(*spec).to_owned()] == *specs)
+                || HALF_AN_HOUR.contains(&text(&case["name"]).as_str());
         let is_right =
-            if case["error"].is_null() { crons.is_ok() && found == expected } else { is_refused };
-        if !is_right && !is_refused && !ended && !is_meant {
+            if case["error"].is_null() { crons.is_ok() && found == expected } else { is_rejected };
+        if !is_right && !is_rejected && !exhausted && !is_intended {
             failures.push(format!("{}: {specs:?}: {found:?} {:?}", case["name"], crons.err()));
         }
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
-use stead_api::admission::{Surroundings, admit};
+use stead_api::admission::{AdmissionContext, admit};
 use stead_api::diff;
 use stead_api::job::Job;
 use stead_model::plan::PlanAnnotations;
@@ -18,8 +18,8 @@ const DIFFERENT: &[(&str, &str)] = &[];
 fn admitted(path: &Path) -> Option<Result<stead_model::Job, String>> {
     let value = parse(path).ok()?;
     let (job, dropped) = Job::decode(value).unwrap();
-    let around = Surroundings::default();
-    Some(admit(job, &dropped, &around).map(|(job, _)| job).map_err(|e| e.to_string()))
+    let context = AdmissionContext::default();
+    Some(admit(job, &dropped, &context).map(|(job, _)| job).map_err(|e| e.to_string()))
 }
 
 /// Sorts objects that have the same name, because their order is unspecified.
@@ -31,9 +31,9 @@ fn sort(value: &mut Value) {
                 if let ("Objects", Some(objects)) = (key.as_str(), value.as_array_mut()) {
                     let names: Vec<String> =
                         objects.iter().map(|o| o["Name"].as_str().unwrap().to_owned()).collect();
-                    let place = |o: &Value| names.iter().position(|n| o["Name"] == **n);
+                    let position = |o: &Value| names.iter().position(|n| o["Name"] == **n);
                     let mut sorted = objects.clone();
-                    sorted.sort_by_key(|o| (place(o), canonical(o)));
+                    sorted.sort_by_key(|o| (position(o), canonical(o)));
                     *objects = sorted;
                 }
             }
@@ -102,19 +102,19 @@ fn text(dir: &Path, diff: &diff::JobDiff) -> Option<String> {
 }
 
 #[test]
-fn differences_between_jobs_are_told_as_nomad_tells_them() {
+fn job_diffs_match_nomad() {
     let Some(dir) = conformance("plan") else { return };
     let mut dirs: Vec<_> =
         fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).filter(|p| p.is_dir()).collect();
     dirs.sort();
     let mut differences = Vec::new();
-    let mut held = 0;
+    let mut matched = 0;
     for dir in &dirs {
         let name = dir.file_name().unwrap().to_str().unwrap();
         let found = case(dir);
         let known = DIFFERENT.iter().any(|(case, _)| *case == name);
         if found.is_empty() != known {
-            held += 1;
+            matched += 1;
         } else {
             differences.extend(found.iter().map(|d| format!("{name}: {d}")));
             if known {
@@ -122,6 +122,6 @@ fn differences_between_jobs_are_told_as_nomad_tells_them() {
             }
         }
     }
-    println!("{held} of {} cases match", dirs.len());
+    println!("{matched} of {} cases match", dirs.len());
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }

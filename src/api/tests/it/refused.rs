@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
-use stead_api::admission::{Surroundings, admit};
+use stead_api::admission::{AdmissionContext, admit};
 use stead_api::job::Job;
 use stead_jobspec::{Inputs, NoFiles, ParseError, Source};
 
@@ -16,7 +16,10 @@ const DIFFERENT: &[(&str, &str)] = &[
         "sem-group-secret-doubled",
         "the parser does not duplicate a task's secrets, so the job is valid",
     ),
-    ("sem-check-nomad-consul-fields", "the built-in catalog supports consecutive-result thresholds"),
+    (
+        "sem-check-nomad-consul-fields",
+        "the built-in catalog supports consecutive-result thresholds",
+    ),
     ("sem-check-nomad-grpc", "the built-in catalog supports gRPC checks"),
 ];
 
@@ -32,7 +35,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn jobs_that_break_a_rule_are_refused_in_nomads_words() {
+fn invalid_jobs_are_rejected_with_nomads_text() {
     let Some(dir) = conformance("jobspec/bad") else { return };
     let mut names: Vec<_> = fs::read_dir(&dir)
         .unwrap()
@@ -54,7 +57,7 @@ fn jobs_that_break_a_rule_are_refused_in_nomads_words() {
         };
         let (job, dropped) = Job::decode(job).unwrap();
         let known = DIFFERENT.iter().any(|(case, _)| case == name);
-        match admit(job, &dropped, &Surroundings::default()) {
+        match admit(job, &dropped, &AdmissionContext::default()) {
             Ok(_) if known => {}
             Ok(_) => differences.push(format!("{name}: accepted\n{output}")),
             Err(error) => {

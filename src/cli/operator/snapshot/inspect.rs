@@ -6,7 +6,7 @@ use serde_json::json;
 use stead_api::size;
 use stead_model::snapshot::TableSize;
 
-use super::{open, unusable};
+use super::{open, read_failure};
 use crate::cli::exit::Outcome;
 use crate::cli::format;
 use crate::cli::output::{self, pairs, row, table};
@@ -26,7 +26,7 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) fn run(args: &Args) -> Outcome {
     let mut snapshot = open(&args.file)?;
     for row in snapshot.by_ref() {
-        row.map_err(|error| unusable(&args.file)(&error))?;
+        row.map_err(|error| read_failure(&args.file)(&error))?;
     }
     let manifest = snapshot.manifest;
     if args.json {

@@ -38,22 +38,27 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
 
 /// Opens a local snapshot file.
 fn open(path: &Path) -> Result<Snapshot<File>, Failure> {
-    let file = File::open(path).map_err(|error| unusable(path)(&error))?;
-    Snapshot::open(file).map_err(|error| unusable(path)(&error))
+    let file = File::open(path).map_err(|error| read_failure(path)(&error))?;
+    Snapshot::open(file).map_err(|error| read_failure(path)(&error))
 }
 
-fn unusable(path: &Path) -> impl Fn(&(dyn std::error::Error + 'static)) -> Failure + '_ {
-    move |error| Failure::new(format!("failed to read snapshot {}: {}", path.display(), error::chain(error)))
+fn read_failure(path: &Path) -> impl Fn(&(dyn std::error::Error + 'static)) -> Failure + '_ {
+    move |error| {
+        Failure::new(format!("failed to read snapshot {}: {}", path.display(), error::chain(error)))
+    }
 }
 
 /// Reads the passphrase from `file`, or from `STEAD_SNAPSHOT_PASSPHRASE` if there is no file.
 fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(file) = file else { return Ok(env("SNAPSHOT_PASSPHRASE")) };
-    let what = format!("Error reading {}", file.display());
-    let text = std::fs::read_to_string(file).map_err(|error| Failure::of(&what, &error))?;
+    let context = format!("Error reading {}", file.display());
+    let text =
+        std::fs::read_to_string(file).map_err(|error| Failure::with_context(&context, &error))?;
     let text = text.trim_end_matches(['\n', '\r']);
     if text.is_empty() || text.contains(char::is_control) {
-        return Err(Failure::new(format!("{what}: expected a single non-empty line containing the passphrase")));
+        return Err(Failure::new(format!(
+            "{context}: expected a single non-empty line containing the passphrase"
+        )));
     }
     Ok(Some(text.to_owned()))
 }
@@ -61,7 +66,7 @@ fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
 /// Returns a client that sends the passphrase with each request.
 fn client(connection: &Connection, passphrase: Option<String>) -> Client {
     if passphrase.is_some() {
-        connection.warn_of_open_way("the passphrase");
+        connection.warn_if_unencrypted("the passphrase");
     }
     connection.client().with_header("X-Stead-Passphrase", passphrase.unwrap_or_default())
 }

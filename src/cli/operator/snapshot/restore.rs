@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use http::Method;
 use tokio_util::io::ReaderStream;
 
-use super::{client, open, passphrase, unusable};
+use super::{client, open, passphrase, read_failure};
 use crate::cli::client::{ClientError, streamed};
 use crate::cli::connection::{self, Connection};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
 /// Read buffer size for uploading the snapshot.
-const PIECE: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Replace the cluster state with a snapshot
 ///
@@ -39,20 +39,20 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     drop(open(&args.file)?);
     let client = client(connection, passphrase(args.passphrase_file.as_ref())?);
     let file = tokio::fs::File::open(&args.file).await;
-    let file = file.map_err(|error| unusable(&args.file)(&error))?;
-    let body = streamed(ReaderStream::with_capacity(file, PIECE));
-    let what = "Error restoring snapshot";
+    let file = file.map_err(|error| read_failure(&args.file)(&error))?;
+    let body = streamed(ReaderStream::with_capacity(file, CHUNK_BYTES));
+    let context = "Error restoring snapshot";
     let restored = async {
         let sent = client.exchange(Method::PUT, "/v1/operator/snapshot", &[], body).await;
-        let mut pieces = sent?;
-        while pieces.next().await?.is_some() {}
+        let mut chunks = sent?;
+        while chunks.next().await?.is_some() {}
         Ok(())
     };
     restored.await.map_err(|error| match error {
         ClientError::Status { body, .. } if !body.is_empty() => {
-            Failure::new(format!("{what}: {body}"))
+            Failure::new(format!("{context}: {body}"))
         }
-        error => connection::failed(what)(error),
+        error => connection::failed(context)(error),
     })?;
     output::line("Snapshot Restored");
     output::note(

@@ -8,8 +8,8 @@ use http::Method;
 use stead_model::Timestamp;
 use stead_sys::clock;
 
-use super::{client, open, passphrase, unusable};
-use crate::cli::client::{Client, whole};
+use super::{client, open, passphrase, read_failure};
+use crate::cli::client::{Client, buffered};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
@@ -40,7 +40,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let passphrase = passphrase(args.passphrase_file.as_ref())?;
     let has_passphrase = passphrase.is_some();
     let client = client(connection, passphrase);
-    let path = args.file.unwrap_or_else(usual_name);
+    let path = args.file.unwrap_or_else(default_file_name);
     save(&client, &path, args.stale).await?;
     output::line(format!("State file written to {}", path.display()));
     if !has_passphrase {
@@ -51,7 +51,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-fn usual_name() -> PathBuf {
+fn default_file_name() -> PathBuf {
     let now = clock::unix_nanos();
     let date = Timestamp(now).rfc3339();
     let date = date.get(..10).unwrap_or_default().replace('-', "");
@@ -60,32 +60,33 @@ fn usual_name() -> PathBuf {
 
 /// Downloads to a `.part` file, verifies it and renames it, so that `path` is never incomplete.
 async fn save(client: &Client, path: &Path, stale: bool) -> Result<(), Failure> {
-    let what = "Error saving snapshot";
-    let unwritten =
-        |error: std::io::Error| Failure::of(&format!("{what} to {}", path.display()), &error);
+    let context = "Error saving snapshot";
+    let write_failure = |error: std::io::Error| {
+        Failure::with_context(&format!("{context} to {}", path.display()), &error)
+    };
     if path.exists() {
-        return Err(Failure::new(format!("{what}: {} already exists", path.display())));
+        return Err(Failure::new(format!("{context}: {} already exists", path.display())));
     }
     let query: &[(&str, &str)] = if stale { &[("stale", "true")] } else { &[] };
     let sent =
-        client.exchange(Method::GET, "/v1/operator/snapshot", query, whole(Vec::new().into()));
-    let mut pieces = sent.await.map_err(failed(what))?;
+        client.exchange(Method::GET, "/v1/operator/snapshot", query, buffered(Vec::new().into()));
+    let mut chunks = sent.await.map_err(failed(context))?;
     let mut name = path.as_os_str().to_owned();
     name.push(".part");
     let part = PathBuf::from(name);
     let mut options = std::fs::OpenOptions::new();
     let options = options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&part).map_err(unwritten)?;
+    let mut file = options.open(&part).map_err(write_failure)?;
     let written = async {
-        while let Some(piece) = pieces.next().await.map_err(failed(what))? {
-            file.write_all(&piece).map_err(unwritten)?;
+        while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
+            file.write_all(&chunk).map_err(write_failure)?;
         }
-        file.sync_all().map_err(unwritten)?;
+        file.sync_all().map_err(write_failure)?;
         // Verify that every row can be read back.
         for row in open(&part)? {
-            row.map_err(|error| unusable(&part)(&error))?;
+            row.map_err(|error| read_failure(&part)(&error))?;
         }
-        std::fs::rename(&part, path).map_err(unwritten)
+        std::fs::rename(&part, path).map_err(write_failure)
     }
     .await;
     if written.is_err() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use heck::ToPascalCase as _;
 use serde_json::{Map, Value, json};
 
-use super::{open, unusable};
+use super::{open, read_failure};
 use crate::cli::exit::Outcome;
 use crate::cli::{format, output};
 
@@ -22,9 +22,9 @@ pub(in crate::cli) fn run(args: &Args) -> Outcome {
     let mut snapshot = open(&args.file)?;
     let mut state = Map::new();
     for row in snapshot.by_ref() {
-        let row = row.map_err(|error| unusable(&args.file)(&error))?;
+        let row = row.map_err(|error| read_failure(&args.file)(&error))?;
         let value: Value =
-            serde_json::from_str(row.2.get()).map_err(|error| unusable(&args.file)(&error))?;
+            serde_json::from_str(row.2.get()).map_err(|error| read_failure(&args.file)(&error))?;
         let table = state.entry(row.0.to_pascal_case()).or_insert_with(|| json!([]));
         if let Value::Array(rows) = table {
             rows.push(value);

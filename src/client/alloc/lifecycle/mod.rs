@@ -25,14 +25,14 @@
 use std::collections::BTreeMap;
 
 use stead_model::task::Task;
-use stead_model::{Nanos, Steady, TaskGroup};
+use stead_model::{MonotonicTime, Nanos, TaskGroup};
 
-use crate::task::event::Happening;
-use crate::task::lifecycle::Delay;
+use crate::task::event::TaskEventKind;
+use crate::task::lifecycle::ShutdownDelay;
 
 /// Position of a task in the group's lifecycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum LifecycleHook {
     /// Must complete successfully before the main tasks start.
     Prestart,
     /// Starts before the main tasks and runs alongside them.
@@ -47,7 +47,7 @@ pub enum Role {
     Poststop,
 }
 
-impl Role {
+impl LifecycleHook {
     /// Reads the task's `lifecycle` block.
     pub fn of(task: &Task) -> Self {
         let Some(lifecycle) = &task.lifecycle else { return Self::Main };
@@ -72,16 +72,16 @@ impl Role {
 
 /// Status that a task runner reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Report {
+pub struct TaskReport {
     /// Current status.
-    pub stand: Stand,
+    pub stand: TaskStatus,
     /// Number of [`Action::StartOver`] commands that the task has processed.
     pub rounds: u64,
 }
 
 /// Status of a task within the group's lifecycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stand {
+pub enum TaskStatus {
     /// Not yet allowed to start.
     Waiting,
     /// Starting or restarting.
@@ -107,12 +107,12 @@ pub enum Event {
         /// Name of the task.
         task: String,
         /// New status.
-        report: Report,
+        report: TaskReport,
     },
     /// Stop all tasks.
-    Stop(Delay),
+    Stop(ShutdownDelay),
     /// Stop all tasks and skip the poststop tasks.
-    Expire(Delay),
+    Expire(ShutdownDelay),
     /// Stop all tasks and start them again in order.
     StartOver {
         /// Human-readable reason.
@@ -136,14 +136,14 @@ pub enum Action {
         /// Name of the task.
         task: String,
         /// Whether its `shutdown_delay` applies.
-        delay: Delay,
+        delay: ShutdownDelay,
     },
     /// Record a task event.
     Tell {
         /// Name of the task.
         task: String,
         /// Event to record.
-        happening: Happening,
+        happening: TaskEventKind,
     },
     /// Mark the task as failed without starting it.
     Fail {
@@ -162,7 +162,7 @@ pub enum Action {
     /// Deregister the services, then send [`Event::Left`].
     Leave,
     /// Send `Tick` at this time.
-    WakeAt(Steady),
+    WakeAt(MonotonicTime),
     /// All tasks are dead. Release the shared resources.
     Finish,
 }
@@ -171,17 +171,17 @@ pub enum Action {
 enum Stage {
     SettingUp,
     Running,
-    StartingOver,
+    Restarting,
     /// `linger` is the delay between deregistration and the first kill.
-    Leaving {
-        delay: Delay,
+    Deregistering {
+        delay: ShutdownDelay,
         linger: Nanos,
     },
-    Lingering {
-        until: Steady,
+    Delaying {
+        until: MonotonicTime,
     },
     Stopping {
-        delay: Delay,
+        delay: ShutdownDelay,
     },
     Done,
 }
@@ -189,24 +189,24 @@ enum Stage {
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 struct Entry {
-    role: Role,
+    hook: LifecycleHook,
     leader: bool,
-    report: Report,
-    opened: bool,
+    report: TaskReport,
+    released: bool,
     killed: bool,
 }
 
 impl Entry {
     fn is_dead(&self) -> bool {
-        matches!(self.report.stand, Stand::Dead { .. })
+        matches!(self.report.stand, TaskStatus::Dead { .. })
     }
 
     fn failed(&self) -> bool {
-        self.report.stand == Stand::Dead { failed: true }
+        self.report.stand == TaskStatus::Dead { failed: true }
     }
 
-    fn has_begun(&self) -> bool {
-        matches!(self.report.stand, Stand::Running | Stand::Dead { .. })
+    fn has_started(&self) -> bool {
+        matches!(self.report.stand, TaskStatus::Running | TaskStatus::Dead { .. })
     }
 }
 
@@ -220,7 +220,7 @@ pub struct Lifecycle {
     rounds: u64,
     ready: bool,
     /// Whether any of its services are registered.
-    listed: bool,
+    registered: bool,
     /// Whether poststop tasks are skipped.
     expired: bool,
 }
@@ -228,15 +228,15 @@ pub struct Lifecycle {
 impl Lifecycle {
     /// Creates the state from the group's tasks and their current reports.
     pub fn new<'a>(
-        tasks: impl IntoIterator<Item = (&'a Task, Report)>,
+        tasks: impl IntoIterator<Item = (&'a Task, TaskReport)>,
         shutdown_delay: Option<Nanos>,
     ) -> Self {
-        let entry = |(task, report): (&Task, Report)| {
+        let entry = |(task, report): (&Task, TaskReport)| {
             let entry = Entry {
-                role: Role::of(task),
+                hook: LifecycleHook::of(task),
                 leader: task.leader,
                 report,
-                opened: false,
+                released: false,
                 killed: false,
             };
             (task.name.clone(), entry)
@@ -247,7 +247,7 @@ impl Lifecycle {
             shutdown_delay: shutdown_delay.unwrap_or_default(),
             rounds: 0,
             ready: false,
-            listed: false,
+            registered: false,
             expired: false,
         }
     }
@@ -257,7 +257,7 @@ impl Lifecycle {
         self.shutdown_delay = group.shutdown_delay.unwrap_or_default();
         for task in &group.tasks {
             if let Some(entry) = self.tasks.get_mut(&task.name) {
-                (entry.role, entry.leader) = (Role::of(task), task.leader);
+                (entry.hook, entry.leader) = (LifecycleHook::of(task), task.leader);
             }
         }
     }
@@ -270,16 +270,16 @@ impl Lifecycle {
     /// Returns whether the allocation is stopping or has stopped.
     pub fn is_stopping(&self) -> bool {
         match self.stage {
-            Stage::Leaving { .. }
-            | Stage::Lingering { .. }
+            Stage::Deregistering { .. }
+            | Stage::Delaying { .. }
             | Stage::Stopping { .. }
             | Stage::Done => true,
-            Stage::SettingUp | Stage::Running | Stage::StartingOver => false,
+            Stage::SettingUp | Stage::Running | Stage::Restarting => false,
         }
     }
 
     /// Applies `event` and returns the actions to perform.
-    pub fn step(&mut self, event: Event, now: Steady) -> Vec<Action> {
+    pub fn step(&mut self, event: Event, now: MonotonicTime) -> Vec<Action> {
         let mut actions = Vec::new();
         match event {
             Event::Ready => {
@@ -288,7 +288,7 @@ impl Lifecycle {
                     self.stage = Stage::Running;
                 }
             }
-            Event::NotReady(reason) => self.give_up(&reason, &mut actions),
+            Event::NotReady(reason) => self.fail_all(&reason, &mut actions),
             Event::Report { task, report } => {
                 if let Some(entry) = self.tasks.get_mut(&task) {
                     entry.report = report;
@@ -299,72 +299,84 @@ impl Lifecycle {
                 self.expired = true;
                 self.stop(delay, now, &mut actions);
             }
-            Event::StartOver { reason } => self.start_over(&reason, &mut actions),
-            Event::Listed => self.listed = true,
+            Event::StartOver { reason } => self.restart_all(&reason, &mut actions),
+            Event::Listed => self.registered = true,
             Event::Left => {
-                self.listed = false;
-                if let Stage::Leaving { delay, linger } = self.stage {
+                self.registered = false;
+                if let Stage::Deregistering { delay, linger } = self.stage {
                     self.linger(delay, linger, now, &mut actions);
                 }
             }
             Event::Tick => self.tick(now, &mut actions),
         }
-        self.settle(now, &mut actions);
+        self.advance(now, &mut actions);
         actions
     }
 
-    fn give_up(&mut self, reason: &str, actions: &mut Vec<Action>) {
+    fn fail_all(&mut self, reason: &str, actions: &mut Vec<Action>) {
         if self.stage != Stage::SettingUp {
             return;
         }
-        self.stage = Stage::Stopping { delay: Delay::Skip };
+        self.stage = Stage::Stopping { delay: ShutdownDelay::Skip };
         for (task, entry) in self.tasks.iter_mut().filter(|(_, entry)| !entry.is_dead()) {
             entry.killed = true;
             actions.push(Action::Fail { task: task.clone(), reason: reason.to_owned() });
         }
     }
 
-    fn stop(&mut self, delay: Delay, now: Steady, actions: &mut Vec<Action>) {
+    fn stop(&mut self, delay: ShutdownDelay, now: MonotonicTime, actions: &mut Vec<Action>) {
         match self.stage {
-            Stage::SettingUp | Stage::Running | Stage::StartingOver => {
-                self.leave(delay, self.shutdown_delay, now, actions);
+            Stage::SettingUp | Stage::Running | Stage::Restarting => {
+                self.deregister(delay, self.shutdown_delay, now, actions);
             }
-            Stage::Leaving { linger, .. } if delay == Delay::Skip => {
-                self.stage = Stage::Leaving { delay, linger };
+            Stage::Deregistering { linger, .. } if delay == ShutdownDelay::Skip => {
+                self.stage = Stage::Deregistering { delay, linger };
             }
-            Stage::Lingering { .. } if delay == Delay::Skip => {
+            Stage::Delaying { .. } if delay == ShutdownDelay::Skip => {
                 self.stage = Stage::Stopping { delay };
             }
-            Stage::Stopping { delay: Delay::Observe } if delay == Delay::Skip => {
+            Stage::Stopping { delay: ShutdownDelay::Observe } if delay == ShutdownDelay::Skip => {
                 self.stage = Stage::Stopping { delay };
                 for entry in self.tasks.values_mut().filter(|entry| !entry.is_dead()) {
                     // Send the kill again, this time without the delay.
                     entry.killed = false;
                 }
             }
-            Stage::Leaving { .. }
-            | Stage::Lingering { .. }
+            Stage::Deregistering { .. }
+            | Stage::Delaying { .. }
             | Stage::Stopping { .. }
             | Stage::Done => {}
         }
     }
 
     /// Begins stopping, with deregistration first if there are services.
-    fn leave(&mut self, delay: Delay, linger: Nanos, now: Steady, actions: &mut Vec<Action>) {
-        if self.listed {
-            self.stage = Stage::Leaving { delay, linger };
+    fn deregister(
+        &mut self,
+        delay: ShutdownDelay,
+        linger: Nanos,
+        now: MonotonicTime,
+        actions: &mut Vec<Action>,
+    ) {
+        if self.registered {
+            self.stage = Stage::Deregistering { delay, linger };
             actions.push(Action::Leave);
         } else {
             self.linger(delay, linger, now, actions);
         }
     }
 
-    fn linger(&mut self, delay: Delay, linger: Nanos, now: Steady, actions: &mut Vec<Action>) {
-        let live = self.tasks.values().any(|entry| entry.has_begun() && !entry.is_dead());
-        if delay == Delay::Observe && linger.0 > 0 && live {
+    fn linger(
+        &mut self,
+        delay: ShutdownDelay,
+        linger: Nanos,
+        now: MonotonicTime,
+        actions: &mut Vec<Action>,
+    ) {
+        let live = self.tasks.values().any(|entry| entry.has_started() && !entry.is_dead());
+        if delay == ShutdownDelay::Observe && linger.0 > 0 && live {
             let until = now.plus(linger);
-            self.stage = Stage::Lingering { until };
-            let happening = Happening::WaitingForShutdownDelay(linger);
+            self.stage = Stage::Delaying { until };
+            let happening = TaskEventKind::WaitingForShutdownDelay(linger);
             actions.extend(
                 self.live().map(|task| Action::Tell {
                     task: task.to_owned(),
@@ -377,22 +389,22 @@ impl Lifecycle {
         }
     }
 
-    fn start_over(&mut self, reason: &str, actions: &mut Vec<Action>) {
+    fn restart_all(&mut self, reason: &str, actions: &mut Vec<Action>) {
         if self.stage != Stage::Running {
             return;
         }
-        self.stage = Stage::StartingOver;
+        self.stage = Stage::Restarting;
         self.rounds += 1;
         for (task, entry) in &mut self.tasks {
-            (entry.opened, entry.killed) = (false, false);
+            (entry.released, entry.killed) = (false, false);
             actions.push(Action::StartOver { task: task.clone(), reason: reason.to_owned() });
         }
     }
 
-    fn tick(&mut self, now: Steady, actions: &mut Vec<Action>) {
-        if let Stage::Lingering { until } = self.stage {
+    fn tick(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
+        if let Stage::Delaying { until } = self.stage {
             if now >= until {
-                self.stage = Stage::Stopping { delay: Delay::Observe };
+                self.stage = Stage::Stopping { delay: ShutdownDelay::Observe };
             } else {
                 actions.push(Action::WakeAt(until));
             }
@@ -402,101 +414,118 @@ impl Lifecycle {
     fn live(&self) -> impl Iterator<Item = &str> {
         self.tasks
             .iter()
-            .filter(|(_, entry)| !entry.is_dead() && entry.role != Role::Poststop)
+            .filter(|(_, entry)| !entry.is_dead() && entry.hook != LifecycleHook::Poststop)
             .map(|(task, _)| task.as_str())
     }
 
     /// Performs every transition that the current task states allow.
-    fn settle(&mut self, now: Steady, actions: &mut Vec<Action>) {
-        if self.stage == Stage::StartingOver {
-            let back = |entry: &Entry| {
-                entry.report.rounds >= self.rounds && entry.report.stand == Stand::Waiting
+    fn advance(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
+        if self.stage == Stage::Restarting {
+            let is_waiting_again = |entry: &Entry| {
+                entry.report.rounds >= self.rounds && entry.report.stand == TaskStatus::Waiting
             };
-            if self.tasks.values().all(back) {
+            if self.tasks.values().all(is_waiting_again) {
                 self.stage = Stage::Running;
             }
         }
         if self.stage == Stage::Running {
-            self.look_for_an_end(now, actions);
+            self.stop_if_finished(now, actions);
         }
         if self.stage == Stage::Running {
-            self.open_gates(actions);
+            self.release_tasks(actions);
         }
         if let Stage::Stopping { delay } = self.stage {
             self.kill_next(delay, actions);
         }
         let all_dead = self.tasks.values().all(Entry::is_dead);
-        let may_end = match self.stage {
-            Stage::Running | Stage::Leaving { .. } | Stage::Stopping { .. } => true,
-            Stage::SettingUp | Stage::StartingOver | Stage::Lingering { .. } | Stage::Done => false,
+        let can_finish = match self.stage {
+            Stage::Running | Stage::Deregistering { .. } | Stage::Stopping { .. } => true,
+            Stage::SettingUp | Stage::Restarting | Stage::Delaying { .. } | Stage::Done => false,
         };
-        if all_dead && may_end {
+        if all_dead && can_finish {
             self.stage = Stage::Done;
             actions.push(Action::Finish);
         }
     }
 
-    fn look_for_an_end(&mut self, now: Steady, actions: &mut Vec<Action>) {
-        let Some(cause) = self.end() else { return };
+    fn stop_if_finished(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
+        let Some(cause) = self.stop_cause() else { return };
         let live: Vec<String> = self.live().map(str::to_owned).collect();
         actions
             .extend(live.into_iter().map(|task| Action::Tell { task, happening: cause.clone() }));
-        self.leave(Delay::Observe, Nanos::ZERO, now, actions);
+        self.deregister(ShutdownDelay::Observe, Nanos::ZERO, now, actions);
     }
 
     /// Returns the event that requires the remaining tasks to stop, if any.
-    fn end(&self) -> Option<Happening> {
+    fn stop_cause(&self) -> Option<TaskEventKind> {
         self.live().next()?;
-        let before_poststop = || self.tasks.iter().filter(|(_, e)| e.role != Role::Poststop);
+        let before_poststop =
+            || self.tasks.iter().filter(|(_, e)| e.hook != LifecycleHook::Poststop);
         if let Some((task, _)) = before_poststop().find(|(_, entry)| entry.failed()) {
-            return Some(Happening::SiblingFailed(task.clone()));
+            return Some(TaskEventKind::SiblingFailed(task.clone()));
         }
         if before_poststop().any(|(_, entry)| entry.leader && entry.is_dead()) {
-            return Some(Happening::LeaderDead);
+            return Some(TaskEventKind::LeaderDead);
         }
-        let mains_dead = before_poststop().all(|(_, e)| e.role.is_sidecar() || e.is_dead());
-        mains_dead.then_some(Happening::MainDead)
+        let mains_dead = before_poststop().all(|(_, e)| e.hook.is_sidecar() || e.is_dead());
+        mains_dead.then_some(TaskEventKind::MainDead)
     }
 
-    fn open_gates(&mut self, actions: &mut Vec<Action>) {
-        let main_began =
-            self.tasks.values().any(|entry| entry.role == Role::Main && entry.has_begun());
-        let prestarted = self.tasks.values().all(|entry| match entry.role {
-            Role::Prestart => main_began || entry.report.stand == Stand::Dead { failed: false },
-            Role::PrestartSidecar => main_began || entry.has_begun(),
-            Role::Main | Role::Poststart | Role::PoststartSidecar | Role::Poststop => true,
+    fn release_tasks(&mut self, actions: &mut Vec<Action>) {
+        let main_started = self
+            .tasks
+            .values()
+            .any(|entry| entry.hook == LifecycleHook::Main && entry.has_started());
+        let prestarted = self.tasks.values().all(|entry| match entry.hook {
+            LifecycleHook::Prestart => {
+                main_started || entry.report.stand == TaskStatus::Dead { failed: false }
+            }
+            LifecycleHook::PrestartSidecar => main_started || entry.has_started(),
+            LifecycleHook::Main
+            | LifecycleHook::Poststart
+            | LifecycleHook::PoststartSidecar
+            | LifecycleHook::Poststop => true,
         });
         let main_up = prestarted
-            && self.tasks.values().all(|entry| entry.role != Role::Main || entry.has_begun());
-        let others_dead =
-            self.tasks.values().all(|entry| entry.role == Role::Poststop || entry.is_dead());
+            && self
+                .tasks
+                .values()
+                .all(|entry| entry.hook != LifecycleHook::Main || entry.has_started());
+        let others_dead = self
+            .tasks
+            .values()
+            .all(|entry| entry.hook == LifecycleHook::Poststop || entry.is_dead());
         for (task, entry) in &mut self.tasks {
-            let open = match entry.role {
-                Role::Prestart | Role::PrestartSidecar => true,
-                Role::Main => prestarted,
-                Role::Poststart | Role::PoststartSidecar => main_up,
-                Role::Poststop => others_dead,
+            let open = match entry.hook {
+                LifecycleHook::Prestart | LifecycleHook::PrestartSidecar => true,
+                LifecycleHook::Main => prestarted,
+                LifecycleHook::Poststart | LifecycleHook::PoststartSidecar => main_up,
+                LifecycleHook::Poststop => others_dead,
             };
-            if !open || entry.opened || entry.report.stand != Stand::Waiting {
+            if !open || entry.released || entry.report.stand != TaskStatus::Waiting {
                 continue;
             }
-            entry.opened = true;
+            entry.released = true;
             // A prestart task whose exit was missed during agent downtime must not run again
             // alongside the main tasks.
-            if entry.role == Role::Prestart && main_began {
-                actions.push(Action::Kill { task: task.clone(), delay: Delay::Skip });
+            if entry.hook == LifecycleHook::Prestart && main_started {
+                actions.push(Action::Kill { task: task.clone(), delay: ShutdownDelay::Skip });
             } else {
                 actions.push(Action::Open(task.clone()));
             }
         }
     }
 
-    fn kill_next(&mut self, delay: Delay, actions: &mut Vec<Action>) {
-        let rank = |entry: &Entry| match entry.role {
-            Role::Poststop => 3,
-            Role::PrestartSidecar | Role::PoststartSidecar => 2,
-            Role::Prestart | Role::Main | Role::Poststart if entry.leader => 0,
-            Role::Prestart | Role::Main | Role::Poststart => 1,
+    fn kill_next(&mut self, delay: ShutdownDelay, actions: &mut Vec<Action>) {
+        let rank = |entry: &Entry| match entry.hook {
+            LifecycleHook::Poststop => 3,
+            LifecycleHook::PrestartSidecar | LifecycleHook::PoststartSidecar => 2,
+            LifecycleHook::Prestart | LifecycleHook::Main | LifecycleHook::Poststart
+                if entry.leader =>
+            {
+                0
+            }
+            LifecycleHook::Prestart | LifecycleHook::Main | LifecycleHook::Poststart => 1,
         };
         let Some(next) = self.tasks.values().filter(|e| !e.is_dead()).map(rank).min() else {
             return;
@@ -507,8 +536,8 @@ impl Lifecycle {
                 continue;
             }
             let runs_poststop = next == 3 && ready;
-            if runs_poststop && !entry.opened {
-                entry.opened = true;
+            if runs_poststop && !entry.released {
+                entry.released = true;
                 actions.push(Action::Open(task.clone()));
             } else if !runs_poststop && !entry.killed {
                 entry.killed = true;

@@ -14,36 +14,38 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use stead_model::allocation::TaskPhase;
-use stead_model::{Allocation, Steady, TaskState};
+use stead_model::{Allocation, MonotonicTime, TaskState};
 use stead_sys::error;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::background::{Done, Parts, attached, attached_later, detached, left, removed};
+use super::background::{
+    Completion, SetupArgs, deregister, remove, retry_set_up, set_up, tear_down,
+};
 use super::dir::AllocDir;
-use super::handle::{AllocLine, Order, View};
+use super::handle::{AllocCommand, AllocHandle, AllocSnapshot};
 use super::lifecycle::{Action, Event, Lifecycle};
 use super::network;
-use super::registration::Ground;
-use super::services::{self, Needs, Presences, Services};
-use crate::context::{self, Site};
+use super::registration::RegistrationContext;
+use super::services::{self, CheckActions, Services, TaskAvailabilities};
+use crate::context::{self, ClientContext};
 use crate::error::ClientError;
 use crate::journal::{AllocRow, Entry, TaskRow};
 use crate::node;
-use crate::status::StatusBoard;
-use crate::task::event::Happening;
-use crate::task::handle::{Order as TaskOrder, TaskLine, View as TaskView};
-use crate::task::lifecycle::Delay;
-use crate::task::prepare::Attached;
-use crate::task::restart::Ending;
+use crate::status::PendingUpdates;
+use crate::task::event::TaskEventKind;
+use crate::task::handle::{TaskCommand as TaskOrder, TaskRunnerHandle, TaskSnapshot as TaskView};
+use crate::task::lifecycle::ShutdownDelay;
+use crate::task::prepare::TaskSandbox;
+use crate::task::restart::ExitReason;
 use crate::task::runner as task_runner;
 
-const MAILBOX: usize = 16;
+const MAILBOX_CAPACITY: usize = 16;
 
 /// Arguments of an allocation runner.
-pub(crate) struct Start {
-    pub site: Arc<Site>,
-    pub board: Arc<StatusBoard>,
+pub(crate) struct AllocRunnerConfig {
+    pub client: Arc<ClientContext>,
+    pub updates: Arc<PendingUpdates>,
     pub row: AllocRow,
     /// Task rows recovered from the journal, or `None` for a new allocation.
     pub tasks: Option<BTreeMap<String, TaskRow>>,
@@ -52,83 +54,89 @@ pub(crate) struct Start {
 }
 
 struct Runner {
-    site: Arc<Site>,
-    board: Arc<StatusBoard>,
+    client: Arc<ClientContext>,
+    updates: Arc<PendingUpdates>,
     row: AllocRow,
     dir: AllocDir,
-    life: Lifecycle,
-    lines: BTreeMap<String, TaskLine>,
-    attached: watch::Sender<Arc<Attached>>,
+    lifecycle: Lifecycle,
+    task_runners: BTreeMap<String, TaskRunnerHandle>,
+    sandbox: watch::Sender<Arc<TaskSandbox>>,
     services: Services,
     changed: Arc<Notify>,
     tasks_changed: Arc<Notify>,
-    wake: Option<Steady>,
+    wake: Option<MonotonicTime>,
     /// Start of health tracking. It is reset by an agent restart, because the allocation was
     /// unobserved and its checks start over.
-    since: Steady,
+    health_since: MonotonicTime,
     /// `AllocRow::began` in monotonic time.
-    began: Option<Steady>,
-    work: FuturesUnordered<BoxFuture<'static, Done>>,
-    told: Option<Allocation>,
+    began: Option<MonotonicTime>,
+    background: FuturesUnordered<BoxFuture<'static, Completion>>,
+    last_reported: Option<Allocation>,
     /// Whether setup is in progress.
-    attaching: bool,
+    is_setting_up: bool,
     /// Whether the row was saved during setup, and therefore without the result of setup.
-    is_overtaken: bool,
-    remains: Remains,
-    out: watch::Sender<View>,
+    saved_during_setup: bool,
+    cleanup: CleanupState,
+    out: watch::Sender<AllocSnapshot>,
 }
 
 /// Spawns the runner. Returns once all tasks are reattached or waiting to start.
-pub(crate) async fn run(start: Start, tasks: &Tasks) -> AllocLine {
-    let (orders, mailbox) = mpsc::channel(MAILBOX);
-    let is_journaled = start.tasks.is_some();
-    let mut runner = Runner::new(start, tasks).await;
+pub(crate) async fn run(config: AllocRunnerConfig, tasks: &TaskSet) -> AllocHandle {
+    let (commands, mailbox) = mpsc::channel(MAILBOX_CAPACITY);
+    let is_journaled = config.tasks.is_some();
+    let mut runner = Runner::new(config, tasks).await;
     runner.begin(is_journaled);
-    let line = AllocLine { orders, view: runner.out.subscribe(), tasks: runner.lines.clone() };
+    let handle = AllocHandle {
+        commands,
+        snapshot: runner.out.subscribe(),
+        tasks: runner.task_runners.clone(),
+    };
     let name = runner.row.alloc.id.short().to_owned();
     tasks.spawn(&name, runner.run(mailbox, tasks.stop_token()));
-    line
+    handle
 }
 
 /// Progress of removing the allocation's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Remains {
+enum CleanupState {
     /// The files still exist.
-    Files,
+    Pending,
     /// Removal is in progress.
-    Going,
+    Removing,
     /// Removal has finished or failed.
-    Nothing,
+    Finished,
 }
 
 impl Runner {
-    async fn new(start: Start, tasks: &Tasks) -> Self {
-        let Start { site, board, row, tasks: mut rows, changed } = start;
+    async fn new(config: AllocRunnerConfig, tasks: &TaskSet) -> Self {
+        let AllocRunnerConfig { client, updates, row, tasks: mut rows, changed } = config;
         let is_new = rows.is_none();
         let tasks_changed = Arc::new(Notify::new());
-        let attached = watch::channel(Arc::new(Attached::default())).0;
-        let mut lines = BTreeMap::new();
+        let sandbox = watch::channel(Arc::new(TaskSandbox::default())).0;
+        let mut task_runners = BTreeMap::new();
         let group = row.alloc.group().cloned().unwrap_or_default();
         for task in &group.tasks {
             let row_of_task = rows
                 .as_mut()
                 .map(|rows| rows.remove(&task.name).unwrap_or_default())
                 .filter(|_| !is_new);
-            let start = task_runner::Start {
-                site: Arc::clone(&site),
+            let config = task_runner::TaskRunnerConfig {
+                client: Arc::clone(&client),
                 alloc: Arc::clone(&row.alloc),
                 task: task.name.clone(),
                 row: row_of_task,
-                attached: attached.subscribe(),
+                sandbox: sandbox.subscribe(),
                 changed: Arc::clone(&tasks_changed),
             };
-            lines.insert(task.name.clone(), task_runner::run(start, tasks).await);
+            task_runners.insert(task.name.clone(), task_runner::run(config, tasks).await);
         }
         let reports = group.tasks.iter().filter_map(|task| {
-            lines.get(&task.name).map(|line: &TaskLine| (task, line.view.borrow().report))
+            task_runners
+                .get(&task.name)
+                .map(|handle: &TaskRunnerHandle| (task, handle.snapshot.borrow().report))
         });
-        let life = Lifecycle::new(reports, group.shutdown_delay);
-        let view = View {
+        let lifecycle = Lifecycle::new(reports, group.shutdown_delay);
+        let snapshot = AllocSnapshot {
             alloc: Arc::clone(&row.alloc),
             cluster: Arc::clone(&row.cluster),
             ended: row.ended,
@@ -137,130 +145,139 @@ impl Runner {
             checks: Arc::default(),
         };
         Self {
-            dir: AllocDir::new(&site.settings.alloc_dir, &row.alloc.id),
-            board,
-            since: context::steady(),
-            began: context::recalled(row.began),
+            dir: AllocDir::new(&client.settings.alloc_dir, &row.alloc.id),
+            updates,
+            health_since: context::monotonic_now(),
+            began: context::past_to_monotonic(row.began),
             row,
-            life,
-            lines,
-            attached,
-            services: Services::new(site.trust.clone(), site.settings.lists_unhealthy),
-            site,
+            lifecycle,
+            task_runners,
+            sandbox,
+            services: Services::new(client.trust.clone(), client.settings.lists_unhealthy),
+            client,
             changed,
             tasks_changed,
             wake: None,
-            work: FuturesUnordered::new(),
-            told: None,
-            attaching: false,
-            is_overtaken: false,
-            remains: Remains::Files,
-            out: watch::channel(view).0,
+            background: FuturesUnordered::new(),
+            last_reported: None,
+            is_setting_up: false,
+            saved_during_setup: false,
+            cleanup: CleanupState::Pending,
+            out: watch::channel(snapshot).0,
         }
     }
 
     /// Starts the first background operation. `is_journaled` is set for a recovered allocation.
     fn begin(&mut self, is_journaled: bool) {
         // The previous agent may have exited before the tasks stopped.
-        if self.row.doomed && (self.row.ended || self.lines.is_empty() || self.tasks_are_over()) {
+        if self.row.doomed
+            && (self.row.ended || self.task_runners.is_empty() || self.all_tasks_dead())
+        {
             self.destroy();
-        } else if self.row.ended || self.tasks_are_over() {
+        } else if self.row.ended || self.all_tasks_dead() {
             // No setup is needed. Teardown is idempotent.
-            self.work.push(Box::pin(detached(self.parts())));
+            self.background.push(Box::pin(tear_down(self.setup_args())));
         } else {
-            self.attaching = true;
-            self.work.push(Box::pin(attached(self.parts(), is_journaled)));
+            self.is_setting_up = true;
+            self.background.push(Box::pin(set_up(self.setup_args(), is_journaled)));
         }
     }
 
-    fn tasks_are_over(&self) -> bool {
-        !self.lines.is_empty()
-            && self.lines.values().all(|line| line.view.borrow().state.state == TaskPhase::Dead)
+    fn all_tasks_dead(&self) -> bool {
+        !self.task_runners.is_empty()
+            && self
+                .task_runners
+                .values()
+                .all(|handle| handle.snapshot.borrow().state.state == TaskPhase::Dead)
     }
 
-    fn parts(&self) -> Parts {
-        (Arc::clone(&self.site), self.row.clone(), self.dir.clone())
+    fn setup_args(&self) -> SetupArgs {
+        (Arc::clone(&self.client), self.row.clone(), self.dir.clone())
     }
 
-    async fn run(mut self, mut mailbox: mpsc::Receiver<Order>, stop: Stop) {
+    async fn run(mut self, mut mailbox: mpsc::Receiver<AllocCommand>, stop: CancellationToken) {
         self.publish();
-        let views = self.lines.values().map(|line| line.view.clone()).collect();
-        let mut at_rest = std::pin::pin!(at_rest(views, stop));
-        let mut leaving = false;
-        while self.remains != Remains::Nothing && (!leaving || self.is_undoing()) {
+        let snapshots = self.task_runners.values().map(|handle| handle.snapshot.clone()).collect();
+        let mut tasks_detached = std::pin::pin!(tasks_detached(snapshots, stop));
+        let mut is_exiting = false;
+        while self.cleanup != CleanupState::Finished && (!is_exiting || self.is_tearing_down()) {
             let actions = tokio::select! {
                 biased;
                 // Running tasks keep running. The next agent reattaches to them.
-                () = &mut at_rest, if !leaving => {
-                    leaving = true;
-                    self.look()
+                () = &mut tasks_detached, if !is_exiting => {
+                    is_exiting = true;
+                    self.poll_tasks()
                 }
-                order = mailbox.recv() => match order {
-                    Some(order) => self.obey(order).await,
+                command = mailbox.recv() => match command {
+                    Some(command) => self.on_command(command).await,
                     None => return,
                 },
                 // Cancel safe: `FuturesUnordered` keeps its pending futures.
-                Some(done) = self.work.next() => self.completed(done),
-                () = self.tasks_changed.notified() => self.look(),
-                answer = self.services.next() => {
-                    let needs = self.services.judge(answer, &self.row.alloc.name, context::steady());
-                    self.serve(needs).await;
+                Some(completion) = self.background.next() => self.on_completion(completion),
+                () = self.tasks_changed.notified() => self.poll_tasks(),
+                result = self.services.next() => {
+                    let requests = self.services.on_result(result, &self.row.alloc.name, context::monotonic_now());
+                    self.on_check_actions(requests).await;
                     Vec::new()
                 }
-                () = context::until_steady(self.wake) => {
+                () = context::sleep_until_monotonic(self.wake) => {
                     self.wake = None;
-                    self.life.step(Event::Tick, context::steady())
+                    self.lifecycle.step(Event::Tick, context::monotonic_now())
                 }
             };
-            self.act_all(actions).await;
-            let needs = self.services.tend(&self.presences(), &self.lines, context::steady());
-            self.serve(needs).await;
-            let mut actions = self.watch_contact();
-            actions.extend(self.watch_age());
-            self.act_all(actions).await;
-            self.watch_health().await;
+            self.perform_all(actions).await;
+            let requests = self.services.poll_checks(
+                &self.availabilities(),
+                &self.task_runners,
+                context::monotonic_now(),
+            );
+            self.on_check_actions(requests).await;
+            let mut actions = self.enforce_stop_on_client_after();
+            actions.extend(self.enforce_max_run_duration());
+            self.perform_all(actions).await;
+            self.update_health().await;
             self.publish();
         }
     }
 
     /// Returns whether shutdown must wait for a teardown in progress. A setup for tasks that should
     /// keep running is left to the next agent.
-    fn is_undoing(&self) -> bool {
-        !self.work.is_empty() && (!self.attaching || self.life.is_stopping())
+    fn is_tearing_down(&self) -> bool {
+        !self.background.is_empty() && (!self.is_setting_up || self.lifecycle.is_stopping())
     }
 
-    fn delay(&self) -> Delay {
+    fn delay(&self) -> ShutdownDelay {
         let skip = self.row.alloc.desired_transition.no_shutdown_delay == Some(true);
         let skip = skip || self.row.doomed;
-        if skip { Delay::Skip } else { Delay::Observe }
+        if skip { ShutdownDelay::Skip } else { ShutdownDelay::Observe }
     }
 
-    async fn obey(&mut self, order: Order) -> Vec<Action> {
-        match order {
-            Order::Update(alloc) => self.update(alloc).await,
-            Order::Moved if self.row.ended => Vec::new(),
-            Order::Moved => {
-                let node = Arc::clone(&self.site.node.borrow());
+    async fn on_command(&mut self, command: AllocCommand) -> Vec<Action> {
+        match command {
+            AllocCommand::Update(alloc) => self.update(alloc).await,
+            AllocCommand::AddressesChanged if self.row.ended => Vec::new(),
+            AllocCommand::AddressesChanged => {
+                let node = Arc::clone(&self.client.node.borrow());
                 let alloc = network::with_node_addresses(Arc::clone(&self.row.alloc), &node);
                 self.update(alloc).await
             }
-            Order::Destroy => {
+            AllocCommand::Destroy => {
                 self.row.doomed = true;
                 self.save();
                 if self.row.ended {
                     self.destroy();
                     return Vec::new();
                 }
-                self.stop(Delay::Skip)
+                self.stop(ShutdownDelay::Skip)
             }
-            Order::StartOver { reason, reply } => {
-                let refused = self.life.is_stopping() || self.row.alloc.is_server_terminal();
+            AllocCommand::RestartAll { reason, reply } => {
+                let refused = self.lifecycle.is_stopping() || self.row.alloc.is_server_terminal();
                 // The caller may have been cancelled.
                 drop(reply.send(if refused { Err(ClientError::ShouldNotRun) } else { Ok(()) }));
                 if refused {
                     return Vec::new();
                 }
-                self.life.step(Event::StartOver { reason }, context::steady())
+                self.lifecycle.step(Event::StartOver { reason }, context::monotonic_now())
             }
         }
     }
@@ -273,65 +290,66 @@ impl Runner {
             let differ = groups.is_some_and(|(new, old)| !new.has_templates_of(old));
             self.row.rewritten = is_unproven || differ;
             self.row.health = None;
-            (self.row.since, self.since) = (context::now(), context::steady());
+            (self.row.since, self.health_since) = (context::now(), context::monotonic_now());
         }
         // After a snapshot restore, the servers may consider a stopped allocation to be running.
         let was_unwanted = self.row.alloc.is_server_terminal();
         self.row.recalled |= self.row.ended && was_unwanted && !alloc.is_server_terminal();
-        self.told.take_if(|told| told.client_status != alloc.client_status);
+        self.last_reported
+            .take_if(|last_reported| last_reported.client_status != alloc.client_status);
         self.row.alloc = Arc::clone(&alloc);
         self.save();
         if let Some(group) = alloc.group() {
-            self.life.renew(group);
+            self.lifecycle.renew(group);
         }
-        for line in self.lines.values() {
-            line.tell(TaskOrder::Update(Arc::clone(&alloc))).await;
+        for handle in self.task_runners.values() {
+            handle.send(TaskOrder::Update(Arc::clone(&alloc))).await;
         }
         if alloc.is_server_terminal() {
             return self.stop(self.delay());
         }
-        if self.attaching { Vec::new() } else { self.offer() }
+        if self.is_setting_up { Vec::new() } else { self.resolve_services() }
     }
 
     /// Stops all tasks.
-    fn stop(&mut self, delay: Delay) -> Vec<Action> {
+    fn stop(&mut self, delay: ShutdownDelay) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
-            actions.extend(self.life.step(Event::Listed, context::steady()));
+            actions.extend(self.lifecycle.step(Event::Listed, context::monotonic_now()));
         }
         let event = if self.row.expired { Event::Expire(delay) } else { Event::Stop(delay) };
-        actions.extend(self.life.step(event, context::steady()));
+        actions.extend(self.lifecycle.step(event, context::monotonic_now()));
         actions
     }
 
     /// Resolves the services, and records a task event for each error.
-    fn offer(&mut self) -> Vec<Action> {
-        let node = Arc::clone(&self.site.node.borrow());
-        let attached = Arc::clone(&self.attached.borrow());
-        let ground = Ground {
+    fn resolve_services(&mut self) -> Vec<Action> {
+        let node = Arc::clone(&self.client.node.borrow());
+        let sandbox = Arc::clone(&self.sandbox.borrow());
+        let registration_context = RegistrationContext {
             alloc: &self.row.alloc,
             node: &node,
-            region: &self.site.settings.region,
-            inside: attached.status.as_ref(),
+            region: &self.client.settings.region,
+            inside: sandbox.status.as_ref(),
         };
-        let problems = self.services.offer(ground, &self.row.services);
-        problems.iter().flat_map(|message| self.told_to_all("Service", message)).collect()
+        let errors = self.services.resolve(registration_context, &self.row.services);
+        errors.iter().flat_map(|message| self.event_for_all_tasks("Service", message)).collect()
     }
 
-    fn told_to_all(&self, source: &'static str, message: &str) -> Vec<Action> {
-        let tell = |task: &String| {
-            let happening = Happening::Source { source, message: message.to_owned() };
+    fn event_for_all_tasks(&self, source: &'static str, message: &str) -> Vec<Action> {
+        let emit = |task: &String| {
+            let happening = TaskEventKind::Source { source, message: message.to_owned() };
             Action::Tell { task: task.clone(), happening }
         };
-        self.lines.keys().map(tell).collect()
+        self.task_runners.keys().map(emit).collect()
     }
 
-    fn completed(&mut self, done: Done) -> Vec<Action> {
-        match done {
-            Done::Attached(result) => self.attached(result),
-            Done::Left => self.life.step(Event::Left, context::steady()),
-            Done::Detached(failures) => {
-                self.tell_failures(&failures);
+    fn on_completion(&mut self, completion: Completion) -> Vec<Action> {
+        match completion {
+            Completion::SetUp(result) => self.sandbox(result),
+            Completion::Deregistered => self.lifecycle.step(Event::Left, context::monotonic_now()),
+            Completion::TornDown(failures) => {
+                self.log_cleanup_errors(&failures);
                 self.row.ended = true;
                 self.save();
                 if self.row.doomed {
@@ -339,60 +357,64 @@ impl Runner {
                 }
                 Vec::new()
             }
-            Done::Removed(failures) => {
-                self.tell_failures(&failures);
+            Completion::Removed(failures) => {
+                self.log_cleanup_errors(&failures);
                 if failures.is_empty() {
-                    self.forget();
+                    self.remove_from_journal();
                 } else {
                     // Keep the journal row, so that the next agent retries.
-                    self.remains = Remains::Nothing;
+                    self.cleanup = CleanupState::Finished;
                 }
                 Vec::new()
             }
         }
     }
 
-    fn attached(&mut self, result: Result<Box<(Attached, AllocRow)>, String>) -> Vec<Action> {
-        let runs = self.lines.values().any(|line| line.view.borrow().running);
+    fn sandbox(&mut self, result: Result<Box<(TaskSandbox, AllocRow)>, String>) -> Vec<Action> {
+        let runs = self.task_runners.values().any(|handle| handle.snapshot.borrow().running);
         if let Err(reason) = &result
             && runs
-            && !self.life.is_stopping()
+            && !self.lifecycle.is_stopping()
         {
             // The tasks were started by a previous agent. A failed recovery, such as on a full
             // disk, is no reason to stop them.
             tracing::warn!(alloc = %self.row.alloc.id, %reason, "failed to recover the allocation; its tasks keep running, retrying");
-            self.work.push(Box::pin(attached_later(self.parts())));
-            return if self.is_unwanted() { self.stop(self.delay()) } else { Vec::new() };
+            self.background.push(Box::pin(retry_set_up(self.setup_args())));
+            return if self.should_stop() { self.stop(self.delay()) } else { Vec::new() };
         }
-        self.attaching = false;
+        self.is_setting_up = false;
         let mut actions = match result {
-            Ok(made) => {
-                let (attached, written) = *made;
+            Ok(output) => {
+                let (sandbox, written) = *output;
                 self.row.network.clone_from(&written.network);
-                if std::mem::take(&mut self.is_overtaken) || self.row != written {
+                if std::mem::take(&mut self.saved_during_setup) || self.row != written {
                     self.save();
                 }
-                let is_severed = runs && attached.is_new_network;
-                self.attached.send_replace(Arc::new(attached));
-                let mut actions = self.offer();
-                actions.extend(self.life.step(Event::Ready, context::steady()));
+                let is_severed = runs && sandbox.is_new_network;
+                self.sandbox.send_replace(Arc::new(sandbox));
+                let mut actions = self.resolve_services();
+                actions.extend(self.lifecycle.step(Event::Ready, context::monotonic_now()));
                 if is_severed {
                     let reason = "The allocation's network was recreated".to_owned();
-                    actions.extend(self.life.step(Event::StartOver { reason }, context::steady()));
+                    actions.extend(
+                        self.lifecycle.step(Event::StartOver { reason }, context::monotonic_now()),
+                    );
                 }
                 actions
             }
             Err(reason) => {
                 tracing::warn!(alloc = %self.row.alloc.id, %reason, "failed to set up the allocation");
-                if let Some(what) = node::shortage(&reason) {
-                    self.site.tell(&format!("Allocations are failing: the host is out of {what}"));
+                if let Some(resource) = node::exhausted_resource(&reason) {
+                    self.client.emit_node_event(&format!(
+                        "Allocations are failing: the host is out of {resource}"
+                    ));
                 }
-                self.life.step(Event::NotReady(reason), context::steady())
+                self.lifecycle.step(Event::NotReady(reason), context::monotonic_now())
             }
         };
-        if self.life.is_done() {
+        if self.lifecycle.is_done() {
             actions.push(Action::Finish);
-        } else if self.is_unwanted() {
+        } else if self.should_stop() {
             // Resume the stop that the previous agent did not finish.
             actions.extend(self.stop(self.delay()));
         }
@@ -400,66 +422,70 @@ impl Runner {
     }
 
     /// Returns whether the allocation should be stopped.
-    fn is_unwanted(&self) -> bool {
+    fn should_stop(&self) -> bool {
         let AllocRow { alloc, doomed, forsaken, expired, .. } = &self.row;
         alloc.is_server_terminal() || *doomed || *forsaken || *expired
     }
 
-    fn tell_failures(&self, failures: &[String]) {
+    fn log_cleanup_errors(&self, failures: &[String]) {
         for failure in failures {
             tracing::warn!(alloc = %self.row.alloc.id, %failure, "failed to clean up the allocation");
         }
     }
 
-    fn forget(&mut self) {
-        self.remains = Remains::Nothing;
-        if let Err(error) = self.site.journal.note(vec![Entry::Forget(&self.row.alloc.id)]) {
+    fn remove_from_journal(&mut self) {
+        self.cleanup = CleanupState::Finished;
+        if let Err(error) = self.client.journal.note(vec![Entry::Forget(&self.row.alloc.id)]) {
             tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "failed to remove the allocation from the journal");
         }
     }
 
     fn destroy(&mut self) {
-        if self.remains != Remains::Files {
+        if self.cleanup != CleanupState::Pending {
             return;
         }
-        self.remains = Remains::Going;
-        self.work.push(Box::pin(removed(self.parts())));
+        self.cleanup = CleanupState::Removing;
+        self.background.push(Box::pin(remove(self.setup_args())));
     }
 
-    fn look(&mut self) -> Vec<Action> {
+    fn poll_tasks(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
-            actions.extend(self.life.step(Event::Listed, context::steady()));
+            actions.extend(self.lifecycle.step(Event::Listed, context::monotonic_now()));
         }
-        for (task, line) in &self.lines {
-            let report = line.view.borrow().report;
+        for (task, handle) in &self.task_runners {
+            let report = handle.snapshot.borrow().report;
             let event = Event::Report { task: task.clone(), report };
-            actions.extend(self.life.step(event, context::steady()));
+            actions.extend(self.lifecycle.step(event, context::monotonic_now()));
         }
         actions
     }
 
-    async fn act_all(&mut self, actions: Vec<Action>) {
+    async fn perform_all(&mut self, actions: Vec<Action>) {
         for action in actions {
-            self.act(action).await;
+            self.perform(action).await;
         }
     }
 
-    async fn act(&mut self, action: Action) {
-        let (task, order) = match action {
-            Action::Open(task) => (task, TaskOrder::Open),
+    async fn perform(&mut self, action: Action) {
+        let (task, command) = match action {
+            Action::Open(task) => (task, TaskOrder::Release),
             Action::Kill { task, delay } => (task, TaskOrder::Kill(delay)),
-            Action::Tell { task, happening } => (task, TaskOrder::Tell(happening)),
+            Action::Tell { task, happening } => (task, TaskOrder::Emit(happening)),
             Action::Fail { task, reason } => (task, TaskOrder::Fail(reason)),
             Action::StartOver { task, reason } => (task, TaskOrder::StartOver(reason)),
             Action::Leave => {
                 self.publish();
                 // If the servers stopped the allocation, the same command already deregistered its
                 // services.
-                let is_out = self.row.alloc.is_server_terminal();
-                let board = (!is_out).then(|| Arc::clone(&self.board));
+                let is_deregistered = self.row.alloc.is_server_terminal();
+                let updates = (!is_deregistered).then(|| Arc::clone(&self.updates));
                 let alloc = Arc::clone(&self.row.alloc);
-                self.work.push(Box::pin(left(board, Arc::clone(&self.site), alloc)));
+                self.background.push(Box::pin(deregister(
+                    updates,
+                    Arc::clone(&self.client),
+                    alloc,
+                )));
                 return;
             }
             Action::WakeAt(time) => {
@@ -467,55 +493,55 @@ impl Runner {
                 return;
             }
             // Teardown follows when the setup in progress completes.
-            Action::Finish if self.attaching => return,
+            Action::Finish if self.is_setting_up => return,
             Action::Finish => {
-                self.work.push(Box::pin(detached(self.parts())));
+                self.background.push(Box::pin(tear_down(self.setup_args())));
                 return;
             }
         };
-        if let Some(line) = self.lines.get(&task) {
-            line.tell(order).await;
+        if let Some(handle) = self.task_runners.get(&task) {
+            handle.send(command).await;
         }
     }
 
-    fn wake_at(&mut self, time: Steady) {
-        context::sooner(&mut self.wake, time);
+    fn wake_at(&mut self, time: MonotonicTime) {
+        context::wake_by(&mut self.wake, time);
     }
 
     fn task_states(&self) -> BTreeMap<String, TaskState> {
-        self.lines
+        self.task_runners
             .iter()
-            .map(|(task, line)| (task.clone(), line.view.borrow().state.clone()))
+            .map(|(task, handle)| (task.clone(), handle.snapshot.borrow().state.clone()))
             .collect()
     }
 
     /// Performs the actions that the checks requested.
-    async fn serve(&mut self, needs: Needs) {
-        if let Some(time) = needs.wake {
+    async fn on_check_actions(&mut self, requests: CheckActions) {
+        if let Some(time) = requests.wake {
             self.wake_at(time);
         }
-        for (name, reason) in needs.restarts {
-            let is_meant = |task: &String| name.is_empty() || *task == name;
-            for (_, line) in self.lines.iter().filter(|(task, _)| is_meant(task)) {
+        for (name, reason) in requests.restarts {
+            let is_target = |task: &String| name.is_empty() || *task == name;
+            for (_, handle) in self.task_runners.iter().filter(|(task, _)| is_target(task)) {
                 // Ignore the reply: a task that is no longer running needs no restart.
                 let (reply, _) = oneshot::channel();
-                let (reason, counted_as) = (reason.clone(), Ending::Unhealthy);
-                line.tell(TaskOrder::Restart { reason, counted_as, reply }).await;
+                let (reason, counted_as) = (reason.clone(), ExitReason::Unhealthy);
+                handle.send(TaskOrder::Restart { reason, counted_as, reply }).await;
             }
         }
     }
 
     /// Returns the availability of each task, or nothing while the allocation is stopping.
-    fn presences(&self) -> Presences {
-        if self.life.is_stopping() {
-            return Presences::new();
+    fn availabilities(&self) -> TaskAvailabilities {
+        if self.lifecycle.is_stopping() {
+            return TaskAvailabilities::new();
         }
-        services::presences(&self.row.alloc, &self.lines)
+        services::availabilities(&self.row.alloc, &self.task_runners)
     }
 
     /// Updates the service registrations in the row.
-    fn list_services(&mut self) {
-        let services = self.services.listed(&self.presences(), &self.row.services);
+    fn update_registrations(&mut self) {
+        let services = self.services.registrations(&self.availabilities(), &self.row.services);
         if services != self.row.services {
             self.row.services = services;
             self.save();
@@ -523,18 +549,18 @@ impl Runner {
     }
 
     fn save(&mut self) {
-        self.is_overtaken |= self.attaching;
-        if let Err(error) = self.site.journal.note(vec![Entry::Alloc(&self.row)]) {
+        self.saved_during_setup |= self.is_setting_up;
+        if let Err(error) = self.client.journal.note(vec![Entry::Alloc(&self.row)]) {
             tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "failed to journal the allocation");
         }
     }
 }
 
 /// Completes once the agent is stopping and all task runners have exited.
-async fn at_rest(views: Vec<watch::Receiver<TaskView>>, stop: Stop) {
+async fn tasks_detached(snapshots: Vec<watch::Receiver<TaskView>>, stop: CancellationToken) {
     stop.cancelled().await;
-    for mut view in views {
+    for mut snapshot in snapshots {
         // `changed` fails when the task runner exits.
-        while view.changed().await.is_ok() {}
+        while snapshot.changed().await.is_ok() {}
     }
 }

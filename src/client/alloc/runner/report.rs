@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use stead_model::Allocation;
 
-use super::{Remains, Runner};
-use crate::alloc::handle::View;
+use super::{CleanupState, Runner};
+use crate::alloc::handle::AllocSnapshot;
 use crate::alloc::status;
 
 impl Runner {
     /// Builds the status update for the servers.
-    fn told(&self) -> Allocation {
+    fn status_update(&self) -> Allocation {
         let states = self.task_states();
-        let (client_status, description) = status::told(&states, &self.row);
+        let (client_status, description) = status::reported(&states, &self.row);
         let alloc = &self.row.alloc;
         Allocation {
             client_status,
@@ -20,32 +20,34 @@ impl Runner {
             task_states: states,
             deployment_status: self.row.health.clone(),
             deployment_id: alloc.deployment_id.clone(),
-            network_status: self.attached.borrow().status.clone(),
+            network_status: self.sandbox.borrow().status.clone(),
             services: self.row.services.clone(),
             ..alloc.bare()
         }
     }
 
     pub(super) fn publish(&mut self) {
-        self.list_services();
-        let told = self.told();
-        let view = View {
+        self.update_registrations();
+        let status_update = self.status_update();
+        let snapshot = AllocSnapshot {
             alloc: Arc::clone(&self.row.alloc),
             cluster: Arc::clone(&self.row.cluster),
             ended: self.row.ended,
-            stopping: self.life.is_stopping() || self.row.ended,
-            gone: self.remains == Remains::Nothing,
-            checks: self.services.found(),
+            stopping: self.lifecycle.is_stopping() || self.row.ended,
+            gone: self.cleanup == CleanupState::Finished,
+            checks: self.services.results(),
         };
-        if self.told.as_ref() != Some(&told) && self.remains != Remains::Nothing {
-            self.told = Some(told.clone());
-            self.board.put(told);
+        if self.last_reported.as_ref() != Some(&status_update)
+            && self.cleanup != CleanupState::Finished
+        {
+            self.last_reported = Some(status_update.clone());
+            self.updates.put(status_update);
         }
-        let now = (view.ended, view.gone);
-        let before = self.out.send_replace(view);
+        let now = (snapshot.ended, snapshot.gone);
+        let before = self.out.send_replace(snapshot);
         if now != (before.ended, before.gone) {
             self.changed.notify_one();
-            self.site.crowd_changed.notify_one();
+            self.client.crowd_changed.notify_one();
         }
     }
 }

@@ -11,28 +11,30 @@ use tokio::net::{TcpStream, UdpSocket};
 use super::Transport;
 
 /// Timeout per resolver. Most clients give up after five seconds.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const RESOLVER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Number of resolvers tried, as in resolv.conf(5).
-const RESOLVERS: usize = 3;
+const MAX_RESOLVERS: usize = 3;
 
 /// Returns the first usable response, or else the last one received.
-pub(super) async fn ask(
+pub(super) async fn query(
     resolvers: &[SocketAddr],
     packet: &[u8],
     transport: Transport,
 ) -> Option<Vec<u8>> {
     let mut last = None;
-    for resolver in resolvers.iter().take(RESOLVERS) {
-        let asked = async {
+    for resolver in resolvers.iter().take(MAX_RESOLVERS) {
+        let attempt = async {
             match transport {
                 Transport::Udp => udp(*resolver, packet).await,
                 Transport::Tcp => tcp(*resolver, packet).await,
             }
         };
-        match tokio::time::timeout(PATIENCE, asked).await {
-            Ok(Ok(answer)) if is_useful(&answer) => return Some(answer),
+        match tokio::time::timeout(RESOLVER_TIMEOUT, attempt).await {
+            Ok(Ok(answer)) if is_final(&answer) => return Some(answer),
             Ok(Ok(answer)) => last = Some(answer),
-            Ok(Err(error)) => tracing::debug!(%resolver, %error, "dns: failed to query the upstream resolver"),
+            Ok(Err(error)) => {
+                tracing::debug!(%resolver, %error, "dns: failed to query the upstream resolver");
+            }
             Err(_) => tracing::debug!(%resolver, "dns: upstream resolver timed out"),
         }
     }
@@ -40,7 +42,7 @@ pub(super) async fn ask(
 }
 
 /// Returns whether the response is final: not SERVFAIL (2), NOTIMP (4) or REFUSED (5).
-fn is_useful(answer: &[u8]) -> bool {
+fn is_final(answer: &[u8]) -> bool {
     answer.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 4 | 5))
 }
 

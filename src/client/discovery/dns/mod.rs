@@ -35,7 +35,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 pub use question::Domain;
 use server::Responder;
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 use tokio::net::{TcpListener, UdpSocket};
 
 /// Address of a service instance.
@@ -48,9 +48,9 @@ pub struct Instance {
 }
 
 /// Data source of the DNS server.
-pub trait Surroundings: Debug + Send + Sync {
+pub trait ServiceLookup: Debug + Send + Sync {
     /// Returns the default namespace for queries from this address.
-    fn namespace(&self, asker: IpAddr) -> String;
+    fn namespace(&self, client: IpAddr) -> String;
 
     /// Returns the healthy instances of a service, matching its name case-insensitively. Returns
     /// `None` if the servers are unreachable.
@@ -92,8 +92,8 @@ impl Listener {
     }
 
     /// Serves queries until `tasks` is stopped.
-    pub fn serve(self, domain: Domain, around: Arc<dyn Surroundings>, tasks: &Tasks) {
-        let responder = Arc::new(Responder { domain, around });
+    pub fn serve(self, domain: Domain, lookup: Arc<dyn ServiceLookup>, tasks: &TaskSet) {
+        let responder = Arc::new(Responder { domain, lookup });
         let stop = tasks.stop_token();
         tasks.spawn("dns over udp", server::udp(Arc::clone(&responder), self.udp, stop));
         tasks.spawn("dns over tcp", server::tcp(responder, self.tcp, tasks.clone()));

@@ -41,7 +41,7 @@ impl Domain {
 
 /// Classification of an incoming packet.
 #[derive(Debug)]
-pub enum Packet {
+pub enum Disposition {
     /// Not a query, so drop it. Responding to a response could cause a loop.
     Noise,
     /// Reject it with this response.
@@ -58,12 +58,12 @@ pub struct Question {
     pub(super) message: Message,
     pub(super) query: Query,
     /// Meaning of the queried name.
-    pub wanted: Wanted,
+    pub wanted: QueryTarget,
 }
 
 /// Meaning of a name in the service domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wanted {
+pub enum QueryTarget {
     /// The domain itself, or its `service` or `addr` subdomain.
     Domain,
     /// The instances of a service.
@@ -81,52 +81,52 @@ pub enum Wanted {
 
 /// Classifies a packet. Only the question section is parsed for names outside `domain`, so that
 /// queries with unknown extensions are still forwarded.
-pub fn read(packet: &[u8], domain: &Domain) -> Packet {
+pub fn read(packet: &[u8], domain: &Domain) -> Disposition {
     let mut decoder = BinDecoder::new(packet);
     let Ok(Header { metadata, counts }) = Header::read(&mut decoder) else {
-        return Packet::Noise;
+        return Disposition::Noise;
     };
     if metadata.message_type != MessageType::Query {
-        return Packet::Noise;
+        return Disposition::Noise;
     }
     let refusal = |code| Message::error_msg(metadata.id, metadata.op_code, code);
     if metadata.op_code != OpCode::Query {
-        return Packet::Refused(refusal(ResponseCode::NotImp));
+        return Disposition::Refused(refusal(ResponseCode::NotImp));
     }
     let query = if counts.queries == 1 { Query::read(&mut decoder).ok() } else { None };
-    let Some(query) = query else { return Packet::Refused(refusal(ResponseCode::FormErr)) };
+    let Some(query) = query else { return Disposition::Refused(refusal(ResponseCode::FormErr)) };
     if !domain.name.zone_of(query.name()) {
         let mut failure = refusal(ResponseCode::ServFail);
         failure.metadata.recursion_desired = metadata.recursion_desired;
         failure.metadata.recursion_available = true;
         failure.add_query(query);
-        return Packet::Foreign(failure);
+        return Disposition::Foreign(failure);
     }
     if !matches!(query.query_class(), DNSClass::IN | DNSClass::ANY) {
-        return Packet::Refused(refusal(ResponseCode::Refused));
+        return Disposition::Refused(refusal(ResponseCode::Refused));
     }
     match Message::from_vec(packet) {
         Ok(message) => {
-            let wanted = wanted(query.name(), domain);
-            Packet::Own(Question { message, query, wanted })
+            let query_target = query_target(query.name(), domain);
+            Disposition::Own(Question { message, query, wanted: query_target })
         }
-        Err(_) => Packet::Refused(refusal(ResponseCode::FormErr)),
+        Err(_) => Disposition::Refused(refusal(ResponseCode::FormErr)),
     }
 }
 
-fn wanted(name: &Name, domain: &Domain) -> Wanted {
+fn query_target(name: &Name, domain: &Domain) -> QueryTarget {
     let text = |label: &[u8]| String::from_utf8_lossy(label).into_owned();
     let mut labels: Vec<String> = name.iter().map(text).collect();
     labels.truncate(labels.len().saturating_sub(domain.name.iter().count()));
-    let Some(kind) = labels.pop() else { return Wanted::Domain };
+    let Some(kind) = labels.pop() else { return QueryTarget::Domain };
     match (kind.to_ascii_lowercase().as_str(), labels.as_slice()) {
-        ("service" | "addr", []) => Wanted::Domain,
-        ("service", [name]) => Wanted::Service { name: name.clone(), namespace: None },
+        ("service" | "addr", []) => QueryTarget::Domain,
+        ("service", [name]) => QueryTarget::Service { name: name.clone(), namespace: None },
         ("service", [name, namespace]) => {
-            Wanted::Service { name: name.clone(), namespace: Some(namespace.clone()) }
+            QueryTarget::Service { name: name.clone(), namespace: Some(namespace.clone()) }
         }
-        ("addr", [digits]) => address(digits).map_or(Wanted::Nobody, Wanted::Address),
-        _ => Wanted::Nobody,
+        ("addr", [digits]) => address(digits).map_or(QueryTarget::Nobody, QueryTarget::Address),
+        _ => QueryTarget::Nobody,
     }
 }
 
@@ -142,39 +142,42 @@ fn address(digits: &str) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn stands_for(name: &str) -> Wanted {
-        wanted(&Name::from_ascii(name).unwrap(), &Domain::parse("Home.Arpa.").unwrap())
+    fn target_of(name: &str) -> QueryTarget {
+        query_target(&Name::from_ascii(name).unwrap(), &Domain::parse("Home.Arpa.").unwrap())
     }
 
     #[test]
-    fn a_name_is_a_service_an_address_or_nobody() {
-        let service = |name: &str, namespace: Option<&str>| Wanted::Service {
+    fn name_is_a_service_an_address_or_nonexistent() {
+        let service = |name: &str, namespace: Option<&str>| QueryTarget::Service {
             name: name.to_owned(),
             namespace: namespace.map(str::to_owned),
         };
-        assert_eq!(stands_for("web.team.service.home.arpa."), service("web", Some("team")));
-        assert_eq!(stands_for("Web.SERVICE.home.ARPA."), service("Web", None));
-        assert_eq!(stands_for("c0000207.addr.home.arpa."), Wanted::Address([192, 0, 2, 7].into()));
+        assert_eq!(target_of("web.team.service.home.arpa."), service("web", Some("team")));
+        assert_eq!(target_of("Web.SERVICE.home.ARPA."), service("Web", None));
+        assert_eq!(
+            target_of("c0000207.addr.home.arpa."),
+            QueryTarget::Address([192, 0, 2, 7].into())
+        );
         for domain in ["home.arpa.", "service.home.arpa.", "addr.home.arpa."] {
-            assert_eq!(stands_for(domain), Wanted::Domain);
+            assert_eq!(target_of(domain), QueryTarget::Domain);
         }
-        for nobody in ["web.home.arpa.", "a.b.c.service.home.arpa.", "xyz.addr.home.arpa."] {
-            assert_eq!(stands_for(nobody), Wanted::Nobody);
+        for nonexistent in ["web.home.arpa.", "a.b.c.service.home.arpa.", "xyz.addr.home.arpa."] {
+            assert_eq!(target_of(nonexistent), QueryTarget::Nobody);
         }
     }
 
     #[test]
-    fn the_name_of_an_address_leads_back_to_it() {
+    fn address_names_round_trip() {
         let domain = Domain::parse("stead").unwrap();
         for text in ["192.0.2.7", "0.0.0.1", "2001:db8::7"] {
             let address = text.parse().unwrap();
             let name = domain.name_of(address).unwrap();
-            assert_eq!(wanted(&name, &domain), Wanted::Address(address));
+            assert_eq!(query_target(&name, &domain), QueryTarget::Address(address));
         }
     }
 
     #[test]
-    fn what_is_no_domain_is_refused() {
+    fn invalid_domains_are_rejected() {
         for text in ["", ".", "a..b", "a b", "a\nsearch b", "ä"] {
             assert_eq!(Domain::parse(text), None, "{text:?}");
         }

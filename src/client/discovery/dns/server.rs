@@ -10,65 +10,66 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use stead_sys::tasks::{Stop, Tasks};
+use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use super::question::{self, Domain, Packet, Wanted};
-use super::{Surroundings, Transport, answer, forward};
+use super::question::{self, Disposition, Domain, QueryTarget};
+use super::{ServiceLookup, Transport, answer, forward};
 
 /// Maximum number of UDP queries waiting for an upstream response.
-const WAITING: usize = 1024;
+const MAX_PENDING_QUERIES: usize = 1024;
 /// Maximum number of concurrent TCP connections.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// One client may use at most this fraction of each limit, so that it cannot starve the others.
-const SHARE: usize = 4;
+const PER_CLIENT_DIVISOR: usize = 4;
 /// Timeout for reading from or writing to a TCP connection.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a UDP query.
-const LONGEST: usize = 4096;
+const MAX_QUERY_BYTES: usize = 4096;
 /// Pause after a socket error that would recur immediately, such as EMFILE.
-const PAUSE: Duration = Duration::from_millis(100);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Resolves queries for both transports.
 #[derive(Debug)]
 pub(super) struct Responder {
     pub(super) domain: Domain,
-    pub(super) around: Arc<dyn Surroundings>,
+    pub(super) lookup: Arc<dyn ServiceLookup>,
 }
 
 impl Responder {
     /// Returns the response to a packet, or `None` to drop it.
     async fn answer(&self, packet: &[u8], from: IpAddr, transport: Transport) -> Option<Vec<u8>> {
         let question = match question::read(packet, &self.domain) {
-            Packet::Noise => return None,
-            Packet::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
-            Packet::Foreign(failure) => {
-                let answer = forward::ask(&self.around.resolvers(), packet, transport).await;
+            Disposition::Noise => return None,
+            Disposition::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
+            Disposition::Foreign(failure) => {
+                let answer = forward::query(&self.lookup.resolvers(), packet, transport).await;
                 return answer.or_else(|| answer::encode(&failure, u16::MAX));
             }
-            Packet::Own(question) => question,
+            Disposition::Own(question) => question,
         };
         let instances = match &question.wanted {
-            Wanted::Service { name, namespace } => {
-                let namespace = namespace.clone().unwrap_or_else(|| self.around.namespace(from));
-                let found = self.around.instances(name.clone(), namespace.clone()).await;
+            QueryTarget::Service { name, namespace } => {
+                let namespace = namespace.clone().unwrap_or_else(|| self.lookup.namespace(from));
+                let found = self.lookup.instances(name.clone(), namespace.clone()).await;
                 let lower = namespace.to_ascii_lowercase();
                 // Some resolvers randomize the case of names against spoofing.
                 if found.as_ref().is_some_and(Vec::is_empty) && lower != namespace {
-                    self.around.instances(name.clone(), lower).await
+                    self.lookup.instances(name.clone(), lower).await
                 } else {
                     found
                 }
             }
-            Wanted::Domain | Wanted::Address(_) | Wanted::Nobody => None,
+            QueryTarget::Domain | QueryTarget::Address(_) | QueryTarget::Nobody => None,
         };
         let mut answer = question.answer(&self.domain, instances.as_deref());
         if let Some(host) = question.host(instances.as_deref().unwrap_or_default())
-            && let Some(asked) = question.about(&host)
+            && let Some(upstream_query) = question.about(&host)
         {
-            let told = forward::ask(&self.around.resolvers(), &asked, transport).await;
-            question.lead(&mut answer, host, told.as_deref());
+            let upstream_response =
+                forward::query(&self.lookup.resolvers(), &upstream_query, transport).await;
+            question.lead(&mut answer, host, upstream_response.as_deref());
         }
         answer::encode(&answer, question.limit(transport))
     }
@@ -76,39 +77,39 @@ impl Responder {
 
 /// Counts the slots that each client address holds.
 #[derive(Debug, Default)]
-struct Askers(Mutex<HashMap<IpAddr, usize>>);
+struct ClientLimiter(Mutex<HashMap<IpAddr, usize>>);
 
 /// One slot, released on drop.
 #[derive(Debug)]
-struct Taken {
-    askers: Arc<Askers>,
-    by: IpAddr,
+struct ClientPermit {
+    limiter: Arc<ClientLimiter>,
+    client: IpAddr,
 }
 
-impl Askers {
+impl ClientLimiter {
     fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Acquires a slot, unless the client already holds `limit`.
-    fn take(self: &Arc<Self>, by: IpAddr, most: usize) -> Option<Taken> {
+    fn try_acquire(self: &Arc<Self>, client: IpAddr, limit: usize) -> Option<ClientPermit> {
         let mut counts = self.lock();
-        let count = counts.entry(by).or_default();
-        if *count >= most {
+        let count = counts.entry(client).or_default();
+        if *count >= limit {
             return None;
         }
         *count += 1;
-        Some(Taken { askers: Arc::clone(self), by })
+        Some(ClientPermit { limiter: Arc::clone(self), client })
     }
 }
 
-impl Drop for Taken {
+impl Drop for ClientPermit {
     fn drop(&mut self) {
-        let mut counts = self.askers.lock();
-        if let Some(count) = counts.get_mut(&self.by) {
+        let mut counts = self.limiter.lock();
+        if let Some(count) = counts.get_mut(&self.client) {
             *count -= 1;
             if *count == 0 {
-                counts.remove(&self.by);
+                counts.remove(&self.client);
             }
         }
     }
@@ -117,7 +118,7 @@ impl Drop for Taken {
 type Reply = (Option<Vec<u8>>, SocketAddr);
 
 /// Serves UDP queries until stopped.
-pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop) {
+pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: CancellationToken) {
     let reply = |(answer, to): Reply| {
         if let Some(answer) = answer {
             // Drop a response that cannot be sent immediately. The client retries.
@@ -125,8 +126,8 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
         }
     };
     let mut waiting: FuturesUnordered<BoxFuture<'static, Reply>> = FuturesUnordered::new();
-    let askers = Arc::new(Askers::default());
-    let mut buffer = vec![0; LONGEST];
+    let limiter = Arc::new(ClientLimiter::default());
+    let mut buffer = vec![0; MAX_QUERY_BYTES];
     loop {
         tokio::select! {
             biased;
@@ -136,7 +137,7 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
             // Cancel safe: an unread datagram stays queued.
             received = socket.recv_from(&mut buffer) => {
                 let Ok((length, from)) = received else {
-                    stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.unwrap_or_default();
+                    stop.run_until_cancelled(tokio::time::sleep(ERROR_BACKOFF)).await.unwrap_or_default();
                     continue;
                 };
                 let (responder, packet) = (Arc::clone(&responder), buffer[..length].to_vec());
@@ -148,12 +149,12 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
                     reply(answered);
                     continue;
                 }
-                let has_place = waiting.len() < WAITING;
-                let taken = askers.take(from.ip(), WAITING / SHARE).filter(|_| has_place);
-                if let Some(taken) = taken {
+                let has_capacity = waiting.len() < MAX_PENDING_QUERIES;
+                let permit = limiter.try_acquire(from.ip(), MAX_PENDING_QUERIES / PER_CLIENT_DIVISOR).filter(|_| has_capacity);
+                if let Some(permit) = permit {
                     waiting.push(Box::pin(async move {
                         let answered = answering.await;
-                        drop(taken);
+                        drop(permit);
                         answered
                     }));
                 } else {
@@ -165,37 +166,43 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
 }
 
 /// Serves TCP connections until `tasks` is stopped.
-pub(super) async fn tcp(responder: Arc<Responder>, listener: TcpListener, tasks: Tasks) {
+pub(super) async fn tcp(responder: Arc<Responder>, listener: TcpListener, tasks: TaskSet) {
     let stop = tasks.stop_token();
-    let (places, askers) = (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(Askers::default()));
+    let (slots, limiter) =
+        (Arc::new(Semaphore::new(MAX_CONNECTIONS)), Arc::new(ClientLimiter::default()));
     loop {
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Cancel safe: neither a permit nor a connection is lost.
             accepted = async {
-                let place = Arc::clone(&places).acquire_owned().await;
-                (place, listener.accept().await)
+                let slot = Arc::clone(&slots).acquire_owned().await;
+                (slot, listener.accept().await)
             } => accepted,
         };
-        let (Ok(place), Ok((stream, from))) = accepted else {
-            stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.unwrap_or_default();
+        let (Ok(slot), Ok((stream, from))) = accepted else {
+            stop.run_until_cancelled(tokio::time::sleep(ERROR_BACKOFF)).await.unwrap_or_default();
             continue;
         };
-        let Some(taken) = askers.take(from.ip(), CONNECTIONS / SHARE) else { continue };
+        let Some(permit) = limiter.try_acquire(from.ip(), MAX_CONNECTIONS / PER_CLIENT_DIVISOR)
+        else {
+            continue;
+        };
         let (responder, stop) = (Arc::clone(&responder), stop.clone());
         tasks.spawn("dns connection", async move {
-            stop.run_until_cancelled(converse(&responder, stream, from.ip())).await;
-            drop((place, taken));
+            stop.run_until_cancelled(serve_connection(&responder, stream, from.ip())).await;
+            drop((slot, permit));
         });
     }
 }
 
 /// Serves queries one at a time until the client closes the connection or goes idle.
-async fn converse(responder: &Responder, mut stream: TcpStream, from: IpAddr) {
-    while let Ok(Ok(packet)) = tokio::time::timeout(IDLE, forward::receive(&mut stream)).await {
+async fn serve_connection(responder: &Responder, mut stream: TcpStream, from: IpAddr) {
+    while let Ok(Ok(packet)) =
+        tokio::time::timeout(IDLE_TIMEOUT, forward::receive(&mut stream)).await
+    {
         let Some(answer) = responder.answer(&packet, from, Transport::Tcp).await else { return };
-        let sent = tokio::time::timeout(IDLE, forward::send(&mut stream, &answer)).await;
+        let sent = tokio::time::timeout(IDLE_TIMEOUT, forward::send(&mut stream, &answer)).await;
         if !matches!(sent, Ok(Ok(()))) {
             return;
         }

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name, RData, RecordType};
-use stead_sys::tasks::Stop;
+use stead_sys::tasks::CancellationToken;
 
 use super::*;
 
@@ -16,9 +16,9 @@ struct Team {
     resolver: Option<SocketAddr>,
 }
 
-impl Surroundings for Team {
-    fn namespace(&self, asker: IpAddr) -> String {
-        assert!(asker.is_loopback());
+impl ServiceLookup for Team {
+    fn namespace(&self, client: IpAddr) -> String {
+        assert!(client.is_loopback());
         "team".to_owned()
     }
 
@@ -45,17 +45,21 @@ fn domain() -> Domain {
 }
 
 /// A server that stops when dropped.
-struct Served {
+struct TestServer {
     address: SocketAddr,
-    tasks: Tasks,
+    tasks: TaskSet,
 }
 
-impl Served {
+impl TestServer {
     async fn start(web: Option<Vec<Instance>>, resolver: Option<SocketAddr>) -> Self {
-        Self::of("stead", web, resolver).await
+        Self::with_domain("stead", web, resolver).await
     }
 
-    async fn of(domain: &str, web: Option<Vec<Instance>>, resolver: Option<SocketAddr>) -> Self {
+    async fn with_domain(
+        domain: &str,
+        web: Option<Vec<Instance>>,
+        resolver: Option<SocketAddr>,
+    ) -> Self {
         // A port that is free for UDP may be in use for TCP.
         let listener = loop {
             match Listener::bind(0).await {
@@ -64,15 +68,15 @@ impl Served {
             }
         };
         let address = (Ipv4Addr::LOCALHOST, listener.port()).into();
-        let tasks = Tasks::new("dns", &Stop::new());
+        let tasks = TaskSet::new("dns", &CancellationToken::new());
         let domain = Domain::parse(domain).unwrap();
         listener.serve(domain, Arc::new(Team { web, resolver }), &tasks);
         Self { address, tasks }
     }
 
-    async fn ask(&self, name: &str, kind: RecordType, transport: Transport) -> Message {
+    async fn query(&self, name: &str, kind: RecordType, transport: Transport) -> Message {
         let question = question(name, kind);
-        let answer = forward::ask(&[self.address], &question, transport).await.unwrap();
+        let answer = forward::query(&[self.address], &question, transport).await.unwrap();
         let answer = Message::from_vec(&answer).unwrap();
         assert_eq!(answer.metadata.id, 7);
         assert_eq!(answer.metadata.message_type, MessageType::Response);
@@ -81,7 +85,7 @@ impl Served {
 
     /// Returns the answer records, or the error code.
     async fn addresses(&self, name: &str, kind: RecordType) -> Result<Vec<String>, ResponseCode> {
-        let answer = self.ask(name, kind, Transport::Udp).await;
+        let answer = self.query(name, kind, Transport::Udp).await;
         if answer.metadata.response_code != ResponseCode::NoError {
             return Err(answer.metadata.response_code);
         }
@@ -92,7 +96,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for TestServer {
     fn drop(&mut self) {
         self.tasks.stop_token().cancel();
     }
@@ -107,17 +111,17 @@ fn question(name: &str, kind: RecordType) -> Vec<u8> {
 #[tokio::test]
 async fn a_service_is_found_in_each_form_of_its_name() {
     let web = vec![instance("192.0.2.1", 80), instance("192.0.2.1", 81), instance("fd00::1", 80)];
-    let served = Served::start(Some(web), None).await;
+    let server = TestServer::start(Some(web), None).await;
     for name in ["web.team.service.stead.", "web.service.stead.", "WEB.team.Service.STEAD."] {
-        assert_eq!(served.addresses(name, RecordType::A).await.unwrap(), ["192.0.2.1"]);
-        assert_eq!(served.addresses(name, RecordType::AAAA).await.unwrap(), ["fd00::1"]);
+        assert_eq!(server.addresses(name, RecordType::A).await.unwrap(), ["192.0.2.1"]);
+        assert_eq!(server.addresses(name, RecordType::AAAA).await.unwrap(), ["fd00::1"]);
     }
     // An existing name without records of this type must not return NXDOMAIN.
     let none: [&str; 0] = [];
-    assert_eq!(served.addresses("web.service.stead.", RecordType::MX).await.unwrap(), none);
-    assert_eq!(served.addresses("service.stead.", RecordType::A).await.unwrap(), none);
+    assert_eq!(server.addresses("web.service.stead.", RecordType::MX).await.unwrap(), none);
+    assert_eq!(server.addresses("service.stead.", RecordType::A).await.unwrap(), none);
     for name in ["db.team.service.stead.", "web.other.service.stead.", "web.stead."] {
-        let missing = served.addresses(name, RecordType::A).await;
+        let missing = server.addresses(name, RecordType::A).await;
         assert_eq!(missing, Err(ResponseCode::NXDomain), "{name}");
     }
 }
@@ -125,8 +129,8 @@ async fn a_service_is_found_in_each_form_of_its_name() {
 #[tokio::test]
 async fn an_srv_record_points_to_a_name_that_has_the_address() {
     let web = vec![instance("192.0.2.1", 8080), instance("db.example.com", 5432)];
-    let served = Served::start(Some(web), None).await;
-    let answer = served.ask("web.service.stead.", RecordType::SRV, Transport::Udp).await;
+    let server = TestServer::start(Some(web), None).await;
+    let answer = server.query("web.service.stead.", RecordType::SRV, Transport::Udp).await;
     let mut found = Vec::new();
     for record in &answer.answers {
         let RData::SRV(service) = &record.data else { panic!("{record}") };
@@ -136,77 +140,77 @@ async fn an_srv_record_points_to_a_name_that_has_the_address() {
     let of_address = "c0000201.addr.stead.".to_owned();
     assert_eq!(found, [(of_address.clone(), 8080), ("db.example.com.".to_owned(), 5432)]);
     assert_eq!(answer.additionals.len(), 1);
-    assert_eq!(served.addresses(&of_address, RecordType::A).await.unwrap(), ["192.0.2.1"]);
+    assert_eq!(server.addresses(&of_address, RecordType::A).await.unwrap(), ["192.0.2.1"]);
 }
 
 #[tokio::test]
-async fn what_does_not_fit_a_datagram_is_had_over_a_connection() {
+async fn large_response_is_truncated_over_udp_and_complete_over_tcp() {
     let web = (0..200).map(|n| instance(&format!("192.0.2.{n}"), 80)).collect();
-    let served = Served::start(Some(web), None).await;
-    let part = served.ask("web.service.stead.", RecordType::A, Transport::Udp).await;
+    let server = TestServer::start(Some(web), None).await;
+    let part = server.query("web.service.stead.", RecordType::A, Transport::Udp).await;
     assert!(part.metadata.truncation && part.answers.len() < 40, "{}", part.answers.len());
-    let whole = served.ask("web.service.stead.", RecordType::A, Transport::Tcp).await;
+    let whole = server.query("web.service.stead.", RecordType::A, Transport::Tcp).await;
     assert!(!whole.metadata.truncation);
     assert_eq!(whole.answers.len(), 200);
 }
 
 #[tokio::test]
-async fn when_nobody_can_say_the_answer_is_a_failure_and_not_that_there_is_nothing() {
-    let served = Served::start(None, None).await;
+async fn unreachable_source_gives_servfail_instead_of_nxdomain() {
+    let server = TestServer::start(None, None).await;
     for name in ["web.service.stead.", "example.com."] {
-        let answer = served.addresses(name, RecordType::A).await;
+        let answer = server.addresses(name, RecordType::A).await;
         assert_eq!(answer, Err(ResponseCode::ServFail), "{name}");
     }
 }
 
 #[tokio::test]
-async fn other_names_are_passed_on_as_they_are() {
+async fn other_domains_are_forwarded() {
     // The first server forwards the second one's domain.
-    let other = Served::start(Some(vec![instance("192.0.2.9", 80)]), None).await;
-    let served = Served::of("elsewhere", None, Some(other.address)).await;
+    let other = TestServer::start(Some(vec![instance("192.0.2.9", 80)]), None).await;
+    let server = TestServer::with_domain("elsewhere", None, Some(other.address)).await;
     for transport in [Transport::Udp, Transport::Tcp] {
-        let answer = served.ask("web.service.stead.", RecordType::A, transport).await;
+        let answer = server.query("web.service.stead.", RecordType::A, transport).await;
         assert_eq!(answer.answers[0].data, RData::A(A::new(192, 0, 2, 9)));
     }
 }
 
 #[test]
-fn an_answer_is_at_most_as_long_as_who_asks_says() {
+fn udp_limit_follows_the_edns_payload_size() {
     let mut message = Message::from_vec(&question("web.service.stead.", RecordType::A)).unwrap();
     let limit = |message: &Message| match question::read(&message.to_vec().unwrap(), &domain()) {
-        question::Packet::Own(question) => question.limit(Transport::Udp),
+        question::Disposition::Own(question) => question.limit(Transport::Udp),
         other => panic!("{other:?}"),
     };
     assert_eq!(limit(&message), 512);
-    for (said, kept) in [(100, 512), (1000, 1000), (4096, 1232)] {
+    for (advertised, expected) in [(100, 512), (1000, 1000), (4096, 1232)] {
         let mut edns = Edns::new();
-        edns.set_max_payload(said);
+        edns.set_max_payload(advertised);
         message.set_edns(edns);
-        assert_eq!(limit(&message), kept);
+        assert_eq!(limit(&message), expected);
     }
 }
 
 #[test]
-fn an_answer_is_never_answered() {
+fn responses_are_dropped() {
     let message = Message::response(7, OpCode::Query);
     let read = question::read(&message.to_vec().unwrap(), &domain());
-    assert!(matches!(read, question::Packet::Noise));
-    assert!(matches!(question::read(&[0; 5], &domain()), question::Packet::Noise));
+    assert!(matches!(read, question::Disposition::Noise));
+    assert!(matches!(question::read(&[0; 5], &domain()), question::Disposition::Noise));
     // A header without a question is rejected. The network crate uses that as a reachability probe.
-    assert!(matches!(question::read(&[0; 12], &domain()), question::Packet::Refused(_)));
+    assert!(matches!(question::read(&[0; 12], &domain()), question::Disposition::Refused(_)));
 }
 
 #[tokio::test]
-async fn a_service_at_a_host_has_the_addresses_of_that() {
+async fn hostname_instance_resolves_through_a_cname() {
     // A second server acts as the upstream resolver for the hostname.
     let host = vec![instance("192.0.2.9", 5432)];
-    let world = Served::of("example.com", Some(host), None).await;
+    let upstream = TestServer::with_domain("example.com", Some(host), None).await;
     let web = vec![instance("web.team.service.example.com", 5432)];
-    let served = Served::start(Some(web.clone()), Some(world.address)).await;
-    let found = served.addresses("web.service.stead.", RecordType::A).await.unwrap();
+    let server = TestServer::start(Some(web.clone()), Some(upstream.address)).await;
+    let found = server.addresses("web.service.stead.", RecordType::A).await.unwrap();
     assert_eq!(found, ["web.team.service.example.com.", "192.0.2.9"]);
     // Without an upstream resolver, the response has only the CNAME.
-    let served = Served::start(Some(web), None).await;
-    let found = served.addresses("web.service.stead.", RecordType::AAAA).await.unwrap();
+    let server = TestServer::start(Some(web), None).await;
+    let found = server.addresses("web.service.stead.", RecordType::AAAA).await.unwrap();
     assert_eq!(found, ["web.team.service.example.com."]);
 }

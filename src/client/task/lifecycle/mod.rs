@@ -24,14 +24,14 @@
 use serde::{Deserialize, Serialize};
 use stead_model::allocation::TaskPhase;
 use stead_model::policy::RestartPolicy;
-use stead_model::{Nanos, Steady};
+use stead_model::{MonotonicTime, Nanos};
 
-use super::event::{Exit, Happening};
-use super::restart::{Ending, OnSuccess, Tracker, Verdict};
+use super::event::{Exit, TaskEventKind};
+use super::restart::{ExitReason, OnSuccess, RestartDecision, RestartTracker};
 
 /// Restart and kill settings of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct LifecycleConfig {
     /// The task's `restart` block.
     pub policy: RestartPolicy,
     /// Handling of a successful exit.
@@ -44,9 +44,9 @@ pub struct Terms {
 
 /// The current time, and a random number for jitter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment {
+pub struct StepClock {
     /// Monotonic time.
-    pub time: Steady,
+    pub time: MonotonicTime,
     /// New for each step.
     pub random: u64,
 }
@@ -57,20 +57,20 @@ enum State {
     Preparing,
     Starting,
     Running,
-    Lingering { until: Steady },
-    Stopping { force_at: Steady },
-    Backoff { until: Steady },
+    Delaying { until: MonotonicTime },
+    Stopping { force_at: MonotonicTime },
+    Backoff { until: MonotonicTime },
     Dead { failed: bool },
 }
 
 /// Reason why a running task is being stopped. The variant names are part of the journal format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Purpose {
+pub enum StopReason {
     /// It is not being stopped.
     #[default]
     None,
     /// It restarts afterwards. The exit reason determines whether this uses a restart attempt.
-    Again(Ending),
+    Again(ExitReason),
     /// The whole group restarts, so it returns to waiting.
     Over,
     /// It is being killed permanently.
@@ -90,7 +90,7 @@ pub enum Event {
     /// Preparation failed.
     NotPrepared {
         /// Task event that describes the failure.
-        told: Happening,
+        told: TaskEventKind,
         /// Whether the error is permanent.
         hopeless: bool,
     },
@@ -112,16 +112,16 @@ pub enum Event {
     /// Stop the task permanently.
     Kill {
         /// Task event to record before the `Killing` event.
-        because: Option<Happening>,
+        because: Option<TaskEventKind>,
         /// Whether its `shutdown_delay` applies.
-        delay: Delay,
+        delay: ShutdownDelay,
     },
     /// Stop the task and start it again.
     Restart {
         /// Human-readable reason.
         reason: String,
         /// Exit reason to apply the restart policy with.
-        counted_as: Ending,
+        counted_as: ExitReason,
     },
     /// The whole group restarts. Stop the task and wait to be released again.
     StartOver {
@@ -134,7 +134,7 @@ pub enum Event {
 
 /// Whether a killed task gets its `shutdown_delay`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Delay {
+pub enum ShutdownDelay {
     /// Wait for the delay.
     Observe,
     /// Signal the task immediately.
@@ -155,37 +155,37 @@ pub enum Action {
     /// Send SIGKILL to all its processes.
     ForceKill,
     /// Record a task event.
-    Tell(Happening),
+    Tell(TaskEventKind),
     /// Increment the task's restart count.
     CountRestart,
     /// Send `Tick` at this time, replacing any earlier timer.
-    WakeAt(Steady),
+    WakeAt(MonotonicTime),
 }
 
 /// Lifecycle state and restart history of one task.
 #[derive(Debug, Clone)]
 pub struct Lifecycle {
     state: State,
-    purpose: Purpose,
-    terms: Terms,
-    tracker: Tracker,
+    stop_reason: StopReason,
+    config: LifecycleConfig,
+    tracker: RestartTracker,
     rounds: u64,
     /// Time when the previous agent sent the kill signal. It is not repeated, because many programs
     /// abort their graceful shutdown on a second signal.
-    asked: Option<Steady>,
+    signaled_at: Option<MonotonicTime>,
 }
 
 /// Interval between SIGKILLs for a process that is stuck in the kernel.
-const FORCE_AGAIN: Nanos = Nanos::from_secs(5);
+const FORCE_KILL_RETRY_INTERVAL: Nanos = Nanos::from_secs(5);
 
 impl Lifecycle {
     /// Creates a task that waits to be released.
-    pub fn new(terms: Terms, tracker: Tracker) -> Self {
-        Self::at(State::Waiting, terms, tracker)
+    pub fn new(config: LifecycleConfig, tracker: RestartTracker) -> Self {
+        Self::at(State::Waiting, config, tracker)
     }
 
-    fn at(state: State, terms: Terms, tracker: Tracker) -> Self {
-        Self { state, purpose: Purpose::None, terms, tracker, rounds: 0, asked: None }
+    fn at(state: State, config: LifecycleConfig, tracker: RestartTracker) -> Self {
+        Self { state, stop_reason: StopReason::None, config, tracker, rounds: 0, signaled_at: None }
     }
 
     /// Creates a task that was running under the previous agent and has been reattached. The driver
@@ -194,34 +194,39 @@ impl Lifecycle {
     /// `stop_reason` and `signaled_at` describe a stop that was in progress, which [`Self::resume`]
     /// continues.
     pub fn taken_over(
-        terms: Terms,
-        tracker: Tracker,
-        purpose: Purpose,
-        asked: Option<Steady>,
+        config: LifecycleConfig,
+        tracker: RestartTracker,
+        stop_reason: StopReason,
+        signaled_at: Option<MonotonicTime>,
     ) -> Self {
-        let purpose = if purpose == Purpose::ForGood { Purpose::Inherited } else { purpose };
-        Self { purpose, asked, ..Self::at(State::Running, terms, tracker) }
+        let stop_reason =
+            if stop_reason == StopReason::ForGood { StopReason::Inherited } else { stop_reason };
+        Self { stop_reason, signaled_at, ..Self::at(State::Running, config, tracker) }
     }
 
     /// Continues a restart that the previous agent began. That agent may have exited before it sent
     /// the signal.
-    pub fn resume(&mut self, now: Moment) -> Vec<Action> {
-        let is_asked = matches!(self.purpose, Purpose::Again(_) | Purpose::Over);
-        if self.state == State::Running && is_asked { self.send_signal(now) } else { Vec::new() }
+    pub fn resume(&mut self, now: StepClock) -> Vec<Action> {
+        let is_restarting = matches!(self.stop_reason, StopReason::Again(_) | StopReason::Over);
+        if self.state == State::Running && is_restarting {
+            self.send_signal(now)
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns the reason for the stop in progress.
-    pub fn purpose(&self) -> Purpose {
-        self.purpose
+    pub fn purpose(&self) -> StopReason {
+        self.stop_reason
     }
 
     /// Creates a task that was already dead under the previous agent.
-    pub fn ended(terms: Terms, tracker: Tracker, failed: bool) -> Self {
-        Self::at(State::Dead { failed }, terms, tracker)
+    pub fn ended(config: LifecycleConfig, tracker: RestartTracker, failed: bool) -> Self {
+        Self::at(State::Dead { failed }, config, tracker)
     }
 
     /// Returns the restart history.
-    pub fn tracker(&self) -> &Tracker {
+    pub fn tracker(&self) -> &RestartTracker {
         &self.tracker
     }
 
@@ -237,12 +242,12 @@ impl Lifecycle {
 
     /// Returns the time between the kill signal and SIGKILL.
     pub fn kill_timeout(&self) -> Nanos {
-        self.terms.kill_timeout
+        self.config.kill_timeout
     }
 
     /// Applies the settings of an in-place update.
-    pub fn set_terms(&mut self, terms: Terms) {
-        self.terms = terms;
+    pub fn set_terms(&mut self, config: LifecycleConfig) {
+        self.config = config;
     }
 
     /// Returns Nomad's task state.
@@ -251,7 +256,7 @@ impl Lifecycle {
             State::Waiting | State::Preparing | State::Starting | State::Backoff { .. } => {
                 TaskPhase::Pending
             }
-            State::Running | State::Lingering { .. } | State::Stopping { .. } => TaskPhase::Running,
+            State::Running | State::Delaying { .. } | State::Stopping { .. } => TaskPhase::Running,
             State::Dead { .. } => TaskPhase::Dead,
         }
     }
@@ -268,34 +273,34 @@ impl Lifecycle {
 
     /// Returns whether a permanent kill is in progress.
     pub fn is_ending(&self) -> bool {
-        self.purpose == Purpose::ForGood
+        self.stop_reason == StopReason::ForGood
             && matches!(self.state, State::Starting | State::Stopping { .. })
     }
 
     /// Applies `event` and returns the actions to perform.
-    pub fn step(&mut self, event: Event, now: Moment) -> Vec<Action> {
+    pub fn step(&mut self, event: Event, now: StepClock) -> Vec<Action> {
         match event {
-            Event::Open => self.open(),
-            Event::Prepared => self.prepared(),
-            Event::NotPrepared { told, hopeless } => {
-                self.not_running(&State::Preparing, told, hopeless, now)
+            Event::Open => self.on_release(),
+            Event::Prepared => self.on_prepared(),
+            Event::NotPrepared { told: task_event, hopeless: fatal } => {
+                self.on_start_failure(&State::Preparing, task_event, fatal, now)
             }
-            Event::Started => self.started(now),
-            Event::NotStarted { reason, hopeless } => {
-                let told = Happening::DriverFailure(reason);
-                self.not_running(&State::Starting, told, hopeless, now)
+            Event::Started => self.on_started(now),
+            Event::NotStarted { reason, hopeless: fatal } => {
+                let task_event = TaskEventKind::DriverFailure(reason);
+                self.on_start_failure(&State::Starting, task_event, fatal, now)
             }
-            Event::Exited(exit) => self.exited(exit, now),
-            Event::Lost(reason) => self.lost(reason, now),
+            Event::Exited(exit) => self.on_exited(exit, now),
+            Event::Lost(reason) => self.on_lost(reason, now),
             Event::Fail(reason) => self.fail(reason, now),
             Event::Kill { because, delay } => self.kill(because, delay, now),
             Event::Restart { reason, counted_as } => self.restart(reason, counted_as, now),
-            Event::StartOver { reason } => self.start_over(reason, now),
+            Event::StartOver { reason } => self.restart_group(reason, now),
             Event::Tick => self.tick(now),
         }
     }
 
-    fn open(&mut self) -> Vec<Action> {
+    fn on_release(&mut self) -> Vec<Action> {
         if self.state != State::Waiting {
             return Vec::new();
         }
@@ -303,7 +308,7 @@ impl Lifecycle {
         vec![Action::Prepare]
     }
 
-    fn prepared(&mut self) -> Vec<Action> {
+    fn on_prepared(&mut self) -> Vec<Action> {
         if self.state != State::Preparing {
             return Vec::new();
         }
@@ -311,69 +316,69 @@ impl Lifecycle {
         vec![Action::Start]
     }
 
-    fn started(&mut self, now: Moment) -> Vec<Action> {
+    fn on_started(&mut self, now: StepClock) -> Vec<Action> {
         if self.state != State::Starting {
             return Vec::new();
         }
         self.state = State::Running;
-        let mut actions = vec![Action::Tell(Happening::Started)];
-        if self.purpose != Purpose::None {
+        let mut actions = vec![Action::Tell(TaskEventKind::Started)];
+        if self.stop_reason != StopReason::None {
             actions.extend(self.send_signal(now));
         }
         actions
     }
 
-    fn not_running(
+    fn on_start_failure(
         &mut self,
         expected: &State,
-        told: Happening,
-        hopeless: bool,
-        now: Moment,
+        task_event: TaskEventKind,
+        fatal: bool,
+        now: StepClock,
     ) -> Vec<Action> {
         if self.state != *expected {
             return Vec::new();
         }
-        let mut actions = vec![Action::Tell(told)];
-        let ending = if hopeless { Ending::Hopeless } else { Ending::NotStarted };
-        actions.extend(self.follow(ending, now));
+        let mut actions = vec![Action::Tell(task_event)];
+        let exit_reason = if fatal { ExitReason::Hopeless } else { ExitReason::NotStarted };
+        actions.extend(self.after_exit(exit_reason, now));
         actions
     }
 
-    fn exited(&mut self, exit: Exit, now: Moment) -> Vec<Action> {
+    fn on_exited(&mut self, exit: Exit, now: StepClock) -> Vec<Action> {
         match self.state {
-            State::Running | State::Lingering { .. } | State::Stopping { .. } => {}
+            State::Running | State::Delaying { .. } | State::Stopping { .. } => {}
             State::Waiting
             | State::Preparing
             | State::Starting
             | State::Backoff { .. }
             | State::Dead { .. } => return Vec::new(),
         }
-        let ending = match self.purpose {
-            Purpose::Again(ending) => ending,
-            Purpose::Over => Ending::Asked,
-            Purpose::None | Purpose::ForGood | Purpose::Inherited if exit.is_success() => {
-                Ending::Succeeded
+        let exit_reason = match self.stop_reason {
+            StopReason::Again(exit_reason) => exit_reason,
+            StopReason::Over => ExitReason::Asked,
+            StopReason::None | StopReason::ForGood | StopReason::Inherited if exit.is_success() => {
+                ExitReason::Succeeded
             }
-            Purpose::None | Purpose::ForGood | Purpose::Inherited => Ending::Failed,
+            StopReason::None | StopReason::ForGood | StopReason::Inherited => ExitReason::Failed,
         };
-        let mut actions = vec![Action::Tell(Happening::Terminated(exit))];
-        actions.extend(self.follow(ending, now));
+        let mut actions = vec![Action::Tell(TaskEventKind::Terminated(exit))];
+        actions.extend(self.after_exit(exit_reason, now));
         actions
     }
 
     /// Handles a lost task. This is not the task's fault, so it uses no restart attempt.
-    fn lost(&mut self, reason: String, now: Moment) -> Vec<Action> {
+    fn on_lost(&mut self, reason: String, now: StepClock) -> Vec<Action> {
         if self.phase() != TaskPhase::Running {
             return Vec::new();
         }
-        let mut actions = vec![Action::Tell(Happening::FailedRestore(reason))];
-        match self.purpose {
+        let mut actions = vec![Action::Tell(TaskEventKind::FailedRestore(reason))];
+        match self.stop_reason {
             // The stop in progress is now complete.
-            Purpose::ForGood | Purpose::Inherited | Purpose::Over => {
-                actions.extend(self.follow(Ending::Asked, now));
+            StopReason::ForGood | StopReason::Inherited | StopReason::Over => {
+                actions.extend(self.after_exit(ExitReason::Asked, now));
             }
-            Purpose::None | Purpose::Again(_) => {
-                self.purpose = Purpose::None;
+            StopReason::None | StopReason::Again(_) => {
+                self.stop_reason = StopReason::None;
                 self.state = State::Preparing;
                 actions.push(Action::Prepare);
             }
@@ -381,63 +386,68 @@ impl Lifecycle {
         actions
     }
 
-    fn fail(&mut self, reason: String, now: Moment) -> Vec<Action> {
-        let told = Happening::SetupFailure(reason);
+    fn fail(&mut self, reason: String, now: StepClock) -> Vec<Action> {
+        let task_event = TaskEventKind::SetupFailure(reason);
         let abandons = match self.state {
             State::Waiting | State::Backoff { .. } => None,
             State::Preparing => Some(Action::Abandon),
-            State::Starting | State::Running | State::Lingering { .. } | State::Stopping { .. } => {
-                return self.kill(Some(told), Delay::Skip, now);
+            State::Starting | State::Running | State::Delaying { .. } | State::Stopping { .. } => {
+                return self.kill(Some(task_event), ShutdownDelay::Skip, now);
             }
             State::Dead { .. } => return Vec::new(),
         };
         self.state = State::Dead { failed: true };
-        abandons.into_iter().chain([Action::Tell(told)]).collect()
+        abandons.into_iter().chain([Action::Tell(task_event)]).collect()
     }
 
     /// Decides the next state once no process of the task is running.
-    fn follow(&mut self, ending: Ending, now: Moment) -> Vec<Action> {
-        match std::mem::replace(&mut self.purpose, Purpose::None) {
-            Purpose::ForGood | Purpose::Inherited => {
-                self.purpose = Purpose::ForGood;
+    fn after_exit(&mut self, exit_reason: ExitReason, now: StepClock) -> Vec<Action> {
+        match std::mem::replace(&mut self.stop_reason, StopReason::None) {
+            StopReason::ForGood | StopReason::Inherited => {
+                self.stop_reason = StopReason::ForGood;
                 self.state = State::Dead { failed: false };
-                return vec![Action::Tell(Happening::Killed(None))];
+                return vec![Action::Tell(TaskEventKind::Killed(None))];
             }
-            Purpose::Over => {
+            StopReason::Over => {
                 self.state = State::Waiting;
-                let told = Happening::Restarting { reason: "", delay: Nanos::ZERO };
-                return vec![Action::Tell(told), Action::CountRestart];
+                let task_event = TaskEventKind::Restarting { reason: "", delay: Nanos::ZERO };
+                return vec![Action::Tell(task_event), Action::CountRestart];
             }
-            Purpose::None | Purpose::Again(_) => {}
+            StopReason::None | StopReason::Again(_) => {}
         }
-        let Terms { policy, on_success, .. } = &self.terms;
-        match self.tracker.decide(policy, *on_success, ending, now.time, now.random) {
-            Verdict::Complete | Verdict::Stay => {
+        let LifecycleConfig { policy, on_success, .. } = &self.config;
+        match self.tracker.decide(policy, *on_success, exit_reason, now.time, now.random) {
+            RestartDecision::Complete | RestartDecision::Stay => {
                 self.state = State::Dead { failed: false };
                 Vec::new()
             }
-            Verdict::Fail(reason) => {
+            RestartDecision::Fail(reason) => {
                 self.state = State::Dead { failed: true };
-                vec![Action::Tell(Happening::NotRestarting(reason))]
+                vec![Action::Tell(TaskEventKind::NotRestarting(reason))]
             }
-            Verdict::Restart { reason, delay } => {
-                let told = Action::Tell(Happening::Restarting { reason, delay });
+            RestartDecision::Restart { reason, delay } => {
+                let task_event = Action::Tell(TaskEventKind::Restarting { reason, delay });
                 if delay.0 <= 0 {
                     self.state = State::Preparing;
-                    return vec![told, Action::CountRestart, Action::Prepare];
+                    return vec![task_event, Action::CountRestart, Action::Prepare];
                 }
                 let until = now.time.plus(delay);
                 self.state = State::Backoff { until };
-                vec![told, Action::CountRestart, Action::WakeAt(until)]
+                vec![task_event, Action::CountRestart, Action::WakeAt(until)]
             }
         }
     }
 
-    fn kill(&mut self, because: Option<Happening>, delay: Delay, now: Moment) -> Vec<Action> {
-        if self.purpose == Purpose::ForGood {
+    fn kill(
+        &mut self,
+        because: Option<TaskEventKind>,
+        delay: ShutdownDelay,
+        now: StepClock,
+    ) -> Vec<Action> {
+        if self.stop_reason == StopReason::ForGood {
             // A second kill may skip the remaining shutdown delay.
-            let lingers = matches!(self.state, State::Lingering { .. });
-            return if lingers && delay == Delay::Skip {
+            let is_delaying = matches!(self.state, State::Delaying { .. });
+            return if is_delaying && delay == ShutdownDelay::Skip {
                 self.send_signal(now)
             } else {
                 Vec::new()
@@ -446,11 +456,11 @@ impl Lifecycle {
         if matches!(self.state, State::Dead { .. }) {
             return Vec::new();
         }
-        let stopping = matches!(self.purpose, Purpose::Again(_) | Purpose::Over);
-        self.purpose = Purpose::ForGood;
+        let stopping = matches!(self.stop_reason, StopReason::Again(_) | StopReason::Over);
+        self.stop_reason = StopReason::ForGood;
         let mut actions: Vec<Action> = because.into_iter().map(Action::Tell).collect();
-        let timeout = self.terms.kill_timeout;
-        actions.push(Action::Tell(Happening::Killing { timeout, reason: None }));
+        let timeout = self.config.kill_timeout;
+        actions.push(Action::Tell(TaskEventKind::Killing { timeout, reason: None }));
         match self.state {
             State::Waiting | State::Backoff { .. } => self.state = State::Dead { failed: false },
             State::Preparing => {
@@ -458,13 +468,13 @@ impl Lifecycle {
                 actions.push(Action::Abandon);
             }
             State::Starting | State::Dead { .. } => {}
-            State::Lingering { .. } | State::Stopping { .. } | State::Running if stopping => {}
-            State::Running | State::Lingering { .. } | State::Stopping { .. } => {
-                let wait = self.terms.shutdown_delay;
-                if delay == Delay::Observe && wait.0 > 0 {
+            State::Delaying { .. } | State::Stopping { .. } | State::Running if stopping => {}
+            State::Running | State::Delaying { .. } | State::Stopping { .. } => {
+                let wait = self.config.shutdown_delay;
+                if delay == ShutdownDelay::Observe && wait.0 > 0 {
                     let until = now.time.plus(wait);
-                    self.state = State::Lingering { until };
-                    actions.push(Action::Tell(Happening::WaitingForShutdownDelay(wait)));
+                    self.state = State::Delaying { until };
+                    actions.push(Action::Tell(TaskEventKind::WaitingForShutdownDelay(wait)));
                     actions.push(Action::WakeAt(until));
                 } else {
                     actions.extend(self.send_signal(now));
@@ -474,79 +484,79 @@ impl Lifecycle {
         actions
     }
 
-    fn restart(&mut self, reason: String, counted_as: Ending, now: Moment) -> Vec<Action> {
+    fn restart(&mut self, reason: String, counted_as: ExitReason, now: StepClock) -> Vec<Action> {
         if self.state != State::Running {
             return Vec::new();
         }
-        self.purpose = Purpose::Again(counted_as);
-        let mut actions = vec![Action::Tell(Happening::RestartSignaled(reason))];
+        self.stop_reason = StopReason::Again(counted_as);
+        let mut actions = vec![Action::Tell(TaskEventKind::RestartSignaled(reason))];
         actions.extend(self.send_signal(now));
         actions
     }
 
-    fn send_signal(&mut self, now: Moment) -> Vec<Action> {
-        if let Some(asked) = self.asked.take() {
-            let force_at = asked.min(now.time).plus(self.terms.kill_timeout);
+    fn send_signal(&mut self, now: StepClock) -> Vec<Action> {
+        if let Some(signaled_at) = self.signaled_at.take() {
+            let force_at = signaled_at.min(now.time).plus(self.config.kill_timeout);
             self.state = State::Stopping { force_at };
             return vec![Action::WakeAt(force_at)];
         }
-        let force_at = now.time.plus(self.terms.kill_timeout);
+        let force_at = now.time.plus(self.config.kill_timeout);
         self.state = State::Stopping { force_at };
-        if self.terms.kill_timeout.0 <= 0 {
-            let again = now.time.plus(FORCE_AGAIN);
-            self.state = State::Stopping { force_at: again };
-            return vec![Action::Signal, Action::ForceKill, Action::WakeAt(again)];
+        if self.config.kill_timeout.0 <= 0 {
+            let retry_at = now.time.plus(FORCE_KILL_RETRY_INTERVAL);
+            self.state = State::Stopping { force_at: retry_at };
+            return vec![Action::Signal, Action::ForceKill, Action::WakeAt(retry_at)];
         }
         vec![Action::Signal, Action::WakeAt(force_at)]
     }
 
-    fn start_over(&mut self, reason: String, now: Moment) -> Vec<Action> {
-        if self.purpose == Purpose::ForGood && !matches!(self.state, State::Dead { .. }) {
+    fn restart_group(&mut self, reason: String, now: StepClock) -> Vec<Action> {
+        if self.stop_reason == StopReason::ForGood && !matches!(self.state, State::Dead { .. }) {
             return Vec::new();
         }
         self.rounds += 1;
-        let told = Action::Tell(Happening::RestartSignaled(reason));
+        let task_event = Action::Tell(TaskEventKind::RestartSignaled(reason));
         match self.state {
             State::Waiting => Vec::new(),
             State::Preparing => {
                 self.state = State::Waiting;
-                vec![told, Action::Abandon]
+                vec![task_event, Action::Abandon]
             }
             State::Starting => {
-                self.purpose = Purpose::Over;
-                vec![told]
+                self.stop_reason = StopReason::Over;
+                vec![task_event]
             }
             State::Stopping { .. } => {
-                self.purpose = Purpose::Over;
-                vec![told]
+                self.stop_reason = StopReason::Over;
+                vec![task_event]
             }
-            State::Running | State::Lingering { .. } => {
-                self.purpose = Purpose::Over;
-                let mut actions = vec![told];
+            State::Running | State::Delaying { .. } => {
+                self.stop_reason = StopReason::Over;
+                let mut actions = vec![task_event];
                 actions.extend(self.send_signal(now));
                 actions
             }
             State::Backoff { .. } | State::Dead { .. } => {
-                self.purpose = Purpose::None;
+                self.stop_reason = StopReason::None;
                 self.state = State::Waiting;
-                vec![told, Action::CountRestart]
+                vec![task_event, Action::CountRestart]
             }
         }
     }
 
-    fn tick(&mut self, now: Moment) -> Vec<Action> {
+    fn tick(&mut self, now: StepClock) -> Vec<Action> {
         match self.state {
-            State::Lingering { until } if now.time >= until => self.send_signal(now),
+            State::Delaying { until } if now.time >= until => self.send_signal(now),
             State::Stopping { force_at } if now.time >= force_at => {
-                let again = now.time.plus(FORCE_AGAIN);
-                self.state = State::Stopping { force_at: again };
-                vec![Action::ForceKill, Action::WakeAt(again)]
+                let retry_at = now.time.plus(FORCE_KILL_RETRY_INTERVAL);
+                self.state = State::Stopping { force_at: retry_at };
+                vec![Action::ForceKill, Action::WakeAt(retry_at)]
             }
             State::Backoff { until } if now.time >= until => {
                 self.state = State::Preparing;
                 vec![Action::Prepare]
             }
-            State::Lingering { until: at }
+            State::Delaying { until: at }
             | State::Stopping { force_at: at }
             | State::Backoff { until: at } => vec![Action::WakeAt(at)],
             State::Waiting

@@ -2,8 +2,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn terms(attempts: i64) -> Terms {
-    Terms {
+fn config(attempts: i64) -> LifecycleConfig {
+    LifecycleConfig {
         policy: RestartPolicy {
             attempts,
             interval: Nanos::from_secs(600),
@@ -17,25 +17,25 @@ fn terms(attempts: i64) -> Terms {
     }
 }
 
-fn at(secs: i64) -> Moment {
-    Moment { time: Steady(secs * 1_000_000_000), random: 0 }
+fn at(secs: i64) -> StepClock {
+    StepClock { time: MonotonicTime(secs * 1_000_000_000), random: 0 }
 }
 
-fn started(terms: Terms) -> Lifecycle {
-    let mut life = Lifecycle::new(terms, Tracker::default());
-    assert_eq!(life.step(Event::Open, at(1)), [Action::Prepare]);
-    assert_eq!(life.step(Event::Prepared, at(1)), [Action::Start]);
-    assert_eq!(life.step(Event::Started, at(1)), [Action::Tell(Happening::Started)]);
-    life
+fn started(config: LifecycleConfig) -> Lifecycle {
+    let mut lifecycle = Lifecycle::new(config, RestartTracker::default());
+    assert_eq!(lifecycle.step(Event::Open, at(1)), [Action::Prepare]);
+    assert_eq!(lifecycle.step(Event::Prepared, at(1)), [Action::Start]);
+    assert_eq!(lifecycle.step(Event::Started, at(1)), [Action::Tell(TaskEventKind::Started)]);
+    lifecycle
 }
 
 fn exit(code: i32) -> Event {
     Event::Exited(Exit { code, ..Exit::default() })
 }
 
-const KILL: Event = Event::Kill { because: None, delay: Delay::Observe };
+const KILL: Event = Event::Kill { because: None, delay: ShutdownDelay::Observe };
 
-fn tells(actions: &[Action]) -> Vec<&'static str> {
+fn event_types(actions: &[Action]) -> Vec<&'static str> {
     actions
         .iter()
         .filter_map(|action| match action {
@@ -47,187 +47,200 @@ fn tells(actions: &[Action]) -> Vec<&'static str> {
 
 #[test]
 fn a_batch_task_that_succeeds_is_dead_and_has_not_failed() {
-    let mut life = started(terms(3));
-    let actions = life.step(exit(0), at(2));
-    assert_eq!(tells(&actions), ["Terminated"]);
-    assert_eq!((life.phase(), life.has_failed()), (TaskPhase::Dead, false));
+    let mut lifecycle = started(config(3));
+    let actions = lifecycle.step(exit(0), at(2));
+    assert_eq!(event_types(&actions), ["Terminated"]);
+    assert_eq!((lifecycle.phase(), lifecycle.has_failed()), (TaskPhase::Dead, false));
 }
 
 #[test]
 fn a_failing_task_is_started_again_after_its_delay_until_its_attempts_are_used_up() {
-    let mut life = started(terms(1));
-    let actions = life.step(exit(3), at(2));
-    assert_eq!(tells(&actions), ["Terminated", "Restarting"]);
+    let mut lifecycle = started(config(1));
+    let actions = lifecycle.step(exit(3), at(2));
+    assert_eq!(event_types(&actions), ["Terminated", "Restarting"]);
     assert_eq!(actions.last(), Some(&Action::WakeAt(at(12).time)));
-    assert_eq!(life.phase(), TaskPhase::Pending);
-    assert_eq!(life.step(Event::Tick, at(11)), [Action::WakeAt(at(12).time)]);
-    assert_eq!(life.step(Event::Tick, at(12)), [Action::Prepare]);
-    life.step(Event::Prepared, at(12));
-    life.step(Event::Started, at(12));
-    assert_eq!(tells(&life.step(exit(3), at(13))), ["Terminated", "Not Restarting"]);
-    assert!(life.has_failed());
+    assert_eq!(lifecycle.phase(), TaskPhase::Pending);
+    assert_eq!(lifecycle.step(Event::Tick, at(11)), [Action::WakeAt(at(12).time)]);
+    assert_eq!(lifecycle.step(Event::Tick, at(12)), [Action::Prepare]);
+    lifecycle.step(Event::Prepared, at(12));
+    lifecycle.step(Event::Started, at(12));
+    assert_eq!(event_types(&lifecycle.step(exit(3), at(13))), ["Terminated", "Not Restarting"]);
+    assert!(lifecycle.has_failed());
 }
 
 #[test]
-fn a_task_that_ignores_its_signal_is_killed_when_its_time_is_over() {
-    let mut life = started(terms(3));
-    let actions = life.step(KILL, at(2));
-    assert_eq!(tells(&actions), ["Killing"]);
+fn task_that_ignores_the_signal_is_killed_after_kill_timeout() {
+    let mut lifecycle = started(config(3));
+    let actions = lifecycle.step(KILL, at(2));
+    assert_eq!(event_types(&actions), ["Killing"]);
     assert!(actions.contains(&Action::Signal) && actions.contains(&Action::WakeAt(at(7).time)));
-    assert_eq!(life.step(Event::Tick, at(6)), [Action::WakeAt(at(7).time)]);
-    assert_eq!(life.step(Event::Tick, at(7)), [Action::ForceKill, Action::WakeAt(at(12).time)]);
+    assert_eq!(lifecycle.step(Event::Tick, at(6)), [Action::WakeAt(at(7).time)]);
+    assert_eq!(
+        lifecycle.step(Event::Tick, at(7)),
+        [Action::ForceKill, Action::WakeAt(at(12).time)]
+    );
     let killed = Exit { code: 137, signal: 9, ..Exit::default() };
-    assert_eq!(tells(&life.step(Event::Exited(killed), at(7))), ["Terminated", "Killed"]);
-    assert_eq!((life.phase(), life.has_failed()), (TaskPhase::Dead, false));
+    assert_eq!(
+        event_types(&lifecycle.step(Event::Exited(killed), at(7))),
+        ["Terminated", "Killed"]
+    );
+    assert_eq!((lifecycle.phase(), lifecycle.has_failed()), (TaskPhase::Dead, false));
 }
 
 #[test]
 fn a_shutdown_delay_comes_before_the_signal_unless_it_is_skipped() {
-    let slow = Terms { shutdown_delay: Nanos::from_secs(3), ..terms(1) };
-    let mut life = started(slow.clone());
-    let actions = life.step(KILL, at(2));
+    let slow = LifecycleConfig { shutdown_delay: Nanos::from_secs(3), ..config(1) };
+    let mut lifecycle = started(slow.clone());
+    let actions = lifecycle.step(KILL, at(2));
     assert!(!actions.contains(&Action::Signal));
-    assert!(life.step(Event::Tick, at(5)).contains(&Action::Signal));
-    let mut life = started(slow);
-    let actions = life.step(Event::Kill { because: None, delay: Delay::Skip }, at(2));
+    assert!(lifecycle.step(Event::Tick, at(5)).contains(&Action::Signal));
+    let mut lifecycle = started(slow);
+    let actions = lifecycle.step(Event::Kill { because: None, delay: ShutdownDelay::Skip }, at(2));
     assert!(actions.contains(&Action::Signal));
 }
 
 #[test]
 fn a_kill_during_the_start_follows_the_start() {
-    let mut life = Lifecycle::new(terms(3), Tracker::default());
-    life.step(Event::Open, at(1));
-    life.step(Event::Prepared, at(1));
-    assert_eq!(tells(&life.step(KILL, at(1))), ["Killing"]);
-    let actions = life.step(Event::Started, at(1));
+    let mut lifecycle = Lifecycle::new(config(3), RestartTracker::default());
+    lifecycle.step(Event::Open, at(1));
+    lifecycle.step(Event::Prepared, at(1));
+    assert_eq!(event_types(&lifecycle.step(KILL, at(1))), ["Killing"]);
+    let actions = lifecycle.step(Event::Started, at(1));
     assert!(actions.contains(&Action::Signal));
-    assert_eq!(tells(&life.step(exit(0), at(1))), ["Terminated", "Killed"]);
+    assert_eq!(event_types(&lifecycle.step(exit(0), at(1))), ["Terminated", "Killed"]);
 }
 
 #[test]
 fn a_kill_while_preparing_abandons_the_preparation() {
-    let mut life = Lifecycle::new(terms(3), Tracker::default());
-    life.step(Event::Open, at(1));
-    assert!(life.step(KILL, at(1)).contains(&Action::Abandon));
-    assert_eq!(life.phase(), TaskPhase::Dead);
-    assert_eq!(life.step(Event::Prepared, at(1)), []);
+    let mut lifecycle = Lifecycle::new(config(3), RestartTracker::default());
+    lifecycle.step(Event::Open, at(1));
+    assert!(lifecycle.step(KILL, at(1)).contains(&Action::Abandon));
+    assert_eq!(lifecycle.phase(), TaskPhase::Dead);
+    assert_eq!(lifecycle.step(Event::Prepared, at(1)), []);
 }
 
 #[test]
-fn a_restart_by_a_person_is_not_counted_and_comes_at_once() {
-    let mut life = started(terms(1));
+fn user_restart_is_immediate_and_not_counted() {
+    let mut lifecycle = started(config(1));
     for _ in 0..3 {
         let event = Event::Restart {
             reason: "User requested task to restart".to_owned(),
-            counted_as: Ending::Asked,
+            counted_as: ExitReason::Asked,
         };
-        assert_eq!(tells(&life.step(event, at(2))), ["Restart Signaled"]);
-        let actions = life.step(exit(0), at(3));
-        assert_eq!(tells(&actions), ["Terminated", "Restarting"]);
+        assert_eq!(event_types(&lifecycle.step(event, at(2))), ["Restart Signaled"]);
+        let actions = lifecycle.step(exit(0), at(3));
+        assert_eq!(event_types(&actions), ["Terminated", "Restarting"]);
         assert_eq!(actions.last(), Some(&Action::Prepare));
-        life.step(Event::Prepared, at(3));
-        life.step(Event::Started, at(3));
+        lifecycle.step(Event::Prepared, at(3));
+        lifecycle.step(Event::Started, at(3));
     }
-    assert!(life.is_running());
+    assert!(lifecycle.is_running());
 }
 
 #[test]
-fn a_start_that_cannot_succeed_fails_the_task_at_once() {
-    let mut life = Lifecycle::new(terms(5), Tracker::default());
-    life.step(Event::Open, at(1));
-    life.step(Event::Prepared, at(1));
+fn unrecoverable_start_error_fails_the_task() {
+    let mut lifecycle = Lifecycle::new(config(5), RestartTracker::default());
+    lifecycle.step(Event::Open, at(1));
+    lifecycle.step(Event::Prepared, at(1));
     let reason = "config has no key `imaeg`".to_owned();
-    let actions = life.step(Event::NotStarted { reason, hopeless: true }, at(1));
-    assert_eq!(tells(&actions), ["Driver Failure", "Not Restarting"]);
-    assert!(life.has_failed());
+    let actions = lifecycle.step(Event::NotStarted { reason, hopeless: true }, at(1));
+    assert_eq!(event_types(&actions), ["Driver Failure", "Not Restarting"]);
+    assert!(lifecycle.has_failed());
 }
 
 #[test]
-fn a_task_that_starts_over_waits_for_its_turn_whatever_it_was_doing() {
-    let over = || Event::StartOver { reason: "User requested all tasks to restart".to_owned() };
-    let mut life = started(terms(0));
-    assert_eq!(tells(&life.step(over(), at(2))), ["Restart Signaled"]);
-    let actions = life.step(exit(143), at(2));
-    assert_eq!(tells(&actions), ["Terminated", "Restarting"]);
-    assert!(life.is_waiting() && life.rounds() == 1);
-    life.step(Event::Open, at(3));
-    assert!(life.step(over(), at(3)).contains(&Action::Abandon));
-    assert!(life.is_waiting());
-    let mut dead = started(terms(0));
+fn group_restart_returns_to_waiting_from_any_state() {
+    let restart_group =
+        || Event::StartOver { reason: "User requested all tasks to restart".to_owned() };
+    let mut lifecycle = started(config(0));
+    assert_eq!(event_types(&lifecycle.step(restart_group(), at(2))), ["Restart Signaled"]);
+    let actions = lifecycle.step(exit(143), at(2));
+    assert_eq!(event_types(&actions), ["Terminated", "Restarting"]);
+    assert!(lifecycle.is_waiting() && lifecycle.rounds() == 1);
+    lifecycle.step(Event::Open, at(3));
+    assert!(lifecycle.step(restart_group(), at(3)).contains(&Action::Abandon));
+    assert!(lifecycle.is_waiting());
+    let mut dead = started(config(0));
     dead.step(exit(0), at(2));
-    dead.step(over(), at(2));
+    dead.step(restart_group(), at(2));
     assert!(dead.is_waiting());
     // The group waits for the task even if its exit status is unknown.
-    let mut lost = started(terms(0));
-    lost.step(over(), at(2));
+    let mut lost = started(config(0));
+    lost.step(restart_group(), at(2));
     let actions = lost.step(Event::Lost("its shims keep dying".to_owned()), at(2));
-    assert_eq!(tells(&actions), ["Failed Restoring Task", "Restarting"]);
+    assert_eq!(event_types(&actions), ["Failed Restoring Task", "Restarting"]);
     assert!(lost.is_waiting());
 }
 
 #[test]
 fn a_task_that_was_lost_runs_again_without_being_counted() {
-    let mut life = Lifecycle::taken_over(terms(0), Tracker::default(), Purpose::None, None);
-    let actions = life.step(Event::Lost("the machine was restarted".to_owned()), at(2));
-    assert_eq!(tells(&actions), ["Failed Restoring Task"]);
+    let mut lifecycle =
+        Lifecycle::taken_over(config(0), RestartTracker::default(), StopReason::None, None);
+    let actions = lifecycle.step(Event::Lost("the machine was restarted".to_owned()), at(2));
+    assert_eq!(event_types(&actions), ["Failed Restoring Task"]);
     assert!(actions.contains(&Action::Prepare));
-    let mut life = Lifecycle::taken_over(terms(0), Tracker::default(), Purpose::None, None);
-    life.step(KILL, at(2));
-    life.step(Event::Lost(String::new()), at(2));
-    assert_eq!(life.phase(), TaskPhase::Dead);
+    let mut lifecycle =
+        Lifecycle::taken_over(config(0), RestartTracker::default(), StopReason::None, None);
+    lifecycle.step(KILL, at(2));
+    lifecycle.step(Event::Lost(String::new()), at(2));
+    assert_eq!(lifecycle.phase(), TaskPhase::Dead);
 }
 
 #[test]
-fn a_restart_that_an_agent_did_not_live_to_see_is_no_failure() {
-    let purpose = Purpose::Again(Ending::Asked);
-    let mut life = Lifecycle::taken_over(terms(0), Tracker::default(), purpose, None);
-    assert!(life.resume(at(1)).contains(&Action::Signal));
-    let actions = life.step(exit(143), at(2));
-    assert_eq!(tells(&actions), ["Terminated", "Restarting"]);
+fn restart_interrupted_by_an_agent_crash_is_not_a_failure() {
+    let purpose = StopReason::Again(ExitReason::Asked);
+    let mut lifecycle = Lifecycle::taken_over(config(0), RestartTracker::default(), purpose, None);
+    assert!(lifecycle.resume(at(1)).contains(&Action::Signal));
+    let actions = lifecycle.step(exit(143), at(2));
+    assert_eq!(event_types(&actions), ["Terminated", "Restarting"]);
     assert!(actions.contains(&Action::Prepare));
 }
 
 #[test]
-fn a_task_that_ended_as_it_was_told_to_while_no_agent_ran_has_not_failed() {
+fn killed_task_that_exits_during_agent_downtime_has_not_failed() {
     let found = || {
-        let mut life = Lifecycle::taken_over(terms(3), Tracker::default(), Purpose::ForGood, None);
-        assert!(life.resume(at(1)).is_empty(), "the allocation runner repeats the kill");
-        life
+        let mut lifecycle =
+            Lifecycle::taken_over(config(3), RestartTracker::default(), StopReason::ForGood, None);
+        assert!(lifecycle.resume(at(1)).is_empty(), "the allocation runner repeats the kill");
+        lifecycle
     };
     for end in [exit(143), Event::Lost("the machine was restarted".to_owned())] {
-        let mut life = found();
-        let actions = life.step(end, at(2));
+        let mut lifecycle = found();
+        let actions = lifecycle.step(end, at(2));
         assert!(!actions.contains(&Action::Prepare), "{actions:?}");
-        assert!(life.phase() == TaskPhase::Dead && !life.has_failed());
+        assert!(lifecycle.phase() == TaskPhase::Dead && !lifecycle.has_failed());
     }
-    let mut life = found();
-    life.step(Event::StartOver { reason: String::new() }, at(2));
-    life.step(exit(143), at(3));
-    assert!(life.is_waiting(), "a group restart revives it");
+    let mut lifecycle = found();
+    lifecycle.step(Event::StartOver { reason: String::new() }, at(2));
+    lifecycle.step(exit(143), at(3));
+    assert!(lifecycle.is_waiting(), "a group restart revives it");
 }
 
 #[test]
-fn whoever_waits_for_a_shutdown_delay_can_be_told_not_to() {
-    let terms = Terms { shutdown_delay: Nanos::from_secs(60), ..terms(0) };
-    let mut life = started(terms);
+fn second_kill_can_skip_the_shutdown_delay() {
+    let config = LifecycleConfig { shutdown_delay: Nanos::from_secs(60), ..config(0) };
+    let mut lifecycle = started(config);
     let kill = |delay| Event::Kill { because: None, delay };
-    assert!(!life.step(kill(Delay::Observe), at(2)).contains(&Action::Signal));
-    assert!(life.step(kill(Delay::Observe), at(3)).is_empty());
-    assert!(life.step(kill(Delay::Skip), at(3)).contains(&Action::Signal));
+    assert!(!lifecycle.step(kill(ShutdownDelay::Observe), at(2)).contains(&Action::Signal));
+    assert!(lifecycle.step(kill(ShutdownDelay::Observe), at(3)).is_empty());
+    assert!(lifecycle.step(kill(ShutdownDelay::Skip), at(3)).contains(&Action::Signal));
 }
 
 fn any_event() -> impl Strategy<Value = Event> {
     prop_oneof![
         Just(Event::Open),
         Just(Event::Prepared),
-        any::<bool>()
-            .prop_map(|hopeless| Event::NotPrepared { told: Happening::Downloading, hopeless }),
+        any::<bool>().prop_map(|fatal| Event::NotPrepared {
+            told: TaskEventKind::Downloading,
+            hopeless: fatal
+        }),
         Just(Event::Started),
-        any::<bool>().prop_map(|hopeless| Event::NotStarted { reason: String::new(), hopeless }),
+        any::<bool>()
+            .prop_map(|fatal| Event::NotStarted { reason: String::new(), hopeless: fatal }),
         (0i32..2).prop_map(exit),
         Just(Event::Lost(String::new())),
         Just(KILL),
-        Just(Event::Restart { reason: String::new(), counted_as: Ending::Asked }),
+        Just(Event::Restart { reason: String::new(), counted_as: ExitReason::Asked }),
         Just(Event::Tick),
     ]
 }
@@ -240,32 +253,32 @@ proptest! {
         after in proptest::collection::vec(any_event(), 0..20),
         delay in 0i64..3,
     ) {
-        let terms = Terms { shutdown_delay: Nanos::from_secs(delay), ..terms(2) };
-        let mut life = Lifecycle::new(terms, Tracker::default());
+        let config = LifecycleConfig { shutdown_delay: Nanos::from_secs(delay), ..config(2) };
+        let mut lifecycle = Lifecycle::new(config, RestartTracker::default());
         let mut now = 1;
         for event in before {
             now += 1;
-            life.step(event, at(now));
+            lifecycle.step(event, at(now));
         }
-        let failed_before = life.has_failed();
-        life.step(KILL, at(now));
+        let failed_before = lifecycle.has_failed();
+        lifecycle.step(KILL, at(now));
         for event in after {
             now += 4;
-            let actions = life.step(event, at(now));
+            let actions = lifecycle.step(event, at(now));
             prop_assert!(!actions.contains(&Action::Prepare));
         }
-        prop_assert!(life.has_failed() == failed_before);
+        prop_assert!(lifecycle.has_failed() == failed_before);
     }
 
     /// Every kill signal sets a timer, so a task that ignores the signal is force-killed.
     #[test]
-    fn a_stopping_task_always_asks_to_be_woken(events in proptest::collection::vec(any_event(), 0..30)) {
-        let mut life = Lifecycle::new(terms(2), Tracker::default());
+    fn kill_signal_always_sets_a_timer(events in proptest::collection::vec(any_event(), 0..30)) {
+        let mut lifecycle = Lifecycle::new(config(2), RestartTracker::default());
         let mut now = 1;
         for event in events {
             now += 1;
-            let actions = life.step(event, at(now));
-            if matches!(life.state, State::Stopping { .. }) && actions.contains(&Action::Signal) {
+            let actions = lifecycle.step(event, at(now));
+            if matches!(lifecycle.state, State::Stopping { .. }) && actions.contains(&Action::Signal) {
                 let wakes = actions.iter().any(|action| matches!(action, Action::WakeAt(_)));
                 prop_assert!(wakes);
             }
@@ -274,11 +287,16 @@ proptest! {
 }
 
 #[test]
-fn a_task_that_an_earlier_agent_asked_to_end_is_not_asked_again() {
-    let asked = Some(at(1).time);
-    let mut life = Lifecycle::taken_over(terms(0), Tracker::default(), Purpose::ForGood, asked);
-    let actions = life.step(Event::Kill { because: None, delay: Delay::Skip }, at(3));
+fn kill_signal_of_the_previous_agent_is_not_repeated() {
+    let signaled_at = Some(at(1).time);
+    let mut lifecycle = Lifecycle::taken_over(
+        config(0),
+        RestartTracker::default(),
+        StopReason::ForGood,
+        signaled_at,
+    );
+    let actions = lifecycle.step(Event::Kill { because: None, delay: ShutdownDelay::Skip }, at(3));
     assert!(!actions.contains(&Action::Signal), "{actions:?}");
-    let force_at = at(1).time.plus(terms(0).kill_timeout);
+    let force_at = at(1).time.plus(config(0).kill_timeout);
     assert!(actions.contains(&Action::WakeAt(force_at)), "{actions:?}");
 }

@@ -8,35 +8,35 @@ fn plan_with(config: &Value, settings: &Settings) -> Result<Plan, DriverError> {
 
 fn container(config: &Value) -> ContainerPlan {
     match plan_with(config, &Settings::default()).unwrap().work {
-        Work::Container(plan) => *plan,
+        PlanKind::Container(plan) => *plan,
         other => panic!("{other:?}"),
     }
 }
 
-fn refusal(config: &Value) -> String {
+fn error_text(config: &Value) -> String {
     plan_with(config, &Settings::default()).unwrap_err().to_string()
 }
 
 #[test]
-fn an_image_is_all_it_needs() {
+fn only_image_is_required() {
     let plan = plan_with(&json!({"image": "redis:7"}), &Settings::default()).unwrap();
-    let need = plan.image.unwrap();
-    assert_eq!(need.reference, "redis:7");
-    assert_eq!((need.auth, need.force_pull), (None, false));
-    assert_eq!(refusal(&json!({})), "driver `docker`: missing required config key `image`");
+    let image = plan.image.unwrap();
+    assert_eq!(image.reference, "redis:7");
+    assert_eq!((image.auth, image.force_pull), (None, false));
+    assert_eq!(error_text(&json!({})), "driver `docker`: missing required config key `image`");
 }
 
 #[test]
 fn credentials_come_from_the_auth_block() {
     let config = json!({"image": "a", "auth": [{"username": "u", "password": "p"}], "force_pull": "true",
                         "image_pull_timeout": "10m"});
-    let need = plan_with(&config, &Settings::default()).unwrap().image.unwrap();
-    assert_eq!(need.auth.unwrap().password, "p");
-    assert_eq!((need.force_pull, need.pull_timeout), (true, Some(600)));
+    let image = plan_with(&config, &Settings::default()).unwrap().image.unwrap();
+    assert_eq!(image.auth.unwrap().password, "p");
+    assert_eq!((image.force_pull, image.pull_timeout), (true, Some(600)));
 }
 
 #[test]
-fn the_common_keys_are_understood() {
+fn common_keys_are_parsed() {
     let plan = container(&json!({
         "image": "a", "entrypoint": ["/e"], "command": "c", "args": ["1", 2], "ports": ["http"],
         "work_dir": "/w", "hostname": "h", "readonly_rootfs": true, "tty": true, "interactive": true,
@@ -54,48 +54,55 @@ fn the_common_keys_are_understood() {
     let nofile = Ulimit { name: "RLIMIT_NOFILE".into(), soft: 1, hard: 2 };
     assert_eq!(plan.bounds.ulimits, [nofile]);
     assert_eq!(plan.devices[0].permissions, "rwm");
-    for switch in [Trait::Tty, Trait::ReadonlyRootfs, Trait::CpuHardLimit, Trait::NewPrivileges] {
-        assert!(plan.is(switch));
+    for flag in [
+        ContainerFlag::Tty,
+        ContainerFlag::ReadonlyRootfs,
+        ContainerFlag::CpuHardLimit,
+        ContainerFlag::NewPrivileges,
+    ] {
+        assert!(plan.has(flag));
     }
 }
 
 #[test]
-fn what_opens_the_host_needs_the_owners_consent() {
+fn host_access_requires_allow_privileged() {
     for config in [
         json!({"image": "a", "privileged": true}),
         json!({"image": "a", "pid_mode": "host"}),
         json!({"image": "a", "security_opt": ["seccomp=unconfined"]}),
     ] {
-        assert!(refusal(&config).contains("hint: set `allow_privileged`"));
+        assert!(error_text(&config).contains("hint: set `allow_privileged`"));
         let settings = Settings { allow_privileged: true, ..Settings::default() };
         assert!(plan_with(&config, &settings).is_ok());
     }
 }
 
 #[test]
-fn words_of_docker_are_understood() {
+fn docker_special_values_are_parsed() {
     let plan = container(&json!({
         "image": "a", "entrypoint": [""], "extra_hosts": ["host.docker.internal:host-gateway"]
     }));
     assert_eq!(plan.entrypoint, Some(Vec::new()), "the image's entrypoint is cleared");
     assert_eq!(plan.extra_hosts[0].1, "host-gateway");
-    let shared = refusal(&json!({"image": "a", "volumes": ["local:/x:rshared"]}));
+    let shared = error_text(&json!({"image": "a", "volumes": ["local:/x:rshared"]}));
     assert!(shared.contains("use `rslave` to propagate it into the container"), "{shared}");
 }
 
 #[test]
-fn an_unsupported_key_says_what_to_do_instead() {
-    let text = refusal(&json!({"image": "a", "volume_driver": "x"}));
+fn unsupported_key_error_suggests_an_alternative() {
+    let text = error_text(&json!({"image": "a", "volume_driver": "x"}));
     assert_eq!(
         text,
         "driver `docker`: config key `volume_driver` is not supported: Docker volumes are not \
          available; mount a host path instead"
     );
-    assert!(refusal(&json!({"image": "a", "imagee": "b"})).contains("unknown config key `imagee`"));
+    assert!(
+        error_text(&json!({"image": "a", "imagee": "b"})).contains("unknown config key `imagee`")
+    );
 }
 
 #[test]
-fn hostile_values_are_refused() {
+fn unsafe_values_are_rejected() {
     for config in [
         json!({"image": "a", "sysctl": {"kernel.core_pattern": "x"}}),
         json!({"image": "a", "sysctl": {"net.x/../../kernel": "x"}}),
@@ -105,6 +112,6 @@ fn hostile_values_are_refused() {
         json!({"image": "a", "command": "a\u{0}b"}),
         json!({"image": "a", "runtime": "nvidia"}),
     ] {
-        assert!(refusal(&config).contains("driver `docker`: config key"), "{config}");
+        assert!(error_text(&config).contains("driver `docker`: config key"), "{config}");
     }
 }

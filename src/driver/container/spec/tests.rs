@@ -1,4 +1,4 @@
-use super::super::plan::{Missing, PlannedMount};
+use super::super::plan::{MissingSourcePolicy, PlannedMount};
 use super::*;
 use crate::context::{EtcFiles, LogPolicy, Resources, TaskDirs};
 
@@ -42,17 +42,25 @@ fn image() -> ImageRoot {
 
 fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value {
     let identity =
-        Identity { uid: 33, gid: 34, groups: vec![44], home: "/home/web".into(), name: None };
+        UserIds { uid: 33, gid: 34, groups: vec![44], home: "/home/web".into(), name: None };
     spec(&Input {
         plan,
         context,
         identity: &identity,
         rootfs: Path::new("/state/rootfs"),
-        binds: &[Bind { source: "/s/0".into(), target: "/alloc".into(), reach: Reach::Alone }],
+        binds: &[Bind {
+            source: "/s/0".into(),
+            target: "/alloc".into(),
+            propagation: MountPropagation::Alone,
+        }],
         devices: &[],
         cgroup: Path::new("/stead/a.t"),
         version,
-        guard: if version == Version::V1 { Guard::Cgroup } else { Guard::NoNodes },
+        device_enforcement: if version == Version::V1 {
+            DeviceEnforcement::Cgroup
+        } else {
+            DeviceEnforcement::NoMknod
+        },
         hostname: "host",
     })
     .unwrap()
@@ -61,7 +69,7 @@ fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value
 fn plain() -> ContainerPlan {
     ContainerPlan {
         capabilities: vec!["CAP_CHOWN".into(), "CAP_MKNOD".into()],
-        ..ContainerPlan::bare(Root::Image)
+        ..ContainerPlan::with_root(Root::Image)
     }
 }
 
@@ -77,16 +85,16 @@ fn libcontainer_reads_what_is_written() {
 }
 
 #[test]
-fn only_who_may_gain_privileges_is_filtered_by_libcontainer() {
+fn spec_has_seccomp_only_without_no_new_privileges() {
     let filter = |plan: &ContainerPlan| {
         let value = build(plan, &context(Some(image())), Version::V1);
         let spec: oci_spec::runtime::Spec = serde_json::from_value(value).unwrap();
-        let promised = spec.process().as_ref().unwrap().no_new_privileges();
-        (promised, spec.linux().as_ref().unwrap().seccomp().is_some())
+        let no_new_privileges = spec.process().as_ref().unwrap().no_new_privileges();
+        (no_new_privileges, spec.linux().as_ref().unwrap().seccomp().is_some())
     };
     assert_eq!(filter(&plain()), (Some(true), false));
     let mut plan = plain();
-    plan.traits.insert(Trait::NewPrivileges);
+    plan.traits.insert(ContainerFlag::NewPrivileges);
     assert_eq!(filter(&plan), (None, true));
 }
 
@@ -116,7 +124,7 @@ fn the_tasks_environment_wins_over_the_images() {
 }
 
 #[test]
-fn no_writable_cgroup_is_shown() {
+fn cgroup_is_mounted_only_on_v2() {
     let has_cgroup = |version| {
         let value = build(&plain(), &context(Some(image())), version);
         value["mounts"].as_array().unwrap().iter().any(|mount| mount["type"] == "cgroup")
@@ -126,7 +134,7 @@ fn no_writable_cgroup_is_shown() {
 }
 
 #[test]
-fn without_a_device_list_a_container_cannot_make_nodes() {
+fn mknod_is_dropped_without_device_enforcement() {
     let caps = |version| {
         build(&plain(), &context(Some(image())), version)["process"]["capabilities"]["bounding"]
             .clone()
@@ -136,9 +144,9 @@ fn without_a_device_list_a_container_cannot_make_nodes() {
 }
 
 #[test]
-fn privileged_lifts_the_posture_and_nothing_else_does() {
+fn only_privileged_removes_the_restrictions() {
     let mut plan = plain();
-    plan.traits.insert(Trait::Privileged);
+    plan.traits.insert(ContainerFlag::Privileged);
     let value = build(&plan, &context(Some(image())), Version::V1);
     assert!(value["linux"].get("seccomp").is_none() && value["linux"].get("maskedPaths").is_none());
     let value = build(&plain(), &context(Some(image())), Version::V1);
@@ -164,15 +172,15 @@ fn the_network_namespace_is_the_groups() {
 }
 
 #[test]
-fn what_is_deeper_is_mounted_later() {
+fn deeper_targets_are_mounted_later() {
     let mut plan = plain();
     for target in ["/alloc/cache", "/var"] {
         plan.mounts.push(PlannedMount {
             source: Source::Tmpfs { size: None, mode: None },
             target: target.into(),
             read_only: false,
-            reach: Reach::Alone,
-            missing: Missing::Refused,
+            reach: MountPropagation::Alone,
+            missing: MissingSourcePolicy::Refused,
         });
     }
     let value = build(&plan, &context(Some(image())), Version::V1);
@@ -188,8 +196,8 @@ fn a_tmpfs_has_its_size_and_mode() {
         source: Source::Tmpfs { size: Some(4096), mode: Some(0o700) },
         target: "/t".into(),
         read_only: true,
-        reach: Reach::Alone,
-        missing: Missing::Refused,
+        reach: MountPropagation::Alone,
+        missing: MissingSourcePolicy::Refused,
     });
     let value = build(&plan, &context(Some(image())), Version::V1);
     let mounts = value["mounts"].as_array().unwrap();

@@ -9,13 +9,13 @@ use stead_model::{Allocation, Job as Noun, Task, TaskGroup};
 
 use super::*;
 
-fn access(said: &serde_json::Value) -> Access {
-    let policy = AclPolicy { rules: rules(said).unwrap(), ..AclPolicy::default() };
-    Access::Limited { policies: vec![Arc::new(policy)], own: None }
+fn access(policy_json: &serde_json::Value) -> Acl {
+    let policy = AclPolicy { rules: rules(policy_json).unwrap(), ..AclPolicy::default() };
+    Acl::Limited { policies: vec![Arc::new(policy)], own: None }
 }
 
 /// Returns one ACL for each single grant.
-fn grants() -> Vec<(String, Access)> {
+fn grants() -> Vec<(String, Acl)> {
     let capabilities = Capability::ALL.iter().map(|one| one.word());
     let in_namespace = capabilities.map(|word| {
         (word.to_owned(), json!({ "namespace": { "default": { "capabilities": [word] } } }))
@@ -42,14 +42,14 @@ fn grants() -> Vec<(String, Access)> {
     let all = in_namespace.chain(variables).chain(pools).chain(servers).chain(levels);
     all.chain(plugins)
         .filter(|(name, _)| !name.ends_with("deny"))
-        .map(|(name, said)| (name, access(&said)))
+        .map(|(name, policy_json)| (name, access(&policy_json)))
         .collect()
 }
 
-fn allowed(access: &Access, state: &State, method: &Method, target: &str, sent: &str) -> bool {
+fn allowed(access: &Acl, state: &State, method: &Method, target: &str, body: &str) -> bool {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let (query, sent) = (Query::parse(query), Bytes::from(sent.to_owned()));
-    check(access, state, &Asked { method, path, query: &query, sent: &sent }).is_ok()
+    let (query, body) = (Query::parse(query), Bytes::from(body.to_owned()));
+    check(access, state, &RequestParts { method, path, query: &query, body: &body }).is_ok()
 }
 
 /// Returns an example path for a route pattern.
@@ -63,21 +63,21 @@ fn target(pattern: &str) -> String {
 }
 
 #[test]
-fn every_route_is_opened_by_what_the_matrix_says() {
+fn permissions_match_the_matrix() {
     let (grants, state) = (grants(), State::new());
     let row = |(methods, pattern, _): &Route| {
         let target = target(pattern);
-        let opens = |access: &Access| {
+        let opens = |access: &Acl| {
             methods.iter().all(|method| allowed(access, &state, method, &target, ""))
         };
         let names: Vec<&str> =
             grants.iter().filter(|(_, one)| opens(one)).map(|(name, _)| name.as_str()).collect();
         let by = match names.as_slice() {
-            _ if opens(&Access::nothing()) => "everybody".to_owned(),
+            _ if opens(&Acl::nothing()) => "everybody".to_owned(),
             [] => "management".to_owned(),
             names => names.join(" "),
         };
-        assert!(opens(&Access::Everything), "{pattern}");
+        assert!(opens(&Acl::Everything), "{pattern}");
         let methods: Vec<&str> = methods.iter().map(Method::as_str).collect();
         format!("{} {pattern}: {by}\n", methods.join("|"))
     };
@@ -86,7 +86,7 @@ fn every_route_is_opened_by_what_the_matrix_says() {
 }
 
 #[test]
-fn what_nobody_thought_of_is_for_management() {
+fn unlisted_routes_require_management() {
     for (method, path) in [
         (Method::GET, "made/up"),
         (Method::DELETE, "jobs"),
@@ -95,12 +95,12 @@ fn what_nobody_thought_of_is_for_management() {
         (Method::GET, "node/a/b/c"),
         (Method::GET, "acl/tokens/"),
     ] {
-        assert_eq!(need(&method, path).0, Need::Management, "{method} {path}");
+        assert_eq!(need(&method, path).0, Requirement::Management, "{method} {path}");
     }
 }
 
 #[test]
-fn the_namespace_is_that_of_the_thing_and_not_what_somebody_says() {
+fn namespace_comes_from_the_target_not_the_query() {
     let task = Task { name: "t".into(), driver: "raw_exec".into(), ..Task::default() };
     let group = TaskGroup { name: "g".into(), tasks: vec![task], ..TaskGroup::default() };
     let job = Noun { id: "j".into(), task_groups: vec![group].into(), ..Noun::default() };
@@ -126,20 +126,20 @@ fn the_namespace_is_that_of_the_thing_and_not_what_somebody_says() {
     // A command in a task without isolation has full access to the node.
     let exec = "client/allocation/a/exec?task=t";
     assert!(!get(&here, exec) && !get(&there, exec) && get(&node, exec));
-    for (method, target, sent) in [
+    for (method, target, body) in [
         (Method::PUT, "jobs", r#"{"Job": {"ID": "x", "Namespace": "team"}}"#),
         (Method::PUT, "jobs", r#"{"Namespace": "team", "Job": {"Namespace": "default"}}"#),
         (Method::POST, "job/x/plan", r#"{"job": {"namespace": "team"}}"#),
         (Method::PUT, "jobs?namespace=team", r#"{"Job": {"Namespace": "default"}}"#),
     ] {
-        assert!(!allowed(&here, &state, &method, target, sent), "{sent}");
-        assert!(allowed(&there, &state, &method, target, sent), "{sent}");
+        assert!(!allowed(&here, &state, &method, target, body), "{body}");
+        assert!(allowed(&there, &state, &method, target, body), "{body}");
     }
     assert!(get(&there, "jobs?namespace=*") && !get(&there, "jobs"));
 }
 
 #[test]
-fn a_job_whose_name_looks_like_a_question_is_not_easier_to_remove() {
+fn job_id_that_looks_like_an_action_needs_deregister_permission() {
     let tags =
         access(&json!({ "namespace": { "default": { "capabilities": ["tag-job-version"] } } }));
     let delete = |target: &str| allowed(&tags, &State::new(), &Method::DELETE, target, "");

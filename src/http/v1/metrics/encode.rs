@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_has_one_head_and_labels_are_escaped() {
+    fn each_name_has_one_header_and_labels_are_escaped() {
         let gauge =
             |name, job: &str, value| Gauge::new(name, &[("job", job.to_owned())].into(), value);
         let gauges = [

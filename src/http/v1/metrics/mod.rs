@@ -19,17 +19,17 @@ use super::autopilot;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
-use crate::response::{self, Answer};
+use crate::response::{self, HandlerResult};
 
 /// `GET /v1/metrics`, as JSON or, with `?format=prometheus`, in the Prometheus text format.
-pub(crate) async fn route(cx: &Context, method: &Method, query: &Query) -> Answer {
+pub(crate) async fn route(cx: &Context, method: &Method, query: &Query) -> HandlerResult {
     if *method != Method::GET {
-        return Err(HttpError::method());
+        return Err(HttpError::invalid_method());
     }
     let telemetry = cx.facts.telemetry();
     let is_for_prometheus = query.text("format") == "prometheus";
     if is_for_prometheus && !telemetry.has_prometheus {
-        return Err(HttpError::unsupported("Prometheus is not enabled"));
+        return Err(HttpError::unsupported_media_type("Prometheus is not enabled"));
     }
     let gauges = telemetry.told(gather(cx).await?);
     if is_for_prometheus {
@@ -42,19 +42,19 @@ pub(crate) async fn route(cx: &Context, method: &Method, query: &Query) -> Answe
 async fn gather(cx: &Context) -> Result<Vec<Gauge>, HttpError> {
     let mut gauges = process::gauges();
     if let Some(server) = &cx.server {
-        gauges.extend(servers::of_log(&server.raft().stats(), server.raft().last_contact()));
+        gauges.extend(servers::raft_gauges(&server.raft().stats(), server.raft().last_contact()));
         if let Some(queues) = server.queues().await {
-            gauges.extend(servers::of_state(&server.state()));
-            gauges.extend(servers::of_queues(&queues));
-            let (is_healthy, tolerance) = autopilot::verdict(cx)?;
-            gauges.extend(servers::of_quorum(is_healthy, tolerance));
+            gauges.extend(servers::state_gauges(&server.state()));
+            gauges.extend(servers::broker_gauges(&queues));
+            let (is_healthy, tolerance) = autopilot::health_summary(cx)?;
+            gauges.extend(servers::autopilot_gauges(is_healthy, tolerance));
         }
     }
     if let Some(node) = &cx.local {
         let own = node.gauges().await;
-        let mut own = own.map_err(|error| HttpError::of(error.kind, error.text))?;
+        let mut own = own.map_err(|error| HttpError::nomad(error.kind, error.text))?;
         if let Some(watch) = &cx.watch {
-            servers::with_standing(&mut own, &watch.state());
+            servers::add_node_labels(&mut own, &watch.state());
         }
         gauges.extend(own);
     }

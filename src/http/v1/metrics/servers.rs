@@ -7,33 +7,33 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use stead_model::gauge::{Gauge, Labels, float, launch};
 use stead_model::{Job, JobStatus, NodeId, NodeStatus};
-use stead_server::{Queues, RaftStats};
+use stead_server::{BrokerStats, RaftStats};
 use stead_state::State;
 
-fn plain<const N: usize>(numbers: [(&'static str, f64); N]) -> Vec<Gauge> {
+fn unlabelled<const N: usize>(numbers: [(&'static str, f64); N]) -> Vec<Gauge> {
     numbers.map(|(name, value)| Gauge::new(name, &Labels::new(), value)).into()
 }
 
-pub(super) fn of_log(stats: &RaftStats, silence: Duration) -> Vec<Gauge> {
-    plain([
+pub(super) fn raft_gauges(stats: &RaftStats, last_contact: Duration) -> Vec<Gauge> {
+    unlabelled([
         ("nomad.raft.apply", float(stats.entries)),
         ("nomad.raft.applied_index", float(stats.applied_index)),
         ("nomad.raft.last_index", float(stats.last_log_index)),
-        ("nomad.raft.leader.lastContact", silence.as_secs_f64() * 1000.0),
+        ("nomad.raft.leader.lastContact", last_contact.as_secs_f64() * 1000.0),
     ])
 }
 
-pub(super) fn of_quorum(is_healthy: bool, tolerance: usize) -> Vec<Gauge> {
+pub(super) fn autopilot_gauges(is_healthy: bool, tolerance: usize) -> Vec<Gauge> {
     let tolerance = u32::try_from(tolerance).unwrap_or(u32::MAX);
-    plain([
+    unlabelled([
         ("nomad.autopilot.healthy", f64::from(u8::from(is_healthy))),
         ("nomad.autopilot.failure_tolerance", f64::from(tolerance)),
     ])
 }
 
-pub(super) fn of_queues(queues: &Queues) -> Vec<Gauge> {
+pub(super) fn broker_gauges(queues: &BrokerStats) -> Vec<Gauge> {
     let count = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
-    plain([
+    unlabelled([
         ("nomad.nomad.broker.total_ready", count(queues.ready)),
         ("nomad.nomad.broker.total_unacked", count(queues.unacked)),
         ("nomad.nomad.broker.total_pending", count(queues.pending)),
@@ -43,7 +43,7 @@ pub(super) fn of_queues(queues: &Queues) -> Vec<Gauge> {
 }
 
 /// Adds the node's status and eligibility, which only servers know, as labels to its metrics.
-pub(super) fn with_standing(gauges: &mut [Gauge], state: &State) {
+pub(super) fn add_node_labels(gauges: &mut [Gauge], state: &State) {
     for gauge in gauges {
         let id = gauge.labels.get("node_id").map(|id| NodeId::from(id.as_str()));
         let Some(node) = id.and_then(|id| state.node(&id)) else { continue };
@@ -55,27 +55,27 @@ pub(super) fn with_standing(gauges: &mut [Gauge], state: &State) {
 }
 
 /// Returns gauges for jobs, their allocations and nodes.
-pub(super) fn of_state(state: &State) -> Vec<Gauge> {
+pub(super) fn state_gauges(state: &State) -> Vec<Gauge> {
     let jobs =
-        |wanted: JobStatus| float(state.jobs().filter(|job| job.status == wanted).count() as u64);
+        |status: JobStatus| float(state.jobs().filter(|job| job.status == status).count() as u64);
     let nodes = state.nodes().filter(|node| node.status == NodeStatus::Ready).count() as u64;
-    let mut gauges = plain([
+    let mut gauges = unlabelled([
         ("nomad.nomad.heartbeat.active", float(nodes)),
         ("nomad.nomad.job_status.pending", jobs(JobStatus::Pending)),
         ("nomad.nomad.job_status.running", jobs(JobStatus::Running)),
         ("nomad.nomad.job_status.dead", jobs(JobStatus::Dead)),
     ]);
-    gauges.extend(state.jobs().flat_map(|job| of_job(state, job)));
+    gauges.extend(state.jobs().flat_map(|job| job_gauges(state, job)));
     gauges
 }
 
-fn of_job(state: &State, job: &Job) -> Vec<Gauge> {
+fn job_gauges(state: &State, job: &Job) -> Vec<Gauge> {
     let Some(summary) = state.job_summary(&job.key()) else { return Vec::new() };
-    let mut own: Labels =
+    let mut job_labels: Labels =
         BTreeMap::from([("job", job.id.clone()), ("namespace", job.namespace.clone())]);
-    own.extend(launch(&job.id, &job.parent_id));
-    let of_group = |(group, count): (&String, &stead_model::job::GroupSummary)| {
-        let mut labels = own.clone();
+    job_labels.extend(launch(&job.id, &job.parent_id));
+    let group_gauges = |(group, count): (&String, &stead_model::job::GroupSummary)| {
+        let mut labels = job_labels.clone();
         labels.insert("task_group", group.clone());
         [
             ("nomad.nomad.job_summary.queued", count.queued),
@@ -88,5 +88,5 @@ fn of_job(state: &State, job: &Job) -> Vec<Gauge> {
         ]
         .map(|(name, value)| Gauge::new(name, &labels, float(value)))
     };
-    summary.summary.iter().flat_map(of_group).collect()
+    summary.summary.iter().flat_map(group_gauges).collect()
 }

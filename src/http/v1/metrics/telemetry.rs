@@ -23,14 +23,14 @@ impl Default for Telemetry {
 }
 
 impl Telemetry {
-    fn tells(&self, name: &str) -> bool {
-        let named = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        named.max_by_key(|(prefix, _)| prefix.len()).map_or(self.tells_others, |(_, told)| *told)
+    fn is_allowed(&self, name: &str) -> bool {
+        let matching = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
+        matching.max_by_key(|(prefix, _)| prefix.len()).map_or(self.tells_others, |(_, told)| *told)
     }
 
     /// Filters and labels `gauges`, and sorts them by name.
     pub(super) fn told(&self, mut gauges: Vec<Gauge>) -> Vec<Gauge> {
-        gauges.retain(|gauge| self.tells(gauge.name));
+        gauges.retain(|gauge| self.is_allowed(gauge.name));
         for gauge in &mut gauges {
             gauge.labels.extend(self.host.clone().map(|host| ("host", host)));
         }
@@ -44,15 +44,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_prefix_says_whether_a_number_is_told() {
+    fn longest_prefix_decides() {
         let filters = [("nomad.client", false), ("nomad.client.host.cpu", true)];
         let telemetry = Telemetry {
             filters: filters.map(|(prefix, told)| (prefix.to_owned(), told)).into(),
             ..Telemetry::default()
         };
         let told = ["nomad.client.uptime", "nomad.client.host.cpu.idle", "nomad.raft.peers"]
-            .map(|name| telemetry.tells(name));
+            .map(|name| telemetry.is_allowed(name));
         assert_eq!(told, [false, true, true]);
-        assert!(!Telemetry { tells_others: false, ..telemetry }.tells("nomad.raft.peers"));
+        assert!(!Telemetry { tells_others: false, ..telemetry }.is_allowed("nomad.raft.peers"));
     }
 }

@@ -12,8 +12,8 @@ use stead_model::resources::Resources;
 use stead_model::{Allocation, Evaluation, Job, Node};
 
 /// Serializes a value. Returns `null` on failure, which plain data never causes.
-pub(crate) fn value<T: Serialize>(noun: &T) -> Value {
-    serde_json::to_value(noun).unwrap_or_default()
+pub(crate) fn value<T: Serialize>(object: &T) -> Value {
+    serde_json::to_value(object).unwrap_or_default()
 }
 
 pub(crate) fn job_stub(job: &Job, summary: Option<&JobSummary>, with_meta: bool) -> Value {

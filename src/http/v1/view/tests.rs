@@ -51,15 +51,15 @@ fn differences(ours: &Value, theirs: &Value, at: &str, found: &mut Vec<String>) 
 
 /// Decodes a recorded response into a model type, renders it and expects the same JSON. `known`
 /// lists the keys that differ on purpose.
-fn shown_again<T: serde::de::DeserializeOwned>(
+fn assert_round_trip<T: serde::de::DeserializeOwned>(
     step: &str,
     known: &[&str],
-    show: impl Fn(&T) -> Value,
+    render: impl Fn(&T) -> Value,
 ) {
     let Some(theirs) = recorded(step) else { return };
-    let noun: T = serde_json::from_value(theirs.clone()).unwrap();
+    let object: T = serde_json::from_value(theirs.clone()).unwrap();
     let mut found = Vec::new();
-    differences(&show(&noun), &theirs, step, &mut found);
+    differences(&render(&object), &theirs, step, &mut found);
     found.retain(|line| !known.iter().any(|known| line.contains(known)));
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
@@ -69,33 +69,33 @@ fn keys(value: &Value) -> BTreeSet<&str> {
 }
 
 #[test]
-fn allocations_are_shown_as_nomad_shows_them() {
+fn allocation_view_matches_nomad() {
     for step in ["alloc-read", "alloc-read-stopped", "service-alloc-read"] {
         // Allocations do not record the key that signs their identities.
-        shown_again(step, &["SigningKeyID"], alloc_view);
+        assert_round_trip(step, &["SigningKeyID"], alloc_view);
     }
 }
 
 #[test]
-fn evaluations_are_shown_as_nomad_shows_them() {
-    shown_again("job-evaluation-read", &[], eval_view);
-    shown_again("eval-read-failed", &[], eval_view);
+fn evaluation_view_matches_nomad() {
+    assert_round_trip("job-evaluation-read", &[], eval_view);
+    assert_round_trip("eval-read-failed", &[], eval_view);
 }
 
 #[test]
-fn deployments_are_shown_as_nomad_shows_them() {
+fn deployment_view_matches_nomad() {
     for step in ["deployment-canary", "deployment-successful", "deployment-failed"] {
-        shown_again::<Deployment>(step, &[], value);
+        assert_round_trip::<Deployment>(step, &[], value);
     }
 }
 
 #[test]
-fn nodes_are_shown_as_nomad_shows_them() {
-    shown_again("node-read", &[], node_view);
+fn node_view_matches_nomad() {
+    assert_round_trip("node-read", &[], node_view);
 }
 
 #[test]
-fn lists_show_what_nomad_lists() {
+fn list_stubs_have_nomads_keys() {
     let (Some(alloc), Some(allocs)) =
         (recorded("alloc-read"), recorded("list-allocations-resources"))
     else {

@@ -75,7 +75,7 @@ fn the_local_host_reads_files_and_a_server_does_not() {
 }
 
 #[test]
-fn our_own_environment_prefix_counts_too() {
+fn stead_var_prefix_takes_precedence() {
     let source =
         stead_jobspec::Source::new("x.hcl", "variable \"a\" {}\njob \"x\" {\n  type = var.a\n}\n");
     let environment = vec![

@@ -45,9 +45,10 @@ fn expressions_give_the_recorded_values() {
                 Some(format!("{expression} is {}, expected an error", job["Meta"]["k0"]))
             }
             (Err(error), None, Some(recorded)) => {
-                let (ours, theirs) = (place(&error.to_string()), place(recorded));
-                (ours != theirs)
-                    .then(|| format!("{expression} was rejected at {ours}, expected {theirs}: {error}"))
+                let (ours, theirs) = (location(&error.to_string()), location(recorded));
+                (ours != theirs).then(|| {
+                    format!("{expression} was rejected at {ours}, expected {theirs}: {error}")
+                })
             }
             (Err(_), None, None) => Some("has neither value nor error".to_owned()),
         };
@@ -57,7 +58,7 @@ fn expressions_give_the_recorded_values() {
 }
 
 /// Returns the `line,column-column` of the first error.
-fn place(error: &str) -> String {
+fn location(error: &str) -> String {
     let rest = error.strip_prefix("job.nomad.hcl:").unwrap_or(error);
     rest.split(": ").next().unwrap_or(rest).to_owned()
 }

@@ -10,9 +10,13 @@ fn parse(text: impl Into<Vec<u8>>) -> Result<serde_json::Value, ParseError> {
     stead_jobspec::parse(&Source::new("x.hcl", text), &Inputs::default(), &NoFiles)
 }
 
-fn refused(text: &str, why: &str) {
+fn assert_rejected(text: &str, expected: &str) {
     let error = parse(text).unwrap_err().to_string();
-    assert!(error.contains(why), "{why}: {}", error.chars().take(400).collect::<String>());
+    assert!(
+        error.contains(expected),
+        "{expected}: {}",
+        error.chars().take(400).collect::<String>()
+    );
 }
 
 fn meta(expression: &str) -> String {
@@ -24,7 +28,7 @@ fn joined(lines: impl Iterator<Item = String>) -> String {
 }
 
 #[test]
-fn deep_nesting_is_refused() {
+fn deep_nesting_is_rejected() {
     const N: usize = 50_000;
     for (open, close) in [
         ("(", ")"),
@@ -42,26 +46,26 @@ fn deep_nesting_is_refused() {
         let error = parse(text).unwrap_err().to_string();
         assert!(error.contains("eep") || error.contains("omplex"), "{open}: {error}");
     }
-    refused(&"a {\n".repeat(N), "Nested too deeply");
-    refused(&meta(&format!("1{}", " + 1".repeat(N))), "too complex");
-    refused(&meta(&format!("a{}", "[b]".repeat(N))), "too complex");
+    assert_rejected(&"a {\n".repeat(N), "Nested too deeply");
+    assert_rejected(&meta(&format!("1{}", " + 1".repeat(N))), "too complex");
+    assert_rejected(&meta(&format!("a{}", "[b]".repeat(N))), "too complex");
     let (open, close) = ("%{ if true }".repeat(N), "%{ endif }".repeat(N));
-    refused(&meta(&format!("\"{open}{close}\"")), "Nested too deeply");
-    refused(&format!("{}{}", "{\"job\":".repeat(N), "}".repeat(N)), "Nested too deeply");
-    refused(&meta(&format!("jsondecode(\"{}\")", "[".repeat(N))), "Nested too deeply");
-    refused(&meta(&format!("yamldecode(\"{}\")", "[".repeat(2000))), "recursion limit");
+    assert_rejected(&meta(&format!("\"{open}{close}\"")), "Nested too deeply");
+    assert_rejected(&format!("{}{}", "{\"job\":".repeat(N), "}".repeat(N)), "Nested too deeply");
+    assert_rejected(&meta(&format!("jsondecode(\"{}\")", "[".repeat(N))), "Nested too deeply");
+    assert_rejected(&meta(&format!("yamldecode(\"{}\")", "[".repeat(2000))), "recursion limit");
 }
 
 #[test]
-fn loops_in_loops_run_out_of_fuel() {
+fn nested_loops_run_out_of_fuel() {
     let started = clock::monotonic();
-    refused(
+    assert_rejected(
         &meta(
             "length([for a in range(1024) : [for b in range(1024) : [for c in range(1024) : a * b * c]]])",
         ),
         "takes too long",
     );
-    refused(
+    assert_rejected(
         &meta(
             "try([for a in range(1024) : [for b in range(1024) : [for c in range(1024) : 1]]], 1)",
         ),
@@ -71,45 +75,45 @@ fn loops_in_loops_run_out_of_fuel() {
 }
 
 #[test]
-fn doubling_locals_do_not_double_forever() {
+fn exponential_growth_hits_the_size_limit() {
     let doubled = |first: &str, next: &dyn Fn(usize) -> String| {
         let locals = joined((1..200).map(|i| format!("  l{i} = {}\n", next(i - 1))));
         format!("locals {{\n  l0 = {first}\n{locals}}}\n{}", meta("jsonencode(local.l199)"))
     };
-    refused(&doubled("[1]", &|i| format!("[local.l{i}, local.l{i}]")), "too large");
-    refused(
+    assert_rejected(&doubled("[1]", &|i| format!("[local.l{i}, local.l{i}]")), "too large");
+    assert_rejected(
         &doubled("\"abcdefgh\"", &|i| format!("\"${{local.l{i}}}${{local.l{i}}}\"")),
         "too large",
     );
-    refused(&doubled("[1]", &|i| format!("concat(local.l{i}, local.l{i})")), "too large");
-    refused(
+    assert_rejected(&doubled("[1]", &|i| format!("concat(local.l{i}, local.l{i})")), "too large");
+    assert_rejected(
         &doubled("\"aaaaaaaa\"", &|i| format!("replace(local.l{i}, \"a\", \"aa\")")),
         "longer than",
     );
-    refused(&doubled("1e1000", &|i| format!("local.l{i} * local.l{i}")), "infinity");
+    assert_rejected(&doubled("1e1000", &|i| format!("local.l{i} * local.l{i}")), "infinity");
     let deep = joined((1..5000).map(|i| format!("  l{i} = [local.l{}]\n", i - 1)));
-    refused(&format!("locals {{\n  l0 = 1\n{deep}}}\n{}", meta("1")), "too large");
+    assert_rejected(&format!("locals {{\n  l0 = 1\n{deep}}}\n{}", meta("1")), "too large");
     let bomb = joined((1..60).map(|i| format!("a{i}: &a{i} [*a{0}, *a{0}]\\n", i - 1)));
-    refused(&meta(&format!("yamldecode(\"a0: &a0 [1]\\n{bomb}\")")), "too");
+    assert_rejected(&meta(&format!("yamldecode(\"a0: &a0 [1]\\n{bomb}\")")), "too");
 }
 
 #[test]
-fn huge_requests_are_refused_by_name() {
-    refused(&meta("format(\"%1000000000d\", 1)"), "width and precision");
-    refused(&meta("indent(1000000000, \"a\\nb\")"), "longer than");
-    refused(&meta("bcrypt(\"a\", 31)"), "outside the allowed range");
-    refused(&meta("1e999999999"), "too large an exponent");
-    refused(&meta("length(setproduct(range(1000), range(1000)))"), "combinations");
+fn oversized_arguments_name_the_limit() {
+    assert_rejected(&meta("format(\"%1000000000d\", 1)"), "width and precision");
+    assert_rejected(&meta("indent(1000000000, \"a\\nb\")"), "longer than");
+    assert_rejected(&meta("bcrypt(\"a\", 31)"), "outside the allowed range");
+    assert_rejected(&meta("1e999999999"), "too large an exponent");
+    assert_rejected(&meta("length(setproduct(range(1000), range(1000)))"), "combinations");
     let groups = "job \"x\" {\n  dynamic \"group\" {\n    for_each = [for a in range(1000) : [for b in range(30) : b]]\n    \
                   labels   = [group.key]\n    content {\n      dynamic \"task\" {\n        for_each = group.value\n        \
                   labels   = [task.key]\n        content {}\n      }\n    }\n  }\n}\n";
-    refused(groups, "Too many blocks");
-    refused(&format!("{}{}", " ".repeat(5 << 20), meta("1")), "File too large");
+    assert_rejected(groups, "Too many blocks");
+    assert_rejected(&format!("{}{}", " ".repeat(5 << 20), meta("1")), "File too large");
 }
 
 /// Inputs that would take quadratic time in a naive parser.
 #[test]
-fn long_repetitions_are_read_once() {
+fn long_repetitions_parse_in_linear_time() {
     const BYTES: usize = 3 << 20;
     let fill = |piece: &str| piece.repeat(BYTES / piece.len());
     let started = clock::monotonic();
@@ -135,7 +139,7 @@ fn long_repetitions_are_read_once() {
 }
 
 #[test]
-fn half_surrogates_and_odd_characters_are_survived() {
+fn unpaired_surrogates_and_unusual_characters_do_not_panic() {
     for text in [
         "{\"job\": {\"\\ud800\": {\"type\": \"\\ud800\\ud800${\\udc00}\"}}}",
         "job \"\u{0}\" {}\n",

@@ -12,7 +12,7 @@ fn parse_with(text: &str, inputs: &Inputs) -> Value {
         .unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn refused(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     let source = Source::new("x.hcl", text);
     stead_jobspec::parse(&source, &Inputs::default(), &NoFiles).unwrap_err().to_string()
 }
@@ -26,7 +26,7 @@ fn value(expression: &str) -> Value {
 }
 
 #[test]
-fn expressions_are_computed() {
+fn expressions_are_evaluated() {
     let cases = [
         ("1 + 2 * 3 - 4 / 8 % 3", json!(6.5)),
         ("true ? 1 : \"b\"", json!("1")),
@@ -58,7 +58,7 @@ fn expressions_are_computed() {
 }
 
 #[test]
-fn names_that_nobody_declared_stay_as_text() {
+fn undeclared_names_stay_as_text() {
     assert_eq!(
         value("\"http://${NOMAD_ADDR_http}/?dc=${node.datacenter}\""),
         json!("http://${NOMAD_ADDR_http}/?dc=${node.datacenter}")
@@ -76,7 +76,7 @@ fn heredocs_lose_their_shared_indentation() {
 }
 
 #[test]
-fn an_object_written_in_place_becomes_a_list_in_a_config() {
+fn an_object_literal_becomes_a_list_in_a_config() {
     assert_eq!(value("{ a = 1 }"), json!([{"a": 1}]));
     assert_eq!(value("({ a = 1 })"), json!({"a": 1}));
 }
@@ -110,7 +110,7 @@ job "x" {
 }
 
 #[test]
-fn variables_take_the_value_that_is_nearest() {
+fn variable_sources_apply_in_order_of_precedence() {
     let text = "variable \"a\" {\n  type    = list(number)\n  default = [0]\n}\njob \"x\" {\n  meta {\n    a = jsonencode(var.a)\n  }\n}\n";
     let mut inputs = Inputs::default();
     let a = |inputs: &Inputs| parse_with(text, inputs)["Meta"]["a"].clone();
@@ -126,7 +126,7 @@ fn variables_take_the_value_that_is_nearest() {
 }
 
 #[test]
-fn undeclared_variables_are_refused_only_when_strict() {
+fn undeclared_variables_are_rejected_only_when_strict() {
     let source = Source::new("x.hcl", "job \"x\" {}\n");
     let mut inputs = Inputs { vars: vec!["a=1".to_owned()], ..Inputs::default() };
     let error = stead_jobspec::parse(&source, &inputs, &NoFiles).unwrap_err().to_string();
@@ -136,9 +136,9 @@ fn undeclared_variables_are_refused_only_when_strict() {
 }
 
 #[test]
-fn a_validation_says_what_it_wants_and_where_it_stands() {
+fn a_failed_validation_reports_its_message_and_location() {
     let text = "variable \"n\" {\n  default = 7\n  validation {\n    condition     = var.n < 5\n    error_message = \"Less than five.\"\n  }\n}\njob \"x\" {}\n";
-    let error = refused(text);
+    let error = parse_error(text);
     assert!(
         error.starts_with("x.hcl:2,13-14: Invalid value for default variable; Less than five."),
         "{error}"
@@ -148,11 +148,11 @@ fn a_validation_says_what_it_wants_and_where_it_stands() {
 
 #[test]
 fn errors_in_json_name_line_and_column() {
-    let error = refused("{\n  \"job\": {\n    \"x\": { \"priority\": \"${1 +}\" }\n  }\n}");
+    let error = parse_error("{\n  \"job\": {\n    \"x\": { \"priority\": \"${1 +}\" }\n  }\n}");
     assert!(error.starts_with("x.hcl:3,30-31: Invalid expression"), "{error}");
-    let error = refused("{\"job\": {\"x\": {\"group\": {\"g\": {\"replicas\": 1}}}}}");
+    let error = parse_error("{\"job\": {\"x\": {\"group\": {\"g\": {\"replicas\": 1}}}}}");
     assert!(error.starts_with("x.hcl:1,32-42: Unsupported argument"), "{error}");
-    let error = refused("{\"job\": {\"x\": 5}}");
+    let error = parse_error("{\"job\": {\"x\": 5}}");
     assert!(error.starts_with("x.hcl:1,15-16: Incorrect JSON value type"), "{error}");
 }
 

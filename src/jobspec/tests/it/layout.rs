@@ -3,26 +3,26 @@
 
 use stead_jobspec::{Source, formatted};
 
-fn laid_out(text: &str) -> String {
+fn format_text(text: &str) -> String {
     formatted(&Source::new("job.hcl", text.as_bytes().to_vec())).unwrap()
 }
 
 #[test]
-fn files_are_laid_out_as_editors_do_it() {
-    let (written, wanted) = (include_str!("written.hcl"), include_str!("laid_out.hcl"));
-    let made = laid_out(written);
-    for (made, wanted) in made.lines().zip(wanted.lines()) {
-        assert_eq!(made, wanted);
+fn output_matches_hclwrite() {
+    let (written, expected) = (include_str!("written.hcl"), include_str!("laid_out.hcl"));
+    let actual = format_text(written);
+    for (actual, expected) in actual.lines().zip(expected.lines()) {
+        assert_eq!(actual, expected);
     }
-    assert_eq!(made, wanted);
-    assert_eq!(laid_out(wanted), wanted, "formatting must be idempotent");
+    assert_eq!(actual, expected);
+    assert_eq!(format_text(expected), expected, "formatting must be idempotent");
 }
 
 #[test]
-fn what_is_no_hcl_stays_as_it_is() {
+fn invalid_hcl_is_rejected_and_json_is_unchanged() {
     let text = "job \"a\" {\n  group =\n}\n";
-    let refused = formatted(&Source::new("job.hcl", text.as_bytes().to_vec())).unwrap_err();
-    assert!(refused.to_string().contains("job.hcl:2"), "{refused}");
+    let error = formatted(&Source::new("job.hcl", text.as_bytes().to_vec())).unwrap_err();
+    assert!(error.to_string().contains("job.hcl:2"), "{error}");
     let json = "{ \"job\" : {} }";
-    assert_eq!(laid_out(json), json);
+    assert_eq!(format_text(json), json);
 }

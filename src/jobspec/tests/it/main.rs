@@ -1,9 +1,5 @@
 //! Tests of the job file parser against recorded Nomad results and malicious input.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests panic on unexpected results and print their reports"
-)]
+#![expect(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod accepted;
 mod functions;

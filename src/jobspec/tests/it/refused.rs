@@ -9,7 +9,7 @@ use stead_testkit::{Report, conformance};
 use super::support::{FolderHost, case, names, source};
 
 #[test]
-fn refused_jobs_are_refused_at_the_same_line() {
+fn invalid_jobs_are_rejected_on_the_recorded_line() {
     let Some(folder) = conformance() else { return };
     let folder = folder.join("jobspec/bad");
     let mut report = Report::new("bad", include_str!("differences.txt"));
@@ -23,22 +23,23 @@ fn refused_jobs_are_refused_at_the_same_line() {
         let case = case(&folder, &name);
         let host = FolderHost { folder: folder.clone(), home: case.home.clone() };
         let source = source(&folder, &name);
-        let refused = if let Some(error) = case.unreadable {
+        let parsed = if let Some(error) = case.unreadable {
             Err(error)
         } else if case.json {
             stead_jobspec::parse_api_json(&source, &case.inputs)
         } else {
             stead_jobspec::parse(&source, &case.inputs, &host)
         };
-        let problem = match refused {
+        let problem = match parsed {
             Ok(_) => Some("accepted".to_owned()),
             Err(error) => {
-                let theirs = places(&recorded);
+                let theirs = locations(&recorded);
                 let ours: Vec<String> = error.diagnostics.iter().map(place).collect();
                 columns += usize::from(theirs.iter().any(|place| ours.contains(place)));
                 // Nomad gives no location for some errors; any location is accepted then.
-                let lines =
-                    |places: &[String]| -> Vec<String> { places.iter().map(|p| line(p)).collect() };
+                let lines = |locations: &[String]| -> Vec<String> {
+                    locations.iter().map(|p| line(p)).collect()
+                };
                 let fits =
                     theirs.is_empty() || lines(&theirs).iter().any(|l| lines(&ours).contains(l));
                 (!fits).then(|| format!("rejected at {ours:?}, expected {theirs:?}: {error}"))
@@ -59,7 +60,7 @@ fn line(place: &str) -> String {
 }
 
 /// Extracts the locations from a recorded error text.
-fn places(text: &str) -> Vec<String> {
+fn locations(text: &str) -> Vec<String> {
     text.lines()
         .skip(1)
         .filter_map(|line| {
@@ -72,15 +73,15 @@ fn places(text: &str) -> Vec<String> {
         .collect()
 }
 
-fn refuse(text: &str) -> ParseError {
+fn parse_error(text: &str) -> ParseError {
     let source = stead_jobspec::Source::new("web.hcl", text);
     stead_jobspec::parse(&source, &stead_jobspec::Inputs::default(), &stead_jobspec::NoFiles)
         .unwrap_err()
 }
 
 #[test]
-fn several_errors_are_told_at_once() {
-    let error = refuse(
+fn several_errors_are_reported_at_once() {
+    let error = parse_error(
         "job \"x\" {\n  prioritty = 5\n  group \"g\" {\n    count = \"many\"\n    task \"t\" {\n      volumes {}\n    }\n  }\n}\n",
     );
     let lines: Vec<usize> =
@@ -91,7 +92,7 @@ fn several_errors_are_told_at_once() {
 
 #[test]
 fn the_offending_line_is_shown_with_a_caret() {
-    let error = refuse("job \"x\" {\n  group \"g\" {\n\tcount = \"mäny\" + 1\n  }\n}\n");
+    let error = parse_error("job \"x\" {\n  group \"g\" {\n\tcount = \"mäny\" + 1\n  }\n}\n");
     let shown = stead_jobspec::format_error(&error);
     assert_eq!(
         shown,

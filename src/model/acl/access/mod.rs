@@ -20,7 +20,7 @@ use crate::VariableKey;
 
 /// The permissions of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Access {
+pub enum Acl {
     /// Unrestricted access.
     Everything,
     /// Access limited to policies and a workload's implicit permissions.
@@ -28,13 +28,13 @@ pub enum Access {
         /// The policies.
         policies: Vec<Arc<AclPolicy>>,
         /// Set if the caller is a workload.
-        own: Option<Arc<Own>>,
+        own: Option<Arc<WorkloadScope>>,
     },
 }
 
 /// The implicit read permissions of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Own {
+pub struct WorkloadScope {
     /// The workload's namespace, whose services it may read.
     pub namespace: String,
     /// The variable paths named after its job, group and task.
@@ -43,7 +43,7 @@ pub struct Own {
 
 /// A permission that an operation requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Right<'a> {
+pub enum Permission<'a> {
     /// A management token. No policy grants this.
     Management,
     /// Any of these capabilities in the given namespace.
@@ -81,7 +81,7 @@ pub enum Right<'a> {
 #[error("{0}")]
 pub struct Denied(pub String);
 
-impl fmt::Display for Right<'_> {
+impl fmt::Display for Permission<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let any = |of: &[Capability]| {
             of.iter().map(|one| format!("`{}`", one.word())).collect::<Vec<_>>().join(" or ")
@@ -92,88 +92,94 @@ impl fmt::Display for Right<'_> {
             Self::Somewhere(of) => write!(f, "{} in at least one namespace", any(of)),
             Self::Anything(namespace) => write!(f, "any capability in namespace `{namespace}`"),
             Self::Services(namespace) => write!(f, "`read-job` in namespace `{namespace}`"),
-            Self::Variable(key, what) => write!(f, "`{}` on variable `{key}`", what.word()),
+            Self::Variable(key, capability) => {
+                write!(f, "`{}` on variable `{key}`", capability.word())
+            }
             Self::SomeVariable => write!(f, "any variable capability"),
-            Self::NodePool(name, what) => write!(f, "`{}` on node pool `{name}`", what.word()),
-            Self::HostVolume(name, what) => write!(f, "`{}` on host volume `{name}`", what.word()),
+            Self::NodePool(name, capability) => {
+                write!(f, "`{}` on node pool `{name}`", capability.word())
+            }
+            Self::HostVolume(name, capability) => {
+                write!(f, "`{}` on host volume `{name}`", capability.word())
+            }
             Self::Node(level) => write!(f, "`{}` on `node`", level.word()),
             Self::Agent(level) => write!(f, "`{}` on `agent`", level.word()),
             Self::Operator(level) => write!(f, "`{}` on `operator`", level.word()),
-            Self::Servers(what) => write!(f, "`{}` on `operator`", what.word()),
+            Self::Servers(capability) => write!(f, "`{}` on `operator`", capability.word()),
             Self::Quota(level) => write!(f, "`{}` on `quota`", level.word()),
             Self::Plugin(level) => write!(f, "`{}` on `plugin`", level.word()),
         }
     }
 }
 
-impl Default for Access {
+impl Default for Acl {
     fn default() -> Self {
         Self::nothing()
     }
 }
 
-impl Access {
+impl Acl {
     /// Returns an ACL that denies everything.
     pub const fn nothing() -> Self {
         Self::Limited { policies: Vec::new(), own: None }
     }
 
     /// Checks a permission. The error names the missing permission.
-    pub fn check(&self, right: Right<'_>) -> Result<(), Denied> {
-        if self.allows(right) {
+    pub fn check(&self, permission: Permission<'_>) -> Result<(), Denied> {
+        if self.allows(permission) {
             return Ok(());
         }
-        Err(Denied(format!("requires {right}")))
+        Err(Denied(format!("requires {permission}")))
     }
 
     /// Whether the permission is granted.
-    pub fn allows(&self, right: Right<'_>) -> bool {
+    pub fn allows(&self, permission: Permission<'_>) -> bool {
         let Self::Limited { own, .. } = self else { return true };
-        match right {
-            Right::Management => false,
-            Right::In(namespace, of) => self.has_any(namespace, of),
-            Right::Somewhere(of) => {
+        match permission {
+            Permission::Management => false,
+            Permission::In(namespace, of) => self.has_any(namespace, of),
+            Permission::Somewhere(of) => {
                 let names = self.rules().flat_map(|rules| &rules.namespaces).map(|rule| &rule.name);
                 // Treat each pattern as a name: it is matched only by the same pattern and by wider
                 // ones.
                 names.into_iter().any(|name| self.has_any(name, of))
             }
-            Right::Anything(namespace) => {
+            Permission::Anything(namespace) => {
                 let found = self.in_namespace(namespace);
                 !found.is_empty() && !found.contains(&Capability::Deny)
             }
-            Right::Services(namespace) => {
+            Permission::Services(namespace) => {
                 own.as_ref().is_some_and(|own| own.namespace == namespace)
                     || self.has_any(namespace, &[Capability::ReadJob])
             }
-            Right::Variable(key, wanted) => self.has_variable(key, wanted, own.as_deref()),
-            Right::SomeVariable => {
+            Permission::Variable(key, required) => self.has_variable(key, required, own.as_deref()),
+            Permission::SomeVariable => {
                 let rules = self.rules().flat_map(|rules| &rules.namespaces);
                 let mut paths =
                     rules.filter_map(|rule| rule.variables.as_ref()).flat_map(|of| &of.paths);
                 own.is_some()
                     || paths.any(|path| !path.capabilities.contains(&VariableCapability::Deny))
             }
-            Right::NodePool(name, wanted) => {
+            Permission::NodePool(name, required) => {
                 let rules = self.rules().flat_map(|rules| &rules.node_pools);
-                has_named(rules, name, [NodePoolCapability::Deny, wanted])
+                has_named(rules, name, [NodePoolCapability::Deny, required])
             }
-            Right::HostVolume(name, wanted) => {
+            Permission::HostVolume(name, required) => {
                 let rules = self.rules().flat_map(|rules| &rules.host_volumes);
-                has_named(rules, name, [HostVolumeCapability::Deny, wanted])
+                has_named(rules, name, [HostVolumeCapability::Deny, required])
             }
-            Right::Node(level) => self.reaches(level, |rules| rules.node.as_ref()),
-            Right::Agent(level) => self.reaches(level, |rules| rules.agent.as_ref()),
-            Right::Quota(level) => self.reaches(level, |rules| rules.quota.as_ref()),
-            Right::Plugin(level) => self.reaches(level, |rules| rules.plugin.as_ref()),
-            Right::Operator(level) => {
-                let said = self.rules().filter_map(|rules| rules.operator.as_ref());
-                is_reached(level, said.filter_map(|rule| Level::named(&rule.policy)))
+            Permission::Node(level) => self.reaches(level, |rules| rules.node.as_ref()),
+            Permission::Agent(level) => self.reaches(level, |rules| rules.agent.as_ref()),
+            Permission::Quota(level) => self.reaches(level, |rules| rules.quota.as_ref()),
+            Permission::Plugin(level) => self.reaches(level, |rules| rules.plugin.as_ref()),
+            Permission::Operator(level) => {
+                let granted = self.rules().filter_map(|rules| rules.operator.as_ref());
+                is_reached(level, granted.filter_map(|rule| Level::named(&rule.policy)))
             }
-            Right::Servers(wanted) => {
-                let said = self.rules().filter_map(|rules| rules.operator.as_ref());
-                let all: Vec<_> = said.flat_map(|rule| rule.capabilities.clone()).collect();
-                !all.contains(&OperatorCapability::Deny) && all.contains(&wanted)
+            Permission::Servers(required) => {
+                let granted = self.rules().filter_map(|rules| rules.operator.as_ref());
+                let all: Vec<_> = granted.flat_map(|rule| rule.capabilities.clone()).collect();
+                !all.contains(&OperatorCapability::Deny) && all.contains(&required)
             }
         }
     }
@@ -213,8 +219,8 @@ impl Access {
     fn has_variable(
         &self,
         key: &VariableKey,
-        wanted: VariableCapability,
-        own: Option<&Own>,
+        required: VariableCapability,
+        own: Option<&WorkloadScope>,
     ) -> bool {
         let (namespace, path) = (&*key.namespace, &*key.path);
         let is_denied = self.in_namespace(namespace).contains(&Capability::Deny);
@@ -225,19 +231,20 @@ impl Access {
         });
         let paths: Vec<_> = paths.collect();
         let name = format!("{namespace}\0{path}");
-        let is_named = paths.iter().any(|(pattern, _)| *pattern == name);
+        let is_exact_match = paths.iter().any(|(pattern, _)| *pattern == name);
         let is_own = own.is_some_and(|own| {
             own.namespace == namespace && own.paths.iter().any(|one| one == path)
         });
-        let is_read = matches!(wanted, VariableCapability::Read | VariableCapability::List);
-        if is_own && is_read && !is_named {
+        let is_read = matches!(required, VariableCapability::Read | VariableCapability::List);
+        if is_own && is_read && !is_exact_match {
             return true;
         }
-        let found = closest(paths.iter().map(|(pattern, said)| (pattern.as_str(), *said)), &name);
-        let has = |one| found.iter().any(|said| said.contains(&one));
+        let found =
+            closest(paths.iter().map(|(pattern, granted)| (pattern.as_str(), *granted)), &name);
+        let has = |one| found.iter().any(|granted| granted.contains(&one));
         // `read` implies `list`.
-        let is_listed = wanted == VariableCapability::List && has(VariableCapability::Read);
-        !has(VariableCapability::Deny) && (has(wanted) || is_listed)
+        let is_listed = required == VariableCapability::List && has(VariableCapability::Read);
+        !has(VariableCapability::Deny) && (has(required) || is_listed)
     }
 }
 
@@ -245,17 +252,17 @@ impl Access {
 fn has_named<'a, C: PartialEq + 'a>(
     rules: impl Iterator<Item = &'a Rule<C>>,
     name: &str,
-    [deny, wanted]: [C; 2],
+    [deny, required]: [C; 2],
 ) -> bool {
     let found = closest(rules.map(|rule| (rule.name.as_str(), rule)), name);
     let has = |one: &C| found.iter().any(|rule| rule.capabilities.contains(one));
-    !has(&deny) && has(&wanted)
+    !has(&deny) && has(&required)
 }
 
 /// Whether any granted level reaches `level` and none is `deny`.
-fn is_reached(level: Level, said: impl Iterator<Item = Level>) -> bool {
-    let said: Vec<Level> = said.collect();
-    !said.contains(&Level::Deny) && said.into_iter().max() >= Some(level)
+fn is_reached(level: Level, granted: impl Iterator<Item = Level>) -> bool {
+    let granted: Vec<Level> = granted.collect();
+    !granted.contains(&Level::Deny) && granted.into_iter().max() >= Some(level)
 }
 
 /// Returns the rules that match `name` exactly, or else those with the closest pattern.

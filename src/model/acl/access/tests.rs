@@ -10,17 +10,17 @@ fn rule(name: &str, capabilities: &[Capability]) -> NamespaceRule {
     NamespaceRule { name: name.into(), capabilities, ..NamespaceRule::default() }
 }
 
-fn limited(rules: impl IntoIterator<Item = NamespaceRule>) -> Access {
+fn limited(rules: impl IntoIterator<Item = NamespaceRule>) -> Acl {
     // Put each rule in a separate policy, which must not affect the result.
     let policy = |rule| {
         let rules = Rules { namespaces: vec![rule], ..Rules::default() };
         Arc::new(AclPolicy { rules, ..AclPolicy::default() })
     };
-    Access::Limited { policies: rules.into_iter().map(policy).collect(), own: None }
+    Acl::Limited { policies: rules.into_iter().map(policy).collect(), own: None }
 }
 
-fn reads(access: &Access, namespace: &str) -> bool {
-    access.allows(Right::In(namespace, &[Capability::ReadJob]))
+fn reads(access: &Acl, namespace: &str) -> bool {
+    access.allows(Permission::In(namespace, &[Capability::ReadJob]))
 }
 
 fn variables(namespace: &str, path: &str, capabilities: &[VariableCapability]) -> NamespaceRule {
@@ -30,7 +30,7 @@ fn variables(namespace: &str, path: &str, capabilities: &[VariableCapability]) -
 }
 
 #[test]
-fn the_nearest_rule_counts_alone() {
+fn only_the_closest_rule_applies() {
     let access = limited([
         rule("*", &namespace_policy("write").unwrap()),
         rule("team-*", &[Capability::Deny]),
@@ -39,54 +39,57 @@ fn the_nearest_rule_counts_alone() {
     ]);
     assert!(reads(&access, "default") && reads(&access, "team-ab"));
     assert!(!reads(&access, "team-b") && !reads(&access, "team-ac"));
-    assert!(access.allows(Right::In("team-ac", &[Capability::ReadJob, Capability::ListJobs])));
+    assert!(access.allows(Permission::In("team-ac", &[Capability::ReadJob, Capability::ListJobs])));
     assert_eq!(
-        access.check(Right::In("team-b", &[Capability::ReadJob])).unwrap_err().to_string(),
+        access.check(Permission::In("team-b", &[Capability::ReadJob])).unwrap_err().to_string(),
         "requires `read-job` in namespace `team-b`"
     );
 }
 
 #[test]
-fn a_task_reads_its_own_variables_unless_a_rule_names_them() {
+fn exact_path_rule_overrides_implicit_variable_access() {
     use VariableCapability::{Deny, List, Read, Write};
-    let own = Own { namespace: "team".into(), paths: vec!["nomad/jobs/web".into()] };
+    let own = WorkloadScope { namespace: "team".into(), paths: vec!["nomad/jobs/web".into()] };
     let with = |rules: Vec<NamespaceRule>| match limited(rules) {
-        Access::Limited { policies, .. } => {
-            Access::Limited { policies, own: Some(Arc::new(own.clone())) }
+        Acl::Limited { policies, .. } => {
+            Acl::Limited { policies, own: Some(Arc::new(own.clone())) }
         }
-        Access::Everything => unreachable!("`limited` returns a limited ACL"),
+        Acl::Everything => unreachable!("`limited` returns a limited ACL"),
     };
-    let may = |access: &Access, path: &str, what| {
-        access.allows(Right::Variable(&VariableKey::new("team", path), what))
+    let allows = |access: &Acl, path: &str, capability| {
+        access.allows(Permission::Variable(&VariableKey::new("team", path), capability))
     };
     let alone = with(Vec::new());
-    assert!(may(&alone, "nomad/jobs/web", Read) && may(&alone, "nomad/jobs/web", List));
-    assert!(!may(&alone, "nomad/jobs/web", Write) && !may(&alone, "nomad/jobs/web2", Read));
-    assert!(!alone.allows(Right::Variable(&VariableKey::new("b", "nomad/jobs/web"), Read)));
-    assert!(alone.allows(Right::Services("team")) && !alone.allows(Right::Services("default")));
-    assert!(may(&with(vec![variables("team", "nomad/*", &[Deny])]), "nomad/jobs/web", Read));
+    assert!(allows(&alone, "nomad/jobs/web", Read) && allows(&alone, "nomad/jobs/web", List));
+    assert!(!allows(&alone, "nomad/jobs/web", Write) && !allows(&alone, "nomad/jobs/web2", Read));
+    assert!(!alone.allows(Permission::Variable(&VariableKey::new("b", "nomad/jobs/web"), Read)));
+    assert!(
+        alone.allows(Permission::Services("team"))
+            && !alone.allows(Permission::Services("default"))
+    );
+    assert!(allows(&with(vec![variables("team", "nomad/*", &[Deny])]), "nomad/jobs/web", Read));
     let taken = with(vec![variables("team", "nomad/jobs/web", &[Deny])]);
-    assert!(!may(&taken, "nomad/jobs/web", Read));
+    assert!(!allows(&taken, "nomad/jobs/web", Read));
     let more = with(vec![variables("*", "conf/*", &[Read])]);
-    assert!(may(&more, "conf/app", Read) && may(&more, "conf/app", List));
-    assert!(!may(&more, "conf/app", Write));
+    assert!(allows(&more, "conf/app", Read) && allows(&more, "conf/app", List));
+    assert!(!allows(&more, "conf/app", Write));
 }
 
 #[test]
-fn levels_include_the_lower_ones_and_deny_outweighs_them() {
+fn levels_include_lower_levels_and_deny_overrides() {
     let policy = |policy| {
         let rules = Rules { node: Some(LevelRule { policy }), ..Rules::default() };
         Arc::new(AclPolicy { rules, ..AclPolicy::default() })
     };
-    let with = |levels: &[Level]| Access::Limited {
+    let with = |levels: &[Level]| Acl::Limited {
         policies: levels.iter().map(|level| policy(*level)).collect(),
         own: None,
     };
-    assert!(with(&[Level::Read, Level::Write]).allows(Right::Node(Level::Write)));
-    assert!(with(&[Level::Write]).allows(Right::Node(Level::Read)));
-    assert!(!with(&[Level::Read]).allows(Right::Node(Level::Write)));
-    assert!(!with(&[Level::Write, Level::Deny]).allows(Right::Node(Level::Read)));
-    assert!(!with(&[Level::Write]).allows(Right::Agent(Level::Read)));
+    assert!(with(&[Level::Read, Level::Write]).allows(Permission::Node(Level::Write)));
+    assert!(with(&[Level::Write]).allows(Permission::Node(Level::Read)));
+    assert!(!with(&[Level::Read]).allows(Permission::Node(Level::Write)));
+    assert!(!with(&[Level::Write, Level::Deny]).allows(Permission::Node(Level::Read)));
+    assert!(!with(&[Level::Write]).allows(Permission::Agent(Level::Read)));
 }
 
 fn capability() -> impl Strategy<Value = Capability> {
@@ -101,41 +104,41 @@ fn rules() -> impl Strategy<Value = Vec<NamespaceRule>> {
 
 proptest! {
     #[test]
-    fn a_pattern_fits_what_a_regular_expression_says(pattern in "[ab*]{0,6}", name in "[ab]{0,6}") {
+    fn patterns_agree_with_regex(pattern in "[ab*]{0,6}", name in "[ab]{0,6}") {
         let expression = format!("^{}$", pattern.replace('*', ".*"));
         let fits = regex::Regex::new(&expression).unwrap().is_match(&name);
         prop_assert_eq!(distance(&pattern, &name).is_some(), fits);
     }
 
     #[test]
-    fn nothing_is_allowed_that_no_rule_speaks_of(
-        rules in rules(), name in "[ab]{1,4}", wanted in capability(),
+    fn denies_unless_a_rule_grants(
+        rules in rules(), name in "[ab]{1,4}", required in capability(),
     ) {
         let access = limited(rules.clone());
-        let spoken = rules.iter().any(|rule| {
-            distance(&rule.name, &name).is_some() && rule.capabilities.contains(&wanted)
+        let granted = rules.iter().any(|rule| {
+            distance(&rule.name, &name).is_some() && rule.capabilities.contains(&required)
         });
-        prop_assert!(spoken || !access.allows(Right::In(&name, &[wanted])));
-        prop_assert!(!access.allows(Right::Management));
-        prop_assert!(!Access::nothing().allows(Right::In(&name, &[wanted])));
-        prop_assert!(Access::Everything.allows(Right::In(&name, &[wanted])));
+        prop_assert!(granted || !access.allows(Permission::In(&name, &[required])));
+        prop_assert!(!access.allows(Permission::Management));
+        prop_assert!(!Acl::nothing().allows(Permission::In(&name, &[required])));
+        prop_assert!(Acl::Everything.allows(Permission::In(&name, &[required])));
     }
 
     #[test]
-    fn a_rule_that_names_and_denies_cannot_be_outweighed(
-        rules in rules(), name in "[ab]{1,4}", wanted in capability(),
+    fn exact_deny_always_wins(
+        rules in rules(), name in "[ab]{1,4}", required in capability(),
     ) {
         let denied = limited(rules.into_iter().chain([rule(&name, &[Capability::Deny])]));
-        prop_assert!(!denied.allows(Right::In(&name, &[wanted])));
-        prop_assert!(!denied.allows(Right::Anything(&name)));
+        prop_assert!(!denied.allows(Permission::In(&name, &[required])));
+        prop_assert!(!denied.allows(Permission::Anything(&name)));
     }
 
     #[test]
-    fn the_order_of_policies_makes_no_difference(
-        rules in rules(), name in "[ab]{1,4}", wanted in capability(),
+    fn policy_order_is_irrelevant(
+        rules in rules(), name in "[ab]{1,4}", required in capability(),
     ) {
         let backwards = limited(rules.iter().rev().cloned());
-        let right = Right::In(&name, &[wanted]);
+        let right = Permission::In(&name, &[required]);
         prop_assert_eq!(limited(rules).allows(right), backwards.allows(right));
     }
 }

@@ -3,8 +3,8 @@
 
 use serde_json::Value;
 use stead_model::{Constraint, Node};
-use stead_scheduler::constraint::Compiled;
-use stead_scheduler::version::{Conditions, Flavour, Version};
+use stead_scheduler::constraint::ConstraintCache;
+use stead_scheduler::version::{Version, VersionConstraints, VersionSyntax};
 
 use super::oracle;
 
@@ -38,8 +38,8 @@ fn node() -> Node {
 fn holds(case: &Value) -> Option<bool> {
     let text = |key: &str| case[key].as_str().unwrap_or_default();
     let (op, left, right) = (text("op"), text("left"), text("right"));
-    let conditions = |flavour| {
-        let conditions = Conditions::parse(flavour, right);
+    let conditions = |syntax| {
+        let conditions = VersionConstraints::parse(syntax, right);
         conditions.zip(Version::parse(left)).map(|(c, v)| c.hold(&v))
     };
     match op {
@@ -50,14 +50,14 @@ fn holds(case: &Value) -> Option<bool> {
             Some(case["order"].as_i64() == Some(order))
         }
         "library_constraint" => {
-            Some(conditions(Flavour::Version) == case.get("result").and_then(Value::as_bool))
+            Some(conditions(VersionSyntax::Version) == case.get("result").and_then(Value::as_bool))
         }
         _ => {
             let operator = op.strip_prefix("operator:")?;
             let wanted = case.get("result")?.as_bool()?;
             let constraint =
                 Constraint { left: left.into(), right: right.into(), operator: operator.into() };
-            Some(Compiled::default().meets(&node(), &constraint) == wanted)
+            Some(ConstraintCache::default().meets(&node(), &constraint) == wanted)
         }
     }
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::node::DriverInfo;
 use stead_model::policy::{ReschedulePolicy, UpdateStrategy};
-use stead_model::usage::NodeUse;
+use stead_model::usage::NodeUsage;
 use stead_model::*;
 use stead_scheduler::{Config, Input, Lookup, NodeSet, Outcome, invariants, schedule};
 
 #[derive(Debug, Default)]
-pub(crate) struct World {
+pub(crate) struct Harness {
     pub(crate) now: Timestamp,
     pub(crate) index: Index,
     pub(crate) config: Config,
@@ -24,13 +24,13 @@ pub(crate) struct World {
     pub(crate) seed: u64,
 }
 
-impl Lookup for World {
+impl Lookup for Harness {
     fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
         self.nodes.get(id).cloned()
     }
 
-    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
-        Cow::Owned(NodeUse::of(self.allocs.values().filter(|a| a.node_id == *id).map(|a| &**a)))
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUsage> {
+        Cow::Owned(NodeUsage::of(self.allocs.values().filter(|a| a.node_id == *id).map(|a| &**a)))
     }
 
     fn alloc(&self, id: &AllocId) -> Option<Arc<Allocation>> {
@@ -129,21 +129,21 @@ pub(crate) fn port(mut group: TaskGroup, label: &str, value: i64) -> TaskGroup {
 }
 
 /// Returns a non-terminal allocation of the job.
-pub(crate) fn first_alive(world: &World, id: &str) -> Allocation {
-    Allocation::clone(&world.alive(id)[0])
+pub(crate) fn first_alive(harness: &Harness, id: &str) -> Allocation {
+    Allocation::clone(&harness.alive(id)[0])
 }
 
-impl World {
+impl Harness {
     pub(crate) fn new() -> Self {
         Self { now: Timestamp(1_700_000_000_000_000_000), seed: 1, ..Self::default() }
     }
 
     pub(crate) fn with_nodes(count: usize) -> Self {
-        let mut world = Self::new();
+        let mut harness = Self::new();
         for i in 0..count {
-            world.add_node(node(&format!("node-{i:03}"), 4000, 8192));
+            harness.add_node(node(&format!("node-{i:03}"), 4000, 8192));
         }
-        world
+        harness
     }
 
     pub(crate) fn add_node(&mut self, mut node: Node) {
@@ -185,12 +185,12 @@ impl World {
         }
     }
 
-    pub(crate) fn of_job(&self, id: &str) -> Vec<Arc<Allocation>> {
+    pub(crate) fn allocs_of_job(&self, id: &str) -> Vec<Arc<Allocation>> {
         self.allocs.values().filter(|alloc| alloc.job_id == id).cloned().collect()
     }
 
     pub(crate) fn alive(&self, id: &str) -> Vec<Arc<Allocation>> {
-        self.of_job(id).into_iter().filter(|alloc| !alloc.is_terminal()).collect()
+        self.allocs_of_job(id).into_iter().filter(|alloc| !alloc.is_terminal()).collect()
     }
 
     /// Schedules an evaluation and checks the plan's invariants and determinism, without applying
@@ -206,7 +206,7 @@ impl World {
         let input = Input {
             eval,
             job,
-            allocs: self.of_job(&eval.job_id),
+            allocs: self.allocs_of_job(&eval.job_id),
             deployment: self.deployments.get(&key).cloned(),
             nodes: Arc::new(NodeSet::new(self.nodes.values(), &pool, &datacenters)),
             config: &self.config,
@@ -281,7 +281,7 @@ impl World {
     }
 
     /// Simulates the clients: stopped allocations become complete, and all others running.
-    pub(crate) fn obey(&mut self) {
+    pub(crate) fn sync_clients(&mut self) {
         for alloc in self.allocs.values_mut().map(Arc::make_mut) {
             if alloc.is_client_terminal() {
                 continue;
@@ -294,7 +294,7 @@ impl World {
 
     /// Simulates the deployment watcher: marks live allocations healthy, and failed ones for
     /// rescheduling.
-    pub(crate) fn heal(&mut self, id: &str) {
+    pub(crate) fn mark_healthy(&mut self, id: &str) {
         let Some(deployment) = self.deployments.get_mut(&JobKey::new("default", id)) else {
             return;
         };

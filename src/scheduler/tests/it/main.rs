@@ -1,9 +1,4 @@
 //! Scheduler tests on an in-memory cluster, without a server or a real clock.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests panic on unexpected results and print their reports"
-)]
 
 mod harness;
 

@@ -20,7 +20,7 @@ fn conformance() -> PathBuf {
 #[expect(clippy::print_stdout, reason = "prints the counts for the test log")]
 pub(crate) fn check(
     table: &str,
-    room: &str,
+    module: &str,
     mut holds: impl FnMut(&Value) -> Option<Result<(), String>>,
 ) {
     let path = conformance().join("oracle").join(format!("{table}.json"));
@@ -28,9 +28,9 @@ pub(crate) fn check(
         println!("skipped: {} does not exist", path.display());
         return;
     };
-    let whole: Value = serde_json::from_str(&text).expect("the table is valid JSON");
+    let document: Value = serde_json::from_str(&text).expect("the table is valid JSON");
     let listed = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join(format!("../{room}/tests/it/{table}.differences"));
+        .join(format!("../{module}/tests/it/{table}.differences"));
     let listed = std::fs::read_to_string(listed).unwrap_or_default();
     let mut listed: BTreeMap<&str, &str> = listed
         .lines()
@@ -38,14 +38,14 @@ pub(crate) fn check(
         .filter_map(|line| line.split_once(": "))
         .collect();
     let (mut passed, mut elsewhere, mut different, mut wrong) = (0, 0, 0, Vec::new());
-    for case in whole["cases"].as_array().expect("the table has a `cases` array") {
+    for case in document["cases"].as_array().expect("the table has a `cases` array") {
         let name = case["name"].as_str().expect("every case has a name");
         match (holds(case), listed.remove(name)) {
             (None, _) => elsewhere += 1,
             (Some(Ok(())), None) => passed += 1,
             (Some(Err(_)), Some(_)) => different += 1,
             (Some(Ok(())), Some(_)) => wrong.push(format!("{name}: passes but is still listed")),
-            (Some(Err(why)), None) => wrong.push(format!("{name}: {why}")),
+            (Some(Err(reason)), None) => wrong.push(format!("{name}: {reason}")),
         }
     }
     wrong.extend(listed.keys().map(|name| format!("{name}: listed but not in the table")));

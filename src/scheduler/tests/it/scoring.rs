@@ -11,21 +11,21 @@ use stead_model::policy::ReschedulePolicy;
 use stead_model::*;
 use stead_scheduler::{Algorithm, reschedule};
 
-use super::harness::{World, group, job, node};
+use super::harness::{Harness, group, job, node};
 use super::oracle;
 
 fn list<T: serde::de::DeserializeOwned>(value: &Value) -> Vec<T> {
     serde_json::from_value(value.clone()).unwrap_or_default()
 }
 
-fn world_of(case: &Value) -> World {
-    let mut world = World::new();
+fn harness_for(case: &Value) -> Harness {
+    let mut harness = Harness::new();
     if case["algorithm"] == "spread" {
-        world.config.scheduler_algorithm = Algorithm::Spread;
+        harness.config.scheduler_algorithm = Algorithm::Spread;
     }
     if case["input"]["preemption"] == true {
-        world.config.preemption_config.service_scheduler_enabled = true;
-        world.config.preemption_config.batch_scheduler_enabled = true;
+        harness.config.preemption_config.service_scheduler_enabled = true;
+        harness.config.preemption_config.batch_scheduler_enabled = true;
     }
     for given in case["nodes"].as_array().expect("well-formed scoring table") {
         let number = |key: &str| given[key].as_i64().unwrap_or(0);
@@ -38,7 +38,8 @@ fn world_of(case: &Value) -> World {
         node.reserved_resources.memory.memory_mb = number("reserved_memory_mb");
         if let Some(meta) = given["meta"].as_object() {
             for (key, value) in meta {
-                node.meta.insert(key.clone(), value.as_str().expect("well-formed scoring table").into());
+                node.meta
+                    .insert(key.clone(), value.as_str().expect("well-formed scoring table").into());
             }
         }
         for key in ["datacenter", "dc"] {
@@ -47,35 +48,35 @@ fn world_of(case: &Value) -> World {
             }
         }
         node.node_resources.devices = list::<NodeDevice>(&given["devices"]);
-        world.add_node(node);
+        harness.add_node(node);
     }
-    world
+    harness
 }
 
 fn job_of(id: &str, given: &Value) -> Job {
     let groups = given["groups"].as_array().expect("well-formed scoring table").iter().map(|g| {
         let number = |key: &str| g[key].as_i64().unwrap_or(0);
-        let mut made = group(
+        let mut built = group(
             g["name"].as_str().expect("well-formed scoring table"),
             number("count"),
             number("cpu"),
             number("memory_mb"),
         );
-        made.affinities = list(&g["affinities"]);
-        made.spreads = list(&g["spreads"]);
-        made.tasks[0].resources.devices = list(&g["devices"]);
-        made
+        built.affinities = list(&g["affinities"]);
+        built.spreads = list(&g["spreads"]);
+        built.tasks[0].resources.devices = list(&g["devices"]);
+        built
     });
     let kind = match given["type"].as_str().expect("well-formed scoring table") {
         "batch" => JobType::Batch,
         "system" => JobType::System,
         _ => JobType::Service,
     };
-    let mut made = job(id, kind, groups.collect());
-    made.affinities = list(&given["affinities"]);
-    made.spreads = list(&given["spreads"]);
-    made.priority = given["priority"].as_i64().unwrap_or(50);
-    made
+    let mut built = job(id, kind, groups.collect());
+    built.affinities = list(&given["affinities"]);
+    built.spreads = list(&given["spreads"]);
+    built.priority = given["priority"].as_i64().unwrap_or(50);
+    built
 }
 
 fn near(a: f64, b: f64) -> bool {
@@ -85,8 +86,9 @@ fn near(a: f64, b: f64) -> bool {
 /// Replays the recorded placements one at a time, and compares the scores of every node that both
 /// schedulers scored.
 fn placements(case: &Value) -> Result<(), String> {
-    let mut world = world_of(case);
-    for (number, entry) in case["jobs"].as_array().expect("well-formed scoring table").iter().enumerate()
+    let mut harness = harness_for(case);
+    for (number, entry) in
+        case["jobs"].as_array().expect("well-formed scoring table").iter().enumerate()
     {
         let mut whole = job_of(&format!("job-{number}"), &entry["job"]);
         let counts: Vec<i64> = whole.task_groups.iter().map(|g| g.count).collect();
@@ -95,7 +97,7 @@ fn placements(case: &Value) -> Result<(), String> {
         }
         let key = whole.key();
         let mut done: BTreeMap<String, i64> = BTreeMap::new();
-        let registered = world.register(whole);
+        let registered = harness.register(whole);
         for placement in entry["placements"].as_array().expect("well-formed scoring table") {
             let name = placement["alloc"].as_str().expect("well-formed scoring table");
             let group = name.split('[').next().expect("well-formed scoring table").to_owned();
@@ -105,12 +107,12 @@ fn placements(case: &Value) -> Result<(), String> {
             for (at, g) in now.task_groups.iter_mut().enumerate() {
                 g.count = counts[at];
             }
-            world.jobs.insert(key.clone(), vec![Arc::new(now)]);
-            let eval = world.evaluation(&registered);
-            let outcome = world.decide(&eval);
+            harness.jobs.insert(key.clone(), vec![Arc::new(now)]);
+            let eval = harness.evaluation(&registered);
+            let outcome = harness.decide(&eval);
             *done.entry(group.clone()).or_default() += 1;
-            compare(&world, &outcome, placement, &group)?;
-            place_as_recorded(&mut world, &outcome, placement, &group)?;
+            compare(&harness, &outcome, placement, &group)?;
+            place_as_recorded(&mut harness, &outcome, placement, &group)?;
         }
     }
     Ok(())
@@ -133,7 +135,7 @@ fn first_of<'a>(
 }
 
 fn compare(
-    world: &World,
+    harness: &Harness,
     outcome: &stead_scheduler::Outcome,
     placement: &Value,
     group: &str,
@@ -169,7 +171,7 @@ fn compare(
         }
     }
     let recorded = placement["scores"].as_array().expect("well-formed scoring table").len();
-    if compared == 0 && recorded > 0 && world.nodes.len() <= 5 {
+    if compared == 0 && recorded > 0 && harness.nodes.len() <= 5 {
         return Err(format!("{}: no node was scored by both schedulers", placement["alloc"]));
     }
     Ok(())
@@ -177,7 +179,7 @@ fn compare(
 
 /// Applies the placement on the recorded node, because the recorded scheduler broke ties randomly.
 fn place_as_recorded(
-    world: &mut World,
+    harness: &mut Harness,
     outcome: &stead_scheduler::Outcome,
     placement: &Value,
     group: &str,
@@ -186,23 +188,26 @@ fn place_as_recorded(
     let Some(ours) = first_of(outcome, group, None) else { return Err("nothing placed".into()) };
     let mut alloc = ours.clone();
     alloc.node_id = NodeId::from(node);
-    alloc.name =
-        format!("{}.{}", alloc.job_id, placement["alloc"].as_str().expect("well-formed scoring table"));
+    alloc.name = format!(
+        "{}.{}",
+        alloc.job_id,
+        placement["alloc"].as_str().expect("well-formed scoring table")
+    );
     alloc.id = AllocId::from(format!("{}-{}", alloc.id, alloc.name));
     let mut one = outcome.clone();
     one.plan.deployment = None;
     one.plan.node_allocation.clear();
-    let is_for = |gone: &Allocation| ours.preempted_allocations.contains(&gone.id);
-    for gone in one.plan.node_preemptions.values_mut() {
-        gone.retain(is_for);
+    let is_for = |preempted: &Allocation| ours.preempted_allocations.contains(&preempted.id);
+    for preempted in one.plan.node_preemptions.values_mut() {
+        preempted.retain(is_for);
     }
     one.plan.node_allocation.insert(alloc.node_id.clone(), vec![alloc]);
-    world.apply(&one);
+    harness.apply(&one);
     Ok(())
 }
 
 /// Checks the reschedule delays of a series of immediate failures.
-fn waits(case: &Value) -> Result<(), String> {
+fn reschedule_delays(case: &Value) -> Result<(), String> {
     let number = |key: &str| case["input"][key].as_i64().expect("well-formed scoring table");
     let policy = ReschedulePolicy {
         delay: Nanos::from_secs(number("delay_s")),
@@ -216,10 +221,10 @@ fn waits(case: &Value) -> Result<(), String> {
     };
     let mut events: Vec<RescheduleEvent> = Vec::new();
     let mut now = Timestamp(1_700_000_000_000_000_000);
-    for wanted in case["output"]["delays_s"].as_array().expect("well-formed scoring table") {
+    for expected in case["output"]["delays_s"].as_array().expect("well-formed scoring table") {
         let delay = reschedule::delay(&policy, &events, now);
-        if Some(delay.0 / 1_000_000_000) != wanted.as_i64() {
-            return Err(format!("delay {} is {delay:?}, not {wanted} s", events.len()));
+        if Some(delay.0 / 1_000_000_000) != expected.as_i64() {
+            return Err(format!("delay {} is {delay:?}, not {expected} s", events.len()));
         }
         now = now.plus(delay);
         events.push(RescheduleEvent { reschedule_time: now, delay, ..RescheduleEvent::default() });
@@ -232,7 +237,7 @@ fn scores_are_as_recorded() {
     oracle::check("scoring", "scheduler", |case| {
         match case["kind"].as_str().expect("well-formed scoring table") {
             "placement" => Some(placements(case)),
-            "reschedule" => Some(waits(case)),
+            "reschedule" => Some(reschedule_delays(case)),
             _ => None,
         }
     });

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use stead_model::deployment::DeploymentState;
 use stead_model::plan::DeploymentStatusUpdate;
 use stead_model::{
-    AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, Steady, Timestamp,
+    AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, MonotonicTime, Timestamp,
 };
 use stead_scheduler::reschedule;
 
@@ -40,11 +40,11 @@ pub struct View<'a> {
 
 /// The leader's in-memory progress for one deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct WatcherState {
     /// Health changes up to this index have already triggered an evaluation.
     handled: Index,
     /// Progress timers by group.
-    waits: BTreeMap<String, Wait>,
+    timers: BTreeMap<String, ProgressTimer>,
 }
 
 /// A progress timer. It runs for the full `progress_deadline` on the monotonic clock, starting when
@@ -53,17 +53,17 @@ pub struct Memory {
 /// The wall-clock deadline in the state is for display only: neither a clock change nor a period
 /// without a leader should revert a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Wait {
+struct ProgressTimer {
     /// The group's stored deadline and healthy count when the timer started. A change restarts the
     /// timer.
-    of: (Timestamp, i64),
-    ends: Steady,
+    baseline: (Timestamp, i64),
+    deadline: MonotonicTime,
 }
 
-impl Memory {
+impl WatcherState {
     /// Returns the earliest progress deadline.
-    pub fn deadline(&self) -> Option<Steady> {
-        self.waits.values().map(|wait| wait.ends).min()
+    pub fn deadline(&self) -> Option<MonotonicTime> {
+        self.timers.values().map(|timer| timer.deadline).min()
     }
 
     /// Resets the handled index after an action failed, so that it is retried.
@@ -71,13 +71,16 @@ impl Memory {
         self.handled = 0;
     }
 
-    fn renew_waits(&mut self, deployment: &Deployment, now: Steady) {
-        let before = std::mem::take(&mut self.waits);
+    fn refresh_timers(&mut self, deployment: &Deployment, now: MonotonicTime) {
+        let before = std::mem::take(&mut self.timers);
         for (name, group) in deployment.task_groups.iter().filter(|(_, one)| lacks_progress(one)) {
-            let of = (group.require_progress_by, group.healthy_allocs);
-            let same = before.get(name).copied().filter(|wait| wait.of == of);
-            let wait = same.unwrap_or_else(|| Wait { of, ends: now.plus(group.progress_deadline) });
-            self.waits.insert(name.clone(), wait);
+            let baseline = (group.require_progress_by, group.healthy_allocs);
+            let same = before.get(name).copied().filter(|timer| timer.baseline == baseline);
+            let timer = same.unwrap_or_else(|| ProgressTimer {
+                baseline,
+                deadline: now.plus(group.progress_deadline),
+            });
+            self.timers.insert(name.clone(), timer);
         }
     }
 }
@@ -96,7 +99,7 @@ pub enum Action {
 }
 
 /// Returns the actions that the deployment needs now.
-pub fn look(view: &View<'_>, memory: &mut Memory, now: Steady) -> Vec<Action> {
+pub fn reconcile(view: &View<'_>, watcher: &mut WatcherState, now: MonotonicTime) -> Vec<Action> {
     let deployment = view.deployment;
     match deployment.status {
         DeploymentStatus::Running | DeploymentStatus::Initializing => {}
@@ -107,24 +110,27 @@ pub fn look(view: &View<'_>, memory: &mut Memory, now: Steady) -> Vec<Action> {
         | DeploymentStatus::Successful
         | DeploymentStatus::Failed
         | DeploymentStatus::Cancelled => {
-            memory.waits.clear();
+            watcher.timers.clear();
             return Vec::new();
         }
     }
-    memory.renew_waits(deployment, now);
-    let is_late = memory.deadline().is_some_and(|ends| ends <= now);
-    if let Some(why) = is_late.then_some(Why::NoProgress).or_else(|| lost_cause(view)) {
-        return vec![fail(view, why)];
+    watcher.refresh_timers(deployment, now);
+    let is_late = watcher.deadline().is_some_and(|deadline| deadline <= now);
+    if let Some(reason) =
+        is_late.then_some(FailureReason::NoProgress).or_else(|| unrecoverable_failure(view))
+    {
+        return vec![fail(view, reason)];
     }
     let mut actions = Vec::new();
     let replace: Vec<AllocId> =
-        view.allocs.iter().filter(|alloc| wants_replacement(alloc)).map(|a| a.id.clone()).collect();
+        view.allocs.iter().filter(|alloc| needs_replacement(alloc)).map(|a| a.id.clone()).collect();
     if !replace.is_empty() {
         actions.push(Action::Replace(replace));
     }
-    let news = view.allocs.iter().filter_map(|alloc| healthy_since(alloc)).max().unwrap_or(0);
-    if news > memory.handled {
-        memory.handled = news;
+    let latest_healthy =
+        view.allocs.iter().filter_map(|alloc| healthy_since(alloc)).max().unwrap_or(0);
+    if latest_healthy > watcher.handled {
+        watcher.handled = latest_healthy;
         actions.push(Action::Evaluate);
     }
     if may_promote(view) {
@@ -143,7 +149,7 @@ fn is_unhealthy(alloc: &Allocation) -> bool {
 }
 
 /// Whether the allocation is unhealthy or failed, and neither replaced nor marked for rescheduling.
-fn wants_replacement(alloc: &Allocation) -> bool {
+fn needs_replacement(alloc: &Allocation) -> bool {
     let failed = is_unhealthy(alloc) || alloc.client_status == stead_model::ClientStatus::Failed;
     failed
         && !alloc.is_server_terminal()
@@ -153,23 +159,23 @@ fn wants_replacement(alloc: &Allocation) -> bool {
 
 /// Whether the group is subject to a progress deadline. A group that only awaits promotion is not.
 fn lacks_progress(group: &DeploymentState) -> bool {
-    let owes = if group.desired_canaries > 0 && !group.promoted {
+    let is_incomplete = if group.desired_canaries > 0 && !group.promoted {
         group.healthy_allocs < group.desired_canaries
     } else {
         group.healthy_allocs < group.desired_total
     };
-    owes && group.progress_deadline.0 > 0 && !group.require_progress_by.is_never()
+    is_incomplete && group.progress_deadline.0 > 0 && !group.require_progress_by.is_never()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Why {
+enum FailureReason {
     NoProgress,
     Unhealthy,
 }
 
-fn lost_cause(view: &View<'_>) -> Option<Why> {
+fn unrecoverable_failure(view: &View<'_>) -> Option<FailureReason> {
     let groups = &view.deployment.task_groups;
-    let is_lost = |alloc: &&Arc<Allocation>| {
+    let is_unrecoverable = |alloc: &&Arc<Allocation>| {
         let Some(group) = groups.get(&alloc.task_group) else { return false };
         let no_deadline = group.progress_deadline.0 == 0;
         is_unhealthy(alloc)
@@ -177,7 +183,7 @@ fn lost_cause(view: &View<'_>) -> Option<Why> {
             && !alloc.is_server_terminal()
             && (no_deadline || !may_be_replaced(alloc))
     };
-    view.allocs.iter().any(|alloc| is_lost(&alloc)).then_some(Why::Unhealthy)
+    view.allocs.iter().any(|alloc| is_unrecoverable(&alloc)).then_some(FailureReason::Unhealthy)
 }
 
 /// Whether reschedule attempts remain. A group without a policy waits for the deadline, because an
@@ -194,17 +200,17 @@ fn may_be_replaced(alloc: &Allocation) -> bool {
         && reschedule::next_delay(alloc) < policy.interval
 }
 
-fn fail(view: &View<'_>, why: Why) -> Action {
-    let text = match why {
-        Why::NoProgress => "Failed due to progress deadline",
-        Why::Unhealthy => "Failed due to unhealthy allocations",
+fn fail(view: &View<'_>, reason: FailureReason) -> Action {
+    let text = match reason {
+        FailureReason::NoProgress => "Failed due to progress deadline",
+        FailureReason::Unhealthy => "Failed due to unhealthy allocations",
     };
     let reverts = view.deployment.task_groups.values().any(|group| {
-        let guilty = match why {
-            Why::NoProgress => lacks_progress(group),
-            Why::Unhealthy => group.unhealthy_allocs > 0,
+        let caused_failure = match reason {
+            FailureReason::NoProgress => lacks_progress(group),
+            FailureReason::Unhealthy => group.unhealthy_allocs > 0,
         };
-        guilty && group.auto_revert
+        caused_failure && group.auto_revert
     });
     let (text, revert) = if reverts {
         rollback(view.deployment, &view.versions, text)
@@ -233,7 +239,7 @@ pub fn rollback(
     let (Some(stable), Some(current)) = (stable, current) else {
         return (format!("{text} - no stable job version to auto revert to"), None);
     };
-    let back = Job {
+    let reverted = Job {
         version: current.version,
         create_index: current.create_index,
         modify_index: current.modify_index,
@@ -248,14 +254,14 @@ pub fn rollback(
         version_tag: current.version_tag.clone(),
         ..Job::clone(stable)
     };
-    if back == **current {
+    if reverted == **current {
         let text = format!(
             "{text} - not rolling back to stable job version {} as current job has same specification",
             stable.version
         );
         return (text, None);
     }
-    (format!("{text} - rolling back to job version {}", stable.version), Some(back))
+    (format!("{text} - rolling back to job version {}", stable.version), Some(reverted))
 }
 
 /// Whether all canaries are healthy and every group with canaries has `auto_promote`.
@@ -291,7 +297,7 @@ mod tests {
 
     use super::*;
 
-    const NOW: Steady = Steady(1_000_000_000_000);
+    const NOW: MonotonicTime = MonotonicTime(1_000_000_000_000);
 
     fn deployment(change: impl FnOnce(&mut DeploymentState)) -> Deployment {
         let mut group = DeploymentState {
@@ -332,81 +338,87 @@ mod tests {
     }
 
     #[test]
-    fn health_leads_to_one_evaluation() {
+    fn health_change_triggers_one_evaluation() {
         let running = deployment(|_| {});
-        let mut memory = Memory::default();
+        let mut watcher = WatcherState::default();
         let view = view(&running, vec![alloc("a", Some(true), 7), alloc("b", None, 0)]);
-        assert_eq!(look(&view, &mut memory, NOW), [Action::Evaluate]);
-        assert_eq!(look(&view, &mut memory, NOW), []);
+        assert_eq!(reconcile(&view, &mut watcher, NOW), [Action::Evaluate]);
+        assert_eq!(reconcile(&view, &mut watcher, NOW), []);
     }
 
     #[test]
-    fn an_unhealthy_one_is_replaced_once() {
+    fn unhealthy_alloc_is_replaced_once() {
         let running = deployment(|_| {});
         let mut marked = Allocation::clone(&alloc("b", Some(false), 7));
         marked.desired_transition.reschedule = Some(true);
         let view = view(&running, vec![alloc("a", Some(false), 7), Arc::new(marked)]);
-        let actions = look(&view, &mut Memory::default(), NOW);
+        let actions = reconcile(&view, &mut WatcherState::default(), NOW);
         assert_eq!(actions, [Action::Replace(vec!["a".into()])]);
     }
 
     #[test]
-    fn one_that_ended_badly_before_it_was_healthy_is_replaced() {
+    fn alloc_that_fails_before_becoming_healthy_is_replaced() {
         let running = deployment(|_| {});
         let mut failed = Allocation::clone(&alloc("a", None, 0));
         failed.client_status = ClientStatus::Failed;
         let view = view(&running, vec![Arc::new(failed)]);
-        assert_eq!(look(&view, &mut Memory::default(), NOW), [Action::Replace(vec!["a".into()])]);
+        assert_eq!(
+            reconcile(&view, &mut WatcherState::default(), NOW),
+            [Action::Replace(vec!["a".into()])]
+        );
     }
 
     #[test]
-    fn without_a_deadline_the_first_unhealthy_one_fails_it() {
+    fn first_unhealthy_alloc_fails_a_deployment_without_deadline() {
         let running = deployment(|group| group.progress_deadline = Nanos::ZERO);
         let view = view(&running, vec![alloc("a", Some(false), 7)]);
-        let actions = look(&view, &mut Memory::default(), NOW);
+        let actions = reconcile(&view, &mut WatcherState::default(), NOW);
         let [Action::Fail(update, None)] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(update.status_description, "Failed due to unhealthy allocations");
     }
 
     #[test]
-    fn no_progress_fails_it_and_goes_back_to_the_last_stable_version() {
+    fn missed_deadline_fails_and_reverts_to_the_stable_version() {
         let running = deployment(|group| group.auto_revert = true);
         let view = view(&running, vec![alloc("a", None, 0)]);
-        let mut memory = Memory::default();
-        assert!(look(&view, &mut memory, NOW).is_empty());
-        let due = memory.deadline().unwrap();
-        let actions = look(&view, &mut memory, due);
-        assert!(look(&view, &mut Memory::default(), due).is_empty(), "a new leader restarts the timer");
-        let [Action::Fail(update, Some(back))] = &actions[..] else { panic!("{actions:?}") };
+        let mut watcher = WatcherState::default();
+        assert!(reconcile(&view, &mut watcher, NOW).is_empty());
+        let due = watcher.deadline().unwrap();
+        let actions = reconcile(&view, &mut watcher, due);
+        assert!(
+            reconcile(&view, &mut WatcherState::default(), due).is_empty(),
+            "a new leader restarts the timer"
+        );
+        let [Action::Fail(update, Some(reverted))] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(
             update.status_description,
             "Failed due to progress deadline - rolling back to job version 0"
         );
-        assert_eq!(back.priority, 1);
+        assert_eq!(reverted.priority, 1);
     }
 
     #[test]
-    fn progress_begins_another_wait_whatever_the_wall_clock_says() {
+    fn progress_restarts_the_timer_regardless_of_the_wall_clock() {
         let (waiting, further) = (deployment(|_| {}), deployment(|group| group.healthy_allocs = 1));
-        let mut memory = Memory::default();
+        let mut watcher = WatcherState::default();
         let mut fails = |deployment, passed| {
             let now = NOW.plus(Nanos::from_secs(passed));
-            !look(&view(deployment, Vec::new()), &mut memory, now).is_empty()
+            !reconcile(&view(deployment, Vec::new()), &mut watcher, now).is_empty()
         };
         assert!(!fails(&waiting, 0) && !fails(&waiting, 40) && !fails(&further, 50));
         assert!(!fails(&further, 109) && fails(&further, 110));
     }
 
     #[test]
-    fn it_does_not_go_back_to_the_same_specification() {
+    fn does_not_revert_to_an_identical_spec() {
         let running = deployment(|_| {});
         let versions = [job(1, false, 1), job(0, true, 1)];
-        let (text, back) = rollback(&running, &versions, "Failed");
-        assert!(back.is_none() && text.contains("same specification"), "{text}");
+        let (text, reverted) = rollback(&running, &versions, "Failed");
+        assert!(reverted.is_none() && text.contains("same specification"), "{text}");
     }
 
     #[test]
-    fn one_that_waits_for_promotion_has_no_deadline_and_promotes_itself_if_it_may() {
+    fn healthy_canaries_auto_promote_and_have_no_deadline() {
         let canarying = deployment(|group| {
             group.desired_canaries = 1;
             group.healthy_allocs = 1;
@@ -415,16 +427,16 @@ mod tests {
         let mut canary = Allocation::clone(&alloc("a", Some(true), 7));
         canary.deployment_status.as_mut().unwrap().canary = true;
         let view = view(&canarying, vec![Arc::new(canary)]);
-        let mut memory = Memory { handled: 7, ..Memory::default() };
-        assert_eq!(look(&view, &mut memory, NOW), [Action::Promote]);
-        assert_eq!(memory.deadline(), None);
+        let mut watcher = WatcherState { handled: 7, ..WatcherState::default() };
+        assert_eq!(reconcile(&view, &mut watcher, NOW), [Action::Promote]);
+        assert_eq!(watcher.deadline(), None);
     }
 
     #[test]
-    fn a_paused_one_is_left_alone() {
+    fn paused_deployment_gets_no_actions() {
         let mut paused = deployment(|group| group.progress_deadline = Nanos::ZERO);
         paused.status = DeploymentStatus::Paused;
         let view = view(&paused, vec![alloc("a", Some(false), 7)]);
-        assert!(look(&view, &mut Memory::default(), Steady(i64::MAX)).is_empty());
+        assert!(reconcile(&view, &mut WatcherState::default(), MonotonicTime(i64::MAX)).is_empty());
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use stead_model::allocation::DesiredTransition;
-use stead_model::{Deployment, DeploymentId, Evaluation, Steady, Timestamp};
-use stead_state::{Intent, State};
+use stead_model::{Deployment, DeploymentId, Evaluation, MonotonicTime, Timestamp};
+use stead_state::{Operation, State};
 use stead_sys::clock;
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
 
-use super::{Action, Memory, View, look};
+use super::{Action, View, WatcherState, reconcile};
 use crate::Server;
 use crate::error::ServerError;
 use crate::leader::event_loop;
@@ -18,7 +18,7 @@ use crate::leader::event_loop;
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A deployment may need an action.
-    Look(DeploymentId),
+    Changed(DeploymentId),
     /// The deployment's actions succeeded.
     Done(DeploymentId),
     /// One of the deployment's actions failed.
@@ -26,56 +26,56 @@ pub(crate) enum Event {
 }
 
 /// State of the deployment watcher's loop.
-pub(crate) struct Rollouts {
-    memory: HashMap<DeploymentId, Memory>,
-    due: BTreeSet<(Steady, DeploymentId)>,
+pub(crate) struct DeploymentWatcher {
+    watchers: HashMap<DeploymentId, WatcherState>,
+    due: BTreeSet<(MonotonicTime, DeploymentId)>,
     /// Deployments with actions in flight. They are reconciled again when the actions finish.
     busy: HashSet<DeploymentId>,
     mailbox: mpsc::Sender<Event>,
-    tasks: Tasks,
+    tasks: TaskSet,
     server: Server,
 }
 
 /// Runs the loop, which reconciles a deployment when it is notified or a deadline passes.
 pub(crate) async fn run(
     server: Server,
-    tasks: Tasks,
+    tasks: TaskSet,
     (mailbox, events): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
 ) {
     let stop = tasks.stop_token();
-    let mut rollouts = Rollouts {
-        memory: HashMap::new(),
+    let mut watcher = DeploymentWatcher {
+        watchers: HashMap::new(),
         due: BTreeSet::new(),
         busy: HashSet::new(),
         mailbox,
         tasks,
         server,
     };
-    let state = rollouts.server.state();
+    let state = watcher.server.state();
     let active = state.deployments().filter(|deployment| deployment.is_active());
-    let mut first: Vec<Event> = active.map(|d| Event::Look(d.id.clone())).collect();
+    let mut first: Vec<Event> = active.map(|d| Event::Changed(d.id.clone())).collect();
     drop(state);
-    event_loop::drive(events, stop, |told, now| {
-        let told = std::mem::take(&mut first).into_iter().chain(told);
-        rollouts.turn(told, now)
+    event_loop::drive(events, stop, |batch, now| {
+        let batch = std::mem::take(&mut first).into_iter().chain(batch);
+        watcher.turn(batch, now)
     })
     .await;
 }
 
-impl Rollouts {
-    fn turn(&mut self, told: impl Iterator<Item = Event>, now: Timestamp) -> Option<Timestamp> {
-        let steady = Steady(clock::steady_nanos());
+impl DeploymentWatcher {
+    fn turn(&mut self, batch: impl Iterator<Item = Event>, now: Timestamp) -> Option<Timestamp> {
+        let steady = MonotonicTime(clock::steady_nanos());
         let mut ids: BTreeSet<DeploymentId> = BTreeSet::new();
-        for event in told {
+        for event in batch {
             let id = match event {
-                Event::Look(id) => id,
+                Event::Changed(id) => id,
                 Event::Done(id) => {
                     self.busy.remove(&id);
                     id
                 }
                 Event::Failed(id) => {
                     self.busy.remove(&id);
-                    self.memory.entry(id.clone()).and_modify(Memory::forget_handled);
+                    self.watchers.entry(id.clone()).and_modify(WatcherState::forget_handled);
                     id
                 }
             };
@@ -87,15 +87,15 @@ impl Rollouts {
         }
         let state = self.server.state();
         for id in ids {
-            self.look_at(&state, &id, steady);
+            self.check(&state, &id, steady);
         }
         self.due.first().map(|(at, _)| now.plus(at.since(steady)))
     }
 
-    fn look_at(&mut self, state: &State, id: &DeploymentId, now: Steady) {
+    fn check(&mut self, state: &State, id: &DeploymentId, now: MonotonicTime) {
         let Some(deployment) = state.deployment(id).filter(|deployment| deployment.is_active())
         else {
-            self.memory.remove(id);
+            self.watchers.remove(id);
             self.due.retain(|(_, other)| other != id);
             return;
         };
@@ -107,9 +107,9 @@ impl Rollouts {
             allocs: state.allocs_by_deployment(id).cloned().collect(),
             versions: state.job_versions(&deployment.job_key()).into_iter().cloned().collect(),
         };
-        let memory = self.memory.entry(id.clone()).or_default();
-        let actions = look(&view, memory, now);
-        if let Some(at) = memory.deadline().filter(|at| *at > now) {
+        let watchers = self.watchers.entry(id.clone()).or_default();
+        let actions = reconcile(&view, watchers, now);
+        if let Some(at) = watchers.deadline().filter(|at| *at > now) {
             self.due.insert((at, id.clone()));
         }
         if actions.is_empty() {
@@ -129,7 +129,7 @@ impl Rollouts {
             }
             let id = deployment.id;
             let event = if is_done { Event::Done(id) } else { Event::Failed(id) };
-            if is_done || event_loop::pause(&stop).await {
+            if is_done || event_loop::back_off(&stop).await {
                 // The loop may have exited.
                 let _ended = mailbox.send(event).await.is_err();
             }
@@ -145,19 +145,19 @@ async fn perform(
     let eval = server.deployment_eval(deployment);
     let evals = || eval.iter().map(|eval| Evaluation::clone(eval)).collect();
     let intent = match action {
-        Action::Evaluate => Intent::UpsertEvals(evals()),
+        Action::Evaluate => Operation::UpsertEvals(evals()),
         Action::Replace(ids) => {
             let replace =
                 DesiredTransition { reschedule: Some(true), ..DesiredTransition::default() };
-            Intent::UpdateDesiredTransitions {
+            Operation::UpdateDesiredTransitions {
                 transitions: ids.into_iter().map(|id| (id, replace.clone())).collect(),
                 evals: evals(),
             }
         }
         Action::Promote => {
-            Intent::PromoteDeployment { id: deployment.id.clone(), groups: None, eval }
+            Operation::PromoteDeployment { id: deployment.id.clone(), groups: None, eval }
         }
-        Action::Fail(update, revert) => Intent::UpdateDeployment { update, revert, eval },
+        Action::Fail(update, revert) => Operation::UpdateDeployment { update, revert, eval },
     };
     server.propose(intent).await.map(drop)
 }

@@ -41,22 +41,22 @@ pub struct Step {
 }
 
 /// Computes the next step for the draining nodes among `nodes`.
-pub fn look(nodes: &[Arc<Node>], view: &dyn View, now: Timestamp) -> Step {
+pub fn reconcile(nodes: &[Arc<Node>], view: &dyn View, now: Timestamp) -> Step {
     let mut step = Step::default();
     let mut groups: BTreeMap<(JobKey, String), Vec<Arc<Allocation>>> = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.drain_strategy.is_some()) {
-        let rest = Rest::of(node, view, now);
+        let rest = RemainingAllocs::of(node, view, now);
         if rest.is_done() {
             step.complete.insert(node.id.clone());
             continue;
         }
-        step.migrate.extend(rest.at_once.iter().map(|alloc| alloc.id.clone()));
-        for alloc in rest.in_turn {
+        step.migrate.extend(rest.immediate.iter().map(|alloc| alloc.id.clone()));
+        for alloc in rest.staggered {
             groups.entry((alloc.job_key(), alloc.task_group.clone())).or_default().push(alloc);
         }
     }
     for ((key, group), draining) in groups {
-        step.migrate.extend(in_turn(&key, &group, &draining, view));
+        step.migrate.extend(staggered(&key, &group, &draining, view));
     }
     step
 }
@@ -78,14 +78,14 @@ fn force_deadline(node: &Node) -> Option<Timestamp> {
 
 /// The allocations that remain on a draining node.
 #[derive(Default)]
-struct Rest {
-    at_once: Vec<Arc<Allocation>>,
-    in_turn: Vec<Arc<Allocation>>,
+struct RemainingAllocs {
+    immediate: Vec<Arc<Allocation>>,
+    staggered: Vec<Arc<Allocation>>,
     /// Number of batch and system allocations that may keep running, plus those already stopping.
     others: usize,
 }
 
-impl Rest {
+impl RemainingAllocs {
     fn of(node: &Node, view: &dyn View, now: Timestamp) -> Self {
         let mut rest = Self::default();
         let ignores_system =
@@ -103,16 +103,17 @@ impl Rest {
             } else if is_system {
                 system.push(alloc);
             } else if force {
-                rest.at_once.push(alloc);
+                rest.immediate.push(alloc);
             } else if kind == JobType::Batch {
                 rest.others += 1;
             } else {
-                rest.in_turn.push(alloc);
+                rest.staggered.push(alloc);
             }
         }
-        let only_system = rest.others == 0 && rest.in_turn.is_empty() && rest.at_once.is_empty();
+        let only_system =
+            rest.others == 0 && rest.staggered.is_empty() && rest.immediate.is_empty();
         if only_system || force {
-            rest.at_once.extend(system);
+            rest.immediate.extend(system);
         } else {
             rest.others += system.len();
         }
@@ -120,12 +121,12 @@ impl Rest {
     }
 
     fn is_done(&self) -> bool {
-        self.others == 0 && self.at_once.is_empty() && self.in_turn.is_empty()
+        self.others == 0 && self.immediate.is_empty() && self.staggered.is_empty()
     }
 }
 
 /// Returns the allocations of a group that can migrate now while enough healthy ones remain.
-fn in_turn(
+fn staggered(
     key: &JobKey,
     group: &str,
     draining: &[Arc<Allocation>],
@@ -139,32 +140,38 @@ fn in_turn(
     let all = view.of_job(key);
     let leaves = |alloc: &Allocation| draining.iter().any(|one| one.id == alloc.id);
     // A new allocation is running, but its health is not yet determined.
-    let is_proven = |alloc: &Allocation| {
-        let judged = alloc.deployment_status.as_ref().is_some_and(|one| one.healthy.is_some());
+    let is_confirmed = |alloc: &Allocation| {
+        let health = alloc.deployment_status.as_ref().is_some_and(|one| one.healthy.is_some());
         let is_watched = alloc.group().is_some_and(|group| {
             let is_manual = group.update.as_ref().is_some_and(|u| u.health_check == "manual");
             group.migrate.is_some() && !is_manual
         });
-        judged || leaves(alloc) || !is_watched
+        health || leaves(alloc) || !is_watched
     };
     let stays = |alloc: &&Arc<Allocation>| {
         alloc.task_group == group
             && !alloc.is_terminal()
             && !alloc.desired_transition.should_migrate()
             && is_healthy(alloc)
-            && is_proven(alloc)
+            && is_confirmed(alloc)
     };
     let healthy = i64::try_from(all.iter().filter(stays).count()).unwrap_or(i64::MAX);
-    let may_go = usize::try_from(healthy - (count - parallel)).unwrap_or(0);
+    let budget = usize::try_from(healthy - (count - parallel)).unwrap_or(0);
     // Unhealthy allocations serve no traffic, so they migrate immediately.
-    let (well, ill): (Vec<_>, Vec<_>) = draining.iter().partition(|alloc| is_healthy(alloc));
-    well.into_iter().take(may_go).chain(ill).map(|alloc| alloc.id.clone()).collect()
+    let (healthy_allocs, unhealthy_allocs): (Vec<_>, Vec<_>) =
+        draining.iter().partition(|alloc| is_healthy(alloc));
+    healthy_allocs
+        .into_iter()
+        .take(budget)
+        .chain(unhealthy_allocs)
+        .map(|alloc| alloc.id.clone())
+        .collect()
 }
 
 /// Whether the allocation is marked healthy, or is running with undetermined health.
 fn is_healthy(alloc: &Allocation) -> bool {
-    let judged = alloc.deployment_status.as_ref().and_then(|status| status.healthy);
-    judged.unwrap_or(alloc.client_status == stead_model::ClientStatus::Running)
+    let health = alloc.deployment_status.as_ref().and_then(|status| status.healthy);
+    health.unwrap_or(alloc.client_status == stead_model::ClientStatus::Running)
 }
 
 #[cfg(test)]
@@ -228,61 +235,69 @@ mod tests {
     }
 
     #[test]
-    fn services_leave_one_after_another_and_system_jobs_last() {
+    fn services_migrate_one_at_a_time_and_system_jobs_last() {
         let all = vec![
             alloc("a", "n", JobType::Service),
             alloc("b", "n", JobType::Service),
             alloc("c", "m", JobType::Service),
             alloc("s", "n", JobType::System),
         ];
-        let step = look(&[node(60)], &Fake(all.clone()), NOW);
+        let step = reconcile(&[node(60)], &Fake(all.clone()), NOW);
         assert_eq!(step.migrate.len(), 1);
         let left = vec![Arc::clone(&all[3])];
-        let step = look(&[node(60)], &Fake(left), NOW);
+        let step = reconcile(&[node(60)], &Fake(left), NOW);
         assert_eq!(step.migrate.into_iter().collect::<Vec<_>>(), ["s".into()]);
     }
 
     #[test]
-    fn the_next_waits_for_the_replacement_of_the_first() {
+    fn next_migration_waits_for_a_healthy_replacement() {
         let mut leaving = Allocation::clone(&alloc("a", "n", JobType::Service));
         leaving.desired_transition.migrate = Some(true);
         let rest = [alloc("b", "n", JobType::Service), alloc("c", "m", JobType::Service)];
         let mut all = vec![Arc::new(leaving)];
         all.extend(rest);
-        assert_eq!(look(&[node(60)], &Fake(all.clone()), NOW), Step::default());
+        assert_eq!(reconcile(&[node(60)], &Fake(all.clone()), NOW), Step::default());
         let new = alloc("d", "m", JobType::Service);
         all.push(Arc::new(Allocation { deployment_status: None, ..Allocation::clone(&new) }));
-        assert_eq!(look(&[node(60)], &Fake(all.clone()), NOW), Step::default(), "the replacement's health is undetermined");
+        assert_eq!(
+            reconcile(&[node(60)], &Fake(all.clone()), NOW),
+            Step::default(),
+            "the replacement's health is undetermined"
+        );
         all.pop();
         all.push(new);
-        assert_eq!(look(&[node(60)], &Fake(all), NOW).migrate.len(), 1);
+        assert_eq!(reconcile(&[node(60)], &Fake(all), NOW).migrate.len(), 1);
     }
 
     #[test]
-    fn those_that_nobody_has_judged_yet_leave_one_after_another_too() {
+    fn allocs_with_undetermined_health_migrate_one_at_a_time() {
         let young = |id: &str, node: &str| {
             let alloc = Allocation::clone(&alloc(id, node, JobType::Service));
             let deployment_id = "d".into();
             Arc::new(Allocation { deployment_status: None, deployment_id, ..alloc })
         };
         let here = ["a", "b", "c"].map(|id| young(id, "n"));
-        assert_eq!(look(&[node(60)], &Fake(here.to_vec()), NOW).migrate.len(), 1);
+        assert_eq!(reconcile(&[node(60)], &Fake(here.to_vec()), NOW).migrate.len(), 1);
         let apart = vec![young("a", "n"), young("b", "n"), young("c", "m")];
-        assert_eq!(look(&[node(60)], &Fake(apart), NOW), Step::default(), "the third allocation's health is undetermined");
+        assert_eq!(
+            reconcile(&[node(60)], &Fake(apart), NOW),
+            Step::default(),
+            "the third allocation's health is undetermined"
+        );
     }
 
     #[test]
     fn batch_may_finish_until_the_deadline() {
         let all = vec![alloc("a", "n", JobType::Batch)];
-        assert_eq!(look(&[node(60)], &Fake(all.clone()), NOW), Step::default());
+        assert_eq!(reconcile(&[node(60)], &Fake(all.clone()), NOW), Step::default());
         let end = deadline(&[node(60)], NOW).unwrap();
-        assert_eq!(look(&[node(60)], &Fake(all.clone()), end).migrate.len(), 1);
-        assert_eq!(look(&[node(-1)], &Fake(all), NOW).migrate.len(), 1);
+        assert_eq!(reconcile(&[node(60)], &Fake(all.clone()), end).migrate.len(), 1);
+        assert_eq!(reconcile(&[node(-1)], &Fake(all), NOW).migrate.len(), 1);
     }
 
     #[test]
     fn an_empty_node_is_done() {
-        let step = look(&[node(60)], &Fake(Vec::new()), NOW);
+        let step = reconcile(&[node(60)], &Fake(Vec::new()), NOW);
         assert_eq!(step.complete.into_iter().collect::<Vec<_>>(), ["n".into()]);
     }
 }

@@ -7,14 +7,14 @@ use stead_model::allocation::DesiredTransition;
 use stead_model::node::{DrainMetadata, NodeEvent};
 use stead_model::{AllocId, Allocation, EvalTrigger, JobKey, Node, NodeId, Timestamp};
 use stead_state::command::NodeDrain;
-use stead_state::{Intent, State};
-use stead_sys::tasks::Tasks;
+use stead_state::{Operation, State};
+use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
 
-use super::{Step, View, deadline, look};
+use super::{Step, View, deadline, reconcile};
 use crate::Server;
 use crate::error::ServerError;
-use crate::leader::{Flags, event_loop};
+use crate::leader::{WakeFlags, event_loop};
 
 impl View for State {
     fn on_node(&self, id: &NodeId) -> Vec<Arc<Allocation>> {
@@ -34,9 +34,9 @@ impl View for State {
 /// Runs the drainer after each change while a node is draining, and at drain deadlines.
 pub(crate) async fn run(
     server: Server,
-    tasks: Tasks,
-    (again, hints): (mpsc::Sender<()>, mpsc::Receiver<()>),
-    flags: Arc<Flags>,
+    tasks: TaskSet,
+    (wake, hints): (mpsc::Sender<()>, mpsc::Receiver<()>),
+    flags: Arc<WakeFlags>,
 ) {
     // Skip reconciling while a step is in flight, because the old state would produce the same step
     // again.
@@ -50,18 +50,18 @@ pub(crate) async fn run(
         if nodes.is_empty() || busy.load(Ordering::Acquire) {
             return next;
         }
-        let step = look(&nodes, &*state, now);
+        let step = reconcile(&nodes, &*state, now);
         if step != Step::default() {
             busy.store(true, Ordering::Release);
-            let (server, busy, again) = (server.clone(), Arc::clone(&busy), again.clone());
+            let (server, busy, wake) = (server.clone(), Arc::clone(&busy), wake.clone());
             let stop = tasks.stop_token();
             tasks.spawn("drain", async move {
                 if let Err(error) = perform(&server, &state, step).await {
                     tracing::warn!(%error, "failed to advance node drain");
-                    event_loop::pause(&stop).await;
+                    event_loop::back_off(&stop).await;
                 }
                 busy.store(false, Ordering::Release);
-                let _full = again.try_send(()).is_err();
+                let _full = wake.try_send(()).is_err();
             });
         }
         next
@@ -79,25 +79,25 @@ async fn perform(server: &Server, state: &State, step: Step) -> Result<(), Serve
     Ok(())
 }
 
-fn migrate(server: &Server, state: &State, step: &Step) -> Intent {
+fn migrate(server: &Server, state: &State, step: &Step) -> Operation {
     let moving = DesiredTransition { migrate: Some(true), ..DesiredTransition::default() };
     let known = |id: &AllocId| state.alloc(id).map(|alloc| alloc.job_key());
     let mut jobs: Vec<JobKey> = step.migrate.iter().filter_map(known).collect();
     jobs.sort();
     jobs.dedup();
     let evals = jobs.iter().filter_map(|key| server.job_eval(key, EvalTrigger::NodeDrain));
-    Intent::UpdateDesiredTransitions {
+    Operation::UpdateDesiredTransitions {
         transitions: step.migrate.iter().map(|id| (id.clone(), moving.clone())).collect(),
         evals: evals.collect(),
     }
 }
 
-fn complete(state: &State, id: &NodeId) -> Intent {
+fn complete(state: &State, id: &NodeId) -> Operation {
     let known = state.node(id).and_then(|node| node.last_drain.clone()).unwrap_or_default();
     let metadata = DrainMetadata { status: "complete".to_owned(), ..known };
     let drain = NodeDrain { strategy: None, mark_eligible: false, metadata: Some(metadata) };
     let event = NodeEvent::new("Drain", "Node drain complete");
-    Intent::UpdateNodeDrain {
+    Operation::UpdateNodeDrain {
         nodes: [(id.clone(), drain)].into(),
         event: Some(event),
         evals: Vec::new(),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use stead_model::{EvalId, EvalTrigger, Evaluation, Index, JobKey, Nanos, Timestamp};
 
 /// Delay before retrying an evaluation that exhausted its plan attempts.
-const RETRY_CONFLICTS: Nanos = Nanos::from_secs(60);
+const CONFLICT_RETRY_DELAY: Nanos = Nanos::from_secs(60);
 
 /// An action for the runner.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,39 +38,39 @@ struct Waiting {
 
 /// The blocked evaluations, at most one per job.
 #[derive(Debug, Default)]
-pub struct Blocked {
+pub struct BlockedEvals {
     jobs: HashMap<JobKey, Waiting>,
     /// Index at which each class last gained capacity.
     gained: HashMap<String, Index>,
     gained_any: Index,
 }
 
-impl Blocked {
+impl BlockedEvals {
     /// Starts tracking a blocked evaluation.
     pub fn block(&mut self, eval: Arc<Evaluation>, now: Timestamp) -> Vec<Action> {
         let key = eval.job_key();
         let mut actions = Vec::new();
-        if let Some(known) = self.jobs.get(&key) {
-            if known.eval.id != eval.id && known.eval.create_index > eval.create_index {
+        if let Some(existing) = self.jobs.get(&key) {
+            if existing.eval.id != eval.id && existing.eval.create_index > eval.create_index {
                 return vec![Action::Cancel(eval.id.clone())];
             }
-            if known.eval.id != eval.id {
-                actions.push(Action::Cancel(known.eval.id.clone()));
+            if existing.eval.id != eval.id {
+                actions.push(Action::Cancel(existing.eval.id.clone()));
             }
         }
         self.jobs.remove(&key);
-        if self.missed_room(&eval) {
+        if self.missed_unblock(&eval) {
             actions.push(Action::Unblock(eval));
             return actions;
         }
         let conflicts = eval.triggered_by == EvalTrigger::MaxPlanAttempts;
-        let retry = conflicts.then(|| now.plus(RETRY_CONFLICTS));
+        let retry = conflicts.then(|| now.plus(CONFLICT_RETRY_DELAY));
         self.jobs.insert(key, Waiting { eval, retry });
         actions
     }
 
     /// Whether a usable class gained capacity after the scheduler's snapshot.
-    fn missed_room(&self, eval: &Evaluation) -> bool {
+    fn missed_unblock(&self, eval: &Evaluation) -> bool {
         let newer = |index: &Index| *index > eval.snapshot_index;
         if !newer(&self.gained_any) {
             return false;
@@ -82,7 +82,7 @@ impl Blocked {
     pub fn gain(&mut self, class: &str, index: Index) -> Vec<Action> {
         self.gained_any = self.gained_any.max(index);
         match self.gained.get_mut(class) {
-            Some(known) => *known = index.max(*known),
+            Some(existing) => *existing = index.max(*existing),
             None => drop(self.gained.insert(class.to_owned(), index)),
         }
         let found: Vec<JobKey> = self
@@ -162,8 +162,8 @@ mod tests {
     }
 
     #[test]
-    fn only_those_that_may_use_the_class_are_woken() {
-        let mut blocked = Blocked::default();
+    fn unblocks_only_evals_eligible_for_the_class() {
+        let mut blocked = BlockedEvals::default();
         blocked.block(eval("a", "a", &[("big", true), ("small", false)]), NOW);
         blocked.block(eval("b", "b", &[("big", false), ("small", true)]), NOW);
         let mut escaped = Evaluation::clone(&eval("c", "c", &[("big", false)]));
@@ -175,16 +175,16 @@ mod tests {
     }
 
     #[test]
-    fn room_that_appeared_while_the_scheduler_looked_is_not_missed() {
-        let mut blocked = Blocked::default();
+    fn capacity_freed_during_scheduling_is_not_missed() {
+        let mut blocked = BlockedEvals::default();
         blocked.gain("big", 11);
         assert_eq!(unblocked(&blocked.block(eval("a", "a", &[("big", true)]), NOW)), ["a"]);
         assert!(blocked.block(eval("b", "b", &[("big", false)]), NOW).is_empty());
     }
 
     #[test]
-    fn one_of_a_job_waits_the_newest() {
-        let mut blocked = Blocked::default();
+    fn keeps_only_the_newest_eval_per_job() {
+        let mut blocked = BlockedEvals::default();
         blocked.block(eval("a", "job", &[]), NOW);
         let mut newer = Evaluation::clone(&eval("b", "job", &[]));
         newer.create_index = 5;
@@ -194,8 +194,8 @@ mod tests {
     }
 
     #[test]
-    fn too_many_conflicts_are_tried_again_after_a_minute() {
-        let mut blocked = Blocked::default();
+    fn plan_conflicts_are_retried_after_a_minute() {
+        let mut blocked = BlockedEvals::default();
         let mut conflicts = Evaluation::clone(&eval("a", "job", &[]));
         conflicts.triggered_by = EvalTrigger::MaxPlanAttempts;
         blocked.block(Arc::new(conflicts), NOW);

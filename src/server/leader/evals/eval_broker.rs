@@ -24,13 +24,13 @@ use stead_model::hash::HashMap;
 use stead_model::{EvalId, Evaluation, Index, JobKey, Nanos, Timestamp};
 
 /// Time after which an unacknowledged delivery is nacked.
-const NACK_AFTER: Nanos = Nanos::from_secs(60);
+const NACK_TIMEOUT: Nanos = Nanos::from_secs(60);
 /// Maximum number of deliveries of one evaluation.
 const DELIVERY_LIMIT: u32 = 3;
 /// Delay before the first redelivery.
-const FIRST_RETRY: Nanos = Nanos::from_secs(1);
+const INITIAL_NACK_DELAY: Nanos = Nanos::from_secs(1);
 /// Delay before later redeliveries.
-const LATER_RETRY: Nanos = Nanos::from_secs(20);
+const SUBSEQUENT_NACK_DELAY: Nanos = Nanos::from_secs(20);
 
 /// ID of a worker that waits for an evaluation.
 pub type WaiterId = u64;
@@ -71,12 +71,12 @@ pub struct EvalBroker {
     delayed: BTreeSet<(Timestamp, EvalId)>,
     unacked: HashMap<EvalId, Unacked>,
     /// The ready or unacked evaluation of each job.
-    under_way: HashMap<JobKey, EvalId>,
+    in_flight: HashMap<JobKey, EvalId>,
     /// The other evaluations of each job, newest last.
     waiting: HashMap<JobKey, BTreeSet<(Index, EvalId)>>,
     deliveries: HashMap<EvalId, u32>,
     /// Evaluations that were enqueued again while unacked.
-    again: HashMap<EvalId, Arc<Evaluation>>,
+    requeued: HashMap<EvalId, Arc<Evaluation>>,
     waiters: VecDeque<WaiterId>,
     paused: bool,
     tokens: u64,
@@ -88,7 +88,7 @@ impl EvalBroker {
         let id = eval.id.clone();
         if self.unacked.contains_key(&id) {
             // The evaluation blocked and was unblocked again before its worker acked it.
-            self.again.insert(id, eval);
+            self.requeued.insert(id, eval);
             return Vec::new();
         }
         if self.evals.contains_key(&id) {
@@ -106,12 +106,12 @@ impl EvalBroker {
     /// Marks the evaluation ready, unless another one of its job is in flight.
     fn admit(&mut self, eval: &Arc<Evaluation>) {
         let key = eval.job_key();
-        if self.under_way.contains_key(&key) {
+        if self.in_flight.contains_key(&key) {
             let order = (eval.create_index, eval.id.clone());
             self.waiting.entry(key).or_default().insert(order);
             return;
         }
-        self.under_way.insert(key, eval.id.clone());
+        self.in_flight.insert(key, eval.id.clone());
         self.ready.insert(rank(eval));
     }
 
@@ -126,25 +126,25 @@ impl EvalBroker {
         if self.unacked.get(id).is_none_or(|unacked| unacked.token != token) {
             return Vec::new();
         }
-        self.forget(id, now)
+        self.finish(id, now)
     }
 
-    fn forget(&mut self, id: &EvalId, now: Timestamp) -> Vec<Action> {
+    fn finish(&mut self, id: &EvalId, now: Timestamp) -> Vec<Action> {
         self.unacked.remove(id);
         self.deliveries.remove(id);
         let Some(eval) = self.evals.remove(id) else { return Vec::new() };
         let key = eval.job_key();
-        self.under_way.remove(&key);
-        let mut actions = self.next_of(&key);
+        self.in_flight.remove(&key);
+        let mut actions = self.promote_waiting(&key);
         actions.extend(self.deliver(now));
-        if let Some(again) = self.again.remove(id) {
-            actions.extend(self.enqueue(again, now));
+        if let Some(requeued) = self.requeued.remove(id) {
+            actions.extend(self.enqueue(requeued, now));
         }
         actions
     }
 
     /// Readies the job's newest waiting evaluation and cancels the older ones, which it supersedes.
-    fn next_of(&mut self, key: &JobKey) -> Vec<Action> {
+    fn promote_waiting(&mut self, key: &JobKey) -> Vec<Action> {
         let Some(mut waiting) = self.waiting.remove(key) else { return Vec::new() };
         let Some((_, newest)) = waiting.pop_last() else { return Vec::new() };
         if let Some(eval) = self.evals.get(&newest).cloned() {
@@ -159,7 +159,7 @@ impl EvalBroker {
         if self.unacked.get(id).is_none_or(|unacked| unacked.token != token) {
             return Vec::new();
         }
-        self.give_back(id, now)
+        self.redeliver(id, now)
     }
 
     /// Returns a delivery whose result could not be committed. This does not count towards the
@@ -172,19 +172,19 @@ impl EvalBroker {
         if let Some(deliveries) = self.deliveries.get_mut(id) {
             *deliveries = deliveries.saturating_sub(1);
         }
-        self.delayed.insert((now.plus(FIRST_RETRY), id.clone()));
+        self.delayed.insert((now.plus(INITIAL_NACK_DELAY), id.clone()));
     }
 
-    fn give_back(&mut self, id: &EvalId, now: Timestamp) -> Vec<Action> {
+    fn redeliver(&mut self, id: &EvalId, now: Timestamp) -> Vec<Action> {
         self.unacked.remove(id);
         let Some(eval) = self.evals.get(id).cloned() else { return Vec::new() };
         let deliveries = self.deliveries.get(id).copied().unwrap_or(0);
         if deliveries >= DELIVERY_LIMIT {
             let mut actions = vec![Action::Fail(eval)];
-            actions.extend(self.forget(id, now));
+            actions.extend(self.finish(id, now));
             return actions;
         }
-        let wait = if deliveries <= 1 { FIRST_RETRY } else { LATER_RETRY };
+        let wait = if deliveries <= 1 { INITIAL_NACK_DELAY } else { SUBSEQUENT_NACK_DELAY };
         self.delayed.insert((now.plus(wait), id.clone()));
         Vec::new()
     }
@@ -197,13 +197,13 @@ impl EvalBroker {
             .filter(|(_, unacked)| unacked.deadline <= now)
             .map(|(id, _)| id.clone())
             .collect();
-        let mut actions: Vec<Action> = late.iter().flat_map(|id| self.give_back(id, now)).collect();
+        let mut actions: Vec<Action> = late.iter().flat_map(|id| self.redeliver(id, now)).collect();
         while let Some((at, id)) = self.delayed.first().cloned().filter(|(at, _)| *at <= now) {
             self.delayed.remove(&(at, id.clone()));
             let Some(eval) = self.evals.get(&id).cloned() else { continue };
             // A nacked evaluation keeps its job's slot, so no other evaluation of the job ran in
             // between.
-            if self.under_way.get(&eval.job_key()) == Some(&id) {
+            if self.in_flight.get(&eval.job_key()) == Some(&id) {
                 self.ready.insert(rank(&eval));
             } else {
                 self.admit(&eval);
@@ -235,7 +235,7 @@ impl EvalBroker {
             };
             self.tokens += 1;
             let token = self.tokens;
-            self.unacked.insert(id.clone(), Unacked { token, deadline: now.plus(NACK_AFTER) });
+            self.unacked.insert(id.clone(), Unacked { token, deadline: now.plus(NACK_TIMEOUT) });
             *self.deliveries.entry(id).or_default() += 1;
             actions.push(Action::Deliver(waiter, Delivery { eval, token }));
         }
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_priority_goes_first_then_the_oldest() {
+    fn orders_by_priority_then_age() {
         let mut broker = EvalBroker::default();
         for (id, priority, index) in [("a", 50, 1), ("b", 90, 3), ("c", 50, 2), ("d", 90, 2)] {
             broker.enqueue(eval(id, id, priority, index), NOW);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn one_evaluation_of_a_job_is_under_way_and_the_newest_follows() {
+    fn one_eval_per_job_is_in_flight_and_the_newest_follows() {
         let mut broker = EvalBroker::default();
         broker.enqueue(eval("a", "job", 50, 1), NOW);
         let first = broker.dequeue(1, NOW);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_one_waits_for_its_time() {
+    fn delayed_eval_waits_until_due() {
         let mut broker = EvalBroker::default();
         let mut later = Evaluation::clone(&eval("a", "job", 50, 1));
         later.wait_until = NOW.plus(Nanos::from_secs(5));
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_worker_can_deal_with_fails_after_three_deliveries() {
+    fn eval_fails_after_three_deliveries() {
         let mut broker = EvalBroker::default();
         let mut now = NOW;
         let mut actions = broker.enqueue(eval("a", "job", 50, 1), now);
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_written_is_delivered_for_as_long_as_it_takes() {
+    fn postponed_eval_has_no_delivery_limit() {
         let (mut broker, mut now) = (EvalBroker::default(), NOW);
         let mut actions = broker.enqueue(eval("a", "job", 50, 1), now);
         for _ in 0..10 {
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_takes_too_long_loses_it() {
+    fn delivery_times_out() {
         let mut broker = EvalBroker::default();
         broker.enqueue(eval("a", "job", 50, 1), NOW);
         let first = broker.dequeue(1, NOW);

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use stead_model::{EvalId, EvalStatus, EvalTrigger, Evaluation, Index, JobKey, Nanos, Timestamp};
-use stead_scheduler::rng::Sequence;
-use stead_state::Intent;
-use stead_sys::tasks::Tasks;
+use stead_scheduler::rng::Rng;
+use stead_state::Operation;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::{mpsc, oneshot};
 
-use super::blocked_evals::{self, Blocked};
+use super::blocked_evals::{self, BlockedEvals};
 use super::eval_broker::{self, Delivery, EvalBroker, WaiterId};
 use crate::leader::event_loop;
 use crate::{Server, now};
 
 /// Minimum delay before the follow-up of a failed evaluation.
-const FOLLOW_UP: Nanos = Nanos::from_secs(60);
+const FOLLOW_UP_DELAY: Nanos = Nanos::from_secs(60);
 /// Maximum random addition to that delay, in seconds.
-const FOLLOW_UP_SPREAD: u32 = 300;
+const FOLLOW_UP_JITTER_SECS: u32 = 300;
 
 /// An input of the loop.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(crate) enum Event {
     /// A worker's result could not be committed.
     Postpone(EvalId, u64),
     /// Nodes of a class may have gained capacity.
-    Gained(String, Index),
+    CapacityGained(String, Index),
     /// A job was purged.
     Purged(JobKey),
     /// The scheduler configuration changed.
@@ -41,12 +41,12 @@ pub(crate) enum Event {
         paused: bool,
     },
     /// A request for the queue lengths.
-    Count(oneshot::Sender<Queues>),
+    Count(oneshot::Sender<BrokerStats>),
 }
 
 /// Queue lengths of the evaluation broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Queues {
+pub struct BrokerStats {
     /// Ready for a worker.
     pub ready: usize,
     /// Being processed by a worker.
@@ -60,20 +60,24 @@ pub struct Queues {
 }
 
 /// State of the evaluation loop.
-pub(crate) struct Evals {
+pub(crate) struct EvalLoop {
     broker: EvalBroker,
-    blocked: Blocked,
+    blocked: BlockedEvals,
     workers: Vec<mpsc::Sender<Delivery>>,
     server: Server,
-    tasks: Tasks,
+    tasks: TaskSet,
 }
 
-impl Evals {
+impl EvalLoop {
     /// Creates the loop and enqueues the non-terminal evaluations from the state.
-    pub(crate) fn new(server: Server, tasks: Tasks, workers: Vec<mpsc::Sender<Delivery>>) -> Self {
+    pub(crate) fn new(
+        server: Server,
+        tasks: TaskSet,
+        workers: Vec<mpsc::Sender<Delivery>>,
+    ) -> Self {
         let mut evals = Self {
             broker: EvalBroker::default(),
-            blocked: Blocked::default(),
+            blocked: BlockedEvals::default(),
             workers,
             server,
             tasks,
@@ -83,27 +87,27 @@ impl Evals {
             evals.broker.pause();
         }
         for eval in state.evals().filter(|eval| !eval.is_terminal()) {
-            evals.take(Event::Eval(Arc::clone(eval)), now());
+            evals.handle(Event::Eval(Arc::clone(eval)), now());
         }
         // Capacity changes during the election were not tracked, so unblock everything.
-        let woken = evals.blocked.gain_all();
-        evals.unblock(woken, now());
+        let unblocked = evals.blocked.gain_all();
+        evals.unblock(unblocked, now());
         evals
     }
 
     pub(crate) fn turn(&mut self, events: Vec<Event>, now: Timestamp) -> Option<Timestamp> {
         for event in events {
-            self.take(event, now);
+            self.handle(event, now);
         }
-        let woken = self.blocked.tick(now);
-        self.unblock(woken, now);
+        let unblocked = self.blocked.tick(now);
+        self.unblock(unblocked, now);
         let due = self.broker.tick(now);
         self.perform(due);
         let deadlines = [self.broker.deadline(), self.blocked.deadline()];
         deadlines.into_iter().flatten().min()
     }
 
-    fn take(&mut self, event: Event, now: Timestamp) {
+    fn handle(&mut self, event: Event, now: Timestamp) {
         match event {
             Event::Eval(eval) => self.eval(eval, now),
             Event::Dequeue(waiter) => {
@@ -119,24 +123,24 @@ impl Evals {
                 self.perform(actions);
             }
             Event::Postpone(id, token) => self.broker.postpone(&id, token, now),
-            Event::Gained(class, index) => {
-                let woken = self.blocked.gain(&class, index);
-                self.unblock(woken, now);
+            Event::CapacityGained(class, index) => {
+                let unblocked = self.blocked.gain(&class, index);
+                self.unblock(unblocked, now);
             }
             Event::Purged(key) => self.blocked.forget(&key),
-            Event::Count(answer) => {
+            Event::Count(reply) => {
                 let [ready, unacked, pending, waiting] = self.broker.counts();
                 let blocked = self.blocked.count();
-                let queues = Queues { ready, unacked, pending, waiting, blocked };
+                let queues = BrokerStats { ready, unacked, pending, waiting, blocked };
                 // The caller may have been cancelled.
-                let _gone = answer.send(queues).is_err();
+                let _gone = reply.send(queues).is_err();
             }
             Event::Settings { paused: true } => self.broker.pause(),
             Event::Settings { paused: false } => {
                 let actions = self.broker.go_on(now);
                 self.perform(actions);
-                let woken = self.blocked.gain_all();
-                self.unblock(woken, now);
+                let unblocked = self.blocked.gain_all();
+                self.unblock(unblocked, now);
             }
         }
     }
@@ -148,8 +152,8 @@ impl Evals {
                 self.perform(actions);
             }
             EvalStatus::Blocked => {
-                let woken = self.blocked.block(eval, now);
-                self.unblock(woken, now);
+                let unblocked = self.blocked.block(eval, now);
+                self.unblock(unblocked, now);
             }
             EvalStatus::Complete if eval.failed_tg_allocs.is_empty() => {
                 self.blocked.forget(&eval.job_key());
@@ -205,21 +209,21 @@ impl Evals {
             })
             .collect();
         if !cancelled.is_empty() {
-            self.propose("cancel", Intent::UpsertEvals(cancelled));
+            self.propose("cancel", Operation::UpsertEvals(cancelled));
         }
     }
 
     /// Marks the evaluation failed and schedules a follow-up.
     fn fail(&self, eval: &Evaluation) {
         let now = now();
-        let mut chance = Sequence::new(stead_sys::ids::random_u64());
-        let spread = Nanos::from_secs(i64::from(chance.below(FOLLOW_UP_SPREAD)));
+        let mut rng = Rng::new(stead_sys::ids::random_u64());
+        let jitter = Nanos::from_secs(i64::from(rng.below(FOLLOW_UP_JITTER_SECS)));
         let next = Evaluation {
             id: EvalId::from(stead_sys::ids::uuid()),
             status: EvalStatus::Pending,
             status_description: String::new(),
             triggered_by: EvalTrigger::FailedFollowUp,
-            wait_until: now.plus(FOLLOW_UP).plus(spread),
+            wait_until: now.plus(FOLLOW_UP_DELAY).plus(jitter),
             previous_eval: eval.id.clone(),
             create_time: now,
             modify_time: now,
@@ -233,15 +237,15 @@ impl Evals {
             ..eval.clone()
         };
         tracing::warn!(eval = %eval.id, job = %eval.job_id, "evaluation reached its delivery limit");
-        self.propose("fail", Intent::UpsertEvals(vec![failed, next]));
+        self.propose("fail", Operation::UpsertEvals(vec![failed, next]));
     }
 
     /// Proposes from a separate task. The proposal notifies this loop, so awaiting it here could
     /// deadlock.
-    fn propose(&self, name: &str, intent: Intent) {
+    fn propose(&self, name: &str, intent: Operation) {
         let (server, stop) = (self.server.clone(), self.tasks.stop_token());
         self.tasks.spawn(name, async move {
-            let proposed = event_loop::persevere(&stop, || server.propose(intent.clone())).await;
+            let proposed = event_loop::retry(&stop, || server.propose(intent.clone())).await;
             if let Err(error) = proposed {
                 tracing::warn!(%error, "failed to update evaluations");
             }
@@ -249,7 +253,7 @@ impl Evals {
     }
 }
 
-pub(crate) async fn run(mut evals: Evals, mailbox: mpsc::Receiver<Event>) {
+pub(crate) async fn run(mut evals: EvalLoop, mailbox: mpsc::Receiver<Event>) {
     let stop = evals.tasks.stop_token();
     event_loop::drive(mailbox, stop, |events, now| evals.turn(events, now)).await;
 }

@@ -16,7 +16,7 @@ use stead_model::{
     AllocId, Allocation, ClientStatus, DeploymentId, DesiredStatus, EvalId, Evaluation, Job,
     JobKey, JobStatus, KeyId, Nanos, NodeId, NodeStatus, RootKey, RootKeyState, Timestamp,
 };
-use stead_state::{Intent, State};
+use stead_state::{Operation, State};
 
 /// Retention periods of terminal objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,8 +81,8 @@ impl Garbage {
     }
 
     /// Converts into the operation that deletes the objects.
-    pub fn intent(self) -> Intent {
-        Intent::Collect {
+    pub fn intent(self) -> Operation {
+        Operation::Collect {
             evals: self.evals.into_iter().collect(),
             allocs: self.allocs.into_iter().collect(),
             deployments: self.deployments.into_iter().collect(),
@@ -93,15 +93,17 @@ impl Garbage {
 }
 
 /// Finds the objects that can be deleted at `now`.
-pub fn garbage(state: &State, keep: &Thresholds, now: Timestamp) -> Garbage {
+pub fn garbage(state: &State, retention: &Thresholds, now: Timestamp) -> Garbage {
     let mut found = Garbage::default();
-    jobs(state, keep, now, &mut found);
-    evals(state, keep, now, &mut found);
+    jobs(state, retention, now, &mut found);
+    evals(state, retention, now, &mut found);
     for deployment in state.deployments() {
         let live = state
             .allocs_by_deployment(&deployment.id)
             .any(|a| !found.allocs.contains(&a.id) && !a.is_terminal());
-        if !deployment.is_active() && is_old(deployment.modify_time, keep.deployment, now) && !live
+        if !deployment.is_active()
+            && is_old(deployment.modify_time, retention.deployment, now)
+            && !live
         {
             found.deployments.insert(deployment.id.clone());
         }
@@ -109,7 +111,7 @@ pub fn garbage(state: &State, keep: &Thresholds, now: Timestamp) -> Garbage {
     for node in state.nodes() {
         let since = Timestamp(node.status_updated_at.saturating_mul(1_000_000_000));
         let idle = state.allocs_by_node_non_terminal(&node.id).next().is_none();
-        if node.status == NodeStatus::Down && is_old(since, keep.node, now) && idle {
+        if node.status == NodeStatus::Down && is_old(since, retention.node, now) && idle {
             found.nodes.insert(node.id.clone());
         }
     }
@@ -117,10 +119,11 @@ pub fn garbage(state: &State, keep: &Thresholds, now: Timestamp) -> Garbage {
 }
 
 /// Returns the accessor IDs of tokens that expired at least `retention` ago.
-pub fn ended_tokens(state: &State, keep: Nanos, now: Timestamp) -> Vec<String> {
-    let is_over =
-        |token: &&Arc<AclToken>| token.is_over(now) && is_old(token.expiration_time, keep, now);
-    state.acl_tokens().filter(is_over).map(|token| token.accessor_id.clone()).collect()
+pub fn expired_tokens(state: &State, retention: Nanos, now: Timestamp) -> Vec<String> {
+    let is_collectable = |token: &&Arc<AclToken>| {
+        token.is_over(now) && is_old(token.expiration_time, retention, now)
+    };
+    state.acl_tokens().filter(is_collectable).map(|token| token.accessor_id.clone()).collect()
 }
 
 /// Returns the inactive root keys that encrypt no variable and have signed no valid token.
@@ -133,33 +136,36 @@ pub fn unneeded_keys(state: &State) -> impl Iterator<Item = &Arc<RootKey>> {
 }
 
 /// Returns the unneeded root keys that were created at least `retention` ago.
-pub fn old_keys(state: &State, keep: Nanos, now: Timestamp) -> Vec<KeyId> {
-    let old = unneeded_keys(state).filter(|key| is_old(key.create_time, keep, now));
+pub fn old_keys(state: &State, retention: Nanos, now: Timestamp) -> Vec<KeyId> {
+    let old = unneeded_keys(state).filter(|key| is_old(key.create_time, retention, now));
     old.map(|key| key.id.clone()).collect()
 }
 
-fn is_old(since: Timestamp, keep: Nanos, now: Timestamp) -> bool {
-    now.since(since) >= keep
+fn is_old(since: Timestamp, retention: Nanos, now: Timestamp) -> bool {
+    now.since(since) >= retention
 }
 
 /// Collects dead jobs with their evaluations, allocations and deployments.
-fn jobs(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) {
-    let over = |job: &&Arc<Job>| {
+fn jobs(state: &State, retention: &Thresholds, now: Timestamp, found: &mut Garbage) {
+    let collectable = |job: &&Arc<Job>| {
         job.status == JobStatus::Dead
             && (job.stop || matches!(job.kind, JobType::Batch | JobType::Sysbatch))
             && (job.stop || !job.is_parent())
-            && is_old(job.submit_time, keep.job, now)
+            && is_old(job.submit_time, retention.job, now)
     };
-    for job in state.jobs().filter(over) {
+    for job in state.jobs().filter(collectable) {
         let key = job.key();
         if state.job_versions(&key).iter().any(|version| version.version_tag.is_some()) {
             continue;
         }
         let evals: Vec<&Arc<Evaluation>> = state.evals_by_job(&key).collect();
         let allocs: Vec<&Arc<Allocation>> = state.allocs_by_job(&key).collect();
-        let all_over = evals.iter().all(|eval| eval_is_over(eval, keep.eval, now))
-            && allocs.iter().all(|alloc| alloc_is_over(alloc, Some(job), keep.eval, now));
-        if all_over {
+        let all_collectable =
+            evals.iter().all(|eval| is_eval_collectable(eval, retention.eval, now))
+                && allocs
+                    .iter()
+                    .all(|alloc| is_alloc_collectable(alloc, Some(job), retention.eval, now));
+        if all_collectable {
             found.evals.extend(evals.iter().map(|eval| eval.id.clone()));
             found.allocs.extend(allocs.iter().map(|alloc| alloc.id.clone()));
             found.deployments.extend(state.deployments_by_job(&key).map(|d| d.id.clone()));
@@ -168,20 +174,20 @@ fn jobs(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) {
     }
 }
 
-fn evals(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) {
+fn evals(state: &State, retention: &Thresholds, now: Timestamp, found: &mut Garbage) {
     let new: Vec<&Arc<Evaluation>> =
         state.evals().filter(|eval| !found.evals.contains(&eval.id)).collect();
     for eval in new {
         let job = state.job(&eval.job_key());
         let is_batch = matches!(eval.kind.as_str(), "batch" | "sysbatch");
-        let keep = if is_batch { keep.batch_eval } else { keep.eval };
-        if !eval_is_over(eval, keep, now) {
+        let retention = if is_batch { retention.batch_eval } else { retention.eval };
+        if !is_eval_collectable(eval, retention, now) {
             continue;
         }
         let allocs: Vec<&Arc<Allocation>> = state.allocs_by_eval(&eval.id).collect();
         // Retain the allocations of a batch job's current version, or the scheduler would run them
         // again.
-        let counts = |alloc: &&&Arc<Allocation>| {
+        let is_current_batch = |alloc: &&&Arc<Allocation>| {
             is_batch
                 && job.is_some_and(|job| {
                     !job.stop
@@ -191,10 +197,14 @@ fn evals(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) 
                         })
                 })
         };
-        let over =
-            |alloc: &&&Arc<Allocation>| alloc_is_over(alloc, job, keep, now) && !counts(alloc);
-        let gone: Vec<AllocId> =
-            allocs.iter().filter(|alloc| over(alloc)).map(|alloc| alloc.id.clone()).collect();
+        let collectable = |alloc: &&&Arc<Allocation>| {
+            is_alloc_collectable(alloc, job, retention, now) && !is_current_batch(alloc)
+        };
+        let gone: Vec<AllocId> = allocs
+            .iter()
+            .filter(|alloc| collectable(alloc))
+            .map(|alloc| alloc.id.clone())
+            .collect();
         if gone.len() == allocs.len() {
             found.evals.insert(eval.id.clone());
         }
@@ -202,12 +212,17 @@ fn evals(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) 
     }
 }
 
-fn eval_is_over(eval: &Evaluation, keep: Nanos, now: Timestamp) -> bool {
-    eval.is_terminal() && is_old(eval.modify_time, keep, now)
+fn is_eval_collectable(eval: &Evaluation, retention: Nanos, now: Timestamp) -> bool {
+    eval.is_terminal() && is_old(eval.modify_time, retention, now)
 }
 
 /// Whether the allocation is terminal, old enough and will not be rescheduled.
-fn alloc_is_over(alloc: &Allocation, job: Option<&Arc<Job>>, keep: Nanos, now: Timestamp) -> bool {
+fn is_alloc_collectable(
+    alloc: &Allocation,
+    job: Option<&Arc<Job>>,
+    retention: Nanos,
+    now: Timestamp,
+) -> bool {
     let runs = matches!(
         alloc.client_status,
         ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown
@@ -218,7 +233,7 @@ fn alloc_is_over(alloc: &Allocation, job: Option<&Arc<Job>>, keep: Nanos, now: T
     {
         return false;
     }
-    if !is_old(alloc.modify_time, keep, now) {
+    if !is_old(alloc.modify_time, retention, now) {
         return false;
     }
     let Some(job) = job.filter(|job| !job.stop && job.status != JobStatus::Dead) else {
@@ -246,19 +261,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_forgotten_some_time_after_its_end() {
+    fn expired_token_is_collected_after_the_threshold() {
         let mut state = State::new();
         let token = r#"{ "AccessorID": "a", "ExpirationTime": "1970-01-01T00:00:10Z" }"#;
         state.restore_row(Table::AclTokens, "a", token).unwrap();
         state.restore_row(Table::AclTokens, "b", r#"{ "AccessorID": "b" }"#).unwrap();
-        let at =
-            |secs: i64| ended_tokens(&state, Nanos::from_secs(5), Timestamp(secs * 1_000_000_000));
+        let at = |secs: i64| {
+            expired_tokens(&state, Nanos::from_secs(5), Timestamp(secs * 1_000_000_000))
+        };
         assert!(at(14).is_empty());
         assert_eq!(at(15), ["a"]);
     }
 
     #[test]
-    fn a_root_key_is_forgotten_when_nothing_needs_it_any_more() {
+    fn unused_root_key_is_collected() {
         let mut state = State::new();
         let key = |state: &mut State, id: &str, is: &str| {
             let row = format!(r#"{{ "KeyID": "{id}", "State": "{is}", "CreateTime": 10 }}"#);

@@ -6,34 +6,34 @@ use std::sync::atomic::Ordering;
 
 use stead_model::{NodeStatus, Timestamp};
 use stead_state::{AclChange, State};
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
 
-use super::{Thresholds, ended_tokens, garbage, old_keys, unneeded_keys};
+use super::{Thresholds, expired_tokens, garbage, old_keys, unneeded_keys};
 use crate::Server;
 use crate::error::ServerError;
-use crate::leader::{Flags, event_loop};
+use crate::leader::{WakeFlags, event_loop};
 
 pub(crate) async fn run(
     server: Server,
-    tasks: Tasks,
+    tasks: TaskSet,
     hints: mpsc::Receiver<()>,
-    flags: Arc<Flags>,
+    flags: Arc<WakeFlags>,
 ) {
-    let every = server.inner.config.collect_every;
+    let interval = server.inner.config.collect_every;
     let mut next: Option<Timestamp> = None;
     let turn = |_: Vec<()>, now: Timestamp| {
         if next.is_some_and(|at| at <= now) {
             next = None;
-            let (server, keep) = (server.clone(), server.inner.config.keep);
+            let (server, thresholds) = (server.clone(), server.inner.config.keep);
             tasks.spawn("collect", async move {
-                if let Err(error) = server.collect(&keep).await {
+                if let Err(error) = server.collect(&thresholds).await {
                     tracing::warn!(%error, "garbage collection failed");
                 }
             });
         }
-        if next.is_none() && is_any_over(&server.state()) {
-            next = Some(now.plus(every));
+        if next.is_none() && has_future_garbage(&server.state()) {
+            next = Some(now.plus(interval));
         }
         flags.collecting.store(next.is_some(), Ordering::Release);
         next
@@ -42,7 +42,7 @@ pub(crate) async fn run(
 }
 
 /// Whether any object will become garbage through the passage of time alone.
-fn is_any_over(state: &Arc<State>) -> bool {
+fn has_future_garbage(state: &Arc<State>) -> bool {
     state.evals().any(|eval| eval.is_terminal())
         || state.nodes().any(|node| node.status == NodeStatus::Down)
         || state.allocs().any(|alloc| alloc.is_terminal())
@@ -52,19 +52,19 @@ fn is_any_over(state: &Arc<State>) -> bool {
 
 impl Server {
     /// Deletes the objects that have been terminal for longer than their threshold.
-    pub(crate) async fn collect(&self, keep: &Thresholds) -> Result<(), ServerError> {
+    pub(crate) async fn collect(&self, thresholds: &Thresholds) -> Result<(), ServerError> {
         let (state, now) = (self.state(), crate::now());
-        let tokens = ended_tokens(&state, keep.token, now);
+        let tokens = expired_tokens(&state, thresholds.token, now);
         if !tokens.is_empty() {
             self.change_acl(AclChange::DeleteTokens(tokens)).await?;
         }
-        let found = garbage(&state, keep, now);
+        let found = garbage(&state, thresholds, now);
         if !found.is_empty() {
             self.propose(found.intent()).await?;
         }
         // Remove keys last: removing a key that is in use again fails, and that must not block the
         // rest.
-        for key in old_keys(&state, keep.root_key, now) {
+        for key in old_keys(&state, thresholds.root_key, now) {
             self.remove_root_key(&key).await?;
         }
         Ok(())

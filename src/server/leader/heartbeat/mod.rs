@@ -12,11 +12,11 @@ pub(crate) mod runner;
 use std::collections::{BTreeSet, HashMap};
 
 use stead_model::{Nanos, NodeId, Timestamp};
-use stead_scheduler::rng::Sequence;
+use stead_scheduler::rng::Rng;
 
 /// Heartbeat timing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pace {
+pub struct HeartbeatConfig {
     /// Minimum heartbeat TTL.
     pub min_ttl: Nanos,
     /// Target for the total heartbeat rate of all nodes, per second.
@@ -27,7 +27,7 @@ pub struct Pace {
     pub failover_ttl: Nanos,
 }
 
-impl Default for Pace {
+impl Default for HeartbeatConfig {
     fn default() -> Self {
         Self {
             min_ttl: Nanos::from_secs(10),
@@ -40,7 +40,7 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl HeartbeatConfig {
     /// Returns the configuration with `failover_ttl` extended to fit a cluster of this many nodes.
     #[must_use]
     pub fn of(self, nodes: usize) -> Self {
@@ -52,29 +52,35 @@ impl Pace {
 }
 
 /// A tick that is late by more than this indicates a suspend or a clock change rather than load.
-const OVERSLEPT: Nanos = Nanos::from_secs(2);
+const MAX_TICK_DELAY: Nanos = Nanos::from_secs(2);
 
 /// Heartbeat deadlines of all live nodes.
 #[derive(Debug)]
 pub struct Heartbeats {
-    pace: Pace,
+    config: HeartbeatConfig,
     due: BTreeSet<(Timestamp, NodeId)>,
     nodes: HashMap<NodeId, Timestamp>,
-    seed: Sequence,
+    seed: Rng,
     /// The time of the last tick.
-    ticked: Timestamp,
+    last_tick: Timestamp,
 }
 
 impl Heartbeats {
     /// Creates an empty tracker.
-    pub fn new(pace: Pace, seed: u64) -> Self {
-        let seed = Sequence::new(seed);
-        Self { pace, due: BTreeSet::new(), nodes: HashMap::new(), seed, ticked: Timestamp::NEVER }
+    pub fn new(config: HeartbeatConfig, seed: u64) -> Self {
+        let seed = Rng::new(seed);
+        Self {
+            config,
+            due: BTreeSet::new(),
+            nodes: HashMap::new(),
+            seed,
+            last_tick: Timestamp::NEVER,
+        }
     }
 
     /// Grants the node the failover TTL. A new leader calls this for each node in the state.
     pub fn expect(&mut self, node: NodeId, now: Timestamp) {
-        self.set(node, now.plus(self.pace.failover_ttl));
+        self.set(node, now.plus(self.config.failover_ttl));
     }
 
     /// Records a heartbeat and returns the next TTL. The TTL grows with the number of nodes, and is
@@ -82,11 +88,11 @@ impl Heartbeats {
     pub fn heard(&mut self, node: NodeId, now: Timestamp) -> Nanos {
         let nodes = i64::try_from(self.nodes.len()).unwrap_or(i64::MAX);
         let spread =
-            nodes.saturating_mul(1_000_000_000) / i64::from(self.pace.max_per_second.max(1));
-        let base = self.pace.min_ttl.0.max(spread);
-        let chance = i64::from(self.seed.below(1_000_000));
-        let ttl = Nanos(base + base / 1_000_000 * chance);
-        self.set(node, now.plus(ttl).plus(self.pace.grace));
+            nodes.saturating_mul(1_000_000_000) / i64::from(self.config.max_per_second.max(1));
+        let base = self.config.min_ttl.0.max(spread);
+        let jitter = i64::from(self.seed.below(1_000_000));
+        let ttl = Nanos(base + base / 1_000_000 * jitter);
+        self.set(node, now.plus(ttl).plus(self.config.grace));
         ttl
     }
 
@@ -127,8 +133,8 @@ impl Heartbeats {
     /// deadlines are reset instead. The same applies when the clock jumps backwards, which would
     /// otherwise postpone every deadline.
     pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
-        let is_set_back = std::mem::replace(&mut self.ticked, now).since(now) > OVERSLEPT;
-        if is_set_back || self.deadline().is_some_and(|due| now.since(due) > OVERSLEPT) {
+        let is_set_back = std::mem::replace(&mut self.last_tick, now).since(now) > MAX_TICK_DELAY;
+        if is_set_back || self.deadline().is_some_and(|due| now.since(due) > MAX_TICK_DELAY) {
             self.excuse(now);
         }
         let mut missed = Vec::new();
@@ -152,8 +158,8 @@ mod tests {
     const NOW: Timestamp = Timestamp(1_000_000_000_000);
 
     #[test]
-    fn a_node_that_is_heard_in_time_is_never_missed() {
-        let mut beats = Heartbeats::new(Pace::default(), 1);
+    fn timely_heartbeats_never_expire() {
+        let mut beats = Heartbeats::new(HeartbeatConfig::default(), 1);
         let mut now = NOW;
         for _ in 0..50 {
             let ttl = beats.heard("a".into(), now);
@@ -167,8 +173,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_missed_until_that_is_written() {
-        let mut beats = Heartbeats::new(Pace::default(), 1);
+    fn missed_node_is_reported_until_committed() {
+        let mut beats = Heartbeats::new(HeartbeatConfig::default(), 1);
         beats.heard("a".into(), NOW);
         let due = beats.deadline().unwrap();
         assert_eq!(beats.tick(due), ["a".into()]);
@@ -181,38 +187,38 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_slept_itself_blames_nobody() {
-        let mut beats = Heartbeats::new(Pace::default(), 1);
+    fn stalled_server_resets_all_deadlines() {
+        let mut beats = Heartbeats::new(HeartbeatConfig::default(), 1);
         beats.heard("a".into(), NOW);
         let woken = beats.deadline().unwrap().plus(Nanos::from_secs(5));
         assert!(beats.tick(woken).is_empty());
         let due = beats.deadline().unwrap();
-        assert_eq!(due, woken.plus(Pace::default().failover_ttl));
+        assert_eq!(due, woken.plus(HeartbeatConfig::default().failover_ttl));
         assert_eq!(beats.tick(due), ["a".into()]);
     }
 
     #[test]
-    fn a_node_is_not_missed_an_hour_late_when_the_clock_is_set_back() {
-        let mut beats = Heartbeats::new(Pace::default(), 1);
+    fn backward_clock_jump_does_not_postpone_deadlines() {
+        let mut beats = Heartbeats::new(HeartbeatConfig::default(), 1);
         let before = NOW.plus(Nanos::from_secs(3600));
         beats.heard("a".into(), before);
         assert!(beats.tick(before).is_empty() && beats.tick(NOW).is_empty());
-        assert_eq!(beats.tick(NOW.plus(Pace::default().failover_ttl)), ["a".into()]);
+        assert_eq!(beats.tick(NOW.plus(HeartbeatConfig::default().failover_ttl)), ["a".into()]);
     }
 
     #[test]
-    fn nobody_is_missed_by_a_server_that_could_not_hear() {
-        let mut beats = Heartbeats::new(Pace::default(), 1);
+    fn loss_of_quorum_resets_all_deadlines() {
+        let mut beats = Heartbeats::new(HeartbeatConfig::default(), 1);
         beats.heard("a".into(), NOW);
         let due = beats.deadline().unwrap();
         beats.excuse(due);
         assert!(beats.tick(due).is_empty());
-        assert_eq!(beats.deadline(), Some(due.plus(Pace::default().failover_ttl)));
+        assert_eq!(beats.deadline(), Some(due.plus(HeartbeatConfig::default().failover_ttl)));
     }
 
     #[test]
-    fn many_nodes_come_less_often() {
-        let mut beats = Heartbeats::new(Pace::default(), 1);
+    fn ttl_grows_with_the_node_count() {
+        let mut beats = Heartbeats::new(HeartbeatConfig::default(), 1);
         for i in 0..1000 {
             beats.expect(NodeId::from(i.to_string()), NOW);
         }

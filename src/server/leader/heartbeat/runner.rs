@@ -7,8 +7,8 @@ use stead_model::node::NodeEvent;
 use stead_model::{
     Allocation, EvalTrigger, Job, JobType, Nanos, Node, NodeId, NodeStatus, Timestamp,
 };
-use stead_state::{Intent, State};
-use stead_sys::tasks::Tasks;
+use stead_state::{Operation, State};
+use stead_sys::tasks::TaskSet;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Heartbeats;
@@ -19,32 +19,32 @@ use crate::leader::event_loop;
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A node sent a heartbeat. The reply is its next TTL.
-    Heard(NodeId, oneshot::Sender<Nanos>),
+    Heartbeat(NodeId, oneshot::Sender<Nanos>),
     /// A node was added or changed, with its current status, or was deleted.
     Changed(NodeId, Option<NodeStatus>),
     /// A missed node must be checked again after this delay.
-    Unsettled(NodeId, Nanos),
+    Recheck(NodeId, Nanos),
     /// A node was missed while this server had no quorum and could not accept heartbeats.
-    Unheard(NodeId),
+    MissedWithoutQuorum(NodeId),
 }
 
 /// Delay before retrying a failed status update.
-const AGAIN: Nanos = Nanos::from_secs(1);
+const RETRY_INTERVAL: Nanos = Nanos::from_secs(1);
 
 /// Interval for checking whether a disconnected node still has allocations that may reconnect.
-const AWAY: Nanos = Nanos::from_secs(30);
+const DISCONNECTED_POLL_INTERVAL: Nanos = Nanos::from_secs(30);
 
 /// Timeout for confirming leadership with a quorum.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the loop. Nodes that are already in the state start with the failover TTL.
 pub(crate) async fn run(
     server: Server,
-    tasks: Tasks,
-    (again, mailbox): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    tasks: TaskSet,
+    (sender, mailbox): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
 ) {
-    let pace = server.inner.config.pace.of(server.state().nodes().count());
-    let mut beats = Heartbeats::new(pace, stead_sys::ids::random_u64());
+    let config = server.inner.config.pace.of(server.state().nodes().count());
+    let mut beats = Heartbeats::new(config, stead_sys::ids::random_u64());
     let start = crate::now();
     for node in server.state().nodes() {
         match node.status {
@@ -55,47 +55,46 @@ pub(crate) async fn run(
             NodeStatus::Down => {}
         }
     }
-    let mut excused = Timestamp::default();
+    let mut last_reset = Timestamp::default();
     let turn = |events: Vec<Event>, now: Timestamp| {
         for event in events {
             match event {
-                Event::Heard(node, answer) => {
+                Event::Heartbeat(node, reply) => {
                     // The caller may have been cancelled.
-                    let _gone = answer.send(beats.heard(node, now)).is_err();
+                    let _gone = reply.send(beats.heard(node, now)).is_err();
                 }
                 Event::Changed(node, None | Some(NodeStatus::Down)) => beats.forget(&node),
                 Event::Changed(node, Some(NodeStatus::Disconnected)) => {
-                    beats.expect_within(node, AWAY, now);
+                    beats.expect_within(node, DISCONNECTED_POLL_INTERVAL, now);
                 }
                 Event::Changed(..) => {}
-                Event::Unsettled(node, wait) => beats.expect_within(node, wait, now),
-                Event::Unheard(node) => {
+                Event::Recheck(node, wait) => beats.expect_within(node, wait, now),
+                Event::MissedWithoutQuorum(node) => {
                     beats.expect(node, now);
                     // Every missed node produces this event, but one reset is enough.
-                    if now.since(excused) > AGAIN {
-                        tracing::info!(
-                            "resetting node heartbeat deadlines after a loss of quorum"
-                        );
-                        excused = now;
+                    if now.since(last_reset) > RETRY_INTERVAL {
+                        tracing::info!("resetting node heartbeat deadlines after a loss of quorum");
+                        last_reset = now;
                         beats.excuse(now);
                     }
                 }
             }
         }
         for node in beats.tick(now) {
-            let (server, again) = (server.clone(), again.clone());
+            let (server, sender) = (server.clone(), sender.clone());
             tasks.spawn("missed", async move {
                 // A late confirmation would not prove that this server had a quorum when the
                 // heartbeat was due.
-                let led = tokio::time::timeout(PATIENCE, server.raft().is_newest()).await;
-                let news = if led == Ok(true) {
-                    missed(&server, &node).await.map(|wait| Event::Unsettled(node, wait))
+                let has_quorum =
+                    tokio::time::timeout(QUORUM_CHECK_TIMEOUT, server.raft().is_newest()).await;
+                let outcome = if has_quorum == Ok(true) {
+                    on_missed_heartbeat(&server, &node).await.map(|wait| Event::Recheck(node, wait))
                 } else {
-                    Some(Event::Unheard(node))
+                    Some(Event::MissedWithoutQuorum(node))
                 };
-                if let Some(news) = news {
+                if let Some(outcome) = outcome {
                     // The loop may have exited.
-                    let _ended = again.send(news).await.is_err();
+                    let _ended = sender.send(outcome).await.is_err();
                 }
             });
         }
@@ -106,24 +105,25 @@ pub(crate) async fn run(
 
 /// Marks a missed node as down, or as disconnected while one of its allocations may reconnect.
 /// Returns the delay until the next check, if one is needed.
-async fn missed(server: &Server, id: &NodeId) -> Option<Nanos> {
+async fn on_missed_heartbeat(server: &Server, id: &NodeId) -> Option<Nanos> {
     let state = server.state();
     let node = state.node(id).filter(|node| node.status != NodeStatus::Down)?;
     let status =
-        if may_come_back(&state, node) { NodeStatus::Disconnected } else { NodeStatus::Down };
+        if may_reconnect(&state, node) { NodeStatus::Disconnected } else { NodeStatus::Down };
     if node.status == status {
-        return Some(AWAY);
+        return Some(DISCONNECTED_POLL_INTERVAL);
     }
     let event = NodeEvent::new("Cluster", "Node heartbeat missed");
     let evals = Server::node_evals(&state, id, EvalTrigger::NodeUpdate);
-    let intent = Intent::UpdateNodeStatus { node: id.clone(), status, event: Some(event), evals };
+    let intent =
+        Operation::UpdateNodeStatus { node: id.clone(), status, event: Some(event), evals };
     tracing::warn!(node = %id, name = %node.name, ?status, "node missed its heartbeat");
     let error = server.propose(intent).await.err()?;
     tracing::warn!(node = %id, %error, "failed to update the status of a node that missed its heartbeat");
-    error.may_pass().then_some(AGAIN)
+    error.is_transient().then_some(RETRY_INTERVAL)
 }
 
-fn may_come_back(state: &State, node: &Node) -> bool {
+fn may_reconnect(state: &State, node: &Node) -> bool {
     // System allocations are never replaced on another node, so there is nothing to wait for.
     let is_replaced = |job: &Arc<Job>| matches!(job.kind, JobType::Service | JobType::Batch);
     let waits = |alloc: &&Arc<Allocation>| {

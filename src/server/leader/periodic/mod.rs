@@ -38,7 +38,7 @@ impl Periodic {
     /// Updates the tracking of a job that may be new, changed, stopped or purged.
     pub fn look(&mut self, state: &State, key: &JobKey) {
         let before = self.jobs.remove(key);
-        let Some(job) = state.job(key).filter(|job| is_launched(job)) else { return };
+        let Some(job) = state.job(key).filter(|job| is_scheduled(job)) else { return };
         let seen = before.map_or(Timestamp::NEVER, |waiting| waiting.seen);
         let last = state.last_launch(key).max(job.submit_time).max(seen);
         let Some(config) = &job.periodic else { return };
@@ -71,7 +71,7 @@ impl Periodic {
 }
 
 /// Whether the job is launched on a schedule.
-fn is_launched(job: &Job) -> bool {
+fn is_scheduled(job: &Job) -> bool {
     job.periodic.as_ref().is_some_and(|periodic| periodic.enabled)
         && !job.is_stopped()
         && !job.is_parameterized()
@@ -92,7 +92,7 @@ pub fn overlaps(state: &State, job: &Job) -> bool {
 #[cfg(test)]
 mod tests {
     use stead_model::JobType;
-    use stead_state::{Command, Intent, apply};
+    use stead_state::{Command, Operation, apply};
 
     use super::*;
 
@@ -105,7 +105,7 @@ mod tests {
     }
 
     fn register(state: &mut State, job: Job, time: Timestamp) {
-        let intent = Intent::RegisterJob {
+        let intent = Operation::RegisterJob {
             job: Box::new(job),
             submission: None,
             enforce_index: None,
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_due_at_each_of_its_times_and_once_for_all_that_were_missed() {
+    fn job_is_due_on_schedule_and_missed_launches_coalesce() {
         let mut state = State::new();
         register(&mut state, job("* * * * *"), at(0));
         let key = job("").key();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_leader_goes_on_after_the_last_launch_and_forgets_what_was_stopped() {
+    fn new_leader_resumes_after_the_last_launch_and_drops_stopped_jobs() {
         let mut state = State::new();
         register(&mut state, job("0 * * * *"), at(0));
         let child = Job {

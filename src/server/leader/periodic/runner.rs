@@ -1,7 +1,7 @@
 //! The periodic job loop: launches the jobs that are due and sleeps until the next one.
 
 use stead_model::{JobKey, Timestamp};
-use stead_sys::tasks::Tasks;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::mpsc;
 
 use super::{Periodic, is_missed, overlaps};
@@ -9,7 +9,7 @@ use crate::Server;
 use crate::leader::event_loop;
 
 /// Runs the loop. `changed` receives the keys of jobs that may have changed.
-pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<JobKey>) {
+pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<JobKey>) {
     let mut periodic = Periodic::default();
     let state = server.state();
     for job in state.jobs().filter(|job| job.periodic.is_some()) {
@@ -30,15 +30,15 @@ pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<Jo
             tasks.spawn("launch", async move {
                 let launch = || async {
                     let state = server.state();
-                    let is_wanted = state.job(&job.key()).is_some_and(|now| !now.is_stopped());
+                    let is_active = state.job(&job.key()).is_some_and(|now| !now.is_stopped());
                     // If retries ran past the next launch time, drop this launch in favour of that
                     // one.
-                    if !is_wanted || is_missed(&job, at, crate::now()) || overlaps(&state, &job) {
+                    if !is_active || is_missed(&job, at, crate::now()) || overlaps(&state, &job) {
                         return Ok(());
                     }
                     server.launch(&job, at).await.map(drop)
                 };
-                let launched = event_loop::persevere(&stop, launch).await;
+                let launched = event_loop::retry(&stop, launch).await;
                 if let Err(error) = launched {
                     tracing::warn!(job = %job.id, %error, "failed to launch periodic job");
                 }

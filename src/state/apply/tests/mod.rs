@@ -19,17 +19,17 @@ use stead_model::{
     Node, NodeStatus, Plan, Task, TaskGroup, Timestamp,
 };
 
-use crate::command::{Command, FirstPlan, Intent, Refusal, Reply};
+use crate::command::{ApplyError, Command, FirstPlan, Operation, Reply};
 use crate::{Applied, State, apply};
 
 /// A state and the commands applied to it.
 #[derive(Debug, Clone)]
-struct World {
+struct Harness {
     state: State,
     log: Vec<Command>,
 }
 
-impl World {
+impl Harness {
     fn new() -> Self {
         Self { state: State::new(), log: Vec::new() }
     }
@@ -38,10 +38,10 @@ impl World {
         self.log.len() as Index
     }
 
-    fn apply(&mut self, intent: Intent) -> Applied {
+    fn apply(&mut self, operation: Operation) -> Applied {
         let time = Timestamp(1_000_000_000 * (i64::try_from(self.log.len()).unwrap() + 1));
         // Round-trip through the log encoding.
-        let command = Command { time, intent }.detached();
+        let command = Command { time, intent: operation }.detached();
         let text = serde_json::to_string(&command).unwrap();
         let command: Command = serde_json::from_str(&text).unwrap();
         self.log.push(command.clone());
@@ -49,20 +49,20 @@ impl World {
     }
 
     #[track_caller]
-    fn ok(&mut self, intent: Intent) -> Applied {
-        let applied = self.apply(intent);
+    fn ok(&mut self, operation: Operation) -> Applied {
+        let applied = self.apply(operation);
         assert!(!matches!(applied.reply, Reply::Refused(_)), "{:?}", applied.reply);
         applied
     }
 
     #[track_caller]
-    fn refused(&mut self, intent: Intent) -> Refusal {
+    fn rejected(&mut self, operation: Operation) -> ApplyError {
         let before = dump(&self.state);
-        let applied = self.apply(intent);
+        let applied = self.apply(operation);
         assert_eq!(dump(&self.state), before, "a rejected command changed rows");
         assert!(applied.changes.is_empty() && applied.events.is_empty());
         match applied.reply {
-            Reply::Refused(refusal) => refusal,
+            Reply::Refused(error) => error,
             Reply::Done | Reply::Job { .. } | Reply::Plan(_) | Reply::Variable(_) => {
                 panic!("the command was not rejected")
             }
@@ -72,7 +72,7 @@ impl World {
     fn register(&mut self, job: Job) -> Applied {
         let evals = self.log.len();
         let eval = (!job.is_parent()).then(|| Box::new(eval(&format!("eval-{evals}"), &job)));
-        self.ok(Intent::RegisterJob {
+        self.ok(Operation::RegisterJob {
             job: Box::new(job),
             submission: None,
             enforce_index: None,
@@ -96,9 +96,9 @@ impl World {
         self.ok(plan(&job, node, allocs, Vec::new()))
     }
 
-    fn tell(&mut self, id: &str, status: ClientStatus) -> Applied {
-        let told = Allocation { client_status: status, ..Allocation::clone(&self.alloc(id)) };
-        self.ok(Intent::UpdateAllocsFromClient { allocs: vec![told], evals: Vec::new() })
+    fn report_status(&mut self, id: &str, status: ClientStatus) -> Applied {
+        let update = Allocation { client_status: status, ..Allocation::clone(&self.alloc(id)) };
+        self.ok(Operation::UpdateAllocsFromClient { allocs: vec![update], evals: Vec::new() })
     }
 
     fn complete(&mut self, eval: &str) -> Applied {
@@ -106,7 +106,7 @@ impl World {
             status: EvalStatus::Complete,
             ..Evaluation::clone(self.state.eval(&eval.into()).unwrap())
         };
-        self.ok(Intent::UpsertEvals(vec![eval]))
+        self.ok(Operation::UpsertEvals(vec![eval]))
     }
 }
 
@@ -189,7 +189,7 @@ fn stopped(alloc: &Allocation) -> Allocation {
     Allocation { desired_status: DesiredStatus::Stop, ..alloc.clone() }
 }
 
-fn plan(job: &Arc<Job>, node: &str, place: Vec<Allocation>, stop: Vec<Allocation>) -> Intent {
+fn plan(job: &Arc<Job>, node: &str, place: Vec<Allocation>, stop: Vec<Allocation>) -> Operation {
     let mut plan = Plan { job: Some(Arc::clone(job)), ..Plan::default() };
     if !place.is_empty() {
         plan.node_allocation.insert(node.into(), place);
@@ -197,7 +197,7 @@ fn plan(job: &Arc<Job>, node: &str, place: Vec<Allocation>, stop: Vec<Allocation
     if !stop.is_empty() {
         plan.node_update.insert(node.into(), stop);
     }
-    Intent::ApplyPlan { plan: Box::new(plan), preemption_evals: Vec::new(), on_full: Vec::new() }
+    Operation::ApplyPlan { plan: Box::new(plan), preemption_evals: Vec::new(), on_full: Vec::new() }
 }
 
 /// Returns every row as (table, key, JSON).

@@ -23,7 +23,7 @@ const SERVICES: [&str; 2] = ["api", "web"];
 /// Derives an operation from four bytes and the state. Purges and garbage collection are generated
 /// only if `collects` is set.
 #[expect(clippy::too_many_lines, reason = "one short arm for each kind of command")]
-fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> Intent {
+fn operation(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> Operation {
     let id = JOBS[usize::from(a) % JOBS.len()];
     let node_id = NODES[usize::from(b) % NODES.len()];
     let parent = if id.contains('/') { "a" } else { "" };
@@ -35,7 +35,7 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
     match op % if collects { 16 } else { 14 } {
         0 | 1 => {
             let eval = new_eval(&spec);
-            Intent::RegisterJob {
+            Operation::RegisterJob {
                 first_plan: (op == 1).then(|| first_plan(state, &spec, eval.as_deref(), (b, c))),
                 eval,
                 job: Box::new(spec),
@@ -43,14 +43,14 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
                 enforce_index: (c % 5 == 4).then_some(u64::from(b)),
             }
         }
-        2 => Intent::DeregisterJob {
+        2 => Operation::DeregisterJob {
             key: key(id),
             purge: collects && c % 2 == 0,
             eval: new_eval(&spec),
             no_shutdown_delay: b % 2 == 0,
         },
-        3 | 4 => state.job(&key(id)).map_or(Intent::Noop, |job| placement(state, job, (b, c))),
-        5 => some_alloc.map_or(Intent::Noop, |alloc| {
+        3 | 4 => state.job(&key(id)).map_or(Operation::Noop, |job| placement(state, job, (b, c))),
+        5 => some_alloc.map_or(Operation::Noop, |alloc| {
             let job = alloc.job.clone().unwrap();
             let mut stop = stopped(alloc);
             if c % 2 == 0 {
@@ -58,16 +58,16 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
             }
             plan(&job, alloc.node_id.as_str(), vec![], vec![stop])
         }),
-        6 | 7 => some_alloc.map_or(Intent::Noop, |alloc| {
-            let mut told = Allocation::clone(alloc);
-            told.client_status = match c % 5 {
+        6 | 7 => some_alloc.map_or(Operation::Noop, |alloc| {
+            let mut update = Allocation::clone(alloc);
+            update.client_status = match c % 5 {
                 0 => ClientStatus::Pending,
                 1 => ClientStatus::Running,
                 2 => ClientStatus::Complete,
                 3 => ClientStatus::Failed,
                 _ => ClientStatus::Unknown,
             };
-            told.services = (0..c % 3)
+            update.services = (0..c % 3)
                 .map(|n| Registration {
                     id: format!("{}-{n}", alloc.id),
                     name: SERVICES[(usize::from(n) + usize::from(b)) % SERVICES.len()].into(),
@@ -76,22 +76,23 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
                 })
                 .collect();
             let healthy = [None, Some(true), Some(false)][usize::from(b) % 3];
-            told.deployment_status = Some(AllocDeploymentStatus { healthy, ..Default::default() });
-            Intent::UpdateAllocsFromClient { allocs: vec![told], evals: vec![] }
+            update.deployment_status =
+                Some(AllocDeploymentStatus { healthy, ..Default::default() });
+            Operation::UpdateAllocsFromClient { allocs: vec![update], evals: vec![] }
         }),
-        8 if c % 4 == 0 => some_alloc.map_or(Intent::Noop, |alloc| Intent::DeleteService {
+        8 if c % 4 == 0 => some_alloc.map_or(Operation::Noop, |alloc| Operation::DeleteService {
             alloc: alloc.id.clone(),
             id: format!("{}-0", alloc.id),
         }),
         8 => {
             let evals: Vec<_> = state.evals().cloned().collect();
-            evals.get(pick(evals.len())).map_or(Intent::Noop, |eval| {
+            evals.get(pick(evals.len())).map_or(Operation::Noop, |eval| {
                 let status = [EvalStatus::Complete, EvalStatus::Blocked][usize::from(c) % 2];
-                Intent::UpsertEvals(vec![Evaluation { status, ..Evaluation::clone(eval) }])
+                Operation::UpsertEvals(vec![Evaluation { status, ..Evaluation::clone(eval) }])
             })
         }
-        9 => Intent::RegisterNode(Box::new(node(node_id))),
-        10 => Intent::UpdateNodeDrain {
+        9 => Operation::RegisterNode(Box::new(node(node_id))),
+        10 => Operation::UpdateNodeDrain {
             nodes: [(
                 node_id.into(),
                 NodeDrain {
@@ -104,7 +105,7 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
             event: None,
             evals: vec![],
         },
-        11 => Intent::UpdateNodeEligibility {
+        11 => Operation::UpdateNodeEligibility {
             node: node_id.into(),
             eligibility: Eligibility::Eligible,
             event: None,
@@ -112,17 +113,19 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
         },
         12 => {
             let all: Vec<_> = state.deployments().cloned().collect();
-            all.get(pick(all.len())).map_or(Intent::Noop, |deployment| Intent::UpdateDeployment {
-                update: DeploymentStatusUpdate {
-                    deployment_id: deployment.id.clone(),
-                    status: DeploymentStatus::Successful,
-                    status_description: String::new(),
-                },
-                revert: None,
-                eval: None,
+            all.get(pick(all.len())).map_or(Operation::Noop, |deployment| {
+                Operation::UpdateDeployment {
+                    update: DeploymentStatusUpdate {
+                        deployment_id: deployment.id.clone(),
+                        status: DeploymentStatus::Successful,
+                        status_description: String::new(),
+                    },
+                    revert: None,
+                    eval: None,
+                }
             })
         }
-        13 => Intent::ScaleJob {
+        13 => Operation::ScaleJob {
             key: key(id),
             group: "web".into(),
             count: Some(i64::from(c % 4)),
@@ -130,8 +133,8 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
             enforce_index: None,
             eval: new_eval(&spec),
         },
-        14 => Intent::DeregisterNodes(vec![node_id.into()]),
-        _ => Intent::Collect {
+        14 => Operation::DeregisterNodes(vec![node_id.into()]),
+        _ => Operation::Collect {
             evals: state.evals().filter(|e| e.is_terminal()).map(|e| e.id.clone()).collect(),
             allocs: allocs.iter().take(usize::from(b)).map(|a| a.id.clone()).collect(),
             deployments: state.deployments().map(|d| d.id.clone()).collect(),
@@ -141,7 +144,7 @@ fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> 
     }
 }
 
-fn placement(state: &State, job: &Arc<Job>, (b, c): (u8, u8)) -> Intent {
+fn placement(state: &State, job: &Arc<Job>, (b, c): (u8, u8)) -> Operation {
     let name = format!("alloc{}", u16::from(b) * 4 + u16::from(c % 4));
     let mut placed = alloc(&name, job, NODES[usize::from(b) % NODES.len()]);
     let deployment = format!("d-{}-{}", job.job_modify_index, job.id);
@@ -165,7 +168,7 @@ fn placement(state: &State, job: &Arc<Job>, (b, c): (u8, u8)) -> Intent {
         task_groups: [("web".to_owned(), DeploymentState::default())].into(),
         ..Deployment::default()
     });
-    Intent::ApplyPlan { plan: Box::new(plan), preemption_evals: vec![], on_full: vec![] }
+    Operation::ApplyPlan { plan: Box::new(plan), preemption_evals: vec![], on_full: vec![] }
 }
 
 fn first_plan(
@@ -174,7 +177,7 @@ fn first_plan(
     eval: Option<&Evaluation>,
     chance: (u8, u8),
 ) -> Box<FirstPlan> {
-    let Intent::ApplyPlan { plan, .. } = placement(state, &Arc::new(job.clone()), chance) else {
+    let Operation::ApplyPlan { plan, .. } = placement(state, &Arc::new(job.clone()), chance) else {
         panic!("a placement is a plan")
     };
     let done = |eval: &Evaluation| Evaluation { status: EvalStatus::Complete, ..eval.clone() };
@@ -182,13 +185,13 @@ fn first_plan(
     Box::new(FirstPlan { plan: Plan { all_at_once: true, ..*plan }, evals })
 }
 
-fn run(steps: &[Step], collects: bool) -> World {
-    let mut world = World::new();
+fn run(steps: &[Step], collects: bool) -> Harness {
+    let mut harness = Harness::new();
     for (serial, step) in steps.iter().enumerate() {
-        let intent = intent(&world.state, *step, collects, serial);
-        world.apply(intent);
+        let operation = operation(&harness.state, *step, collects, serial);
+        harness.apply(operation);
     }
-    world
+    harness
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -224,9 +227,9 @@ fn check_indexes(state: &State) {
         let key = key(job);
         assert_eq!(ids(&mut state.allocs_by_job(&key)), allocs(&|a| a.job_id == job));
         let evals: Vec<_> = state.evals_by_job(&key).map(|e| e.id.clone()).collect();
-        let wanted: Vec<_> =
+        let expected: Vec<_> =
             state.evals().filter(|e| e.job_id == job).map(|e| e.id.clone()).collect();
-        assert_eq!(evals, wanted);
+        assert_eq!(evals, expected);
         let deployments = state.deployments_by_job(&key).count();
         assert_eq!(deployments, state.deployments().filter(|d| d.job_id == job).count());
         if let Some(current) = state.job(&key) {
@@ -305,19 +308,19 @@ fn fixed_steps(count: u32) -> Vec<Step> {
 
 /// Returns a deterministic log with many kinds of commands.
 pub(crate) fn random_log(count: u32) -> Vec<Command> {
-    let mut world = World::new();
+    let mut harness = Harness::new();
     for (serial, step) in fixed_steps(count).iter().enumerate() {
-        let intent = intent(&world.state, *step, serial % 200 > 180, serial);
-        world.apply(intent);
+        let operation = operation(&harness.state, *step, serial % 200 > 180, serial);
+        harness.apply(operation);
     }
-    world.log
+    harness.log
 }
 
 #[test]
-fn random_steps_reach_what_they_are_to_check() {
+fn random_steps_cover_the_interesting_states() {
     let steps = fixed_steps(2100);
-    let world = run(&steps, false);
-    let state = &world.state;
+    let harness = run(&steps, false);
+    let state = &harness.state;
     assert!(state.allocs().count() > 20, "{}", state.allocs().count());
     assert!(state.allocs().any(|a| !a.is_terminal()) && state.allocs().any(|a| a.is_terminal()));
     assert!(state.deployments().count() > 5 && state.jobs().count() == JOBS.len());
@@ -331,59 +334,59 @@ proptest! {
 
     #[test]
     fn the_same_log_gives_the_same_state(steps in steps()) {
-        let world = run(&steps, true);
+        let harness = run(&steps, true);
         let mut again = State::new();
-        for (at, command) in world.log.iter().enumerate() {
+        for (at, command) in harness.log.iter().enumerate() {
             apply(&mut again, command, at as Index + 1);
         }
-        prop_assert_eq!(&again, &world.state);
+        prop_assert_eq!(&again, &harness.state);
     }
 
     #[test]
-    fn a_state_read_back_is_the_same_and_goes_on_the_same(steps in steps(), more in steps()) {
-        let mut world = run(&steps, true);
-        let again = restored(&world.state);
-        prop_assert_eq!(dump(&again), dump(&world.state));
-        let mut other = World { state: again, log: world.log.clone() };
+    fn reloaded_state_is_equal_and_behaves_the_same(steps in steps(), more in steps()) {
+        let mut harness = run(&steps, true);
+        let again = restored(&harness.state);
+        prop_assert_eq!(dump(&again), dump(&harness.state));
+        let mut other = Harness { state: again, log: harness.log.clone() };
         for (serial, step) in more.iter().enumerate() {
-            let intent = intent(&world.state, *step, true, 1000 + serial);
-            let (one, two) = (world.apply(intent.clone()), other.apply(intent));
+            let operation = operation(&harness.state, *step, true, 1000 + serial);
+            let (one, two) = (harness.apply(operation.clone()), other.apply(operation));
             prop_assert_eq!(one.reply, two.reply);
             prop_assert_eq!(one.changes.len(), two.changes.len());
         }
-        prop_assert_eq!(dump(&other.state), dump(&world.state));
-        prop_assert_eq!(other.state.table_indexes, world.state.table_indexes);
+        prop_assert_eq!(dump(&other.state), dump(&harness.state));
+        prop_assert_eq!(other.state.table_indexes, harness.state.table_indexes);
     }
 
     #[test]
-    fn every_index_says_what_the_tables_say(steps in steps()) {
-        let world = run(&steps, true);
-        check_indexes(&world.state);
+    fn secondary_indexes_match_the_tables(steps in steps()) {
+        let harness = run(&steps, true);
+        check_indexes(&harness.state);
     }
 
     #[test]
     fn counters_equal_a_recount(steps in steps()) {
-        let mut world = run(&steps, false);
-        check_counts(&world.state);
-        let before: Vec<_> = world.state.summaries.values().cloned().collect();
-        world.ok(Intent::ReconcileSummaries);
-        for (old, new) in before.iter().zip(world.state.summaries.values()) {
+        let mut harness = run(&steps, false);
+        check_counts(&harness.state);
+        let before: Vec<_> = harness.state.summaries.values().cloned().collect();
+        harness.ok(Operation::ReconcileSummaries);
+        for (old, new) in before.iter().zip(harness.state.summaries.values()) {
             prop_assert_eq!(&old.summary, &new.summary);
         }
     }
 
     #[test]
     fn changes_name_every_row_that_changed(steps in steps()) {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         for (serial, step) in steps.iter().enumerate() {
-            let before: BTreeMap<_, _> = dump(&world.state).into_iter().map(|(t, k, v)| ((t, k), v)).collect();
-            let intent = intent(&world.state, *step, true, serial);
-            let applied = world.apply(intent);
-            let after: BTreeMap<_, _> = dump(&world.state).into_iter().map(|(t, k, v)| ((t, k), v)).collect();
+            let before: BTreeMap<_, _> = dump(&harness.state).into_iter().map(|(t, k, v)| ((t, k), v)).collect();
+            let operation = operation(&harness.state, *step, true, serial);
+            let applied = harness.apply(operation);
+            let after: BTreeMap<_, _> = dump(&harness.state).into_iter().map(|(t, k, v)| ((t, k), v)).collect();
             let named: Vec<_> = applied.changes.iter().map(|c| (c.row.table().name(), c.row.text())).collect();
             for key in before.keys().chain(after.keys()) {
                 if before.get(key) != after.get(key) {
-                    prop_assert!(named.contains(key), "{:?} changed but is not in the changes of {:?}", key, world.log.last());
+                    prop_assert!(named.contains(key), "{:?} changed but is not in the changes of {:?}", key, harness.log.last());
                 }
             }
         }

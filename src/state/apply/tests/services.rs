@@ -9,15 +9,18 @@ fn registration(id: &str) -> Registration {
     Registration { id: id.into(), name: "api".into(), port: 80, ..Registration::default() }
 }
 
-impl World {
+impl Harness {
     /// Sends a client update for a running allocation with these services.
-    fn offer(&mut self, id: &str, services: Vec<Registration>) -> Applied {
-        let told = Allocation {
+    fn report_services(&mut self, id: &str, services: Vec<Registration>) -> Applied {
+        let service_events = Allocation {
             client_status: ClientStatus::Running,
             services,
             ..Allocation::clone(&self.alloc(id))
         };
-        self.ok(Intent::UpdateAllocsFromClient { allocs: vec![told], evals: Vec::new() })
+        self.ok(Operation::UpdateAllocsFromClient {
+            allocs: vec![service_events],
+            evals: Vec::new(),
+        })
     }
 
     /// Returns the registration IDs of the service `api`.
@@ -27,61 +30,64 @@ impl World {
     }
 }
 
-fn running() -> World {
-    let mut world = World::new();
-    world.ok(Intent::RegisterNode(Box::new(node("n"))));
-    world.register(job("web"));
-    world.place("web", "n", &["a"]);
-    world
+fn running() -> Harness {
+    let mut harness = Harness::new();
+    harness.ok(Operation::RegisterNode(Box::new(node("n"))));
+    harness.register(job("web"));
+    harness.place("web", "n", &["a"]);
+    harness
 }
 
 /// Returns the type and key of each service event.
-fn told(applied: &Applied) -> Vec<(&'static str, String)> {
+fn service_events(applied: &Applied) -> Vec<(&'static str, String)> {
     let services = applied.events.iter().filter(|event| event.topic() == "Service");
     services.map(|event| (event.kind, event.key().to_owned())).collect()
 }
 
 #[test]
-fn what_is_to_stop_leaves_the_catalogue_with_the_same_command() {
-    let mut world = running();
-    let applied = world.offer("a", vec![registration("s")]);
-    assert_eq!(told(&applied), [("ServiceRegistration", "s".to_owned())]);
-    assert_eq!(world.listed(), ["s"]);
-    let (job, alloc) = (world.job("web"), world.alloc("a"));
-    let applied = world.ok(plan(&job, "n", Vec::new(), vec![stopped(&alloc)]));
-    assert_eq!(told(&applied), [("ServiceDeregistration", "s".to_owned())]);
-    assert!(world.listed().is_empty());
+fn stopping_an_alloc_deregisters_its_services_atomically() {
+    let mut harness = running();
+    let applied = harness.report_services("a", vec![registration("s")]);
+    assert_eq!(service_events(&applied), [("ServiceRegistration", "s".to_owned())]);
+    assert_eq!(harness.listed(), ["s"]);
+    let (job, alloc) = (harness.job("web"), harness.alloc("a"));
+    let applied = harness.ok(plan(&job, "n", Vec::new(), vec![stopped(&alloc)]));
+    assert_eq!(service_events(&applied), [("ServiceDeregistration", "s".to_owned())]);
+    assert!(harness.listed().is_empty());
     // A client update sent before the node saw the stop has no effect.
-    world.offer("a", vec![registration("s")]);
-    assert!(world.listed().is_empty());
+    harness.report_services("a", vec![registration("s")]);
+    assert!(harness.listed().is_empty());
 }
 
 #[test]
-fn an_entry_changes_only_when_something_of_it_does() {
-    let mut world = running();
-    world.offer("a", vec![registration("s")]);
-    let made = world.index();
-    let applied = world.offer("a", vec![registration("s")]);
-    assert!(told(&applied).is_empty());
-    assert_eq!(world.state.table_index(Table::Services), made);
+fn unchanged_registration_keeps_its_index() {
+    let mut harness = running();
+    harness.report_services("a", vec![registration("s")]);
+    let created = harness.index();
+    let applied = harness.report_services("a", vec![registration("s")]);
+    assert!(service_events(&applied).is_empty());
+    assert_eq!(harness.state.table_index(Table::Services), created);
     let failing = Registration { status: CheckStatus::Failure, ..registration("s") };
-    let applied = world.offer("a", vec![failing]);
+    let applied = harness.report_services("a", vec![failing]);
     assert!(applied.changes.iter().any(|change| change.row == RowKey::Service("s".into())));
-    let service = &world.alloc("a").services[0];
-    assert_eq!((service.create_index, service.modify_index), (made, world.index()));
+    let service = &harness.alloc("a").services[0];
+    assert_eq!((service.create_index, service.modify_index), (created, harness.index()));
 }
 
 #[test]
-fn an_entry_that_was_taken_out_stays_out_until_it_is_offered_anew() {
-    let mut world = running();
-    world.offer("a", vec![registration("s"), registration("t")]);
-    let delete = || Intent::DeleteService { alloc: "a".into(), id: "s".into() };
-    world.ok(delete());
-    assert_eq!(world.refused(delete()), Refusal::NotFound("service registration not found".into()));
-    world.offer("a", vec![registration("s"), registration("t")]);
-    assert_eq!(world.listed(), ["t"]);
-    world.offer("a", vec![registration("t")]);
-    world.offer("a", vec![registration("s"), registration("t")]);
-    assert_eq!(world.listed(), ["s", "t"]);
-    assert_eq!(world.alloc("a").node_id, NodeId::from("n"));
+fn deleted_registration_stays_deleted_until_registered_again() {
+    let mut harness = running();
+    harness.report_services("a", vec![registration("s"), registration("t")]);
+    let delete = || Operation::DeleteService { alloc: "a".into(), id: "s".into() };
+    harness.ok(delete());
+    assert_eq!(
+        harness.rejected(delete()),
+        ApplyError::NotFound("service registration not found".into())
+    );
+    harness.report_services("a", vec![registration("s"), registration("t")]);
+    assert_eq!(harness.listed(), ["t"]);
+    harness.report_services("a", vec![registration("t")]);
+    harness.report_services("a", vec![registration("s"), registration("t")]);
+    assert_eq!(harness.listed(), ["s", "t"]);
+    assert_eq!(harness.alloc("a").node_id, NodeId::from("n"));
 }

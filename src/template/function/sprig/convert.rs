@@ -1,18 +1,20 @@
 //! Sprig's type conversions, splitting and sequences. Pure: no I/O, clock or randomness.
 
 use super::super::text::pieces;
-use super::super::{Function, MAX_ITEMS, Outcome, few, fixed, joined, made, open};
-use super::{shown, texts};
+use super::super::{
+    Function, MAX_ITEMS, Outcome, checked_join, checked_text, collect_bounded, fixed, variadic,
+};
+use super::{stringify, texts};
 use crate::go::Type::{Any, Int, Text};
 use crate::go::{Key, List, Map, Value, parse_float, parse_int};
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["atoi"], &[Text], |call| Ok(Value::Int(parse_int(call.text(0)?, 10).unwrap_or(0)))),
-    fixed(&["int"], &[Any], |call| Ok(Value::Int(whole(call.value(0))))),
-    fixed(&["int64"], &[Any], |call| Ok(Value::Int64(whole(call.value(0))))),
+    fixed(&["int"], &[Any], |call| Ok(Value::Int(to_int(call.value(0))))),
+    fixed(&["int64"], &[Any], |call| Ok(Value::Int64(to_int(call.value(0))))),
     fixed(&["float64"], &[Any], |call| Ok(Value::Float(float(call.value(0))))),
     fixed(&["toDecimal"], &[Any], |call| {
-        Ok(Value::Int64(parse_int(&shown(call.value(0))?, 8).unwrap_or(0)))
+        Ok(Value::Int64(parse_int(&stringify(call.value(0))?, 8).unwrap_or(0)))
     }),
     fixed(&["toStrings"], &[Any], |call| Ok(Value::texts(texts(call.value(0))?))),
     fixed(&["splitList"], &[Text, Text], |call| {
@@ -21,34 +23,36 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["split"], &[Text, Text], |call| numbered(pieces(call.text(1)?, call.text(0)?)?)),
     fixed(&["splitn"], &[Text, Int, Text], |call| {
         let (separator, text) = (call.text(0)?, call.text(2)?);
-        match usize::try_from(call.whole(1)) {
-            Ok(count) if !separator.is_empty() => numbered(few(text.splitn(count, separator))?),
+        match usize::try_from(call.int(1)) {
+            Ok(count) if !separator.is_empty() => {
+                numbered(collect_bounded(text.splitn(count, separator))?)
+            }
             _ => numbered(pieces(text, separator)?),
         }
     }),
     fixed(&["until"], &[Int], |call| {
-        let count = call.whole(0);
+        let count = call.int(0);
         steps(0, count, if count < 0 { -1 } else { 1 }).map(Value::List)
     }),
     fixed(&["untilStep"], &[Int, Int, Int], |call| {
-        steps(call.whole(0), call.whole(1), call.whole(2)).map(Value::List)
+        steps(call.int(0), call.int(1), call.int(2)).map(Value::List)
     }),
-    open(&["seq"], &[], Int, |call| {
+    variadic(&["seq"], &[], Int, |call| {
         let toward = |from: i64, to: i64| if to < from { -1 } else { 1 };
-        let (from, step, to) = match call.values.iter().map(whole).collect::<Vec<_>>()[..] {
+        let (from, step, to) = match call.values.iter().map(to_int).collect::<Vec<_>>()[..] {
             [to] => (1, toward(1, to), to),
             [from, to] => (from, toward(from, to), to),
             [from, step, to] if toward(from, to) == step.signum() => (from, step, to),
-            _ => return made(""),
+            _ => return checked_text(""),
         };
         let numbers = steps(from, to.saturating_add(toward(from, to)), step)?;
-        joined(&texts(&Value::List(numbers))?, b" ")
+        checked_join(&texts(&Value::List(numbers))?, b" ")
     }),
 ];
 
 /// Converts any value to an integer, or to 0 if it is not numeric.
 #[expect(clippy::cast_possible_truncation, reason = "matches Go's conversion")]
-pub(super) fn whole(value: &Value) -> i64 {
+pub(super) fn to_int(value: &Value) -> i64 {
     match value {
         Value::Bool(value) => i64::from(*value),
         Value::Float(value) => *value as i64,
@@ -67,7 +71,7 @@ pub(super) fn float(value: &Value) -> f64 {
     match value {
         Value::Float(value) => *value,
         Value::Text(text) => parse_float(&String::from_utf8_lossy(text)).unwrap_or(0.0),
-        _ => whole(value) as f64,
+        _ => to_int(value) as f64,
     }
 }
 

@@ -8,25 +8,25 @@ use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockModeDecrypt as _, BlockModeEncrypt as _, KeyIvInit as _};
 
 use super::super::encoding::decode;
-use super::super::{Call, Function, Outcome, fixed, made, open};
+use super::super::{Call, Function, Outcome, checked_text, fixed, variadic};
 use crate::go::Type::{Any, Text};
 
 /// The bcrypt cost factor.
-const COST: u32 = 10;
-const STEPS: usize = 500_000;
+const BCRYPT_COST: u32 = 10;
+const BCRYPT_FUEL: usize = 500_000;
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
-    fixed(&["bcrypt"], &[Text], |call| made(hash(call, 0)?)),
+    fixed(&["bcrypt"], &[Text], |call| checked_text(hash(call, 0)?)),
     fixed(&["htpasswd"], &[Text, Text], |call| {
         let name = call.text(0)?;
         if name.contains(':') {
-            return made(format!("invalid username: {name}"));
+            return checked_text(format!("invalid username: {name}"));
         }
-        made(format!("{name}:{}", hash(call, 1)?))
+        checked_text(format!("{name}:{}", hash(call, 1)?))
     }),
     fixed(&["encryptAES"], &[Text, Text], encrypt),
     fixed(&["decryptAES"], &[Text, Text], decrypt),
-    open(
+    variadic(
         &[
             "buildCustomCert",
             "derivePassword",
@@ -40,14 +40,17 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         ],
         &[],
         Any,
-        |_| Err("generating keys and certificates is not supported; hint: store them in a variable".to_owned()),
+        |_| {
+            Err("generating keys and certificates is not supported; hint: store them in a variable"
+                .to_owned())
+        },
     ),
 ];
 
 fn hash(call: &mut Call<'_, '_>, at: usize) -> Result<String, String> {
-    call.fuel.spend(STEPS)?;
+    call.fuel.spend(BCRYPT_FUEL)?;
     let salt = half(call.functions.random());
-    let parts = bcrypt::hash_with_salt(call.bytes(at), COST, salt);
+    let parts = bcrypt::hash_with_salt(call.bytes(at), BCRYPT_COST, salt);
     let parts = parts.map_err(|_| "failed to hash the password".to_owned())?;
     Ok(parts.format_for_version(bcrypt::Version::TwoA))
 }
@@ -63,21 +66,21 @@ fn key(password: &[u8]) -> [u8; 32] {
 
 fn encrypt(call: &mut Call<'_, '_>) -> Outcome {
     if call.bytes(1).is_empty() {
-        return made("");
+        return checked_text("");
     }
-    let start = half(call.functions.random());
-    let cipher = cbc::Encryptor::<Aes256>::new(&key(call.bytes(0)).into(), &start.into());
-    let hidden = cipher.encrypt_padded_vec::<Pkcs7>(call.bytes(1));
-    made(BASE64_STANDARD.encode([start.as_slice(), &hidden].concat()))
+    let iv = half(call.functions.random());
+    let cipher = cbc::Encryptor::<Aes256>::new(&key(call.bytes(0)).into(), &iv.into());
+    let ciphertext = cipher.encrypt_padded_vec::<Pkcs7>(call.bytes(1));
+    checked_text(BASE64_STANDARD.encode([iv.as_slice(), &ciphertext].concat()))
 }
 
 fn decrypt(call: &mut Call<'_, '_>) -> Outcome {
     let bytes = decode(&BASE64_STANDARD, call.bytes(1))?;
     if bytes.is_empty() {
-        return made("");
+        return checked_text("");
     }
-    let (start, hidden) = bytes.split_first_chunk::<16>().ok_or("ciphertext is too short")?;
-    let cipher = cbc::Decryptor::<Aes256>::new(&key(call.bytes(0)).into(), &(*start).into());
-    let shown = cipher.decrypt_padded_vec::<Pkcs7>(hidden);
-    made(shown.map_err(|_| "failed to decrypt: wrong password or corrupt ciphertext")?)
+    let (iv, ciphertext) = bytes.split_first_chunk::<16>().ok_or("ciphertext is too short")?;
+    let cipher = cbc::Decryptor::<Aes256>::new(&key(call.bytes(0)).into(), &(*iv).into());
+    let plaintext = cipher.decrypt_padded_vec::<Pkcs7>(ciphertext);
+    checked_text(plaintext.map_err(|_| "failed to decrypt: wrong password or corrupt ciphertext")?)
 }

@@ -2,8 +2,8 @@
 
 use stead_model::{Nanos, Timestamp, duration};
 
-use super::super::time::Moment;
-use super::super::{Call, Function, Outcome, fixed, made};
+use super::super::time::GoTime;
+use super::super::{Call, Function, Outcome, checked_text, fixed};
 use crate::go::Type::{self, Any, Text};
 use crate::go::{Value, parse_int};
 
@@ -14,21 +14,24 @@ const SECOND: i64 = 1_000_000_000;
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["toDate"], &[Text, Text], |call| {
-        let parsed = Moment::parse(call.text(0)?, call.text(1)?);
-        Ok(Value::object(parsed.unwrap_or_else(|| Moment::of(Timestamp::NEVER))))
+        let parsed = GoTime::parse(call.text(0)?, call.text(1)?);
+        Ok(Value::object(parsed.unwrap_or_else(|| GoTime::from_timestamp(Timestamp::NEVER))))
     }),
     fixed(&["mustToDate"], &[Text, Text], |call| {
-        let parsed = Moment::parse(call.text(0)?, call.text(1)?);
-        parsed.map(Value::object).ok_or_else(|| "argument does not match the time layout".to_owned())
+        let parsed = GoTime::parse(call.text(0)?, call.text(1)?);
+        parsed
+            .map(Value::object)
+            .ok_or_else(|| "argument does not match the time layout".to_owned())
     }),
-    fixed(&["unixEpoch"], &[TIME], |call| made(moment(call, 0)?.unix().to_string())),
+    fixed(&["unixEpoch"], &[TIME], |call| checked_text(time_arg(call, 0)?.unix().to_string())),
     fixed(&["must_date_modify", "mustDateModify"], &[Text, TIME], |call| {
-        let added = duration::parse(call.text(0)?).map_err(|_| "argument is not a valid duration")?;
-        moment(call, 1)?.plus(added.0).map(Value::object)
+        let added =
+            duration::parse(call.text(0)?).map_err(|_| "argument is not a valid duration")?;
+        time_arg(call, 1)?.plus(added.0).map(Value::object)
     }),
     fixed(&["ago"], &[Any], |call| {
         let seconds = since(call).saturating_add(SECOND / 2) / SECOND;
-        made(duration::format(Nanos(seconds * SECOND)))
+        checked_text(duration::format(Nanos(seconds * SECOND)))
     }),
     fixed(&["duration"], &[Any], |call| {
         let seconds = match call.value(0) {
@@ -36,20 +39,20 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
             Value::Int64(seconds) => *seconds,
             _ => 0,
         };
-        made(duration::format(Nanos(seconds.saturating_mul(SECOND))))
+        checked_text(duration::format(Nanos(seconds.saturating_mul(SECOND))))
     }),
     fixed(&["durationRound"], &[Any], round),
 ];
 
 /// Returns an argument that must be a time.
-fn moment(call: &Call<'_, '_>, at: usize) -> Result<Moment, String> {
+fn time_arg(call: &Call<'_, '_>, at: usize) -> Result<GoTime, String> {
     call.value(at).downcast().copied().ok_or_else(|| "argument is not a time".to_owned())
 }
 
 /// Returns the nanoseconds since the first argument, or 0 if it is not a time.
 fn since(call: &mut Call<'_, '_>) -> i64 {
-    let now = Moment::of(call.functions.now());
-    moment(call, 0).map_or(0, |moment| moment.until(&now))
+    let now = GoTime::from_timestamp(call.functions.now());
+    time_arg(call, 0).map_or(0, |time_arg| time_arg.until(&now))
 }
 
 /// Rounds a duration down to its largest unit, such as `3mo`.
@@ -64,5 +67,5 @@ fn round(call: &mut Call<'_, '_>) -> Outcome {
     let seconds = nanos / SECOND;
     let found = UNITS.into_iter().find(|(unit, _)| seconds.abs() > *unit);
     let (unit, name) = found.unwrap_or((1, "s"));
-    made(format!("{}{name}", seconds / unit))
+    checked_text(format!("{}{name}", seconds / unit))
 }

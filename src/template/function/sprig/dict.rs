@@ -3,22 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use super::super::collection::{Wins, merge};
+use super::super::collection::{MergePrecedence, merge};
 use super::super::json::{self, Style};
-use super::super::{Call, Function, Outcome, fixed, made, open};
+use super::super::{Call, Function, Outcome, checked_text, fixed, variadic};
 use super::list::copy;
-use super::{list, shown};
+use super::{list, stringify};
 use crate::go::Type::{self, Any, Text};
 use crate::go::{Key, Map, Value};
 
 const MAP: Type = Type::MAP;
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
-    open(&["dict"], &[], Any, |call| {
+    variadic(&["dict"], &[], Any, |call| {
         let map = Map::new(&Text, &Any);
         for pair in call.values.chunks(2) {
             let value = pair.get(1).cloned().unwrap_or_else(|| Value::text(""));
-            map.set(Key::text(shown(&pair[0])?), value)?;
+            map.set(Key::text(stringify(&pair[0])?), value)?;
         }
         Ok(Value::Map(map))
     }),
@@ -37,13 +37,13 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["hasKey"], &[MAP, Text], |call| {
         Ok(Value::Bool(call.map(0)?.get(&Key::text(call.bytes(1))).is_some()))
     }),
-    open(&["pluck"], &[Text], MAP, |call| {
+    variadic(&["pluck"], &[Text], MAP, |call| {
         let key = Key::text(call.bytes(0));
         let maps: Result<Vec<&Map>, String> =
             (1..call.values.len()).map(|at| call.map(at)).collect();
         list(maps?.into_iter().filter_map(|map| map.get(&key)))
     }),
-    open(&["keys"], &[], MAP, |call| {
+    variadic(&["keys"], &[], MAP, |call| {
         let mut keys = Vec::new();
         for at in 0..call.values.len() {
             keys.extend(call.map(at)?.entries().into_iter().map(|(key, _)| key.value()));
@@ -53,13 +53,13 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["values"], &[MAP], |call| {
         list(call.map(0)?.entries().into_iter().map(|(_, value)| value))
     }),
-    open(&["pick"], &[MAP], Text, |call| choose(call, |is_named| is_named)),
-    open(&["omit"], &[MAP], Text, |call| choose(call, |is_named| !is_named)),
-    open(&["merge", "mustMerge"], &[MAP], MAP, |call| merge_all(call, Wins::First)),
-    open(&["mergeOverwrite", "mustMergeOverwrite"], &[MAP], MAP, |call| {
-        merge_all(call, Wins::Last)
+    variadic(&["pick"], &[MAP], Text, |call| choose(call, |is_named| is_named)),
+    variadic(&["omit"], &[MAP], Text, |call| choose(call, |is_named| !is_named)),
+    variadic(&["merge", "mustMerge"], &[MAP], MAP, |call| merge_all(call, MergePrecedence::First)),
+    variadic(&["mergeOverwrite", "mustMergeOverwrite"], &[MAP], MAP, |call| {
+        merge_all(call, MergePrecedence::Last)
     }),
-    open(&["dig"], &[], Any, dig),
+    variadic(&["dig"], &[], Any, dig),
     fixed(&["deepCopy", "mustDeepCopy"], &[Any], |call| match call.value(0) {
         Value::Absent | Value::Nil => Err("cannot copy nil".to_owned()),
         value => copy(call, value),
@@ -73,26 +73,26 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         json::decode(call.bytes(0))
     }),
     fixed(&["toJson", "mustToJson"], &[Any], |call| {
-        made(json::encode(call.value(0), Style::ESCAPED)?)
+        checked_text(json::encode(call.value(0), Style::ESCAPED)?)
     }),
     fixed(&["toPrettyJson", "mustToPrettyJson"], &[Any], |call| {
-        made(json::encode(call.value(0), Style::ESCAPED.pretty())?)
+        checked_text(json::encode(call.value(0), Style::ESCAPED.pretty())?)
     }),
     fixed(&["toRawJson", "mustToRawJson"], &[Any], |call| {
-        made(json::encode(call.value(0), Style::PLAIN)?)
+        checked_text(json::encode(call.value(0), Style::PLAIN)?)
     }),
 ];
 
 /// Implements `pick` and `omit`.
-fn choose(call: &Call<'_, '_>, wanted: fn(bool) -> bool) -> Outcome {
+fn choose(call: &Call<'_, '_>, keeps: fn(bool) -> bool) -> Outcome {
     let named: BTreeSet<Key> = call.rest(1).iter().filter_map(Key::of).collect();
     let entries = call.map(0)?.entries().into_iter();
-    Map::of(entries.filter(|(key, _)| wanted(named.contains(key)))).map(Value::Map)
+    Map::of(entries.filter(|(key, _)| keeps(named.contains(key)))).map(Value::Map)
 }
 
-fn merge_all(call: &mut Call<'_, '_>, wins: Wins) -> Outcome {
+fn merge_all(call: &mut Call<'_, '_>, precedence: MergePrecedence) -> Outcome {
     for at in 1..call.values.len() {
-        merge(call.map(0)?, call.map(at)?, wins, call.fuel)?;
+        merge(call.map(0)?, call.map(at)?, precedence, call.fuel)?;
     }
     Ok(call.value(0).clone())
 }

@@ -1,7 +1,7 @@
 //! Sprig's list functions. They return new lists and never modify their arguments.
 //! Pure: no I/O, clock or randomness.
 
-use super::super::{Call, Function, Outcome, fixed, joined, open};
+use super::super::{Call, Function, Outcome, checked_join, fixed, variadic};
 use super::{items, list, texts};
 use crate::go::Type::{self, Any, Int, Text};
 use crate::go::{List, Value, same};
@@ -10,7 +10,7 @@ const ONE: &[Type] = &[Any];
 const TWO: &[Type] = &[Any, Any];
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
-    open(&["list", "tuple"], &[], Any, |call| list(call.values.iter().cloned())),
+    variadic(&["list", "tuple"], &[], Any, |call| list(call.values.iter().cloned())),
     fixed(&["append", "push", "mustAppend", "mustPush"], TWO, |call| {
         list(items(call, 0, "push")?.iter().chain([call.value(1)]).cloned())
     }),
@@ -40,16 +40,16 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["uniq", "mustUniq"], ONE, |call| {
         let mut found = Vec::new();
         for item in items(call, 0, "find uniq")? {
-            if !holds(call, &found, item)? {
+            if !contains(call, &found, item)? {
                 found.push(item.clone());
             }
         }
         list(found)
     }),
-    open(&["without", "mustWithout"], ONE, Any, |call| {
+    variadic(&["without", "mustWithout"], ONE, Any, |call| {
         let mut found = Vec::new();
         for item in items(call, 0, "find without")? {
-            if !holds(call, call.rest(1), item)? {
+            if !contains(call, call.rest(1), item)? {
                 found.push(item.clone());
             }
         }
@@ -57,21 +57,21 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["has", "mustHas"], TWO, |call| {
         let all = if call.value(1).is_nil() { &[] } else { items(call, 1, "find has")? };
-        holds(call, all, call.value(0)).map(Value::Bool)
+        contains(call, all, call.value(0)).map(Value::Bool)
     }),
-    open(&["slice", "mustSlice"], ONE, Any, |call| {
+    variadic(&["slice", "mustSlice"], ONE, Any, |call| {
         let all = items(call, 0, "slice")?;
         if all.is_empty() {
             return Ok(Value::Nil);
         }
         let bound = |at: usize, usual: usize| match call.rest(1).get(at) {
-            Some(value) => usize::try_from(super::convert::whole(value)).unwrap_or(usize::MAX),
+            Some(value) => usize::try_from(super::convert::to_int(value)).unwrap_or(usize::MAX),
             None => usual,
         };
         let part = all.get(bound(0, 0)..bound(1, all.len()));
         list(part.ok_or("slice index out of bounds")?.iter().cloned())
     }),
-    open(&["concat"], &[], Any, |call| {
+    variadic(&["concat"], &[], Any, |call| {
         let mut all = Vec::new();
         for at in 0..call.values.len() {
             all.extend_from_slice(items(call, at, "concat")?);
@@ -79,7 +79,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         list(all)
     }),
     fixed(&["chunk", "mustChunk"], &[Int, Any], |call| {
-        let size = usize::try_from(call.whole(0)).unwrap_or(0);
+        let size = usize::try_from(call.int(0)).unwrap_or(0);
         if size == 0 {
             return Err("chunk size must be positive".to_owned());
         }
@@ -87,7 +87,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
             items(call, 1, "chunk")?.chunks(size).map(|part| list(part.iter().cloned())).collect();
         Ok(Value::List(List::new(&Type::LIST, chunks?)?))
     }),
-    fixed(&["join"], &[Text, Any], |call| joined(&texts(call.value(1))?, call.bytes(0))),
+    fixed(&["join"], &[Text, Any], |call| checked_join(&texts(call.value(1))?, call.bytes(0))),
     fixed(&["sortAlpha"], ONE, |call| {
         let mut all = texts(call.value(0))?;
         all.sort();
@@ -95,7 +95,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn holds(call: &mut Call<'_, '_>, all: &[Value], one: &Value) -> Result<bool, String> {
+fn contains(call: &mut Call<'_, '_>, all: &[Value], one: &Value) -> Result<bool, String> {
     for item in all {
         if same(item, one, call.fuel)? {
             return Ok(true);

@@ -34,7 +34,7 @@ pub(super) const TABLES: &[&[Function]] = &[
 ];
 
 /// Formats any value as a string.
-fn shown(value: &Value) -> Result<String, String> {
+fn stringify(value: &Value) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&print(std::slice::from_ref(value))?).into_owned())
 }
 
@@ -42,9 +42,9 @@ fn shown(value: &Value) -> Result<String, String> {
 /// string.
 fn texts(value: &Value) -> Result<Vec<String>, String> {
     match value {
-        Value::List(list) => list.iter().filter(|item| !item.is_nil()).map(shown).collect(),
+        Value::List(list) => list.iter().filter(|item| !item.is_nil()).map(stringify).collect(),
         _ if value.is_nil() => Ok(Vec::new()),
-        _ => Ok(vec![shown(value)?]),
+        _ => Ok(vec![stringify(value)?]),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Sprig's lexical path functions. Pure: no I/O, clock or randomness.
 
-use super::super::{Function, fixed, made};
+use super::super::{Function, checked_text, fixed};
 use crate::go::Type::Text;
 use crate::go::Value;
 
@@ -8,7 +8,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["base", "osBase"], &[Text], |call| {
         let path = call.text(0)?;
         let trimmed = path.trim_end_matches('/');
-        made(match (path, trimmed) {
+        checked_text(match (path, trimmed) {
             ("", _) => ".",
             (_, "") => "/",
             _ => trimmed.rsplit('/').next().unwrap_or(trimmed),
@@ -16,12 +16,12 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["dir", "osDir"], &[Text], |call| {
         let path = call.text(0)?;
-        made(clean(&path[..path.rfind('/').map_or(0, |at| at + 1)]))
+        checked_text(clean(&path[..path.rfind('/').map_or(0, |at| at + 1)]))
     }),
-    fixed(&["clean", "osClean"], &[Text], |call| made(clean(call.text(0)?))),
+    fixed(&["clean", "osClean"], &[Text], |call| checked_text(clean(call.text(0)?))),
     fixed(&["ext", "osExt"], &[Text], |call| {
         let name = call.text(0)?.rsplit('/').next().unwrap_or_default();
-        made(name.rfind('.').map_or("", |at| &name[at..]))
+        checked_text(name.rfind('.').map_or("", |at| &name[at..]))
     }),
     fixed(&["isAbs", "osIsAbs"], &[Text], |call| Ok(Value::Bool(call.text(0)?.starts_with('/')))),
 ];

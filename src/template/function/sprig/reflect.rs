@@ -1,24 +1,24 @@
 //! Sprig's default-value and reflection functions. Pure: no I/O, clock or randomness.
 
-use super::super::{Function, fixed, made, open};
+use super::super::{Function, checked_text, fixed, variadic};
 use crate::go::Type::{self, Any, Bool, Text};
 use crate::go::{Value, same};
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
-    open(&["default"], &[Any], Any, |call| {
+    variadic(&["default"], &[Any], Any, |call| {
         let given = call.rest(1).first().filter(|value| value.is_true());
         Ok(given.unwrap_or_else(|| call.value(0)).clone())
     }),
     fixed(&["empty"], &[Any], |call| Ok(Value::Bool(!call.value(0).is_true()))),
-    open(&["coalesce"], &[], Any, |call| {
+    variadic(&["coalesce"], &[], Any, |call| {
         Ok(call.values.iter().find(|value| value.is_true()).cloned().unwrap_or(Value::Nil))
     }),
-    open(&["all"], &[], Any, |call| Ok(Value::Bool(call.values.iter().all(Value::is_true)))),
-    open(&["any"], &[], Any, |call| Ok(Value::Bool(call.values.iter().any(Value::is_true)))),
+    variadic(&["all"], &[], Any, |call| Ok(Value::Bool(call.values.iter().all(Value::is_true)))),
+    variadic(&["any"], &[], Any, |call| Ok(Value::Bool(call.values.iter().any(Value::is_true)))),
     fixed(&["ternary"], &[Any, Any, Bool], |call| {
         Ok(call.value(usize::from(!call.value(2).is_true())).clone())
     }),
-    fixed(&["typeOf"], &[Any], |call| made(type_of(call.value(0)))),
+    fixed(&["typeOf"], &[Any], |call| checked_text(type_of(call.value(0)))),
     fixed(&["typeIs"], &[Text, Any], |call| {
         Ok(Value::Bool(call.text(0)? == type_of(call.value(1))))
     }),
@@ -26,7 +26,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         let (wanted, found) = (call.text(0)?, type_of(call.value(1)));
         Ok(Value::Bool(found == wanted || found.strip_prefix('*') == Some(wanted)))
     }),
-    fixed(&["kindOf"], &[Any], |call| made(kind_of(call.value(0)))),
+    fixed(&["kindOf"], &[Any], |call| checked_text(kind_of(call.value(0)))),
     fixed(&["kindIs"], &[Text, Any], |call| {
         Ok(Value::Bool(call.text(0)? == kind_of(call.value(1))))
     }),

@@ -1,7 +1,7 @@
 //! Sprig's regular expression functions. Pure: no I/O, clock or randomness.
 
 use super::super::regex::{compile, replace};
-use super::super::{Call, Function, Outcome, few, fixed, made};
+use super::super::{Call, Function, Outcome, checked_text, collect_bounded, fixed};
 use crate::go::Type::{self, Int, Text};
 use crate::go::Value;
 
@@ -17,12 +17,12 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["mustRegexMatch"], TWO, |call| Ok(Value::Bool(compile(call)?.is_match(call.text(1)?)))),
     fixed(&["regexFind", "mustRegexFind"], TWO, |call| {
         let pattern = compile(call)?;
-        made(pattern.find(call.text(1)?).map_or("", |found| found.as_str()))
+        checked_text(pattern.find(call.text(1)?).map_or("", |found| found.as_str()))
     }),
     fixed(&["regexFindAll", "mustRegexFindAll"], &[Text, Text, Int], |call| {
         let pattern = compile(call)?;
         let found = pattern.find_iter(call.text(1)?).take(count(call));
-        Ok(Value::texts(few(found.map(|found| found.as_str()))?))
+        Ok(Value::texts(collect_bounded(found.map(|found| found.as_str()))?))
     }),
     fixed(&["regexReplaceAll", "mustRegexReplaceAll"], THREE, |call| {
         replace(&compile(call)?, call.text(1)?, call.text(2)?)
@@ -36,20 +36,20 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
             let is_special = "\\.+*?()|[]{}^$".contains(c);
             is_special.then_some('\\').into_iter().chain([c])
         };
-        made(call.text(0)?.chars().flat_map(quote).collect::<String>())
+        checked_text(call.text(0)?.chars().flat_map(quote).collect::<String>())
     }),
 ];
 
 /// Returns the limit argument. A negative value means unlimited.
 fn count(call: &Call<'_, '_>) -> usize {
-    usize::try_from(call.whole(2)).unwrap_or(usize::MAX)
+    usize::try_from(call.int(2)).unwrap_or(usize::MAX)
 }
 
 fn split(call: &mut Call<'_, '_>) -> Outcome {
     let pattern = compile(call)?;
     let text = call.text(1)?;
     Ok(Value::texts(match count(call) {
-        usize::MAX => few(pattern.split(text))?,
-        count => few(pattern.splitn(text, count))?,
+        usize::MAX => collect_bounded(pattern.split(text))?,
+        count => collect_bounded(pattern.splitn(text, count))?,
     }))
 }

@@ -1,6 +1,6 @@
 //! Sprig's `urlParse` and `urlJoin`. Pure: no I/O, clock or randomness.
 
-use super::super::{Function, Outcome, fixed, made};
+use super::super::{Function, Outcome, checked_text, fixed};
 use crate::go::Type::{self, Text};
 use crate::go::{Key, Map, Value};
 
@@ -59,7 +59,9 @@ fn join(map: &Map) -> Outcome {
         if authority.is_empty() || path.is_empty() || path.starts_with('/') { "" } else { "/" };
     let rest = format!("{}{}", part("query", "?", ""), part("fragment", "#", ""));
     match part("opaque", "", "") {
-        opaque if opaque.is_empty() => made(format!("{scheme}{authority}{slash}{path}{rest}")),
-        opaque => made(format!("{scheme}{opaque}{rest}")),
+        opaque if opaque.is_empty() => {
+            checked_text(format!("{scheme}{authority}{slash}{path}{rest}"))
+        }
+        opaque => checked_text(format!("{scheme}{opaque}{rest}")),
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use semver::{BuildMetadata, Prerelease, Version};
 
-use super::super::{Function, Outcome, fixed, made};
+use super::super::{Function, Outcome, checked_text, fixed};
 use crate::go::Type::Text;
 use crate::go::{Object, Value};
 
@@ -17,7 +17,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["semverCompare"], &[Text, Text], |call| {
         let version = version(call.text(1)?)?;
         for alternative in call.text(0)?.split("||") {
-            if fits(alternative, &version)? {
+            if satisfies_all(alternative, &version)? {
                 return Ok(Value::Bool(true));
             }
         }
@@ -41,10 +41,10 @@ impl Object for Semver {
             "Major" => Ok(Value::Uint64(self.version.major)),
             "Minor" => Ok(Value::Uint64(self.version.minor)),
             "Patch" => Ok(Value::Uint64(self.version.patch)),
-            "Prerelease" => made(self.version.pre.as_str()),
-            "Metadata" => made(self.version.build.as_str()),
-            "Original" => made(&self.original),
-            "String" => made(self.version.to_string()),
+            "Prerelease" => checked_text(self.version.pre.as_str()),
+            "Metadata" => checked_text(self.version.build.as_str()),
+            "Original" => checked_text(&self.original),
+            "String" => checked_text(self.version.to_string()),
             _ => return None,
         })
     }
@@ -84,36 +84,36 @@ fn parse(text: &str) -> Option<(Version, usize)> {
 }
 
 /// Whether `version` satisfies all of the constraints.
-fn fits(constraints: &str, version: &Version) -> Result<bool, String> {
+fn satisfies_all(constraints: &str, version: &Version) -> Result<bool, String> {
     let improper = || "improper constraint".to_owned();
     if let Some((from, to)) = constraints.split_once(" - ") {
-        let from = holds(">=", from, version).ok_or_else(improper)?;
-        return Ok(from && holds("<=", to, version).ok_or_else(improper)?);
+        let from = satisfies(">=", from, version).ok_or_else(improper)?;
+        return Ok(from && satisfies("<=", to, version).ok_or_else(improper)?);
     }
     let is_sign = |c: char| "=!<>~^".contains(c);
     let mut all = true;
     let mut sign = "";
     for word in constraints.split([' ', ',']).filter(|word| !word.is_empty()) {
-        let (found, wanted) = word.split_at(word.find(|c| !is_sign(c)).unwrap_or(word.len()));
+        let (found, bound) = word.split_at(word.find(|c| !is_sign(c)).unwrap_or(word.len()));
         sign = if found.is_empty() { sign } else { found };
-        if wanted.is_empty() {
+        if bound.is_empty() {
             continue;
         }
-        all &= holds(sign, wanted, version).ok_or_else(improper)?;
+        all &= satisfies(sign, bound, version).ok_or_else(improper)?;
         sign = "";
     }
     if sign.is_empty() { Ok(all) } else { Err(improper()) }
 }
 
-fn holds(sign: &str, wanted: &str, version: &Version) -> Option<bool> {
-    let (wanted, written) = parse(wanted)?;
+fn satisfies(sign: &str, bound: &str, version: &Version) -> Option<bool> {
+    let (bound, written) = parse(bound)?;
     // A prerelease matches only constraints that name a prerelease.
-    if !version.pre.is_empty() && wanted.pre.is_empty() {
+    if !version.pre.is_empty() && bound.pre.is_empty() {
         return Some(false);
     }
     let numbers = |version: &Version| [version.major, version.minor, version.patch];
-    let begins = |count: usize| numbers(version)[..count] == numbers(&wanted)[..count];
-    let order = version.cmp_precedence(&wanted);
+    let begins = |count: usize| numbers(version)[..count] == numbers(&bound)[..count];
+    let order = version.cmp_precedence(&bound);
     let written = written.min(3);
     Some(match sign {
         "" | "=" if written == 3 => order == Ordering::Equal,
@@ -127,7 +127,7 @@ fn holds(sign: &str, wanted: &str, version: &Version) -> Option<bool> {
         "<=" | "=<" => order != Ordering::Greater || written < 3 && begins(written),
         "~" | "~>" => order != Ordering::Less && begins(written.min(2)),
         "^" => {
-            let first = numbers(&wanted).iter().position(|number| *number > 0);
+            let first = numbers(&bound).iter().position(|number| *number > 0);
             order != Ordering::Less && begins(first.map_or(written, |at| at + 1))
         }
         _ => return None,

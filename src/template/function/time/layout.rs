@@ -34,7 +34,7 @@ pub(super) enum Field {
     Minute(Width),
     Second(Width),
     /// The strings for AM and PM.
-    Half(&'static str, &'static str),
+    Meridiem(&'static str, &'static str),
     Zone,
     /// UTC offset. `minutes` is the separator before the minutes, if they are included. With
     /// `zulu`, UTC is `Z`.
@@ -66,7 +66,7 @@ impl Width {
 }
 
 /// Layout tokens. A token comes before any token that is its prefix.
-pub(super) const PIECES: &[(&str, Field)] = &[
+pub(super) const TOKENS: &[(&str, Field)] = &[
     ("January", Field::MonthName),
     ("Jan", Field::ShortMonthName),
     ("Monday", Field::DayName),
@@ -88,8 +88,8 @@ pub(super) const PIECES: &[(&str, Field)] = &[
     ("3", Field::Hour12(Width::None)),
     ("4", Field::Minute(Width::None)),
     ("5", Field::Second(Width::None)),
-    ("PM", Field::Half("AM", "PM")),
-    ("pm", Field::Half("am", "pm")),
+    ("PM", Field::Meridiem("AM", "PM")),
+    ("pm", Field::Meridiem("am", "pm")),
     ("-07:00", Field::Offset { minutes: Some(":"), zulu: false }),
     ("-0700", Field::Offset { minutes: Some(""), zulu: false }),
     ("-07", Field::Offset { minutes: None, zulu: false }),
@@ -99,17 +99,17 @@ pub(super) const PIECES: &[(&str, Field)] = &[
 ];
 
 /// Returns the token at the start of `layout`, and its length.
-pub(super) fn piece(layout: &str) -> Option<(Field, usize)> {
+pub(super) fn next_token(layout: &str) -> Option<(Field, usize)> {
     let mut chars = layout.chars();
     if let Some(point @ ('.' | ',')) = chars.next()
         && let Some(digit @ ('0' | '9')) = chars.next()
     {
         let count = layout[1..].chars().take_while(|c| *c == digit).count();
-        let is_over = !layout[1 + count..].starts_with(|c: char| c.is_ascii_digit());
-        return is_over.then_some((Field::Fraction(point, count, digit == '9'), 1 + count));
+        let is_complete = !layout[1 + count..].starts_with(|c: char| c.is_ascii_digit());
+        return is_complete.then_some((Field::Fraction(point, count, digit == '9'), 1 + count));
     }
     // `_2006` is an underscore followed by a year.
-    let found = PIECES.iter().find(|(text, _)| {
+    let found = TOKENS.iter().find(|(text, _)| {
         layout.starts_with(text) && !(*text == "_2" && layout.starts_with("_2006"))
     });
     let (text, field) = found?;

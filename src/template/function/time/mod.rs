@@ -7,48 +7,48 @@ mod read;
 use jiff::Span;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use layout::{DAYS, Field, MONTHS, piece};
+use layout::{DAYS, Field, MONTHS, next_token};
 use stead_model::time::Timestamp;
 
-use super::{Function, Outcome, made, open};
+use super::{Function, Outcome, checked_text, variadic};
 use crate::go::Type::Text;
 use crate::go::{Object, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[open(&["timestamp"], &[], Text, |call| {
-    let now = Moment::of(call.functions.now());
+pub(super) const FUNCTIONS: &[Function] = &[variadic(&["timestamp"], &[], Text, |call| {
+    let now = GoTime::from_timestamp(call.functions.now());
     match call.values {
-        [] => made(now.format("2006-01-02T15:04:05Z07:00")),
-        [_] if call.text(0)? == "unix" => made(now.unix().to_string()),
-        [_] => made(now.format(call.text(0)?)),
+        [] => checked_text(now.format("2006-01-02T15:04:05Z07:00")),
+        [_] if call.text(0)? == "unix" => checked_text(now.unix().to_string()),
+        [_] => checked_text(now.format(call.text(0)?)),
         _ => Err("expected at most one argument".to_owned()),
     }
 })];
 
 /// A civil time with a UTC offset.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Moment {
-    clock: DateTime,
+pub(super) struct GoTime {
+    civil: DateTime,
     offset: Offset,
 }
 
-impl Moment {
+impl GoTime {
     /// Converts a timestamp to UTC. "Never" becomes Go's zero time, January 1 of year 1.
-    pub(super) fn of(time: Timestamp) -> Self {
+    pub(super) fn from_timestamp(time: Timestamp) -> Self {
         let zero = DateTime::constant(1, 1, 1, 0, 0, 0, 0);
         let known = jiff::Timestamp::from_nanosecond(i128::from(time.0)).ok();
-        let clock = known.filter(|_| !time.is_never()).map(|at| Offset::UTC.to_datetime(at));
-        Self { clock: clock.unwrap_or(zero), offset: Offset::UTC }
+        let civil = known.filter(|_| !time.is_never()).map(|at| Offset::UTC.to_datetime(at));
+        Self { civil: civil.unwrap_or(zero), offset: Offset::UTC }
     }
 
     /// Returns Unix seconds.
     pub(super) fn unix(&self) -> i64 {
-        self.offset.to_timestamp(self.clock).map_or(0, jiff::Timestamp::as_second)
+        self.offset.to_timestamp(self.civil).map_or(0, jiff::Timestamp::as_second)
     }
 
     /// Returns the nanoseconds from this time to `other`, saturating on overflow.
     pub(super) fn until(&self, other: &Self) -> i64 {
         let nanos = |moment: &Self| {
-            moment.offset.to_timestamp(moment.clock).map_or(0, jiff::Timestamp::as_nanosecond)
+            moment.offset.to_timestamp(moment.civil).map_or(0, jiff::Timestamp::as_nanosecond)
         };
         let between = nanos(other) - nanos(self);
         i64::try_from(between).unwrap_or(if between < 0 { i64::MIN } else { i64::MAX })
@@ -56,9 +56,9 @@ impl Moment {
 
     /// Adds `nanos` nanoseconds.
     pub(super) fn plus(&self, nanos: i64) -> Result<Self, String> {
-        let clock = self.clock.checked_add(Span::new().nanoseconds(nanos));
-        let clock = clock.map_err(|_| "time is out of range".to_owned())?;
-        Ok(Self { clock, ..*self })
+        let civil = self.civil.checked_add(Span::new().nanoseconds(nanos));
+        let civil = civil.map_err(|_| "time is out of range".to_owned())?;
+        Ok(Self { civil, ..*self })
     }
 
     /// Formats the time with a Go layout.
@@ -66,7 +66,7 @@ impl Moment {
         let mut out = String::new();
         let mut rest = layout;
         while let Some(first) = rest.chars().next() {
-            let length = if let Some((field, length)) = piece(rest) {
+            let length = if let Some((field, length)) = next_token(rest) {
                 out.push_str(&self.field(field));
                 length
             } else {
@@ -79,34 +79,34 @@ impl Moment {
     }
 
     fn field(&self, field: Field) -> String {
-        let clock = &self.clock;
+        let civil = &self.civil;
         let name = |names: &[&str], at: i8| {
             usize::try_from(at).ok().and_then(|at| names.get(at)).copied().unwrap_or("").to_owned()
         };
         let short = |name: String| name.get(..3).unwrap_or("").to_owned();
-        let month = || name(&MONTHS, clock.month() - 1);
-        let day = || name(&DAYS, clock.weekday().to_sunday_zero_offset());
+        let month = || name(&MONTHS, civil.month() - 1);
+        let day = || name(&DAYS, civil.weekday().to_sunday_zero_offset());
         match field {
-            Field::Year => format!("{:04}", clock.year()),
-            Field::ShortYear => format!("{:02}", clock.year().rem_euclid(100)),
-            Field::Month(width) => width.write(clock.month()),
+            Field::Year => format!("{:04}", civil.year()),
+            Field::ShortYear => format!("{:02}", civil.year().rem_euclid(100)),
+            Field::Month(width) => width.write(civil.month()),
             Field::MonthName => month(),
             Field::ShortMonthName => short(month()),
-            Field::Day(width) => width.write(clock.day()),
-            Field::YearDay(width) => width.write(clock.day_of_year()),
+            Field::Day(width) => width.write(civil.day()),
+            Field::YearDay(width) => width.write(civil.day_of_year()),
             Field::DayName => day(),
             Field::ShortDayName => short(day()),
-            Field::Hour => format!("{:02}", clock.hour()),
-            Field::Hour12(width) => width.write((clock.hour() + 11) % 12 + 1),
-            Field::Minute(width) => width.write(clock.minute()),
-            Field::Second(width) => width.write(clock.second()),
-            Field::Half(am, pm) => if clock.hour() < 12 { am } else { pm }.to_owned(),
+            Field::Hour => format!("{:02}", civil.hour()),
+            Field::Hour12(width) => width.write((civil.hour() + 11) % 12 + 1),
+            Field::Minute(width) => width.write(civil.minute()),
+            Field::Second(width) => width.write(civil.second()),
+            Field::Meridiem(am, pm) => if civil.hour() < 12 { am } else { pm }.to_owned(),
             Field::Zone if self.offset == Offset::UTC => "UTC".to_owned(),
             Field::Zone => self.zone((self.offset.seconds() % 3600 != 0).then_some("")),
             Field::Offset { zulu: true, .. } if self.offset == Offset::UTC => "Z".to_owned(),
             Field::Offset { minutes, .. } => self.zone(minutes),
             Field::Fraction(point, count, drops) => {
-                let digits = format!("{:09}", clock.subsec_nanosecond());
+                let digits = format!("{:09}", civil.subsec_nanosecond());
                 let digits = format!("{digits}{}", "0".repeat(count.saturating_sub(9)));
                 let digits = digits[..count].to_owned();
                 let digits = if drops { digits.trim_end_matches('0') } else { &digits };
@@ -125,34 +125,36 @@ impl Moment {
     }
 }
 
-impl Object for Moment {
+impl Object for GoTime {
     fn type_name(&self) -> &'static str {
         "time.Time"
     }
 
     fn member(&self, name: &str, arguments: &[Value]) -> Option<Outcome> {
-        let clock = &self.clock;
+        let civil = &self.civil;
         let number = match name {
-            "Year" => i64::from(clock.year()),
-            "Day" => i64::from(clock.day()),
-            "YearDay" => i64::from(clock.day_of_year()),
-            "Hour" => i64::from(clock.hour()),
-            "Minute" => i64::from(clock.minute()),
-            "Second" => i64::from(clock.second()),
-            "Nanosecond" => i64::from(clock.subsec_nanosecond()),
+            "Year" => i64::from(civil.year()),
+            "Day" => i64::from(civil.day()),
+            "YearDay" => i64::from(civil.day_of_year()),
+            "Hour" => i64::from(civil.hour()),
+            "Minute" => i64::from(civil.minute()),
+            "Second" => i64::from(civil.second()),
+            "Nanosecond" => i64::from(civil.subsec_nanosecond()),
             "Unix" => return Some(Ok(Value::Int64(self.unix()))),
-            "Month" => return Some(made(self.format("January"))),
-            "Weekday" => return Some(made(self.format("Monday"))),
-            "String" => return Some(made(self.text().unwrap_or_default())),
+            "Month" => return Some(checked_text(self.format("January"))),
+            "Weekday" => return Some(checked_text(self.format("Monday"))),
+            "String" => return Some(checked_text(self.text().unwrap_or_default())),
             "Time" => return Some(Ok(Value::object(*self))),
             "UTC" => {
-                let at = self.offset.to_timestamp(self.clock).map(|at| Offset::UTC.to_datetime(at));
-                let clock = at.map_err(|_| "time is out of range".to_owned());
-                return Some(clock.map(|clock| Value::object(Self { clock, offset: Offset::UTC })));
+                let at = self.offset.to_timestamp(self.civil).map(|at| Offset::UTC.to_datetime(at));
+                let civil = at.map_err(|_| "time is out of range".to_owned());
+                return Some(civil.map(|civil| Value::object(Self { civil, offset: Offset::UTC })));
             }
             "Format" => {
                 return Some(match arguments {
-                    [Value::Text(layout)] => made(self.format(&String::from_utf8_lossy(layout))),
+                    [Value::Text(layout)] => {
+                        checked_text(self.format(&String::from_utf8_lossy(layout)))
+                    }
                     _ => Err("Format expects one layout string".to_owned()),
                 });
             }

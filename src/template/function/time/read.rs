@@ -3,16 +3,16 @@
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use super::Moment;
-use super::layout::{DAYS, Field, MONTHS, Width, piece};
+use super::GoTime;
+use super::layout::{DAYS, Field, MONTHS, Width, next_token};
 
-impl Moment {
+impl GoTime {
     /// Parses `text` according to `layout`.
     pub(in crate::function) fn parse(layout: &str, text: &str) -> Option<Self> {
-        let mut read = Reading { rest: text, ..Reading::default() };
+        let mut read = TimeParser { rest: text, ..TimeParser::default() };
         let mut layout = layout;
         while let Some(first) = layout.chars().next() {
-            let length = if let Some((field, length)) = piece(layout) {
+            let length = if let Some((field, length)) = next_token(layout) {
                 read.field(field)?;
                 length
             } else {
@@ -27,7 +27,7 @@ impl Moment {
 
 /// Parser state: the remaining input and the fields parsed so far.
 #[derive(Default)]
-struct Reading<'a> {
+struct TimeParser<'a> {
     rest: &'a str,
     year: Option<i16>,
     month: Option<i8>,
@@ -40,12 +40,12 @@ struct Reading<'a> {
     offset: i32,
 }
 
-impl Reading<'_> {
-    fn number<T: std::str::FromStr>(&mut self, least: usize, most: usize) -> Option<T> {
-        let length = self.rest.bytes().take(most).take_while(u8::is_ascii_digit).count();
+impl TimeParser<'_> {
+    fn number<T: std::str::FromStr>(&mut self, min_digits: usize, max_digits: usize) -> Option<T> {
+        let length = self.rest.bytes().take(max_digits).take_while(u8::is_ascii_digit).count();
         let (digits, rest) = self.rest.split_at(length);
         self.rest = rest;
-        (length >= least).then(|| digits.parse().ok()).flatten()
+        (length >= min_digits).then(|| digits.parse().ok()).flatten()
     }
 
     fn sized<T: std::str::FromStr>(&mut self, width: Width) -> Option<T> {
@@ -95,7 +95,7 @@ impl Reading<'_> {
                     self.fraction()?;
                 }
             }
-            Field::Half(am, pm) => self.afternoon = Some(self.name(&[am, pm], 2)? == 2),
+            Field::Meridiem(am, pm) => self.afternoon = Some(self.name(&[am, pm], 2)? == 2),
             Field::Fraction(..) if self.rest.starts_with(['.', ',']) => self.fraction()?,
             Field::Fraction(..) => {}
             Field::Zone => {
@@ -125,7 +125,7 @@ impl Reading<'_> {
         (length > 0).then_some(())
     }
 
-    fn finish(self) -> Option<Moment> {
+    fn finish(self) -> Option<GoTime> {
         let hour = match self.afternoon {
             Some(true) if self.hour < 12 => self.hour + 12,
             Some(false) if self.hour == 12 => 0,
@@ -136,6 +136,6 @@ impl Reading<'_> {
         let clock =
             DateTime::new(year, month, day, hour, self.minute, self.second, self.nanos).ok()?;
         let offset = Offset::from_seconds(self.offset).ok()?;
-        self.rest.is_empty().then_some(Moment { clock, offset })
+        self.rest.is_empty().then_some(GoTime { civil: clock, offset })
     }
 }

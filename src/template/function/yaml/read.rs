@@ -80,8 +80,8 @@ impl<'a> Reader<'a> {
             }
             let merges = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text.as_ref() == "<<");
             let key = self.value(event, depth + 1)?;
-            let key =
-                Key::of(&key).ok_or_else(|| format!("type {} cannot be a map key", key.type_of()))?;
+            let key = Key::of(&key)
+                .ok_or_else(|| format!("type {} cannot be a map key", key.type_of()))?;
             let event = self.next()?;
             let value = self.value(event, depth + 1)?;
             match (merges, value) {

@@ -19,7 +19,7 @@ fn entries(value: &Value) -> Option<Vec<(Key, Value)>> {
     match value {
         Value::Map(map) => {
             let mut entries = map.entries();
-            entries.sort_by_cached_key(|(key, _)| (pieces(key), key.clone()));
+            entries.sort_by_cached_key(|(key, _)| (sort_key(key), key.clone()));
             Some(entries)
         }
         Value::Object(object) => {
@@ -112,7 +112,7 @@ fn scalar(value: &Value, indent: usize, out: &mut String) -> Result<(), String> 
 }
 
 /// Whether `c` can be written without an escape.
-fn is_shown(c: char) -> bool {
+fn is_printable(c: char) -> bool {
     matches!(c, ' '..='~' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fffd}') && c != '\u{feff}'
 }
 
@@ -122,7 +122,7 @@ fn is_literal(text: &str) -> bool {
         && !text.starts_with([' ', '\n'])
         && !text.contains(" \n")
         && !text.ends_with(' ')
-        && text.chars().all(|c| c == '\n' || is_shown(c))
+        && text.chars().all(|c| c == '\n' || is_printable(c))
 }
 
 fn literal(text: &str, indent: usize, out: &mut String) {
@@ -143,7 +143,7 @@ fn literal(text: &str, indent: usize, out: &mut String) {
 
 /// Formats a single-line scalar, quoting it if necessary.
 fn text_on_a_line(text: &str) -> String {
-    if !text.chars().all(is_shown) || is_ambiguous(text) {
+    if !text.chars().all(is_printable) || is_ambiguous(text) {
         return double_quoted(text);
     }
     let starts_wrong = text.starts_with(|c| "#,[]{}&*!|>'\"%@`".contains(c))
@@ -165,7 +165,7 @@ fn double_quoted(text: &str) -> String {
             '\n' => out.push_str("\\n"),
             '\r' => out.push_str("\\r"),
             '\t' => out.push_str("\\t"),
-            _ if is_shown(c) => out.push(c),
+            _ if is_printable(c) => out.push(c),
             _ if u32::from(c) < 0x100 => write!(out, "\\x{:02X}", u32::from(c)).unwrap_or_default(),
             _ if u32::from(c) < 0x10000 => {
                 write!(out, "\\u{:04X}", u32::from(c)).unwrap_or_default();
@@ -179,25 +179,25 @@ fn double_quoted(text: &str) -> String {
 
 /// A component of a natural sort key, under which `a9` sorts before `a10`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Piece {
+enum SortToken {
     Number(u64),
     Sign(char),
     Letter(char),
 }
 
-fn pieces(key: &Key) -> Vec<Piece> {
+fn sort_key(key: &Key) -> Vec<SortToken> {
     let Key::Text(text) = key else { return Vec::new() };
     let text = String::from_utf8_lossy(text);
-    let mut pieces = Vec::new();
+    let mut sort_key = Vec::new();
     for c in text.chars() {
-        match (c.to_digit(10), pieces.last_mut()) {
-            (Some(digit), Some(Piece::Number(number))) => {
+        match (c.to_digit(10), sort_key.last_mut()) {
+            (Some(digit), Some(SortToken::Number(number))) => {
                 *number = number.saturating_mul(10).saturating_add(u64::from(digit));
             }
-            (Some(digit), _) => pieces.push(Piece::Number(u64::from(digit))),
-            _ if c.is_alphabetic() => pieces.push(Piece::Letter(c)),
-            _ => pieces.push(Piece::Sign(c)),
+            (Some(digit), _) => sort_key.push(SortToken::Number(u64::from(digit))),
+            _ if c.is_alphabetic() => sort_key.push(SortToken::Letter(c)),
+            _ => sort_key.push(SortToken::Sign(c)),
         }
     }
-    pieces
+    sort_key
 }

@@ -10,7 +10,7 @@ use super::super::value::Value;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Bool,
-    Whole,
+    Integer,
     Float,
     Complex,
     Text,
@@ -20,7 +20,7 @@ enum Kind {
 fn kind(value: &Value) -> Kind {
     match value {
         Value::Bool(_) => Kind::Bool,
-        Value::Int(_) | Value::Int64(_) | Value::Byte(_) | Value::Uint64(_) => Kind::Whole,
+        Value::Int(_) | Value::Int64(_) | Value::Byte(_) | Value::Uint64(_) => Kind::Integer,
         Value::Float(_) => Kind::Float,
         Value::Complex(..) => Kind::Complex,
         Value::Text(_) => Kind::Text,
@@ -30,7 +30,7 @@ fn kind(value: &Value) -> Kind {
     }
 }
 
-fn whole(value: &Value) -> i128 {
+fn to_i128(value: &Value) -> i128 {
     match value {
         Value::Uint64(value) => i128::from(*value),
         _ => value.whole().map_or(0, i128::from),
@@ -55,7 +55,7 @@ fn equal(a: &Value, b: &Value) -> Result<bool, String> {
         #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
         (Value::Complex(a, i), Value::Complex(b, j)) => Ok(a == b && i == j),
         (Value::Text(a), Value::Text(b)) => Ok(a == b),
-        _ if kind(a) == Kind::Whole => Ok(whole(a) == whole(b)),
+        _ if kind(a) == Kind::Integer => Ok(to_i128(a) == to_i128(b)),
         _ => Err(format!("type {} is not comparable", a.type_of())),
     }
 }
@@ -68,7 +68,9 @@ fn order(a: &Value, b: &Value) -> Result<Option<Ordering>, String> {
     match (a, b) {
         (Value::Float(a), Value::Float(b)) => Ok(a.partial_cmp(b)),
         (Value::Text(a), Value::Text(b)) => Ok(Some(a.cmp(b))),
-        _ if kind(a) == Kind::Whole && kind(b) == Kind::Whole => Ok(Some(whole(a).cmp(&whole(b)))),
+        _ if kind(a) == Kind::Integer && kind(b) == Kind::Integer => {
+            Ok(Some(to_i128(a).cmp(&to_i128(b))))
+        }
         _ => Err(incompatible(a, b)),
     }
 }

@@ -7,7 +7,7 @@ use super::super::print::is_printable;
 use super::super::value::Value;
 use super::joined;
 
-fn made(out: Vec<u8>) -> Result<Value, String> {
+fn checked_text(out: Vec<u8>) -> Result<Value, String> {
     if out.len() > MAX_TEXT {
         Err("string is too long".to_owned())
     } else {
@@ -28,7 +28,7 @@ pub(super) fn html(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
             _ => out.push(byte),
         }
     }
-    made(out)
+    checked_text(out)
 }
 
 pub(super) fn js(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
@@ -46,7 +46,7 @@ pub(super) fn js(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
         }
         out.extend_from_slice(chunk.invalid());
     }
-    made(out)
+    checked_text(out)
 }
 
 fn write_code(out: &mut Vec<u8>, c: char) {
@@ -63,5 +63,5 @@ pub(super) fn url_query(values: &[Value], _: &mut Fuel) -> Result<Value, String>
             _ => write!(out, "%{byte:02X}").unwrap_or_default(),
         }
     }
-    made(out)
+    checked_text(out)
 }

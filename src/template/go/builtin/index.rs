@@ -16,7 +16,7 @@ pub(super) fn len(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
 }
 
 /// Converts `value` to an index below `length`.
-fn place(value: &Value, length: usize) -> Result<usize, String> {
+fn checked_index(value: &Value, length: usize) -> Result<usize, String> {
     let at = match value {
         Value::Absent | Value::Nil => return Err("cannot index slice/array with nil".to_owned()),
         Value::Uint64(at) => i128::from(*at),
@@ -30,8 +30,8 @@ fn place(value: &Value, length: usize) -> Result<usize, String> {
 }
 
 fn entry(map: &Map, index: &Value) -> Result<Value, String> {
-    let is_whole = map.key().zero().whole().is_some() && index.whole().is_some();
-    let key = Key::of(index).filter(|_| is_whole || map.key().accepts(index));
+    let is_integer = map.key().zero().whole().is_some() && index.whole().is_some();
+    let key = Key::of(index).filter(|_| is_integer || map.key().accepts(index));
     let key =
         key.ok_or_else(|| format!("value has type {}; should be {}", index.type_of(), map.key()))?;
     Ok(map.get(&key).unwrap_or_else(|| map.zero()))
@@ -47,11 +47,11 @@ pub(super) fn index(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     for index in indexes {
         value = match &value {
             Value::List(list) => {
-                let at = place(index, list.len())?;
+                let at = checked_index(index, list.len())?;
                 list.get(at).cloned().unwrap_or(Value::Nil)
             }
             Value::Text(text) => {
-                let at = place(index, text.len())?;
+                let at = checked_index(index, text.len())?;
                 Value::Byte(text.get(at).copied().unwrap_or(0))
             }
             Value::Map(map) => entry(map, index)?,
@@ -77,11 +77,11 @@ pub(super) fn slice(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     if indexes.len() > 3 {
         return Err(format!("too many slice indexes: {}", indexes.len()));
     }
-    let mut places = [0, length, length];
-    for (place_, index) in places.iter_mut().zip(indexes) {
-        *place_ = place(index, length + 1)?;
+    let mut bounds = [0, length, length];
+    for (bound, index) in bounds.iter_mut().zip(indexes) {
+        *bound = checked_index(index, length + 1)?;
     }
-    let [from, to, capacity] = places;
+    let [from, to, capacity] = bounds;
     if from > to || to > capacity {
         return Err(format!("invalid slice index: {} > {}", from.max(to), to.min(capacity)));
     }

@@ -28,30 +28,30 @@ impl<'t> Run<'t> {
         &mut self,
         dot: &Value,
         operand: &'t Operand,
-        wanted: Type,
+        expected: Type,
     ) -> Result<Value, TemplateError> {
-        let literal = match (&operand.term, wanted) {
-            (Term::Nil, _) => wanted.nil(),
+        let literal = match (&operand.term, expected) {
+            (Term::Nil, _) => expected.nil(),
             (Term::Number(number), Type::Int) => number.int.map(Value::Int),
             (Term::Number(number), Type::Int64) => number.int.map(Value::Int64),
             (Term::Number(number), Type::Float) => number.float.map(Value::Float),
             _ => {
                 let value = self.operand(dot, operand)?;
-                return convert(value, wanted).map_err(|why| self.error(operand.span, why));
+                return convert(value, expected).map_err(|cause| self.error(operand.span, cause));
             }
         };
-        literal.ok_or_else(|| self.error(operand.span, format!("expected {wanted}")))
+        literal.ok_or_else(|| self.error(operand.span, format!("expected {expected}")))
     }
 }
 
 /// Checks that `value` has the required type. An absent value becomes nil.
-pub(super) fn convert(value: Value, wanted: Type) -> Result<Value, String> {
+pub(super) fn convert(value: Value, expected: Type) -> Result<Value, String> {
     if matches!(value, Value::Absent) {
-        return wanted.nil().ok_or_else(|| format!("no value; expected {wanted}"));
+        return expected.nil().ok_or_else(|| format!("no value; expected {expected}"));
     }
-    if wanted.accepts(&value) {
+    if expected.accepts(&value) {
         return Ok(value);
     }
     let found = value.type_of();
-    Err(format!("wrong type for value; expected {wanted}; got {found}"))
+    Err(format!("wrong type for value; expected {expected}; got {found}"))
 }

@@ -33,17 +33,17 @@ impl<'t> Run<'t> {
             return Err(self.error(at, format!("function {name:?} not defined")));
         };
         let count = operands.len() + usize::from(piped.is_some());
-        signature.check(name, count).map_err(|why| self.error(at, why))?;
+        signature.check(name, count).map_err(|cause| self.error(at, cause))?;
         if let "and" | "or" = name {
             return self.short_circuit(dot, name == "or", operands, piped);
         }
         let mut arguments = Vec::with_capacity(count);
         for (at, operand) in operands.iter().enumerate() {
-            arguments.push(self.argument(dot, operand, signature.wants(at))?);
+            arguments.push(self.argument(dot, operand, signature.param_type(at))?);
         }
         if let Some(piped) = piped {
-            let wanted = signature.wants(arguments.len());
-            arguments.push(convert(piped, wanted).map_err(|why| self.error(at, why))?);
+            let expected = signature.param_type(arguments.len());
+            arguments.push(convert(piped, expected).map_err(|cause| self.error(at, cause))?);
         }
         let cost: usize = arguments.iter().map(weight).sum();
         self.spend(whole, cost)?;
@@ -53,7 +53,7 @@ impl<'t> Run<'t> {
             (None, _) => self.library.call(name, &arguments, &mut self.fuel),
         };
         let result =
-            result.map_err(|why| self.error(whole, format!("error calling {name}: {why}")))?;
+            result.map_err(|cause| self.error(whole, format!("error calling {name}: {cause}")))?;
         self.spend(whole, weight(&result))?;
         Ok(result)
     }
@@ -86,27 +86,27 @@ impl<'t> Run<'t> {
             [Value::Text(name), dot] => (name, dot),
             _ => return Err(self.error(span, "executeTemplate takes a name and at most one value")),
         };
-        let around = std::mem::take(&mut self.output);
+        let outer_output = std::mem::take(&mut self.output);
         self.template(span, name, dot)?;
-        let written = std::mem::replace(&mut self.output, around);
+        let written = std::mem::replace(&mut self.output, outer_output);
         Ok(Value::Text(written.into()))
     }
 }
 
 impl Signature {
     fn check(&self, name: &str, count: usize) -> Result<(), String> {
-        let wanted = self.takes.len();
-        let least = match self.rest {
-            Some(_) if count >= wanted => return Ok(()),
+        let expected = self.takes.len();
+        let qualifier = match self.rest {
+            Some(_) if count >= expected => return Ok(()),
             Some(_) => "at least ",
-            None if count == wanted => return Ok(()),
+            None if count == expected => return Ok(()),
             None => "",
         };
-        Err(format!("wrong number of args for {name}: want {least}{wanted} got {count}"))
+        Err(format!("wrong number of args for {name}: want {qualifier}{expected} got {count}"))
     }
 
     /// Returns the type of the parameter at index `at`.
-    fn wants(&self, at: usize) -> Type {
+    fn param_type(&self, at: usize) -> Type {
         self.takes.get(at).copied().or(self.rest).unwrap_or(Type::Any)
     }
 }

@@ -18,7 +18,7 @@ impl Run<'_> {
         let mut value = value;
         for (at, name) in names.iter().enumerate() {
             let arguments = if at + 1 == names.len() { arguments } else { &[] };
-            value = self.field(&value, name, arguments).map_err(|why| self.error(span, why))?;
+            value = self.field(&value, name, arguments).map_err(|cause| self.error(span, cause))?;
         }
         Ok(value)
     }

@@ -88,7 +88,7 @@ impl<'t> Run<'t> {
     }
 
     fn spend(&mut self, span: Span, steps: usize) -> Result<(), TemplateError> {
-        self.fuel.spend(steps).map_err(|why| self.error(span, why))
+        self.fuel.spend(steps).map_err(|cause| self.error(span, cause))
     }
 
     /// Runs `inner` one nesting level deeper.
@@ -113,9 +113,9 @@ impl<'t> Run<'t> {
             let name = String::from_utf8_lossy(name);
             return Err(self.error(span, format!("template {name:?} not defined")));
         };
-        let around = std::mem::replace(&mut self.variables, vec![("$", dot.clone())]);
+        let outer_variables = std::mem::replace(&mut self.variables, vec![("$", dot.clone())]);
         self.deeper(span, |run| run.list(dot, nodes))?;
-        self.variables = around;
+        self.variables = outer_variables;
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl<'t> Run<'t> {
                 let value = self.pipeline(dot, pipeline)?;
                 if pipeline.variables.is_empty() {
                     let span = pipeline.span();
-                    let text = printed(&value).map_err(|why| self.error(span, why))?;
+                    let text = printed(&value).map_err(|cause| self.error(span, cause))?;
                     self.write(span, &text)?;
                 }
             }

@@ -17,7 +17,7 @@ pub(in crate::go) struct Number {
 impl Number {
     /// Parses a number literal.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("illegal number syntax: {text:?}");
+        let syntax_error = || format!("illegal number syntax: {text:?}");
         if let Some(number) = text.strip_suffix('i') {
             let sign = number.char_indices().skip(1).filter(|(at, c)| {
                 matches!(c, '+' | '-') && !number[..*at].ends_with(['e', 'E', 'p', 'P'])
@@ -25,7 +25,7 @@ impl Number {
             let (real, imaginary) =
                 sign.last().map_or(("0", number), |(at, _)| number.split_at(at));
             let complex = parse_float(real).zip(parse_float(imaginary));
-            let complex = Some(complex.ok_or_else(wrong)?);
+            let complex = Some(complex.ok_or_else(syntax_error)?);
             return Ok(Self { int: None, float: None, complex, is_float: false });
         }
         let is_float = {
@@ -38,13 +38,13 @@ impl Number {
         #[expect(clippy::cast_precision_loss, reason = "matches Go's conversion")]
         let exact = int.map(|int| int as f64).or_else(|| unsigned.map(|unsigned| unsigned as f64));
         let float = match exact.or_else(|| parse_float(text)) {
-            None => return Err(wrong()),
+            None => return Err(syntax_error()),
             Some(_) if exact.is_none() && !is_float => {
                 return Err(format!("integer overflow: {text:?}"));
             }
             found => found,
         };
-        let int = int.or_else(|| float.filter(|_| is_float).and_then(whole));
+        let int = int.or_else(|| float.filter(|_| is_float).and_then(exact_int));
         Ok(Self { int, float, complex: None, is_float })
     }
 
@@ -71,7 +71,7 @@ impl Number {
 
 /// Converts a float without a fractional part to an `int`.
 #[expect(clippy::cast_possible_truncation, reason = "checked to be integral and in range")]
-fn whole(float: f64) -> Option<i64> {
+fn exact_int(float: f64) -> Option<i64> {
     (float.fract() == 0.0 && float.abs() < 9.2e18).then_some(float as i64)
 }
 

@@ -56,13 +56,13 @@ impl Template {
         if source.len() > MAX_TEXT {
             return Err(parser.error(parser.peek().span, "the template is too long"));
         }
-        parser.whole()?;
+        parser.parse_root()?;
         Ok(Self { name: name.to_owned(), source: source.to_owned(), trees: parser.trees })
     }
 }
 
 /// The next element of a node list.
-enum Piece {
+enum ListItem {
     Node(Node),
     Stop(Stop),
 }
@@ -123,19 +123,19 @@ impl<'a> Parser<'a> {
         token.kind == Kind::Keyword && self.text(token) == word
     }
 
-    fn unexpected(&self, token: Token, place: &str) -> TemplateError {
+    fn unexpected(&self, token: Token, context: &str) -> TemplateError {
         let message = match token.kind {
-            Kind::Wrong(why) => why.to_owned(),
+            Kind::Error(cause) => cause.to_owned(),
             Kind::End => "unexpected end of the template".to_owned(),
-            _ => format!("unexpected {:?} in {place}", self.text(token)),
+            _ => format!("unexpected {:?} in {context}", self.text(token)),
         };
         self.error(token.span, message)
     }
 
-    fn expect(&mut self, kind: Kind, place: &str) -> Result<Token, TemplateError> {
+    fn expect(&mut self, kind: Kind, context: &str) -> Result<Token, TemplateError> {
         self.skip_space();
         let token = self.next();
-        if token.kind == kind { Ok(token) } else { Err(self.unexpected(token, place)) }
+        if token.kind == kind { Ok(token) } else { Err(self.unexpected(token, context)) }
     }
 
     /// Runs `inner` one nesting level deeper.
@@ -152,7 +152,7 @@ impl<'a> Parser<'a> {
         result
     }
 
-    fn whole(&mut self) -> Result<(), TemplateError> {
+    fn parse_root(&mut self) -> Result<(), TemplateError> {
         let start = self.peek().span;
         let mut nodes = Vec::new();
         while self.peek().kind != Kind::End {
@@ -168,9 +168,9 @@ impl<'a> Parser<'a> {
                 self.at = before;
             }
             let span = self.peek().span;
-            match self.piece()? {
-                Piece::Node(node) => nodes.push(node),
-                Piece::Stop(stop) => {
+            match self.list_item()? {
+                ListItem::Node(node) => nodes.push(node),
+                ListItem::Stop(stop) => {
                     let word = if stop == Stop::End { "end" } else { "else" };
                     return Err(self.error(span, format!("unexpected {{{{{word}}}}}")));
                 }
@@ -186,27 +186,27 @@ impl<'a> Parser<'a> {
             if self.peek().kind == Kind::End {
                 return Err(self.unexpected(self.peek(), "input"));
             }
-            match self.piece()? {
-                Piece::Node(node) => nodes.push(node),
-                Piece::Stop(stop) => return Ok((nodes, stop)),
+            match self.list_item()? {
+                ListItem::Node(node) => nodes.push(node),
+                ListItem::Stop(stop) => return Ok((nodes, stop)),
             }
         }
     }
 
-    fn piece(&mut self) -> Result<Piece, TemplateError> {
+    fn list_item(&mut self) -> Result<ListItem, TemplateError> {
         let token = self.next();
         match token.kind {
-            Kind::Text => return Ok(Piece::Node(Node::Text(token.span))),
+            Kind::Text => return Ok(ListItem::Node(Node::Text(token.span))),
             Kind::Open => {}
             _ => return Err(self.unexpected(token, "input")),
         }
         let token = self.skip_space();
         if token.kind != Kind::Keyword {
             let pipeline = self.pipeline("command", Kind::Close)?;
-            return Ok(Piece::Node(Node::Action(pipeline)));
+            return Ok(ListItem::Node(Node::Action(pipeline)));
         }
         self.at += 1;
-        Ok(Piece::Node(match self.text(token) {
+        Ok(ListItem::Node(match self.text(token) {
             "if" => Node::If(self.branch("if")?),
             "with" => Node::With(self.branch("with")?),
             "range" => Node::Range(self.branch("range")?),
@@ -214,15 +214,15 @@ impl<'a> Parser<'a> {
             "block" => self.block(token)?,
             "end" => {
                 self.expect(Kind::Close, "end")?;
-                return Ok(Piece::Stop(Stop::End));
+                return Ok(ListItem::Stop(Stop::End));
             }
             "else" => {
                 let next = self.skip_space();
                 if self.is_keyword(next, "if") || self.is_keyword(next, "with") {
-                    return Ok(Piece::Stop(Stop::ElseBranch));
+                    return Ok(ListItem::Stop(Stop::ElseBranch));
                 }
                 self.expect(Kind::Close, "else")?;
-                return Ok(Piece::Stop(Stop::Else));
+                return Ok(ListItem::Stop(Stop::Else));
             }
             word @ ("break" | "continue") => {
                 self.expect(Kind::Close, word)?;
@@ -272,13 +272,14 @@ impl<'a> Parser<'a> {
         Ok(vec![node])
     }
 
-    fn template_name(&mut self, place: &str) -> Result<Text, TemplateError> {
+    fn template_name(&mut self, context: &str) -> Result<Text, TemplateError> {
         self.skip_space();
         let token = self.next();
         if !matches!(token.kind, Kind::Quoted | Kind::Raw) {
-            return Err(self.unexpected(token, place));
+            return Err(self.unexpected(token, context));
         }
-        let name = literal::unquote(self.text(token)).map_err(|why| self.error(token.span, why))?;
+        let name =
+            literal::unquote(self.text(token)).map_err(|cause| self.error(token.span, cause))?;
         Ok(name.into())
     }
 
@@ -332,8 +333,8 @@ impl<'a> Parser<'a> {
             })
         };
         match self.trees.get(&name) {
-            Some(known) if is_empty(&nodes) && !is_empty(known) => Ok(()),
-            Some(known) if !is_empty(known) => {
+            Some(existing) if is_empty(&nodes) && !is_empty(existing) => Ok(()),
+            Some(existing) if !is_empty(existing) => {
                 let name = String::from_utf8_lossy(&name);
                 Err(self.error(span, format!("multiple definition of template {name:?}")))
             }

@@ -10,19 +10,19 @@ use super::{MAX_VARIABLES, Parser};
 
 impl Parser<'_> {
     /// Parses a pipeline and consumes the token that ends it.
-    pub(super) fn pipeline(&mut self, place: &str, end: Kind) -> Result<Pipeline, TemplateError> {
-        let (variables, assigns) = self.declarations(place)?;
+    pub(super) fn pipeline(&mut self, context: &str, end: Kind) -> Result<Pipeline, TemplateError> {
+        let (variables, assigns) = self.declarations(context)?;
         let mut commands: Vec<Command> = Vec::new();
         loop {
             let token = self.skip_space();
             if token.kind == end {
                 self.at += 1;
                 if commands.is_empty() {
-                    return Err(self.error(token.span, format!("missing value for {place}")));
+                    return Err(self.error(token.span, format!("missing value for {context}")));
                 }
                 return Ok(Pipeline { variables, assigns, commands });
             }
-            let command = self.command(place)?;
+            let command = self.command(context)?;
             let is_literal = matches!(
                 command.first.term,
                 Term::Nil | Term::Dot | Term::Bool(_) | Term::Number(_) | Term::Text(_)
@@ -37,7 +37,7 @@ impl Parser<'_> {
     }
 
     /// Parses `$x :=`, `$x =` or, in a range, `$i, $x :=`.
-    fn declarations(&mut self, place: &str) -> Result<(Vec<String>, bool), TemplateError> {
+    fn declarations(&mut self, context: &str) -> Result<(Vec<String>, bool), TemplateError> {
         let mut variables = Vec::new();
         loop {
             let token = self.skip_space();
@@ -59,8 +59,8 @@ impl Parser<'_> {
                 Kind::Other if self.text(next) == "," => {
                     self.at += 1;
                     self.declare(token, &mut variables)?;
-                    if place != "range" || variables.len() > 1 {
-                        let message = format!("too many declarations in {place}");
+                    if context != "range" || variables.len() > 1 {
+                        let message = format!("too many declarations in {context}");
                         return Err(self.error(next.span, message));
                     }
                 }
@@ -68,7 +68,7 @@ impl Parser<'_> {
                     self.at = before;
                     return Ok((variables, false));
                 }
-                _ => return Err(self.unexpected(next, place)),
+                _ => return Err(self.unexpected(next, context)),
             }
         }
     }
@@ -83,7 +83,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn command(&mut self, place: &str) -> Result<Command, TemplateError> {
+    fn command(&mut self, context: &str) -> Result<Command, TemplateError> {
         let token = self.peek();
         let mut operands = Vec::new();
         loop {
@@ -99,14 +99,14 @@ impl Parser<'_> {
                     self.at += 1;
                     break;
                 }
-                _ if operands.is_empty() => return Err(self.unexpected(next, place)),
+                _ if operands.is_empty() => return Err(self.unexpected(next, context)),
                 _ => return Err(self.unexpected(next, "operand")),
             }
         }
         let end = operands.last().map_or(token.span.end, |operand| operand.span.end);
         let span = Span { start: token.span.start, end };
         let mut operands = operands.into_iter();
-        let first = operands.next().ok_or_else(|| self.unexpected(self.peek(), place))?;
+        let first = operands.next().ok_or_else(|| self.unexpected(self.peek(), context))?;
         Ok(Command { span, first, arguments: operands.collect() })
     }
 
@@ -149,10 +149,10 @@ impl Parser<'_> {
 
     fn term(&mut self, token: Token) -> Result<Option<Term>, TemplateError> {
         let text = self.text(token);
-        let wrong = |parser: &Self, why: String| parser.error(token.span, why);
+        let error_here = |parser: &Self, cause: String| parser.error(token.span, cause);
         let term = match token.kind {
             Kind::Name if is_function(text, self.library) => Term::Function(text.to_owned()),
-            Kind::Name => return Err(wrong(self, format!("function {text:?} not defined"))),
+            Kind::Name => return Err(error_here(self, format!("function {text:?} not defined"))),
             Kind::Dot => Term::Dot,
             Kind::Nil => Term::Nil,
             Kind::Bool => Term::Bool(text == "true"),
@@ -160,13 +160,15 @@ impl Parser<'_> {
             Kind::Variable if self.variables.iter().any(|known| known == text) => {
                 Term::Variable(text.to_owned(), Vec::new())
             }
-            Kind::Variable => return Err(wrong(self, format!("undefined variable {text:?}"))),
-            Kind::Number => Term::Number(Number::parse(text).map_err(|why| wrong(self, why))?),
+            Kind::Variable => return Err(error_here(self, format!("undefined variable {text:?}"))),
+            Kind::Number => {
+                Term::Number(Number::parse(text).map_err(|cause| error_here(self, cause))?)
+            }
             Kind::Character => {
-                Term::Number(Number::character(text).map_err(|why| wrong(self, why))?)
+                Term::Number(Number::character(text).map_err(|cause| error_here(self, cause))?)
             }
             Kind::Quoted | Kind::Raw => {
-                let bytes = unquote(text).map_err(|why| wrong(self, why.to_owned()))?;
+                let bytes = unquote(text).map_err(|cause| error_here(self, cause.to_owned()))?;
                 Term::Text(bytes.into())
             }
             Kind::OpenParenthesis => {

@@ -35,7 +35,7 @@ pub(super) enum Kind {
     /// Any other printable character, left for the parser to handle.
     Other,
     /// A lexical error. Always the last token.
-    Wrong(&'static str),
+    Error(&'static str),
     End,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn tokens(text: &str, delimiters: (&str, &str)) -> Vec<Token> {
     let mut lexer = Lexer { text, delimiters, at: 0, start: 0, parentheses: 0, tokens: Vec::new() };
     let last = match lexer.run() {
         Ok(()) => Kind::End,
-        Err(why) => Kind::Wrong(why),
+        Err(cause) => Kind::Error(cause),
     };
     lexer.start = lexer.at;
     lexer.emit(last);
@@ -205,7 +205,7 @@ impl<'a> Lexer<'a> {
                 Ok(Kind::Raw)
             }
             '$' => self.name(Kind::Variable),
-            '.' if self.is_ended() => Ok(Kind::Dot),
+            '.' if self.at_terminator() => Ok(Kind::Dot),
             '.' => self.name(Kind::Field),
             '(' => {
                 self.parentheses += 1;
@@ -222,14 +222,14 @@ impl<'a> Lexer<'a> {
     }
 
     /// Whether a name may end at the current position.
-    fn is_ended(&self) -> bool {
+    fn at_terminator(&self) -> bool {
         self.peek().is_none_or(|c| is_space(c) || matches!(c, '.' | ',' | '|' | ':' | '(' | ')'))
             || self.rest().starts_with(self.delimiters.1)
     }
 
     fn name(&mut self, kind: Kind) -> Result<Kind, &'static str> {
         self.skip(is_word);
-        if self.is_ended() { Ok(kind) } else { Err("bad character in a name") }
+        if self.at_terminator() { Ok(kind) } else { Err("bad character in a name") }
     }
 
     fn word(&mut self) -> Result<Kind, &'static str> {

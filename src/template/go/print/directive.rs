@@ -16,14 +16,14 @@ struct Format<'a> {
     next: usize,
     /// Whether an explicit argument index was used, which disables the check for extra arguments.
     is_reordered: bool,
-    is_good: bool,
+    has_valid_index: bool,
 }
 
 impl Printer {
     /// Writes `format` with its directives replaced.
     pub(super) fn format(&mut self, format: &[u8], values: &[Value]) {
         let mut format =
-            Format { rest: format, values, next: 0, is_reordered: false, is_good: true };
+            Format { rest: format, values, next: 0, is_reordered: false, has_valid_index: true };
         while let Some(at) = format.rest.iter().position(|byte| *byte == b'%') {
             let (text, rest) = format.rest.split_at(at);
             self.write(text);
@@ -55,7 +55,7 @@ impl Printer {
 
     fn directive(&mut self, format: &mut Format<'_>) {
         (self.flags, self.width, self.precision) = (Flags::default(), None, None);
-        format.is_good = true;
+        format.has_valid_index = true;
         while let Some(flag) = format.rest.first().and_then(|byte| flag(*byte)) {
             self.flags = self.flags.with(flag);
             format.rest = &format.rest[1..];
@@ -74,10 +74,10 @@ impl Printer {
             numbered = false;
         } else {
             self.width = format.digits();
-            format.is_good &= !(numbered && self.width.is_some());
+            format.has_valid_index &= !(numbered && self.width.is_some());
         }
         if format.skip(b'.') {
-            format.is_good &= !numbered;
+            format.has_valid_index &= !numbered;
             numbered = format.number();
             if format.skip(b'*') {
                 self.precision = format.size().and_then(|size| usize::try_from(size).ok());
@@ -100,7 +100,7 @@ impl Printer {
         if verb == '%' {
             return self.write("%");
         }
-        if !format.is_good {
+        if !format.has_valid_index {
             return self.write(format!("%!{verb}(BADINDEX)"));
         }
         let Some(value) = format.values.get(format.next) else {
@@ -160,7 +160,7 @@ impl Format<'_> {
         self.is_reordered = true;
         let end = self.rest.iter().position(|byte| *byte == b']');
         let Some(end) = end else {
-            self.is_good = false;
+            self.has_valid_index = false;
             self.rest = &self.rest[1..];
             return false;
         };
@@ -173,7 +173,7 @@ impl Format<'_> {
                 true
             }
             _ => {
-                self.is_good = false;
+                self.has_valid_index = false;
                 number.is_some()
             }
         }
@@ -183,8 +183,8 @@ impl Format<'_> {
     fn size(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;
-        let most = i64::try_from(MAX_NUMBER).unwrap_or(i64::MAX);
-        value.whole().filter(|size| (-most..=most).contains(size))
+        let limit = i64::try_from(MAX_NUMBER).unwrap_or(i64::MAX);
+        value.whole().filter(|size| (-limit..=limit).contains(size))
     }
 
     fn verb(&mut self) -> Option<char> {

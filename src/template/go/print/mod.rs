@@ -20,7 +20,7 @@ struct Printer {
     width: Option<usize>,
     precision: Option<usize>,
     /// Set while reporting a bad verb. Objects then print as their fields, as in Go.
-    is_telling: bool,
+    is_erroring: bool,
 }
 
 impl Printer {

@@ -137,20 +137,20 @@ impl Printer {
     }
 
     /// Formats an integer, given as its sign and magnitude.
-    pub(super) fn whole(&mut self, negative: bool, size: u64, verb: char) -> bool {
-        let code = u32::try_from(size).ok().filter(|_| !negative).and_then(char::from_u32);
+    pub(super) fn integer(&mut self, negative: bool, magnitude: u64, verb: char) -> bool {
+        let code = u32::try_from(magnitude).ok().filter(|_| !negative).and_then(char::from_u32);
         let c = code.unwrap_or(char::REPLACEMENT_CHARACTER);
         match verb {
-            'v' | 'd' => self.digits(negative, &size.to_string(), ""),
-            'b' => self.digits(negative, &format!("{size:b}"), "0b"),
-            'o' => self.digits(negative, &format!("{size:o}"), "0"),
-            'O' => self.octal(negative, size),
-            'x' => self.digits(negative, &format!("{size:x}"), "0x"),
-            'X' => self.digits(negative, &format!("{size:X}"), "0X"),
+            'v' | 'd' => self.digits(negative, &magnitude.to_string(), ""),
+            'b' => self.digits(negative, &format!("{magnitude:b}"), "0b"),
+            'o' => self.digits(negative, &format!("{magnitude:o}"), "0"),
+            'O' => self.octal(negative, magnitude),
+            'x' => self.digits(negative, &format!("{magnitude:x}"), "0x"),
+            'X' => self.digits(negative, &format!("{magnitude:X}"), "0X"),
             'c' => self.pad(c.encode_utf8(&mut [0; 4])),
             'q' => self.pad(quote_char(c, self.flags.has(Flags::PLUS))),
             'U' => {
-                let bits = if negative { size.wrapping_neg() } else { size };
+                let bits = if negative { magnitude.wrapping_neg() } else { magnitude };
                 let digits = format!("{bits:04X}");
                 let zeros = "0".repeat(self.precision.unwrap_or(0).saturating_sub(digits.len()));
                 let shown = self.flags.has(Flags::SHARP) && code.is_some_and(is_printable);
@@ -197,8 +197,8 @@ impl Printer {
     }
 
     /// Implements `%O`: octal with the prefix `0o`.
-    fn octal(&mut self, negative: bool, size: u64) {
-        let digits = format!("{size:o}");
+    fn octal(&mut self, negative: bool, magnitude: u64) {
+        let digits = format!("{magnitude:o}");
         let zeros = self.leading(negative, &digits);
         let zero = if self.flags.has(Flags::SHARP) && zeros.is_empty() { "0" } else { "" };
         let sign = self.sign(negative);
@@ -254,12 +254,12 @@ fn with_point(body: &str, verb: char, precision: Option<usize>) -> String {
     let marks: &[char] = if matches!(verb, 'x' | 'X') { &['p', 'P'] } else { &['e', 'E'] };
     let (digits, tail) = body.split_at(body.find(marks).unwrap_or(body.len()));
     let point = if digits.contains('.') { "" } else { "." };
-    let wanted = match verb {
+    let min_digits = match verb {
         'v' | 'g' | 'G' | 'x' => precision.unwrap_or(6),
         _ => 0,
     };
     let significant = digits.trim_start_matches(['0', '.']).replace('.', "").len();
     let significant = if digits == "0" { 1 } else { significant };
-    let zeros = "0".repeat(wanted.saturating_sub(significant));
+    let zeros = "0".repeat(min_digits.saturating_sub(significant));
     format!("{digits}{point}{zeros}{tail}")
 }

@@ -15,46 +15,46 @@ impl Printer {
     }
 
     /// Formats a value or one of its elements.
-    fn value(&mut self, value: &Value, verb: char, is_whole: bool) {
+    fn value(&mut self, value: &Value, verb: char, is_top_level: bool) {
         if self.is_full() {
             return;
         }
         let source = self.flags.has(Flags::SOURCE);
-        let is_known = match value {
-            Value::Absent | Value::Nil if is_whole => false,
+        let is_supported = match value {
+            Value::Absent | Value::Nil if is_top_level => false,
             Value::Absent | Value::Nil => {
                 self.write(if source { "interface {}(nil)" } else { "<nil>" });
                 true
             }
             Value::Bool(value) => self.bool(*value, verb),
             Value::Int(value) | Value::Int64(value) => {
-                self.whole(*value < 0, value.unsigned_abs(), verb)
+                self.integer(*value < 0, value.unsigned_abs(), verb)
             }
             Value::Byte(value) => self.unsigned(u64::from(*value), verb),
             Value::Uint64(value) => self.unsigned(*value, verb),
             Value::Float(value) => self.float(*value, verb),
             Value::Complex(real, imaginary) => self.complex((*real, *imaginary), verb),
             Value::Text(text) => self.text(text, verb),
-            Value::List(list) => self.list(list, verb, is_whole),
+            Value::List(list) => self.list(list, verb, is_top_level),
             Value::Map(map) => self.map(map, verb),
-            Value::Object(object) => self.object(object.as_ref(), verb, is_whole),
+            Value::Object(object) => self.object(object.as_ref(), verb, is_top_level),
         };
-        if !is_known {
-            self.tell_wrong_verb(value, verb);
+        if !is_supported {
+            self.bad_verb(value, verb);
         }
     }
 
     /// Reports a verb that does not fit the value, such as `%!d(string=a)`.
-    fn tell_wrong_verb(&mut self, value: &Value, verb: char) {
+    fn bad_verb(&mut self, value: &Value, verb: char) {
         self.write(format!("%!{verb}("));
         if value.is_nil() {
             self.write("<nil>");
         } else {
             self.write(value.type_of().to_string());
             self.write("=");
-            let telling = std::mem::replace(&mut self.is_telling, true);
+            let was_erroring = std::mem::replace(&mut self.is_erroring, true);
             self.value(value, 'v', true);
-            self.is_telling = telling;
+            self.is_erroring = was_erroring;
         }
         self.write(")");
     }
@@ -63,16 +63,16 @@ impl Printer {
         if verb == 'v' && self.flags.has(Flags::SOURCE) {
             let flags = self.flags;
             self.flags = flags.with(Flags::SHARP);
-            self.whole(false, value, 'x');
+            self.integer(false, value, 'x');
             self.flags = flags;
             return true;
         }
-        self.whole(false, value, verb)
+        self.integer(false, value, verb)
     }
 
-    fn list(&mut self, list: &List, verb: char, is_whole: bool) -> bool {
+    fn list(&mut self, list: &List, verb: char, is_top_level: bool) -> bool {
         let is_bytes = *list.item() == Type::Byte;
-        if verb == 'w' && !(is_bytes && is_whole) {
+        if verb == 'w' && !(is_bytes && is_top_level) {
             return false;
         }
         let source = self.flags.has(Flags::SOURCE);
@@ -124,13 +124,13 @@ impl Printer {
         true
     }
 
-    fn object(&mut self, object: &dyn Object, verb: char, is_whole: bool) -> bool {
-        if let Some(text) = object.text().filter(|_| !self.is_telling) {
+    fn object(&mut self, object: &dyn Object, verb: char, is_top_level: bool) -> bool {
+        if let Some(text) = object.text().filter(|_| !self.is_erroring) {
             return self.text(text.as_bytes(), verb);
         }
         let type_name = object.type_name();
         let name = type_name.trim_start_matches('*');
-        self.write(if name == type_name || !is_whole { "" } else { "&" });
+        self.write(if name == type_name || !is_top_level { "" } else { "&" });
         let source = self.flags.has(Flags::SOURCE);
         self.write(if source { name } else { "" });
         self.write("{");

@@ -18,7 +18,7 @@ use super::{Object, Text, Type, Value};
 
 const MAX_HEIGHT: u8 = 100;
 /// Height at which a map is frozen, unless its container is already frozen lower.
-const ROOM: u8 = 50;
+const FROZEN_HEIGHT: u8 = 50;
 
 /// Returns the height of a container for a value of the given height.
 fn above(height: u8) -> Result<u8, String> {
@@ -42,7 +42,9 @@ struct Items {
 impl List {
     /// Creates a list of values, which must have type `item`.
     pub fn new(item: &'static Type, values: Vec<Value>) -> Result<Self, String> {
-        let height = above(values.iter().map(|value| value.settle(ROOM)).max().unwrap_or(0))?;
+        let height = above(
+            values.iter().map(|value| value.freeze_height(FROZEN_HEIGHT)).max().unwrap_or(0),
+        )?;
         Ok(Self(Rc::new(Items { item, values, height })))
     }
 
@@ -175,7 +177,7 @@ struct Content {
     methods: Option<Rc<dyn Object>>,
     entries: RefCell<BTreeMap<Key, Value>>,
     height: Cell<u8>,
-    held: Cell<bool>,
+    is_frozen: Cell<bool>,
 }
 
 impl Map {
@@ -195,8 +197,8 @@ impl Map {
         zero: Value,
         methods: Option<Rc<dyn Object>>,
     ) -> Self {
-        let (entries, height, held) = (RefCell::default(), Cell::new(1), Cell::new(false));
-        Self(Rc::new(Content { key, item, zero, methods, entries, height, held }))
+        let (entries, height, is_frozen) = (RefCell::default(), Cell::new(1), Cell::new(false));
+        Self(Rc::new(Content { key, item, zero, methods, entries, height, is_frozen }))
     }
 
     /// Creates a `map[string]interface {}` from entries.
@@ -211,11 +213,17 @@ impl Map {
     /// Inserts a value. Fails if that would create a cycle or nest too deeply.
     pub fn set(&self, key: Key, value: Value) -> Result<(), String> {
         let content = &self.0;
-        let room = if content.held.get() { content.height.get().saturating_sub(1) } else { ROOM };
-        let height = above(value.settle(room))?;
+        let min_height = if content.is_frozen.get() {
+            content.height.get().saturating_sub(1)
+        } else {
+            FROZEN_HEIGHT
+        };
+        let height = above(value.freeze_height(min_height))?;
         if height > content.height.get() {
-            if content.held.get() {
-                return Err("values are nested too deeply, or a map would contain itself".to_owned());
+            if content.is_frozen.get() {
+                return Err(
+                    "values are nested too deeply, or a map would contain itself".to_owned()
+                );
             }
             content.height.set(height);
         }
@@ -275,10 +283,10 @@ impl Map {
     }
 
     /// Freezes and returns the height, first raising it to the given minimum.
-    pub(super) fn settle(&self, room: u8) -> u8 {
+    pub(super) fn freeze_height(&self, min_height: u8) -> u8 {
         let content = &self.0;
-        if !content.held.replace(true) {
-            content.height.set(content.height.get().max(room));
+        if !content.is_frozen.replace(true) {
+            content.height.set(content.height.get().max(min_height));
         }
         content.height.get()
     }

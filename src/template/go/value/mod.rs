@@ -149,10 +149,10 @@ impl Value {
     }
 
     /// Freezes and returns the nesting height. A map's height is first raised to the given minimum.
-    fn settle(&self, room: u8) -> u8 {
+    fn freeze_height(&self, min_height: u8) -> u8 {
         match self {
             Self::List(list) => list.height(),
-            Self::Map(map) => map.settle(room),
+            Self::Map(map) => map.freeze_height(min_height),
             Self::Object(object) => object.height(),
             _ => 0,
         }

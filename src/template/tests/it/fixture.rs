@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value as Json;
 use stead_model::{Items, ServiceRegistration, Timestamp, Variable, VariableKey, VariableMetadata};
 use stead_template::data_source::InterfaceAddress;
-use stead_template::{Answer, Known, Place, Settings};
+use stead_template::{DataResult, DataSource, Settings, VariablePath};
 
 /// A fake data source. Data that is not set is pending.
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct FakeDataSource {
     pub environment: BTreeMap<String, String>,
     pub files: BTreeMap<String, Vec<u8>>,
     pub services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
@@ -20,7 +20,7 @@ pub(crate) struct World {
 }
 
 /// Returns settings with a zero time and a zero seed.
-pub(crate) fn usual() -> Settings {
+pub(crate) fn default_settings() -> Settings {
     Settings::new(Timestamp::NEVER, [0; 32])
 }
 
@@ -66,23 +66,23 @@ pub(crate) fn variable(json: &Json) -> Variable {
     Variable { metadata, items: Items(texts(&json["Items"])) }
 }
 
-impl World {
-    fn answer<T>(&self, found: Option<T>, none: T) -> Answer<T> {
+impl FakeDataSource {
+    fn lookup<T>(&self, found: Option<T>, none: T) -> DataResult<T> {
         match found {
-            Some(found) => Answer::Known(found),
-            None if self.is_complete => Answer::Known(none),
-            None => Answer::NotYet,
+            Some(found) => DataResult::Known(found),
+            None if self.is_complete => DataResult::Known(none),
+            None => DataResult::NotYet,
         }
     }
 }
 
-impl Known for World {
+impl DataSource for FakeDataSource {
     fn environment(&self, name: &str) -> Option<String> {
         self.environment.get(name).cloned()
     }
 
-    fn addresses(&self) -> Answer<Vec<InterfaceAddress>> {
-        Answer::Known(vec![InterfaceAddress {
+    fn addresses(&self) -> DataResult<Vec<InterfaceAddress>> {
+        DataResult::Known(vec![InterfaceAddress {
             interface: "lo".to_owned(),
             address: [127, 0, 0, 1].into(),
             prefix: 8,
@@ -91,31 +91,31 @@ impl Known for World {
         }])
     }
 
-    fn file(&self, path: &str) -> Answer<Vec<u8>> {
+    fn file(&self, path: &str) -> DataResult<Vec<u8>> {
         match self.files.get(path) {
-            Some(content) => Answer::Known(content.clone()),
-            None => Answer::Failed("no such file".to_owned()),
+            Some(content) => DataResult::Known(content.clone()),
+            None => DataResult::Failed("no such file".to_owned()),
         }
     }
 
-    fn service(&self, name: &str, region: Option<&str>) -> Answer<Vec<ServiceRegistration>> {
+    fn service(&self, name: &str, region: Option<&str>) -> DataResult<Vec<ServiceRegistration>> {
         let here = region.is_none_or(|region| region == "global");
         let services = self.services.as_ref().filter(|_| here);
-        self.answer(services.and_then(|services| services.get(name)).cloned(), Vec::new())
+        self.lookup(services.and_then(|services| services.get(name)).cloned(), Vec::new())
     }
 
-    fn services(&self, _: Option<&str>) -> Answer<BTreeMap<String, BTreeSet<String>>> {
-        self.answer(self.names.clone(), BTreeMap::new())
+    fn services(&self, _: Option<&str>) -> DataResult<BTreeMap<String, BTreeSet<String>>> {
+        self.lookup(self.names.clone(), BTreeMap::new())
     }
 
-    fn variable(&self, place: &Place) -> Answer<Option<Variable>> {
+    fn variable(&self, place: &VariablePath) -> DataResult<Option<Variable>> {
         let key = VariableKey::new(place.namespace.as_str(), place.path.as_str());
         let is_it = |one: &&Variable| one.metadata.key == key;
         let found = self.variables.as_ref().and_then(|all| all.iter().find(is_it)).cloned();
-        self.answer(found.map(Some), None)
+        self.lookup(found.map(Some), None)
     }
 
-    fn variables(&self, prefix: &Place) -> Answer<Vec<VariableMetadata>> {
+    fn variables(&self, prefix: &VariablePath) -> DataResult<Vec<VariableMetadata>> {
         let is_in = |one: &&VariableMetadata| {
             one.key.path.starts_with(&prefix.path)
                 && ["*", &one.key.namespace].contains(&prefix.namespace.as_str())
@@ -123,6 +123,6 @@ impl Known for World {
         let found = |all: &Vec<Variable>| {
             all.iter().map(|one| &one.metadata).filter(is_in).cloned().collect()
         };
-        self.answer(self.variables.as_ref().map(found), Vec::new())
+        self.lookup(self.variables.as_ref().map(found), Vec::new())
     }
 }

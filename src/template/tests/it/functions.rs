@@ -10,29 +10,29 @@ use stead_model::{ServiceRegistration, Timestamp};
 use stead_template::{Settings, environment, render};
 use stead_testkit::{Report, conformance};
 
-use super::fixture::{World, service, texts, usual, variable};
+use super::fixture::{FakeDataSource, default_settings, service, texts, variable};
 
 fn list<T>(json: &Json, of: impl Fn(&Json) -> T) -> Vec<T> {
     json.as_array().into_iter().flatten().map(of).collect()
 }
 
 /// Describes the difference between the actual and the recorded result, if any.
-fn difference(case: &Json, given: &Result<Vec<u8>, String>) -> Option<String> {
-    let wanted = match (case["out"].as_str(), case["out_base64"].as_str()) {
+fn difference(case: &Json, actual: &Result<Vec<u8>, String>) -> Option<String> {
+    let expected = match (case["out"].as_str(), case["out_base64"].as_str()) {
         (Some(text), _) => Some(text.as_bytes().to_vec()),
         (_, Some(text)) => Some(BASE64_STANDARD.decode(text).unwrap()),
         _ => None,
     };
     let shown = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
-    (given.as_ref().ok() != wanted.as_ref()).then(|| {
-        let wanted = wanted.as_ref().map(shown).ok_or_else(|| &case["error"]);
-        let given = given.as_ref().map(shown);
-        format!("{}\n    ours:   {given:?}\n    theirs: {wanted:?}", case["template"])
+    (actual.as_ref().ok() != expected.as_ref()).then(|| {
+        let expected = expected.as_ref().map(shown).ok_or_else(|| &case["error"]);
+        let actual = actual.as_ref().map(shown);
+        format!("{}\n    ours:   {actual:?}\n    theirs: {expected:?}", case["template"])
     })
 }
 
 #[test]
-fn functions_give_what_consul_template_gives() {
+fn functions_match_consul_template() {
     let Some(folder) = conformance() else { return };
     let text = fs::read_to_string(folder.join("oracle/consul_template.json")).unwrap();
     let table: Json = serde_json::from_str(&text).unwrap();
@@ -57,11 +57,17 @@ fn functions_give_what_consul_template_gives() {
         let environment = texts(&state["env"]);
         // If the case has variables, all others are known not to exist.
         let is_complete = state["nomad_vars"].is_array();
-        let world =
-            World { environment, services, names, variables, is_complete, ..World::default() };
+        let world = FakeDataSource {
+            environment,
+            services,
+            names,
+            variables,
+            is_complete,
+            ..FakeDataSource::default()
+        };
         let mut settings = Settings {
             error_on_missing_key: case["options"] == json!(["missingkey=error"]),
-            ..usual()
+            ..default_settings()
         };
         if case["denylist"].is_array() {
             settings.denied = list(&case["denylist"], |name| name.as_str().unwrap().to_owned());
@@ -70,12 +76,12 @@ fn functions_give_what_consul_template_gives() {
             settings.now = Timestamp::parse_rfc3339(now).unwrap();
         }
         let rendering = render("", case["template"].as_str().unwrap(), &settings, &world);
-        let given = rendering.output.map_err(|error| error.to_string());
+        let actual = rendering.output.map_err(|error| error.to_string());
         let waits = rendering.reads.awaited().count();
-        let problem = difference(case, &given).or_else(|| {
-            let wanted = case["missing"].as_array().map_or(0, Vec::len);
-            (given.is_ok() && waits != wanted)
-                .then(|| format!("{} waits for {waits}, not {wanted}", case["template"]))
+        let problem = difference(case, &actual).or_else(|| {
+            let expected = case["missing"].as_array().map_or(0, Vec::len);
+            (actual.is_ok() && waits != expected)
+                .then(|| format!("{} waits for {waits}, not {expected}", case["template"]))
         });
         report.add(case["name"].as_str().unwrap(), problem);
     }
@@ -83,7 +89,7 @@ fn functions_give_what_consul_template_gives() {
 }
 
 #[test]
-fn templates_give_what_nomad_gives() {
+fn templates_match_nomad() {
     let Some(folder) = conformance() else { return };
     let text = fs::read_to_string(folder.join("oracle/nomad_functions.json")).unwrap();
     let table: Json = serde_json::from_str(&text).unwrap();
@@ -114,25 +120,25 @@ fn templates_give_what_nomad_gives() {
         ("FROM_ENV", "e"),
         ("INTERP", "t-x"),
     ];
-    let world = World {
+    let world = FakeDataSource {
         environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         names: Some(names.collect()),
         services: Some(services),
         variables: Some(variables.collect()),
         is_complete: true,
-        ..World::default()
+        ..FakeDataSource::default()
     };
     let mut report = Report::new("nomad_functions", include_str!("differences.txt"));
     for case in table["cases"].as_array().unwrap() {
         let template = case["template"].as_str().unwrap_or_default();
-        let given = || {
-            let output = render("", template, &usual(), &world).output;
+        let actual = || {
+            let output = render("", template, &default_settings(), &world).output;
             output.map_err(|error| error.to_string())
         };
         let problem = match case["kind"].as_str().unwrap() {
-            "render" => difference(case, &given()),
+            "render" => difference(case, &actual()),
             "env" => {
-                let read = environment::parse(&String::from_utf8(given().unwrap()).unwrap());
+                let read = environment::parse(&String::from_utf8(actual().unwrap()).unwrap());
                 let read = read.map(|all| {
                     let mut variables =
                         BTreeMap::from([("FROM_ENV", "block"), ("NOMAD_TASK_NAME", "t")])
@@ -142,9 +148,10 @@ fn templates_give_what_nomad_gives() {
                     variables.extend(all);
                     variables
                 });
-                let wanted = case["env"].is_object().then(|| texts(&case["env"]));
-                (read.as_ref().ok() != wanted.as_ref())
-                    .then(|| format!("{template:?}\n    ours:   {read:?}\n    theirs: {wanted:?}"))
+                let expected = case["env"].is_object().then(|| texts(&case["env"]));
+                (read.as_ref().ok() != expected.as_ref()).then(|| {
+                    format!("{template:?}\n    ours:   {read:?}\n    theirs: {expected:?}")
+                })
             }
             // Task behaviour and events are out of scope here.
             _ => continue,

@@ -5,7 +5,7 @@ use stead_sys::clock;
 use stead_template::go::Limits;
 use stead_template::{Settings, render};
 
-use super::fixture::{World, usual};
+use super::fixture::{FakeDataSource, default_settings};
 
 /// Renders with a reduced step limit, to keep the tests fast.
 fn run(text: &str) -> Result<String, String> {
@@ -13,20 +13,24 @@ fn run(text: &str) -> Result<String, String> {
 }
 
 fn run_within(limits: Limits, text: &str) -> Result<String, String> {
-    let settings = Settings { limits, ..usual() };
-    let output = render("x", text, &settings, &World::default()).output;
+    let settings = Settings { limits, ..default_settings() };
+    let output = render("x", text, &settings, &FakeDataSource::default()).output;
     output
         .map(|text| String::from_utf8_lossy(&text).into_owned())
         .map_err(|error| error.to_string())
 }
 
-fn refused(text: &str, why: &str) {
+fn assert_rejected(text: &str, expected: &str) {
     let error = run(text).unwrap_err();
-    assert!(error.contains(why), "{why}: {}", error.chars().take(400).collect::<String>());
+    assert!(
+        error.contains(expected),
+        "{expected}: {}",
+        error.chars().take(400).collect::<String>()
+    );
 }
 
 #[test]
-fn deep_nesting_is_refused() {
+fn deep_nesting_is_rejected() {
     const N: usize = 5_000;
     for (open, close) in [
         ("{{if true}}", "{{end}}"),
@@ -34,23 +38,23 @@ fn deep_nesting_is_refused() {
         ("{{if false}}{{else if true}}", "{{end}}"),
         ("{{block \"a\" .}}", "{{end}}"),
     ] {
-        refused(&format!("{}{}", open.repeat(N), close.repeat(N)), "nested too deeply");
+        assert_rejected(&format!("{}{}", open.repeat(N), close.repeat(N)), "nested too deeply");
     }
-    refused(&format!("{{{{{}1{}}}}}", "(".repeat(N), ")".repeat(N)), "nested too deeply");
-    refused(
+    assert_rejected(&format!("{{{{{}1{}}}}}", "(".repeat(N), ")".repeat(N)), "nested too deeply");
+    assert_rejected(
         &format!("{{{{if true}}}}{}{{{{end}}}}", "{{else if true}}".repeat(N)),
         "nested too deeply",
     );
-    refused(&format!("{{{{parseJSON `{}`}}}}", "[".repeat(N)), "invalid JSON");
-    refused(&format!("{{{{parseYAML `{}`}}}}", "[".repeat(N)), "");
-    refused(&format!("{{{{regexMatch `{}` ``}}}}", "(".repeat(N)), "regexp");
+    assert_rejected(&format!("{{{{parseJSON `{}`}}}}", "[".repeat(N)), "invalid JSON");
+    assert_rejected(&format!("{{{{parseYAML `{}`}}}}", "[".repeat(N)), "");
+    assert_rejected(&format!("{{{{regexMatch `{}` ``}}}}", "(".repeat(N)), "regexp");
 }
 
 /// Renders on a small stack with all functions enabled, and expects a nesting error.
-fn ends_on_a_small_stack(text: &str) {
+fn assert_nesting_error_on_a_small_stack(text: &str) {
     let run = || {
-        let settings = Settings { denied: Vec::new(), ..usual() };
-        let error = render("x", text, &settings, &World::default()).output.unwrap_err();
+        let settings = Settings { denied: Vec::new(), ..default_settings() };
+        let error = render("x", text, &settings, &FakeDataSource::default()).output.unwrap_err();
         assert!(error.message.contains("nested too deeply"), "{error}");
     };
     std::thread::scope(|scope| {
@@ -60,35 +64,57 @@ fn ends_on_a_small_stack(text: &str) {
 }
 
 #[test]
-fn a_block_that_has_no_end_is_refused_within_a_range_too() {
-    refused("{{range 1}}{{block `a` .}}x", "unexpected end of the template");
+fn unterminated_block_inside_a_range_is_rejected() {
+    assert_rejected("{{range 1}}{{block `a` .}}x", "unexpected end of the template");
 }
 
 #[test]
-fn what_calls_itself_comes_to_an_end() {
+fn recursion_is_bounded() {
     let around = |open: &str, inner: &str, close: &str| {
         let (open, close) = (open.repeat(15), close.repeat(15));
         format!("{{{{define `a`}}}}{open}{inner}{close}{{{{end}}}}{{{{template `a`}}}}")
     };
-    ends_on_a_small_stack(&around("", "{{template `a`}}", ""));
+    assert_nesting_error_on_a_small_stack(&around("", "{{template `a`}}", ""));
     let blocks = "{{if true}}{{with 1}}{{range 1}}";
-    ends_on_a_small_stack(&around(blocks, "{{template `a`}}", "{{end}}{{end}}{{end}}"));
-    ends_on_a_small_stack(&around("", "{{print (print (executeTemplate `a`))}}", ""));
-    ends_on_a_small_stack(&around("", "{{(sprig_list (sprig_list (executeTemplate `a`))).x}}", ""));
-    ends_on_a_small_stack(&format!("{{{{{}1{}}}}}", "(print ".repeat(5_000), ")".repeat(5_000)));
-    ends_on_a_small_stack(&"{{if true}}{{else if true}}".repeat(5_000));
+    assert_nesting_error_on_a_small_stack(&around(
+        blocks,
+        "{{template `a`}}",
+        "{{end}}{{end}}{{end}}",
+    ));
+    assert_nesting_error_on_a_small_stack(&around(
+        "",
+        "{{print (print (executeTemplate `a`))}}",
+        "",
+    ));
+    assert_nesting_error_on_a_small_stack(&around(
+        "",
+        "{{(sprig_list (sprig_list (executeTemplate `a`))).x}}",
+        "",
+    ));
+    assert_nesting_error_on_a_small_stack(&format!(
+        "{{{{{}1{}}}}}",
+        "(print ".repeat(5_000),
+        ")".repeat(5_000)
+    ));
+    assert_nesting_error_on_a_small_stack(&"{{if true}}{{else if true}}".repeat(5_000));
 }
 
 #[test]
-fn maps_that_would_hold_themselves_are_refused() {
+fn cyclic_maps_are_rejected() {
     let set =
         |body: &str| format!("{{{{$d := sprig_dict}}}}{{{{$e := sprig_dict}}}}{body}{{{{$d}}}}");
-    refused(&set("{{$_ := sprig_set $d `a` $d}}"), "contain itself");
-    refused(&set("{{$_ := sprig_set $d `a` $e}}{{$_ := sprig_set $e `a` $d}}"), "contain itself");
-    refused(&set("{{$_ := sprig_set $d `a` (sprig_list $d)}}"), "contain itself");
-    refused("{{scratch.Set `a` (sprig_list scratch)}}", "nested too deeply");
-    refused("{{$l := sprig_list}}{{range 1000}}{{$l = sprig_list $l}}{{end}}", "nested too deeply");
-    refused(
+    assert_rejected(&set("{{$_ := sprig_set $d `a` $d}}"), "contain itself");
+    assert_rejected(
+        &set("{{$_ := sprig_set $d `a` $e}}{{$_ := sprig_set $e `a` $d}}"),
+        "contain itself",
+    );
+    assert_rejected(&set("{{$_ := sprig_set $d `a` (sprig_list $d)}}"), "contain itself");
+    assert_rejected("{{scratch.Set `a` (sprig_list scratch)}}", "nested too deeply");
+    assert_rejected(
+        "{{$l := sprig_list}}{{range 1000}}{{$l = sprig_list $l}}{{end}}",
+        "nested too deeply",
+    );
+    assert_rejected(
         "{{$d := sprig_dict}}{{range 1000}}{{$e := sprig_dict}}{{$_ := sprig_set $d `a` $e}}{{$d = $e}}{{end}}",
         "nested too deeply",
     );
@@ -137,20 +163,26 @@ fn endless_work_runs_out_of_steps() {
         "{{$l := sprig_until 100000}}{{containsAll (sprig_list 1 2 | sprig_concat $l) $l}}",
         "{{$s := printf `%1000000d` 1}}{{regexMatch (printf `(x|%1000d)*` 1) $s}}",
     ] {
-        refused(text, "too long");
+        assert_rejected(text, "too long");
     }
     assert!(started.elapsed().as_secs() < 60, "{:?}", started.elapsed());
 }
 
 #[test]
-fn nothing_grows_without_bounds() {
-    refused("{{$s := `aaaaaaaa`}}{{range 60}}{{$s = printf `%s%s` $s $s}}{{end}}", "too long");
-    refused("{{$s := `aaaaaaaa`}}{{range 60}}{{$s = replaceAll `a` `aa` $s}}{{end}}", "too long");
-    refused(
+fn sizes_are_bounded() {
+    assert_rejected(
+        "{{$s := `aaaaaaaa`}}{{range 60}}{{$s = printf `%s%s` $s $s}}{{end}}",
+        "too long",
+    );
+    assert_rejected(
+        "{{$s := `aaaaaaaa`}}{{range 60}}{{$s = replaceAll `a` `aa` $s}}{{end}}",
+        "too long",
+    );
+    assert_rejected(
         "{{$l := sprig_list `a`}}{{range 80}}{{$l = sprig_list $l $l}}{{end}}{{$l}}",
         "too long",
     );
-    refused(
+    assert_rejected(
         "{{$l := sprig_list `a`}}{{range 80}}{{$l = sprig_list $l $l}}{{end}}{{toJSON $l}}",
         "too long",
     );
@@ -158,16 +190,16 @@ fn nothing_grows_without_bounds() {
     assert!(run_within(limits, "{{range 200}}12345{{end}}").is_ok());
     assert!(run_within(limits, "{{range 201}}12345{{end}}").is_err_and(|e| e.contains("longer")));
     let variables = (0..2000).map(|i| format!("{{{{$x{i} := 1}}}}")).collect::<Vec<_>>().concat();
-    refused(&variables, "too many variables");
-    refused(&" ".repeat(17 << 20), "too long");
-    refused("{{sprig_repeat 1000000000 `aaaa`}}", "too long");
-    refused("{{indent 1000000000 `aaaa`}}", "too long");
-    refused("{{loop 1000000000}}", "more than");
-    refused("{{sprig_until 1000000000}}", "more than");
-    refused("{{sprig_seq 1 -9223372036854775808}}", "more than");
+    assert_rejected(&variables, "too many variables");
+    assert_rejected(&" ".repeat(17 << 20), "too long");
+    assert_rejected("{{sprig_repeat 1000000000 `aaaa`}}", "too long");
+    assert_rejected("{{indent 1000000000 `aaaa`}}", "too long");
+    assert_rejected("{{loop 1000000000}}", "more than");
+    assert_rejected("{{sprig_until 1000000000}}", "more than");
+    assert_rejected("{{sprig_seq 1 -9223372036854775808}}", "more than");
     let lines = (1..60).map(|i| format!("a{i}: &a{i} [*a{0}, *a{0}]", i - 1));
     let bomb = lines.collect::<Vec<_>>().join("\n");
-    refused(&format!("{{{{parseYAML `a0: &a0 [1]\n{bomb}`}}}}"), "too");
+    assert_rejected(&format!("{{{{parseYAML `a0: &a0 [1]\n{bomb}`}}}}"), "too");
 }
 
 /// Every function that a template may call.
@@ -374,7 +406,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
     #[test]
-    fn no_text_makes_it_panic(pieces in prop::collection::vec(prop::sample::select(PIECES), 0..40)) {
+    fn random_fragments_never_panic(pieces in prop::collection::vec(prop::sample::select(PIECES), 0..40)) {
         drop(run(&pieces.concat()));
     }
 
@@ -389,7 +421,7 @@ proptest! {
     }
 
     #[test]
-    fn no_letters_make_it_panic(text in "(\\PC|[{}`\"'%$.|() -]){0,60}") {
+    fn random_characters_never_panic(text in "(\\PC|[{}`\"'%$.|() -]){0,60}") {
         drop(run(&text));
         drop(run(&format!("{{{{{text}}}}}")));
     }

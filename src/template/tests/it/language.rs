@@ -13,9 +13,9 @@ use stead_testkit::{Report, conformance};
 /// The functions that the recorder made available to every template.
 struct Recorder;
 
-type Taken = (&'static str, &'static [Type], Option<Type>);
+type FunctionSpec = (&'static str, &'static [Type], Option<Type>);
 
-const FUNCTIONS: &[Taken] = &[
+const FUNCTIONS: &[FunctionSpec] = &[
     ("boom", &[], None),
     ("panics", &[], None),
     ("nothing", &[], None),
@@ -156,9 +156,9 @@ fn special(name: &str, json: &Json) -> Value {
 }
 
 /// A template's output, or the stage and message of its error.
-type Given = Result<Vec<u8>, (&'static str, String)>;
+type RunResult = Result<Vec<u8>, (&'static str, String)>;
 
-fn run(case: &Json) -> Given {
+fn run(case: &Json) -> RunResult {
     let mut options = Options::default();
     for option in case["options"].as_array().into_iter().flatten() {
         options.missing_key = match option.as_str().unwrap() {
@@ -179,21 +179,21 @@ fn run(case: &Json) -> Given {
 }
 
 #[test]
-fn the_language_gives_what_go_gives() {
+fn language_matches_go() {
     let Some(folder) = conformance() else { return };
     let text = fs::read_to_string(folder.join("oracle/gotemplate.json")).unwrap();
     let table: Json = serde_json::from_str(&text).unwrap();
     let mut report = Report::new("gotemplate", include_str!("differences.txt"));
     for case in table["cases"].as_array().unwrap() {
-        let wanted = match (case["out"].as_str(), case["out_base64"].as_str()) {
+        let expected = match (case["out"].as_str(), case["out_base64"].as_str()) {
             (Some(text), _) => Ok(text.as_bytes().to_vec()),
             (_, Some(text)) => Ok(BASE64_STANDARD.decode(text).unwrap()),
             _ => Err((case["stage"].as_str().unwrap(), case["error"].as_str().unwrap())),
         };
-        let given = run(case);
-        let holds = match (&given, &wanted) {
-            (Ok(given), Ok(wanted)) => given == wanted,
-            (Err((given, _)), Err((wanted, _))) => given == wanted,
+        let actual = run(case);
+        let holds = match (&actual, &expected) {
+            (Ok(actual), Ok(expected)) => actual == expected,
+            (Err((actual, _)), Err((expected, _))) => actual == expected,
             _ => false,
         };
         let show =
@@ -202,8 +202,8 @@ fn the_language_gives_what_go_gives() {
             format!(
                 "{}\n    ours:   {:?}\n    theirs: {:?}",
                 case["template"],
-                given.map(|text| show(&text)),
-                wanted.map(|text| show(&text))
+                actual.map(|text| show(&text)),
+                expected.map(|text| show(&text))
             )
         });
         report.add(case["name"].as_str().unwrap(), problem);

@@ -1,9 +1,5 @@
 //! Template tests, including comparisons with recorded output of Go, consul-template and Nomad.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests panic on unexpected results and print their reports"
-)]
+#![expect(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod fixture;
 mod functions;

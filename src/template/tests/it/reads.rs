@@ -4,67 +4,67 @@ use std::collections::BTreeMap;
 
 use stead_model::{Items, ServiceRegistration, Variable, VariableKey, VariableMetadata};
 use stead_template::go::Stage;
-use stead_template::{Rendering, Settings, SideFile, Standing, render};
+use stead_template::{DependencyStatus, Rendering, Settings, SideFile, render};
 
-use super::fixture::{World, usual};
+use super::fixture::{FakeDataSource, default_settings};
 
-fn world() -> World {
+fn data_source() -> FakeDataSource {
     let web = ServiceRegistration { port: 80, ..ServiceRegistration::default() };
     let key = VariableKey::new("default", "app/db");
     let password = Variable {
         metadata: VariableMetadata { key, ..VariableMetadata::default() },
         items: Items([("password".to_owned(), "hunter2".to_owned())].into()),
     };
-    World {
+    FakeDataSource {
         services: Some(BTreeMap::from([("web".to_owned(), vec![web])])),
         variables: Some(vec![password]),
-        ..World::default()
+        ..FakeDataSource::default()
     }
 }
 
 fn rendered(text: &str) -> Rendering {
-    render("site.conf", text, &usual(), &world())
+    render("site.conf", text, &default_settings(), &data_source())
 }
 
 /// Returns the dependencies of a template, in Nomad's notation, with their status.
-fn reads(text: &str) -> Vec<(String, Standing)> {
+fn reads(text: &str) -> Vec<(String, DependencyStatus)> {
     let rendering = rendered(text);
-    rendering.reads.iter().map(|(what, standing)| (what.to_string(), standing)).collect()
+    rendering.reads.iter().map(|(dependency, status)| (dependency.to_string(), status)).collect()
 }
 
 #[test]
-fn everything_that_was_read_is_named() {
+fn all_dependencies_are_recorded() {
     let text = "{{range nomadService \"web\"}}{{.Port}}{{end}}{{env \"A\"}}{{nomadVarExists \"app/db\"}}\
                 {{range nomadService \"blue.api@eu\"}}{{end}}{{(nomadVar \"/none@ops\").x}}{{nomadVarList \"a\"}}{{nomadVarList \"@*\"}}";
-    let read = |what: &str, standing| (what.to_owned(), standing);
+    let read = |dependency: &str, status| (dependency.to_owned(), status);
     assert_eq!(
         reads(text),
         [
-            read("env", Standing::Known),
-            read("nomad.service(api@eu)", Standing::Awaited),
-            read("nomad.service(web)", Standing::Known),
-            read("nomad.var.block(app/db@default.global)", Standing::Known),
-            read("nomad.var.block(none@ops.global)", Standing::Awaited),
-            read("nomad.var.list(@*.global)", Standing::Known),
-            read("nomad.var.list(a@default.global)", Standing::Known),
+            read("env", DependencyStatus::Known),
+            read("nomad.service(api@eu)", DependencyStatus::Awaited),
+            read("nomad.service(web)", DependencyStatus::Known),
+            read("nomad.var.block(app/db@default.global)", DependencyStatus::Known),
+            read("nomad.var.block(none@ops.global)", DependencyStatus::Awaited),
+            read("nomad.var.list(@*.global)", DependencyStatus::Known),
+            read("nomad.var.list(a@default.global)", DependencyStatus::Known),
         ]
     );
 }
 
 #[test]
-fn a_part_that_is_not_run_reads_nothing() {
+fn skipped_branch_has_no_dependencies() {
     assert_eq!(reads("{{if false}}{{nomadVar \"a\"}}{{end}}{{or 1 (env \"A\")}}"), []);
 }
 
 #[test]
-fn a_template_that_waits_is_not_lost_in_an_error() {
+fn pending_dependency_is_recorded_despite_an_error() {
     let rendering = rendered("{{(index (nomadService \"api\") 0).Port}}");
     assert!(rendering.output.is_err());
     assert_eq!(rendering.reads.awaited().count(), 1);
 }
 
 #[test]
-fn what_cannot_be_learned_is_an_error_that_names_it() {
+fn failed_dependency_is_named_in_the_error() {
     let rendering = rendered("a\n  {{file \"local/none\"}}");
     let error = rendering.output.unwrap_err();
     assert_eq!(
@@ -72,13 +72,13 @@ fn what_cannot_be_learned_is_an_error_that_names_it() {
         "site.conf:2:5: at <file \"local/none\">: error calling file: file(local/none): no such file"
     );
     assert_eq!(error.stage, Stage::Execute);
-    let read: Vec<Standing> = rendering.reads.iter().map(|(_, standing)| standing).collect();
-    assert_eq!(read, [Standing::Failed]);
+    let read: Vec<DependencyStatus> = rendering.reads.iter().map(|(_, status)| status).collect();
+    assert_eq!(read, [DependencyStatus::Failed]);
 }
 
 #[test]
-fn errors_say_where_and_what() {
-    for (text, wanted) in [
+fn errors_include_location_and_cause() {
+    for (text, expected) in [
         ("é {{ nope }}", "site.conf:1:6: function \"nope\" not defined"),
         ("{{if true}}\n", "site.conf:2:1: unexpected end of the template"),
         (
@@ -96,39 +96,39 @@ fn errors_say_where_and_what() {
             "site.conf:1:3: at <plugin \"a\">: error calling plugin: function is disabled",
         ),
     ] {
-        assert_eq!(rendered(text).output.unwrap_err().to_string(), wanted);
+        assert_eq!(rendered(text).output.unwrap_err().to_string(), expected);
     }
 }
 
 #[test]
-fn files_beside_a_template_are_told_of_and_not_written() {
-    let settings = Settings { denied: Vec::new(), ..usual() };
-    let side = |text: &str| render("site.conf", text, &settings, &world());
-    let told = side(
+fn side_files_are_returned_rather_than_written() {
+    let settings = Settings { denied: Vec::new(), ..default_settings() };
+    let side = |text: &str| render("site.conf", text, &settings, &data_source());
+    let rendering = side(
         "a{{\"b\" | writeToFile \"x\" \"\" \"\" \"0600\"}}{{\"c\" | writeToFile \"x\" \"me\" \"\" \"0640\" \"append,newline\"}}\
          {{writeToFile \"y\" \"\" \"1\" \"\" \"d\"}}",
     );
-    assert_eq!(told.output.unwrap(), b"a");
+    assert_eq!(rendering.output.unwrap(), b"a");
     let file = |path: &str, (user, group): (&str, &str), mode, content: &[u8]| SideFile {
         path: path.to_owned(),
         owner: (user.to_owned(), group.to_owned()),
         mode,
         content: content.to_vec(),
     };
-    let wanted = [file("x", ("me", ""), 0o640, b"bc\n"), file("y", ("", "1"), 0o644, b"d")];
-    assert_eq!(told.files, wanted);
-    for (odd, why) in [
+    let expected = [file("x", ("me", ""), 0o640, b"bc\n"), file("y", ("", "1"), 0o644, b"d")];
+    assert_eq!(rendering.files, expected);
+    for (invalid, message) in [
         ("{{writeToFile \"x\" \"\" \"\" \"0644\"}}", "as the last argument"),
         ("{{writeToFile \"x\" \"\" \"\" \"rw\" \"a\"}}", "invalid permissions"),
-        ("{{writeToFile \"x\" \"\" \"\" \"\" \"apend\" \"a\"}}", "neither"),
+        ("{{writeToFile \"x\" \"\" \"\" \"\" \"apend\" \"a\"}}", "invalid flag"),
     ] {
-        let error = side(odd).output.unwrap_err().to_string();
-        assert!(error.contains(why), "{error}");
+        let error = side(invalid).output.unwrap_err().to_string();
+        assert!(error.contains(message), "{error}");
     }
 }
 
 #[test]
-fn errors_do_not_tell_secrets() {
+fn errors_do_not_leak_secrets() {
     for call in [
         "parseInt $p",
         "parseBool $p",
@@ -154,12 +154,12 @@ fn errors_do_not_tell_secrets() {
 }
 
 #[test]
-fn what_is_random_stays_the_same_until_the_seed_changes() {
+fn random_output_depends_only_on_the_seed() {
     let text = "{{sprig_randInt 0 1000000000}} {{sprig_randInt 0 1000000000}} {{sprig_shuffle `abcdefghijkl`}}";
     let first = rendered(text).output.unwrap();
     assert_eq!(rendered(text).output.unwrap(), first);
     let numbers: Vec<&[u8]> = first.split(|byte| *byte == b' ').collect();
     assert_ne!(numbers[0], numbers[1]);
-    let other = Settings { seed: [1; 32], ..usual() };
-    assert_ne!(render("", text, &other, &world()).output.unwrap(), first);
+    let other = Settings { seed: [1; 32], ..default_settings() };
+    assert_ne!(render("", text, &other, &data_source()).output.unwrap(), first);
 }

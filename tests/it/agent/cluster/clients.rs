@@ -9,31 +9,31 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value as Json, json};
 
-use super::history::{Act, Moment, Operation, Told, Value, Version};
-use super::rng::Dice;
+use super::history::{Nanos, Operation, Outcome, Request, Value, Version};
+use super::rng::Rng;
 
 /// Request timeout. The outcome of a request that times out is unknown.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between a client's requests, which leaves CPU time for the servers.
-const BREATH: Duration = Duration::from_millis(8);
+const REQUEST_PAUSE: Duration = Duration::from_millis(8);
 /// Keys that all clients write to.
-const SHARED: [&str; 6] = ["var/a", "var/b", "var/c", "var/d", "job/a", "job/b"];
+const SHARED_KEYS: [&str; 6] = ["var/a", "var/b", "var/c", "var/d", "job/a", "job/b"];
 
 /// State shared by all clients.
-pub(super) struct Notebook {
+pub(super) struct Recorder {
     start: Instant,
     last_value: AtomicU64,
     is_over: AtomicBool,
     history: Mutex<Vec<Operation>>,
 }
 
-impl Notebook {
+impl Recorder {
     pub(super) fn new() -> Self {
         let (last_value, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
         Self { start: Instant::now(), last_value, is_over, history: Mutex::default() }
     }
 
-    fn now(&self) -> Moment {
+    fn now(&self) -> Nanos {
         self.start.elapsed().as_nanos().try_into().unwrap()
     }
 
@@ -50,79 +50,79 @@ impl Notebook {
 /// A client. It talks to the agent in its thread's network namespace.
 pub(super) struct Client<'a> {
     pub number: usize,
-    pub notebook: &'a Notebook,
+    pub recorder: &'a Recorder,
 }
 
 impl Client<'_> {
     /// Sends random requests until the recorder is closed.
-    pub(super) fn work(&self, mut dice: Dice) {
+    pub(super) fn work(&self, mut rng: Rng) {
         let mut seen: HashMap<&str, u64> = HashMap::new();
-        while !self.notebook.is_over.load(Ordering::Relaxed) {
-            let value = self.notebook.last_value.fetch_add(1, Ordering::Relaxed) + 1;
-            let key = dice.one_of(&SHARED);
+        while !self.recorder.is_over.load(Ordering::Relaxed) {
+            let value = self.recorder.last_value.fetch_add(1, Ordering::Relaxed) + 1;
+            let key = rng.one_of(&SHARED_KEYS);
             let last = seen.get(key).copied().unwrap_or_default();
-            let told = match dice.below(10) {
-                0..3 => self.ask(key, Act::Put(value)),
-                3..5 => self.ask(key, Act::Swap(last, value)),
-                5..8 => self.ask(key, Act::Get),
-                8 => self.ask(key, Act::GetStale),
+            let outcome = match rng.below(10) {
+                0..3 => self.request(key, Request::Put(value)),
+                3..5 => self.request(key, Request::Swap(last, value)),
+                5..8 => self.request(key, Request::Get),
+                8 => self.request(key, Request::GetStale),
                 // No other write goes to this key, so a lost write cannot be masked.
-                _ => self.ask(&format!("var/once/{value}"), Act::Put(value)),
+                _ => self.request(&format!("var/once/{value}"), Request::Put(value)),
             };
-            match told {
-                Told::Written(index) | Told::Found(Some((_, index))) => {
+            match outcome {
+                Outcome::Written(index) | Outcome::Found(Some((_, index))) => {
                     seen.insert(key, index);
                 }
-                Told::Found(None) | Told::Nothing => {}
+                Outcome::Found(None) | Outcome::Unknown => {}
             }
-            std::thread::park_timeout(BREATH);
+            std::thread::park_timeout(REQUEST_PAUSE);
         }
     }
 
     /// Sends a request and records its outcome.
-    pub(super) fn ask(&self, key: &str, act: Act) -> Told {
-        let began = self.notebook.now();
-        let told = answer(key, act).unwrap_or(Told::Nothing);
-        let ended = self.notebook.now();
+    pub(super) fn request(&self, key: &str, act: Request) -> Outcome {
+        let began = self.recorder.now();
+        let outcome = perform(key, act).unwrap_or(Outcome::Unknown);
+        let ended = self.recorder.now();
         let (client, key) = (self.number, key.to_owned());
-        let operation = Operation { client, key, act, told, began, ended };
-        self.notebook.history.lock().unwrap().push(operation);
-        told
+        let operation = Operation { client, key, request: act, outcome, began, ended };
+        self.recorder.history.lock().unwrap().push(operation);
+        outcome
     }
 }
 
 /// Performs an operation on the local agent. Returns `None` if the outcome is unknown.
-fn answer(key: &str, act: Act) -> Option<Told> {
+fn perform(key: &str, act: Request) -> Option<Outcome> {
     let (kind, name) = key.split_once('/').unwrap();
-    if kind == "var" { ask_variable(name, act) } else { ask_job(name, act) }
+    if kind == "var" { variable_operation(name, act) } else { job_operation(name, act) }
 }
 
-fn ask_variable(name: &str, act: Act) -> Option<Told> {
+fn variable_operation(name: &str, act: Request) -> Option<Outcome> {
     let path = format!("/v1/var/{name}");
     let put = |value: Value, query: &str| {
         let body = json!({ "Items": { "value": value.to_string() } });
-        ask("PUT", &format!("{path}{query}"), &body.to_string())
+        request("PUT", &format!("{path}{query}"), &body.to_string())
     };
     let (status, body) = match act {
-        Act::Get => ask("GET", &path, ""),
-        Act::GetStale => ask("GET", &format!("{path}?stale"), ""),
-        Act::Put(value) => put(value, ""),
-        Act::Swap(index, value) => put(value, &format!("?cas={index}")),
+        Request::Get => request("GET", &path, ""),
+        Request::GetStale => request("GET", &format!("{path}?stale"), ""),
+        Request::Put(value) => put(value, ""),
+        Request::Swap(index, value) => put(value, &format!("?cas={index}")),
     }?;
     let version = || version(&body["Items"]["value"], &body["ModifyIndex"]);
     match (act, status) {
-        (Act::Put(_) | Act::Swap(..), 200) => Some(Told::Written(version()?.1)),
-        (Act::Swap(..), 409) if body["ModifyIndex"] == 0 => Some(Told::Found(None)),
-        (Act::Get | Act::GetStale, 200) | (Act::Swap(..), 409) => {
-            Some(Told::Found(Some(version()?)))
+        (Request::Put(_) | Request::Swap(..), 200) => Some(Outcome::Written(version()?.1)),
+        (Request::Swap(..), 409) if body["ModifyIndex"] == 0 => Some(Outcome::Found(None)),
+        (Request::Get | Request::GetStale, 200) | (Request::Swap(..), 409) => {
+            Some(Outcome::Found(Some(version()?)))
         }
-        (Act::Get | Act::GetStale, 404) => Some(Told::Found(None)),
+        (Request::Get | Request::GetStale, 404) => Some(Outcome::Found(None)),
         _ => None,
     }
 }
 
 /// Uses a job with no instances, which stores the value in its metadata.
-fn ask_job(name: &str, act: Act) -> Option<Told> {
+fn job_operation(name: &str, act: Request) -> Option<Outcome> {
     let put = |value: Value, index: Option<u64>| {
         let task = json!({ "Name": "t", "Driver": "raw_exec", "Config": { "command": "true" } });
         let job = json!({
@@ -133,21 +133,23 @@ fn ask_job(name: &str, act: Act) -> Option<Told> {
         });
         let (is_swap, index) = (index.is_some(), index.unwrap_or_default());
         let body = json!({ "Job": job, "EnforceIndex": is_swap, "JobModifyIndex": index });
-        ask("PUT", "/v1/jobs", &body.to_string())
+        request("PUT", "/v1/jobs", &body.to_string())
     };
     let path = format!("/v1/job/{name}");
     let (status, body) = match act {
-        Act::Get => ask("GET", &path, ""),
-        Act::GetStale => ask("GET", &format!("{path}?stale"), ""),
-        Act::Put(value) => put(value, None),
-        Act::Swap(index, value) => put(value, Some(index)),
+        Request::Get => request("GET", &path, ""),
+        Request::GetStale => request("GET", &format!("{path}?stale"), ""),
+        Request::Put(value) => put(value, None),
+        Request::Swap(index, value) => put(value, Some(index)),
     }?;
     match (act, status) {
-        (Act::Put(_) | Act::Swap(..), 200) => Some(Told::Written(body["JobModifyIndex"].as_u64()?)),
-        (Act::Get | Act::GetStale, 200) => {
-            Some(Told::Found(Some(version(&body["Meta"]["value"], &body["JobModifyIndex"])?)))
+        (Request::Put(_) | Request::Swap(..), 200) => {
+            Some(Outcome::Written(body["JobModifyIndex"].as_u64()?))
         }
-        (Act::Get | Act::GetStale, 404) => Some(Told::Found(None)),
+        (Request::Get | Request::GetStale, 200) => {
+            Some(Outcome::Found(Some(version(&body["Meta"]["value"], &body["JobModifyIndex"])?)))
+        }
+        (Request::Get | Request::GetStale, 404) => Some(Outcome::Found(None)),
         // A failed job swap does not report the current value.
         _ => None,
     }
@@ -158,26 +160,26 @@ fn version(value: &Json, index: &Json) -> Option<Version> {
 }
 
 /// Sends one request on a new connection. Returns the status and the JSON body, if any.
-pub(super) fn ask(method: &str, target: &str, body: &str) -> Option<(u16, Json)> {
-    let deadline = Instant::now() + PATIENCE;
+pub(super) fn request(method: &str, target: &str, body: &str) -> Option<(u16, Json)> {
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
     let address = (Ipv4Addr::LOCALHOST, 4646).into();
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).ok()?;
     let length = body.len();
     let head = format!("{method} {target} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n");
     stream.write_all(format!("{head}{body}").as_bytes()).ok()?;
-    let mut heard = Vec::new();
-    let mut piece = [0; 4096];
+    let mut received = Vec::new();
+    let mut chunk = [0; 4096];
     loop {
         let left =
             deadline.checked_duration_since(Instant::now()).filter(|left| !left.is_zero())?;
         stream.set_read_timeout(Some(left)).ok()?;
-        match stream.read(&mut piece).ok()? {
+        match stream.read(&mut chunk).ok()? {
             0 => break,
-            length => heard.extend_from_slice(&piece[..length]),
+            length => received.extend_from_slice(&chunk[..length]),
         }
     }
-    let heard = String::from_utf8(heard).ok()?;
-    let (head, body) = heard.split_once("\r\n\r\n")?;
+    let received = String::from_utf8(received).ok()?;
+    let (head, body) = received.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     Some((status, serde_json::from_str(body).unwrap_or_default()))
 }

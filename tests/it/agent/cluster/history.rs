@@ -2,7 +2,7 @@
 //! Pure: no I/O, clock or randomness.
 
 /// Nanoseconds since the start of the run.
-pub(super) type Moment = u64;
+pub(super) type Nanos = u64;
 
 /// A written value. Every write has a unique one.
 pub(super) type Value = u64;
@@ -12,7 +12,7 @@ pub(super) type Version = (Value, u64);
 
 /// A client request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum Request {
     /// Unconditional write.
     Put(Value),
     /// Compare-and-swap on the index of the current value, or on 0 if the key is absent.
@@ -25,13 +25,13 @@ pub(super) enum Act {
 
 /// Outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum Outcome {
     /// The value was written at this index.
     Written(u64),
     /// The current version. For a swap, this means that it failed.
     Found(Option<Version>),
     /// No usable response. The request may have taken effect, may do so later, or never.
-    Nothing,
+    Unknown,
 }
 
 /// One request and its outcome.
@@ -41,8 +41,8 @@ pub(super) struct Operation {
     pub client: usize,
     /// Keys are independent of each other.
     pub key: String,
-    pub act: Act,
-    pub told: Told,
-    pub began: Moment,
-    pub ended: Moment,
+    pub request: Request,
+    pub outcome: Outcome,
+    pub began: Nanos,
+    pub ended: Nanos,
 }

@@ -23,10 +23,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use checker::check;
-use clients::{Client, Notebook, ask};
-use history::{Act, Operation, Told};
+use clients::{Client, Recorder, request};
+use history::{Operation, Outcome, Request};
 use nemesis::Nemesis;
-use rng::Dice;
+use rng::Rng;
 
 use super::harness::{Agent, Lan};
 use super::resize::{JOINS, leader};
@@ -48,7 +48,7 @@ pub(super) fn three(lan: &Lan) -> Vec<Agent> {
 }
 
 /// Stops the clients on drop, also when the test fails.
-struct Closing<'a>(&'a Notebook);
+struct Closing<'a>(&'a Recorder);
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
@@ -57,62 +57,65 @@ impl Drop for Closing<'_> {
 }
 
 #[test]
-fn three_servers_keep_their_word() {
+fn three_servers_are_linearizable_under_faults() {
     let Some(lan) = Lan::new("three_servers_keep_their_word") else { return };
-    let lasts = Duration::from_secs(setting("STEAD_TEST_CLUSTER_SECONDS").unwrap_or(15));
+    let duration = Duration::from_secs(setting("STEAD_TEST_CLUSTER_SECONDS").unwrap_or(15));
     let seed = setting("STEAD_TEST_CLUSTER_SEED").unwrap_or_else(|| std::process::id().into());
     eprintln!("STEAD_TEST_CLUSTER_SEED={seed}");
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     let mut servers = three(&lan);
-    let notebook = Notebook::new();
+    let recorder = Recorder::new();
     std::thread::scope(|scope| {
-        let closing = Closing(&notebook);
+        let closing = Closing(&recorder);
         for number in 0..CLIENTS {
             let network = servers[number % servers.len()].namespace.clone();
-            let (client, dice) = (Client { number, notebook: &notebook }, dice.split());
-            scope.spawn(move || network.run(|| client.work(dice)));
+            let (client, rng) = (Client { number, recorder: &recorder }, rng.split());
+            scope.spawn(move || network.run(|| client.work(rng)));
         }
         let (lan, servers) = (&lan, &mut servers[..]);
         let start = Instant::now();
         let mut nemesis = Nemesis { lan, servers, start, moves: 0, growing: None };
-        while start.elapsed() < lasts {
-            nemesis.take(&nemesis::turn(&mut dice));
+        while start.elapsed() < duration {
+            nemesis.run(&nemesis::round(&mut rng));
         }
-        nemesis.let_go();
+        nemesis.cancel_resize();
         drop(closing);
     });
-    servers.iter().for_each(Agent::answers);
-    let keys: BTreeSet<String> = notebook.history().into_iter().map(|one| one.key).collect();
+    servers.iter().for_each(Agent::wait_for_leader);
+    let keys: BTreeSet<String> = recorder.history().into_iter().map(|one| one.key).collect();
     for (number, server) in servers.iter().enumerate() {
-        let client = Client { number: CLIENTS + number, notebook: &notebook };
+        let client = Client { number: CLIENTS + number, recorder: &recorder };
         let mine = keys
             .iter()
             .enumerate()
             .filter(|(at, key)| !key.contains("/once/") || at % servers.len() == number);
         server.on(|| {
             for (_, key) in mine {
-                let find = || Some(client.ask(key, Act::Get)).filter(|told| *told != Told::Nothing);
+                let find = || {
+                    Some(client.request(key, Request::Get))
+                        .filter(|outcome| *outcome != Outcome::Unknown)
+                };
                 eventually("the final read succeeds", find);
             }
         });
     }
-    let history = notebook.history();
-    tell(&history);
-    hold_the_same(&servers);
+    let history = recorder.history();
+    print_summary(&history);
+    wait_until_converged(&servers);
     if let Err(violation) = check(&history) {
         panic!("STEAD_TEST_CLUSTER_SEED={seed}: {violation:?}");
     }
-    catches_what_is_planted(history);
+    assert_detects_planted_violations(history);
 }
 
 /// Measures how long writes are unavailable after the leader is killed.
 #[test]
 #[ignore = "measurement, not a test"]
-fn how_long_writes_wait_for_another_leader() {
+fn measure_leader_failover() {
     let Some(lan) = Lan::new("how_long_writes_wait_for_another_leader") else { return };
     let mut servers = three(&lan);
     let body = r#"{"Items": {"k": "v"}}"#;
-    let is_written = || ask("PUT", "/v1/var/a", body).is_some_and(|(status, _)| status == 200);
+    let is_written = || request("PUT", "/v1/var/a", body).is_some_and(|(status, _)| status == 200);
     let mut waits = Vec::new();
     for _ in 0..setting("STEAD_TEST_CLUSTER_KILLS").unwrap_or(20) {
         let leads = eventually("all servers report the same leader", || {
@@ -124,7 +127,8 @@ fn how_long_writes_wait_for_another_leader() {
         servers[asked].on(|| eventually("writes succeed", || is_written().then_some(())));
         servers[leads].kill();
         let killed = Instant::now();
-        servers[asked].on(|| eventually("a new leader accepts writes", || is_written().then_some(())));
+        servers[asked]
+            .on(|| eventually("a new leader accepts writes", || is_written().then_some(())));
         waits.push(killed.elapsed());
         servers[leads].launch();
     }
@@ -134,10 +138,10 @@ fn how_long_writes_wait_for_another_leader() {
 }
 
 /// Waits until every server has the same rows with the same indexes.
-fn hold_the_same(servers: &[Agent]) {
+fn wait_until_converged(servers: &[Agent]) {
     for path in ["/v1/vars?stale", "/v1/jobs?stale"] {
         eventually(&format!("all servers have the same {path}"), || {
-            let held = servers.iter().map(|server| server.on(|| ask("GET", path, "")));
+            let held = servers.iter().map(|server| server.on(|| request("GET", path, "")));
             let held = held.collect::<Option<Vec<_>>>()?;
             held.windows(2).all(|pair| pair[0] == pair[1]).then_some(())
         });
@@ -145,10 +149,10 @@ fn hold_the_same(servers: &[Agent]) {
 }
 
 /// Prints the operation counts and asserts that some write succeeded.
-fn tell(history: &[Operation]) {
+fn print_summary(history: &[Operation]) {
     let count = |is: fn(&Operation) -> bool| history.iter().filter(|one| is(one)).count();
-    let written = count(|one| matches!(one.told, Told::Written(_)));
-    let unanswered = count(|one| one.told == Told::Nothing);
+    let written = count(|one| matches!(one.outcome, Outcome::Written(_)));
+    let unanswered = count(|one| one.outcome == Outcome::Unknown);
     eprintln!(
         "{} operations, {written} writes acknowledged, {unanswered} without a response",
         history.len()
@@ -157,28 +161,32 @@ fn tell(history: &[Operation]) {
 }
 
 /// Plants a lost write and a stale read in the history, and asserts that the checker rejects each.
-fn catches_what_is_planted(history: Vec<Operation>) {
+fn assert_detects_planted_violations(history: Vec<Operation>) {
     // Use an acknowledged write, because an unacknowledged one may legitimately be lost.
     let written: BTreeSet<u64> = history
         .iter()
-        .filter_map(|one| if let Told::Written(index) = one.told { Some(index) } else { None })
+        .filter_map(
+            |one| if let Outcome::Written(index) = one.outcome { Some(index) } else { None },
+        )
         .collect();
-    let finds = |one: &Operation| match one.told {
-        Told::Found(Some((_, index))) => one.act == Act::Get && written.contains(&index),
-        Told::Found(None) | Told::Written(_) | Told::Nothing => false,
+    let finds = |one: &Operation| match one.outcome {
+        Outcome::Found(Some((_, index))) => one.request == Request::Get && written.contains(&index),
+        Outcome::Found(None) | Outcome::Written(_) | Outcome::Unknown => false,
     };
     let last = history.iter().rposition(finds).unwrap();
     let mut lost = history.clone();
-    lost[last].told = Told::Found(None);
+    lost[last].outcome = Outcome::Found(None);
     assert!(check(&lost).is_err());
     let mut stale = history;
-    let found = |one: &Operation| match one.told {
-        Told::Found(Some(version)) if one.act == Act::Get && one.key == "var/a" => Some(version),
+    let found = |one: &Operation| match one.outcome {
+        Outcome::Found(Some(version)) if one.request == Request::Get && one.key == "var/a" => {
+            Some(version)
+        }
         _ => None,
     };
     let first = stale.iter().find_map(found).unwrap();
     let last = stale.iter_mut().rev().find(|one| found(one).is_some()).unwrap();
     assert_ne!(found(last), Some(first));
-    last.told = Told::Found(Some(first));
+    last.outcome = Outcome::Found(Some(first));
     assert!(check(&stale).is_err());
 }

@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::clients::ask;
-use super::rng::Dice;
+use super::clients::request;
+use super::rng::Rng;
 use crate::agent::harness::{Agent, Lan};
 use crate::agent::resize::{JOINS, leader, move_to};
 use crate::e2e::eventually;
 
 /// The server that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Whom {
+pub(super) enum Target {
     /// The current leader.
     Leader,
-    Place(usize),
+    Index(usize),
 }
 
 /// A temporary fault.
@@ -29,7 +29,7 @@ pub(super) enum Fault {
     /// Disconnects the server from all others.
     Unplug,
     /// Disconnects the server from the next one, while the third reaches both.
-    Part,
+    Partition,
     /// Kills the server and restarts it at another address.
     Move,
     /// Transfers leadership to the server.
@@ -38,51 +38,51 @@ pub(super) enum Fault {
 
 /// One round of faults.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Turn {
-    pub faults: Vec<(Fault, Whom)>,
+pub(super) struct Round {
+    pub faults: Vec<(Fault, Target)>,
     /// New number of voters.
     pub voters: Option<&'static str>,
-    pub lasts: Duration,
+    pub duration: Duration,
     /// Fault-free time after the round.
-    pub rests: Duration,
+    pub pause: Duration,
 }
 
 /// Draws a random round.
-pub(super) fn turn(dice: &mut Dice) -> Turn {
-    let mut befall = || {
-        let whom = match dice.below(2) {
-            0 => Whom::Leader,
-            _ => Whom::Place(usize::try_from(dice.below(3)).unwrap()),
+pub(super) fn round(rng: &mut Rng) -> Round {
+    let mut draw_fault = || {
+        let target = match rng.below(2) {
+            0 => Target::Leader,
+            _ => Target::Index(usize::try_from(rng.below(3)).unwrap()),
         };
-        let fault = match dice.below(9) {
+        let fault = match rng.below(9) {
             0..3 => Fault::Kill,
             3..5 => Fault::Pause,
             5 => Fault::Unplug,
-            6 => Fault::Part,
+            6 => Fault::Partition,
             7 => Fault::Lead,
             _ => Fault::Move,
         };
-        (fault, whom)
+        (fault, target)
     };
-    let mut faults = vec![befall(), befall()];
+    let mut faults = vec![draw_fault(), draw_fault()];
     // Mostly inject one fault. A move is always alone, so that the others can find the server
     // again.
-    if dice.below(3) > 0 || faults.iter().any(|(fault, _)| *fault == Fault::Move) {
+    if rng.below(3) > 0 || faults.iter().any(|(fault, _)| *fault == Fault::Move) {
         faults.truncate(1);
     }
-    let voters = match dice.below(6) {
+    let voters = match rng.below(6) {
         0 => Some("1"),
         1 | 2 => Some("3"),
         _ => None,
     };
-    let lasts = Duration::from_millis(200 + dice.below(3000));
-    let rests = Duration::from_millis(200 + dice.below(2500));
-    Turn { faults, voters, lasts, rests }
+    let duration = Duration::from_millis(200 + rng.below(3000));
+    let pause = Duration::from_millis(200 + rng.below(2500));
+    Round { faults, voters, duration, pause }
 }
 
 /// Sleeps for the full duration, despite spurious wake-ups.
-fn wait(lasts: Duration) {
-    let end = Instant::now() + lasts;
+fn wait(duration: Duration) {
+    let end = Instant::now() + duration;
     while let Some(left) = end.checked_duration_since(Instant::now()) {
         std::thread::park_timeout(left);
     }
@@ -101,87 +101,87 @@ pub(super) struct Nemesis<'a> {
 
 impl Nemesis<'_> {
     /// Injects the round's faults, waits, and repairs them.
-    pub(super) fn take(&mut self, turn: &Turn) {
+    pub(super) fn run(&mut self, round: &Round) {
         let started = Instant::now();
-        if let Some(voters) = turn.voters {
-            self.let_go();
+        if let Some(voters) = round.voters {
+            self.cancel_resize();
             let at = &self.servers[usize::from(self.moves) % self.servers.len()];
             let mut command = at.command(&["operator", "grow", "-to", voters]);
             command.stdout(Stdio::null()).stderr(Stdio::null());
             self.growing = Some(at.on(|| command.spawn().unwrap()));
         }
-        let befallen: Vec<(Fault, usize)> =
-            turn.faults.iter().map(|(fault, whom)| (*fault, self.place(*whom))).collect();
-        for (fault, place) in &befallen {
-            self.inflict(*fault, *place);
+        let injected: Vec<(Fault, usize)> =
+            round.faults.iter().map(|(fault, target)| (*fault, self.position(*target))).collect();
+        for (fault, position) in &injected {
+            self.inject(*fault, *position);
         }
         eprintln!(
-            "{:?} {befallen:?} after {:?}, voters {:?}",
+            "{:?} {injected:?} after {:?}, voters {:?}",
             self.start.elapsed(),
             started.elapsed(),
-            turn.voters
+            round.voters
         );
-        wait(turn.lasts);
-        for (fault, place) in &befallen {
-            self.cure(*fault, *place);
+        wait(round.duration);
+        for (fault, position) in &injected {
+            self.repair(*fault, *position);
         }
-        wait(turn.rests);
+        wait(round.pause);
     }
 
     /// Kills a running `operator grow`. A change that it started still completes.
-    pub(super) fn let_go(&mut self) {
+    pub(super) fn cancel_resize(&mut self) {
         if let Some(mut growing) = self.growing.take() {
             growing.kill().unwrap_or_default();
             growing.wait().unwrap();
         }
     }
 
-    fn place(&self, whom: Whom) -> usize {
-        match whom {
-            Whom::Place(place) => place,
-            Whom::Leader => eventually("there is a leader", || {
+    fn position(&self, target: Target) -> usize {
+        match target {
+            Target::Index(position) => position,
+            Target::Leader => eventually("there is a leader", || {
                 let leader = self.servers.iter().find_map(leader)?;
                 self.servers.iter().position(|server| server.address == leader)
             }),
         }
     }
 
-    fn inflict(&mut self, fault: Fault, place: usize) {
+    fn inject(&mut self, fault: Fault, position: usize) {
         match fault {
-            Fault::Kill => self.servers[place].kill(),
-            Fault::Pause => self.servers[place].signal(Signal::SIGSTOP),
-            Fault::Unplug => self.lan.unplug(&self.servers[place]),
-            Fault::Part => self.route("replace", place),
+            Fault::Kill => self.servers[position].kill(),
+            Fault::Pause => self.servers[position].signal(Signal::SIGSTOP),
+            Fault::Unplug => self.lan.unplug(&self.servers[position]),
+            Fault::Partition => self.route("replace", position),
             Fault::Lead => {
-                let server = &self.servers[place];
+                let server = &self.servers[position];
                 let to = format!("address={}:4647", server.address);
                 let path = format!("/v1/operator/raft/transfer-leadership?{to}");
                 // The request may fail: the server may be a learner or unreachable.
-                server.on(|| ask("PUT", &path, ""));
+                server.on(|| request("PUT", &path, ""));
             }
             Fault::Move => {
                 self.moves += 1;
                 let address = format!("10.88.0.{}", 100 + self.moves % 100);
-                move_to(self.lan, &mut self.servers[place], &address, JOINS);
+                move_to(self.lan, &mut self.servers[position], &address, JOINS);
             }
         }
     }
 
-    fn cure(&mut self, fault: Fault, place: usize) {
+    fn repair(&mut self, fault: Fault, position: usize) {
         match fault {
-            Fault::Kill if self.servers[place].is_running() => {}
-            Fault::Kill => self.servers[place].launch(),
-            Fault::Pause => self.servers[place].signal(Signal::SIGCONT),
-            Fault::Unplug => self.lan.plug(&self.servers[place]),
-            Fault::Part => self.route("del", place),
-            Fault::Move => self.servers[place].answers(),
+            Fault::Kill if self.servers[position].is_running() => {}
+            Fault::Kill => self.servers[position].launch(),
+            Fault::Pause => self.servers[position].signal(Signal::SIGCONT),
+            Fault::Unplug => self.lan.plug(&self.servers[position]),
+            Fault::Partition => self.route("del", position),
+            Fault::Move => self.servers[position].wait_for_leader(),
             Fault::Lead => {}
         }
     }
 
     /// Adds or removes blackhole routes between a server and the next one.
-    fn route(&self, change: &str, place: usize) {
-        let pair = [&self.servers[place], &self.servers[(place + 1) % self.servers.len()]];
+    fn route(&self, change: &str, position: usize) {
+        let pair = [&self.servers[position], &self.servers[(position + 1) % self.servers.len()]];
         for [one, other] in [pair, [pair[1], pair[0]]] {
             one.namespace.sh(&format!("ip route {change} blackhole {} || true", other.address));
         }

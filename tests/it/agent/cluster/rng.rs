@@ -2,14 +2,14 @@
 
 /// `SplitMix64` (Steele, Lea and Flood 2014).
 #[derive(Debug, Clone)]
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    fn throw(&mut self) -> u64 {
+    fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -19,7 +19,7 @@ impl Dice {
 
     /// Returns a number in `0..end`.
     pub(super) fn below(&mut self, end: u64) -> u64 {
-        self.throw() % end
+        self.next_u64() % end
     }
 
     pub(super) fn one_of<'a, T: ?Sized>(&mut self, all: &[&'a T]) -> &'a T {
@@ -28,6 +28,6 @@ impl Dice {
 
     /// Derives an independent generator.
     pub(super) fn split(&mut self) -> Self {
-        Self(self.throw())
+        Self(self.next_u64())
     }
 }
