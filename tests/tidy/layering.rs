@@ -1,0 +1,58 @@
+//! Dependency rules inside a crate. Cargo enforces those between crates.
+
+use crate::assert_none;
+use crate::source::{Source, uses_crate};
+
+/// Folders, and the sibling modules that they must not import.
+const FORBIDDEN_IMPORTS: &[(&str, &[&str])] = &[
+    ("src/agent/", &["crate::cli", "crate::setup"]),
+    ("src/cluster/", &["crate::agent", "crate::cli", "crate::setup"]),
+    ("src/http/middleware/", &["crate::v1"]),
+    ("src/setup/", &["crate::cli"]),
+];
+
+/// Libraries that only a part of their crate may use, with the allowed path prefixes.
+const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
+    ("clap", &["src/cli/"]),
+    ("hickory_proto", &["src/client/discovery/dns/"]),
+    ("indicatif", &["src/cli/"]),
+    ("libcontainer", &["src/driver/container/"]),
+    ("libseccomp", &["src/driver/container/"]),
+    ("reqwest", &["src/sys/http_client.rs", "src/image/registry/", "src/client/artifact/"]),
+    ("ring", &["src/server/secrets/"]),
+    ("rusqlite", &["src/raft/", "src/state/disk", "src/client/journal"]),
+    ("x509_parser", &["src/cluster/", "src/cli/tls_info.rs"]),
+];
+
+#[test]
+fn modules_do_not_import_higher_layers() {
+    let mut problems = Vec::new();
+    for source in Source::production() {
+        let rules = FORBIDDEN_IMPORTS.iter().filter(|(dir, _)| source.path.starts_with(dir));
+        for module in rules.flat_map(|(_, modules)| *modules) {
+            for (number, _) in source.code().filter(|(_, line)| line.contains(module)) {
+                problems.push(format!("{}:{number}: must not import `{module}`", source.path));
+            }
+        }
+    }
+    assert_none(&problems);
+}
+
+#[test]
+fn confined_libraries_stay_in_their_modules() {
+    let mut problems = Vec::new();
+    for source in Source::production() {
+        for (library, allowed) in CONFINED_LIBRARIES {
+            let is_allowed = allowed.iter().any(|prefix| source.path.starts_with(prefix));
+            if is_allowed || !source.text.contains(library) {
+                continue;
+            }
+            for (number, _) in source.code().filter(|(_, line)| uses_crate(line, library)) {
+                let allowed = allowed.join(", ");
+                problems
+                    .push(format!("{}:{number}: use `{library}` only in {allowed}", source.path));
+            }
+        }
+    }
+    assert_none(&problems);
+}
