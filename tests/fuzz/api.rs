@@ -4,20 +4,20 @@
 
 use libfuzzer_sys::fuzz_target;
 use serde_json::{Value, json};
-use stead_api::admission::{Surroundings, admit};
-use stead_api::filter::{Filter, Shape};
+use stead_api::admission::{AdmissionContext, admit};
+use stead_api::filter::{Filter, FieldType};
 use stead_api::job::Job;
 use stead_api::{decode, diff};
 
 fn filter(text: &str) {
     let Ok(filter) = Filter::parse(text) else { return };
     let object = json!({ "ID": "a", "Meta": { "a": "b" }, "Tasks": [{ "Name": "t", "Count": 1 }] });
-    for shape in [Shape::Noun, Shape::Free] {
-        drop(filter.matches(&object, &shape));
+    for schema in [FieldType::Noun, FieldType::Free] {
+        drop(filter.matches(&object, &schema));
     }
 }
 
-fn again(job: &Job) -> Job {
+fn reparsed(job: &Job) -> Job {
     Job::decode(serde_json::to_value(job).unwrap()).unwrap().0
 }
 
@@ -30,9 +30,9 @@ fuzz_target!(|body: &[u8]| {
     let value = value.get("Job").cloned().unwrap_or(value);
     let Ok((job, dropped)) = Job::decode(value) else { return };
     // The first round trip drops server-only fields, so compare the second.
-    let once = again(&job);
-    assert_eq!(again(&once), once);
-    let Ok((job, _)) = admit(job, &dropped, &Surroundings::default()) else { return };
+    let once = reparsed(&job);
+    assert_eq!(reparsed(&once), once);
+    let Ok((job, _)) = admit(job, &dropped, &AdmissionContext::default()) else { return };
     assert_eq!(diff::between(Some(&job), Some(&job)).kind, diff::DiffType::None);
     drop(diff::between(None, Some(&job)));
 });

@@ -11,18 +11,18 @@ fuzz_target!(|packet: &[u8]| {
     let many: Vec<_> = (0..200).map(|n| instance(&format!("192.0.2.{n}"))).collect();
     let few = [instance("fd00::1"), instance("db.example.com"), instance("no name")];
     match question::read(packet, &domain) {
-        question::Packet::Noise => {}
-        question::Packet::Refused(answer) | question::Packet::Foreign(answer) => {
+        question::Disposition::Noise => {}
+        question::Disposition::Refused(answer) | question::Disposition::Foreign(answer) => {
             drop(answer::encode(&answer, u16::MAX));
         }
-        question::Packet::Own(question) => {
+        question::Disposition::Own(question) => {
             for known in [None, Some(&many[..]), Some(&few[..]), Some(&[])] {
                 let answer = question.answer(&domain, known);
                 let limit = question.limit(Transport::Udp);
                 let Some(answer) = answer::encode(&answer, limit) else { continue };
                 assert!(answer.len() <= usize::from(limit));
                 assert_eq!(answer[..2], packet[..2]);
-                assert!(matches!(question::read(&answer, &domain), question::Packet::Noise));
+                assert!(matches!(question::read(&answer, &domain), question::Disposition::Noise));
             }
         }
     }

@@ -12,8 +12,8 @@ fuzz_target!(|text: &str| {
         Err(error) => {
             let text = error.to_string();
             // As in Nomad, a missing job block has no location.
-            let has_place = text.contains("fuzz.hcl:") || text.starts_with("<nil>: Missing");
-            assert!(has_place, "error without a location: {text}");
+            let has_location = text.contains("fuzz.hcl:") || text.starts_with("<nil>: Missing");
+            assert!(has_location, "error without a location: {text}");
         }
     }
     drop(stead_jobspec::parse_api_json(&source, &Inputs::default()));

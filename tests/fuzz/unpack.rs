@@ -24,7 +24,7 @@ fn append(archive: &mut tar::Builder<std::fs::File>, name: &str, bytes: &[u8]) {
 
 /// Repairs the checksum of each tar header. Mutations almost always break it, which would leave the
 /// code behind the check unreached.
-fn mend(layer: &mut [u8]) {
+fn repair_checksums(layer: &mut [u8]) {
     let mut at = 0;
     while let Some(header) = layer.get_mut(at..at + 512) {
         at += 512;
@@ -56,26 +56,26 @@ fn image(path: &Path, layer: &[u8]) {
 }
 
 /// Store shared by all inputs, because creating one takes longer than unpacking a layer.
-struct Place {
+struct Fixture {
     dir: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,
     store: Store,
 }
 
-static PLACE: LazyLock<Place> = LazyLock::new(|| {
+static FIXTURE: LazyLock<Fixture> = LazyLock::new(|| {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("outside"), "untouched").unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let store = Store::open(&dir.path().join("images"), StoreConfig::default()).unwrap();
-    Place { dir, runtime, store }
+    Fixture { dir, runtime, store }
 });
 
 fuzz_target!(|layer: &[u8]| {
-    let Place { dir, runtime, store } = &*PLACE;
+    let Fixture { dir, runtime, store } = &*FIXTURE;
     let archive = dir.path().join("image.tar");
     let mut layer = layer.to_vec();
     if !layer.starts_with(&[0x1f, 0x8b]) && !layer.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {
-        mend(&mut layer);
+        repair_checksums(&mut layer);
     }
     image(&archive, &layer);
     runtime.block_on(async {
