@@ -21,12 +21,41 @@ const MONITOR_BUFFER_LINES: usize = 512;
 static LINES: LazyLock<broadcast::Sender<(Level, Bytes)>> =
     LazyLock::new(|| broadcast::channel(MONITOR_BUFFER_LINES).0);
 
+/// Log targets of 0.1.0, below `stead::`, and the targets that replace them.
+const MOVED_TARGETS: &[(&str, &str)] = &[
+    ("agent::rpc", "stead::cluster"),
+    ("artifact", "stead_client::artifact"),
+    ("checks", "stead_client::checks"),
+    ("client", "stead_client"),
+    ("discovery", "stead_client::discovery"),
+    ("driver", "stead_driver"),
+    ("http", "stead_http"),
+    ("image", "stead_image"),
+    ("logs", "stead_driver::logs"),
+    ("network", "stead_network"),
+    ("raft", "stead_raft"),
+    ("secrets", "stead_server::secrets"),
+    ("server", "stead_server"),
+    ("state", "stead_state"),
+    ("sys", "stead_sys"),
+];
+
+/// Rewrites the targets of a filter written for 0.1.0.
+fn current_targets(filter: &str) -> String {
+    MOVED_TARGETS
+        .iter()
+        .fold(filter.to_owned(), |filter, (old, new)| filter.replace(&format!("stead::{old}"), new))
+}
+
 /// Initializes logging. `STEAD_LOG` overrides the level with a full filter, such as
-/// `stead::client=debug`.
+/// `stead_client=debug`.
 pub(crate) fn init(config: &Config) {
+    // Targets match by prefix, so `stead` covers the `stead_*` crates.
     // Below `error`, openraft logs an unreachable peer several times a second.
     let level = format!("stead={},openraft=error,warn", config.log_level);
-    let filter = std::env::var("STEAD_LOG").ok().and_then(|text| EnvFilter::try_new(text).ok());
+    let filter = std::env::var("STEAD_LOG")
+        .ok()
+        .and_then(|text| EnvFilter::try_new(current_targets(&text)).ok());
     let filter = filter
         .unwrap_or_else(|| EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info")));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Tee);
@@ -93,5 +122,20 @@ impl Write for Line {
 
     fn flush(&mut self) -> io::Result<()> {
         io::stderr().flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_of_the_first_release_name_the_current_crates() {
+        assert_eq!(
+            current_targets(
+                "warn,stead::client::task=debug,stead::agent::rpc=info,stead::agent=off"
+            ),
+            "warn,stead_client::task=debug,stead::cluster=info,stead::agent=off"
+        );
     }
 }
