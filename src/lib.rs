@@ -6,4 +6,8 @@
 pub mod agent;
 pub mod cli;
 mod cluster;
+mod compat;
 pub mod setup;
+
+#[doc(hidden)]
+pub use compat::crates::*;

@@ -1,6 +1,6 @@
-//! Stands in for the crate of this name, which openraft depends on and which builds 26 MB of lookup tables
-//! when the first node is made. Written from scratch to what openraft calls; values are counted in buckets
-//! of at most an eighth of their size, and buckets come into being when a value needs them.
+//! Replaces the crate of the same name, which openraft depends on and which allocates 26 MB of
+//! lookup tables at start-up. Written from scratch for the calls that openraft makes. A bucket is at
+//! most an eighth of its values wide, and buckets are allocated on demand.
 
 use std::fmt;
 use std::marker::PhantomData;
