@@ -4,6 +4,8 @@
 use std::io;
 use std::net::IpAddr;
 
+use netlink_packet_route::link::InfoKind;
+
 use super::error::NetworkError;
 use super::link::{Link, LinkAddress, RouteSocket};
 use super::plan::Settings;
@@ -43,7 +45,7 @@ impl Bridge<'_> {
                 self.apply_sysctls(sysctls)?;
                 return Ok(link);
             }
-            Some(link) if link.kind == "bridge" => link,
+            Some(link) if link.kind == Some(InfoKind::Bridge) => link,
             Some(_) => return Err(NetworkError::NotABridge { name: self.name.to_owned() }),
             None => self.create(links)?,
         };
@@ -71,8 +73,10 @@ impl Bridge<'_> {
             failures.push(self.failed("delete", source));
         }
         let others = links.all().unwrap_or_default();
-        let others_forward =
-            others.iter().any(|link| FORWARDING_LINK_KINDS.contains(&link.kind.as_str()));
+        let others_forward = others
+            .iter()
+            .filter_map(|link| link.kind.as_ref())
+            .any(|kind| FORWARDING_LINK_KINDS.contains(&kind.to_string().as_str()));
         let should_restore = |key: &str| !others_forward || !is_needed_for_forwarding(key);
         if let Err(source) = sysctls.restore(should_restore) {
             let key = "all changed by stead".to_owned();

@@ -13,8 +13,8 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::netlink::wire::{Attributes, Message, as_u16, attributes};
-use super::netlink::{Netlink, Protocol};
+use super::nfnetlink::Netlink;
+use super::nfnetlink::wire::{Attributes, Message, as_u16, attributes};
 
 /// Debounces setups and teardowns, and keeps the scan from competing with a task start.
 const FLUSH_DELAY: Duration = Duration::from_millis(250);
@@ -96,7 +96,7 @@ impl ChangedPorts {
 
 /// Deletes every UDP flow whose original destination port is in `ports`.
 fn flush_udp_flows(ports: &BTreeSet<u16>) -> io::Result<()> {
-    let mut netlink = Netlink::open(Protocol::Netfilter)?;
+    let mut netlink = Netlink::open()?;
     // A filtered dump covers only one address family.
     for family in [libc::AF_INET, libc::AF_INET6] {
         let mut flows = Vec::new();

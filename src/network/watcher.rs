@@ -11,7 +11,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::actor::Request;
-use super::netlink::Notifications;
+use super::nfnetlink::Notifications;
 use super::nftables::ExternalChange;
 
 /// Debounces bursts of changes, and prevents a busy loop with a program that reverts every repair.

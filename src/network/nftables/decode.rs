@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use crate::netlink::wire::{Reply, attributes, text};
+use crate::nfnetlink::wire::{Reply, attributes, text};
 use crate::rules::{Element, Family, Map};
 
 fn find(bytes: &[u8], wanted_kind: u16) -> Option<&[u8]> {

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use crate::netlink::wire::{Attributes, Message, as_u16};
+use crate::nfnetlink::wire::{Attributes, Message, as_u16};
 use crate::rules::{Chain, Element, Expression, Family, Hook, Map, Table};
 use crate::types::Protocol;
 

@@ -15,8 +15,8 @@ use std::io;
 
 use encode::TableLifetime;
 
-use super::netlink::wire::Message;
-use super::netlink::{Netlink, Protocol};
+use super::nfnetlink::Netlink;
+use super::nfnetlink::wire::Message;
 use super::rules::{self, Element, Table};
 
 /// An nftables connection.
@@ -29,7 +29,7 @@ pub(crate) struct Nftables {
 impl Nftables {
     /// `table` is the name of the persistent table.
     pub(crate) fn open(table: String) -> io::Result<Self> {
-        Ok(Self { netlink: Netlink::open(Protocol::Netfilter)?, table })
+        Ok(Self { netlink: Netlink::open()?, table })
     }
 
     /// Returns the netlink port ID that identifies this connection's changes in notifications.
@@ -187,7 +187,7 @@ impl ExternalChange {
     /// Only the table name of each change is inspected.
     pub(crate) fn read(datagram: &[u8], own_port: u32, table: &str) -> Self {
         let mut seen = Self::default();
-        for reply in super::netlink::wire::replies(datagram) {
+        for reply in super::nfnetlink::wire::replies(datagram) {
             if reply.port == own_port {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Wire format of netlink messages: a header, a fixed part and nested attributes (RFC 3549,
+//! Wire format of nfnetlink messages: a header, a fixed part and nested attributes (RFC 3549,
 //! netlink(7)).
 //!
 //! Everything is padded to four bytes. Integers are in host byte order unless the method name
@@ -190,11 +190,6 @@ pub(crate) fn text(value: &[u8]) -> String {
     String::from_utf8_lossy(&value[..end]).into_owned()
 }
 
-/// Decodes a `u32` attribute in host byte order.
-pub(crate) fn u32_of(value: &[u8]) -> Option<u32> {
-    value.first_chunk().map(|c| u32::from_ne_bytes(*c))
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -213,7 +208,7 @@ mod tests {
         let found: Vec<_> = reply.attributes(16).collect();
         assert_eq!((found[0].0, text(found[0].1).as_str()), (3, "eth0"));
         let inner: Vec<_> = attributes(found[1].1).collect();
-        assert_eq!(u32_of(inner[0].1), Some(7));
+        assert_eq!(inner[0], (1, &7_u32.to_ne_bytes()[..]));
         assert_eq!(inner[1], (2, &[1, 2, 3][..]));
     }
 

@@ -1,4 +1,4 @@
-//! A blocking netlink socket.
+//! Blocking nfnetlink sockets, for nftables and conntrack. Links and routes are in `link`.
 //!
 //! The kernel handles most requests before `send` returns, so async I/O would gain nothing. The
 //! socket stays in the network namespace of the thread that opened it.
@@ -26,16 +26,7 @@ const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
 /// The kernel responds within microseconds. The timeout only keeps a bug from blocking forever.
 const RESPONSE_TIMEOUT_SECS: i64 = 10;
 
-/// Netlink protocol.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Protocol {
-    /// Links, addresses and routes.
-    Route,
-    /// nftables and conntrack.
-    Netfilter,
-}
-
-/// A netlink socket in the network namespace of the thread that opened it.
+/// An nfnetlink socket in the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub(crate) struct Netlink {
     fd: OwnedFd,
@@ -46,8 +37,8 @@ pub(crate) struct Netlink {
 }
 
 impl Netlink {
-    pub(crate) fn open(protocol: Protocol) -> io::Result<Self> {
-        let fd = bind_socket(protocol, 0, SockFlag::SOCK_CLOEXEC)?;
+    pub(crate) fn open() -> io::Result<Self> {
+        let fd = bind_socket(0, SockFlag::SOCK_CLOEXEC)?;
         setsockopt(&fd, ReceiveTimeout, &TimeVal::seconds(RESPONSE_TIMEOUT_SECS))?;
         Ok(Self { fd, sequence: 0, is_interrupted: false, buffer: vec![0; RECEIVE_BUFFER_BYTES] })
     }
@@ -184,7 +175,7 @@ impl Notifications {
     pub(crate) fn nftables() -> io::Result<Self> {
         let group = 1 << (libc::NFNLGRP_NFTABLES - 1);
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        Ok(Self(bind_socket(Protocol::Netfilter, group, flags)?))
+        Ok(Self(bind_socket(group, flags)?))
     }
 
     /// Returns the next datagram, or `None` if none is queued.
@@ -209,12 +200,8 @@ impl std::os::fd::AsRawFd for Notifications {
     }
 }
 
-fn bind_socket(protocol: Protocol, groups: u32, flags: SockFlag) -> io::Result<OwnedFd> {
-    let protocol = match protocol {
-        Protocol::Route => SockProtocol::NetlinkRoute,
-        Protocol::Netfilter => SockProtocol::NetlinkNetFilter,
-    };
-    let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
+fn bind_socket(groups: u32, flags: SockFlag) -> io::Result<OwnedFd> {
+    let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?;
     bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
     Ok(fd)
 }
