@@ -161,7 +161,7 @@ impl Bridge<'_> {
 
 fn is_needed_for_forwarding(key: &str) -> bool {
     key == "net/ipv4/ip_forward"
-        || key == sysctl::TCP_MIGRATE_REQ.0
+        || key == sysctl::TCP_MIGRATE_REQ
         || key == "net/ipv6/conf/all/forwarding"
         || key.ends_with("/accept_ra")
 }

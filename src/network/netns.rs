@@ -21,7 +21,7 @@ const NSFS: FsType = FsType(0x6e73_6673);
 /// detection is unnecessary because the agent assigns all addresses. As in Docker, ports below 1024
 /// need no privilege and `ping` needs no raw socket.
 const SYSCTLS: [(&str, &str); 6] = [
-    sysctl::TCP_MIGRATE_REQ,
+    (sysctl::TCP_MIGRATE_REQ, "1"),
     ("net/ipv6/conf/default/accept_ra", "0"),
     ("net/ipv6/conf/default/accept_dad", "0"),
     ("net/ipv6/conf/all/accept_dad", "0"),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Moves unaccepted connections to another listener on the same port when theirs closes (Linux
 /// 5.14). Caddy opens a new listener on each reload, and pending connections would otherwise be
 /// reset.
-pub(crate) const TCP_MIGRATE_REQ: (&str, &str) = ("net/ipv4/tcp_migrate_req", "1");
+pub(crate) const TCP_MIGRATE_REQ: &str = "net/ipv4/tcp_migrate_req";
 
 /// Original and new value of a sysctl.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl Sysctls {
     }
 
     /// Like [`Self::set`], but only logs a failure. For optional sysctls that the kernel may lack.
-    pub(crate) fn set_optional(&mut self, (key, value): (&str, &str)) {
+    pub(crate) fn set_optional(&mut self, key: &str, value: &str) {
         if let Err(error) = self.set(key, value) {
             tracing::debug!(%error, key, "network: failed to set an optional sysctl");
         }

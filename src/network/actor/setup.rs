@@ -35,7 +35,7 @@ impl Actor {
             Attachment::Host => {
                 // The tasks bind the ports themselves. Test them now to report a conflict early.
                 drop(self.bind(&plan)?);
-                self.sysctls.set_optional(sysctl::TCP_MIGRATE_REQ);
+                self.sysctls.set_optional(sysctl::TCP_MIGRATE_REQ, "1");
                 None
             }
             Attachment::None { netns } => {

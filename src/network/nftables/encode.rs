@@ -189,17 +189,18 @@ fn add_rule(table: &str, chain: &str, rule: &[Expression]) -> Message {
 
 /// Adds elements, with at most [`MAX_ELEMENTS_PER_MESSAGE`] in each message.
 pub(super) fn add_elements(table: &str, map: Map, elements: &[Element]) -> Vec<Message> {
-    change_elements(table, (libc::NFT_MSG_NEWSETELEM, CREATE), map, elements)
+    change_elements(table, libc::NFT_MSG_NEWSETELEM, CREATE, map, elements)
 }
 
 /// Deletes existing elements.
 pub(super) fn delete_elements(table: &str, map: Map, elements: &[Element]) -> Vec<Message> {
-    change_elements(table, (libc::NFT_MSG_DELSETELEM, 0), map, elements)
+    change_elements(table, libc::NFT_MSG_DELSETELEM, 0, map, elements)
 }
 
 fn change_elements(
     table: &str,
-    (message, flags): (i32, u16),
+    message: i32,
+    flags: u16,
     map: Map,
     elements: &[Element],
 ) -> Vec<Message> {
