@@ -16,7 +16,6 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use stead_sys::open_files::lacks_descriptors;
 use stead_sys::tasks::blocking;
 use stead_sys::{clock, remove_tree};
@@ -26,81 +25,18 @@ use tokio::sync::OnceCell;
 use super::cgroup::{self, Cgroup, stats};
 use super::context::TaskContext;
 use super::error::error_chain;
-use super::process::{ExitStatus, Process, ProcessId, is_another_boot};
-use super::session::{self, ExecRequest, ExecSession};
+use super::process::{Process, ProcessId, is_another_boot};
+use super::session::{self, ExecSession};
 use super::shim::launch::Program;
-use super::shim::state_files::{RunRecord, StartResult, StateDir, Task, Workload};
+use super::shim::state_files::{
+    ExitResult, RunRecord, StartResult, StateDir, StoredHandle, Task, Workload,
+};
 use super::shim::streams;
+use super::shim::wire::ExecRequest;
 use super::{DriverError, TaskStats, mock};
 
 /// Delay before retrying an operation that failed for lack of host resources.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Exit status of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExitResult {
-    /// Exit code. As in a shell, it is 128 plus the signal number if a signal killed the task.
-    pub exit_code: i32,
-    /// Signal that killed the task, or 0.
-    pub signal: i32,
-    /// The task failed and the OOM killer killed one of its processes.
-    pub oom_killed: bool,
-    /// Set when the real exit status is unavailable, with the reason.
-    pub err: Option<String>,
-    /// Exit time, in Unix nanoseconds.
-    pub finished_at: i64,
-}
-
-impl ExitResult {
-    pub(crate) fn from_status(
-        status: Option<ExitStatus>,
-        oom_kills: u64,
-        finished_at: i64,
-    ) -> Self {
-        let (exit_code, signal, err) = match status {
-            Some(ExitStatus::Exited(code)) => (code, 0, None),
-            Some(ExitStatus::Signaled(signal)) => (128 + signal, signal, None),
-            None => (
-                1,
-                0,
-                Some(
-                    "exit status unknown: the task exited while neither its shim nor the \
-                     agent was running"
-                        .into(),
-                ),
-            ),
-        };
-        // A task that succeeds despite losing a child to the OOM killer does not count as
-        // OOM-killed.
-        Self { exit_code, signal, oom_killed: oom_kills > 0 && exit_code != 0, err, finished_at }
-    }
-
-    fn lost(cause: &str) -> Self {
-        let finished_at = clock::unix_nanos();
-        Self {
-            exit_code: 1,
-            signal: 0,
-            oom_killed: false,
-            err: Some(cause.to_owned()),
-            finished_at,
-        }
-    }
-
-    pub fn is_successful(&self) -> bool {
-        self.exit_code == 0 && self.signal == 0 && self.err.is_none()
-    }
-}
-
-/// Persistent reference to a task, used for recovery. Available before the task starts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredHandle {
-    pub driver: String,
-    pub alloc_id: String,
-    pub task: String,
-    /// The task's state directory.
-    pub state: std::path::PathBuf,
-    pub cgroup_parent: String,
-}
 
 /// Handle to a started task. Cheap to clone. Dropping it does not affect the task.
 #[derive(Debug, Clone)]

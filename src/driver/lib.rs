@@ -47,11 +47,13 @@ pub use self::context::{
     Device, EtcFiles, ImageRoot, LogPolicy, Mount, Resources, TaskContext, TaskDirs,
 };
 pub use self::error::DriverError;
-pub use self::handle::{ExitResult, StoredHandle, TaskHandle};
+pub use self::handle::TaskHandle;
 pub use self::plan::{ImageRequirement, NetworkRequirement, Plan, RegistryAuth, TaskConfig};
 pub use self::process::{ProcessId, become_subreaper};
-pub use self::session::{ExecEvent, ExecInput, ExecOutput, ExecRequest, ExecSession, TerminalSize};
+pub use self::session::{ExecEvent, ExecInput, ExecOutput, ExecSession};
 use self::shim::launch::Program;
+pub use self::shim::state_files::{ExitResult, StoredHandle};
+pub use self::shim::wire::{ExecRequest, TerminalSize};
 
 /// Resolves `user[:group]` (names or IDs) to a uid and gid on this host. Returns `None` if the
 /// string is empty or a name is unknown.
@@ -357,7 +359,9 @@ impl Driver {
         self.check_user(context.user.as_deref().unwrap_or_default())?;
         let stored = self.handle_of(&context);
         match (self.kind, plan.work) {
-            (Kind::Mock, plan::PlanKind::Mock(work)) => mock::start(work, stored, &context).await,
+            (Kind::Mock, plan::PlanKind::Mock(work)) => {
+                mock::start(work, stored, &context).await.map(TaskHandle::from_mock)
+            }
             (Kind::RawExec, plan::PlanKind::Process(work)) => {
                 let work = shim::state_files::Workload::Process(work);
                 handle::start(&self.shared.program, stored, context, work, None).await
@@ -408,7 +412,7 @@ impl Driver {
     /// has exited or was lost.
     pub async fn recover(&self, stored: StoredHandle) -> TaskHandle {
         match self.kind {
-            Kind::Mock => mock::recover(stored),
+            Kind::Mock => TaskHandle::from_mock(mock::recover(stored)),
             Kind::Container(_) | Kind::Exec | Kind::RawExec => {
                 handle::recover(&self.shared.program, stored).await
             }

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 use super::config::{Keys, Schema};
 use super::context::TaskContext;
-use super::handle::{ExitResult, StoredHandle, TaskHandle};
 use super::plan::{MockPlan, Plan, PlanKind};
+use super::shim::state_files::{ExitResult, StoredHandle};
 use super::{DriverError, Fingerprint};
 use crate::logs::Stream;
 use crate::logs::rotate::{Policy, Writer};
@@ -91,7 +91,7 @@ pub(crate) async fn start(
     plan: MockPlan,
     stored: StoredHandle,
     context: &TaskContext,
-) -> Result<TaskHandle, DriverError> {
+) -> Result<MockTask, DriverError> {
     tokio::time::sleep(Duration::from_millis(plan.start_block_for_ms)).await;
     if let Some(reason) = &plan.start_error {
         return Err(DriverError::Start { task: stored.task, reason: reason.clone() });
@@ -112,7 +112,7 @@ pub(crate) async fn start(
         pending_signal: watch::channel(PendingSignal::Nothing).0,
         exited: watch::channel(None).0,
     };
-    Ok(TaskHandle::from_mock(task))
+    Ok(task)
 }
 
 fn write_output(plan: &MockPlan, context: &TaskContext) -> std::io::Result<()> {
@@ -128,7 +128,7 @@ fn write_output(plan: &MockPlan, context: &TaskContext) -> std::io::Result<()> {
 }
 
 /// Returns an already exited task, because mock tasks do not survive an agent restart.
-pub(crate) fn recover(stored: StoredHandle) -> TaskHandle {
+pub(crate) fn recover(stored: StoredHandle) -> MockTask {
     let exited = ExitResult {
         exit_code: 1,
         signal: 0,
@@ -136,14 +136,14 @@ pub(crate) fn recover(stored: StoredHandle) -> TaskHandle {
         err: Some("mock tasks do not survive an agent restart".to_owned()),
         finished_at: unix_nanos(),
     };
-    TaskHandle::from_mock(MockTask {
+    MockTask {
         stored,
         plan: Arc::default(),
         started_at: 0,
         started: tokio::time::Instant::from_std(stead_sys::clock::monotonic()),
         pending_signal: watch::channel(PendingSignal::Nothing).0,
         exited: watch::channel(Some(exited)).0,
-    })
+    }
 }
 
 impl MockTask {

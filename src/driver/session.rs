@@ -3,40 +3,18 @@
 //! The peer is the shim's `exec` helper process. The two exchange the frames defined in
 //! `shim::wire` over a socket pair.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::Stdio;
 
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::DriverError;
 use super::shim::launch::Program;
-use super::shim::wire::{FrameHeader, FrameType};
-
-/// A command to run as the task's user, in the task's cgroup and namespaces.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct ExecRequest {
-    /// Program and arguments. Must not be empty.
-    pub command: Vec<String>,
-    /// Allocates a terminal. All output then arrives on stdout.
-    pub tty: bool,
-    /// Initial terminal size.
-    pub size: Option<TerminalSize>,
-    /// Variables added to the task's environment.
-    pub env: BTreeMap<String, String>,
-}
-
-/// Terminal size, in characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TerminalSize {
-    pub width: u16,
-    pub height: u16,
-}
+use super::shim::wire::{ExecRequest, FrameHeader, FrameType, TerminalSize};
 
 /// A running command. Dropping both halves kills it.
 #[derive(Debug)]

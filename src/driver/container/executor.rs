@@ -11,6 +11,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork};
 
 use super::entrypoint;
+use crate::shim::wire::TerminalSize;
 
 #[derive(Clone, Default)]
 pub(super) struct ContainerExecutor {
@@ -18,14 +19,14 @@ pub(super) struct ContainerExecutor {
     pub init: bool,
     /// Seccomp filter to load, if libcontainer has not applied one.
     pub filter: Option<Vec<u8>>,
-    /// Terminal columns and rows, set before the program starts.
-    pub size: Option<(u16, u16)>,
+    /// Terminal size, set before the program starts.
+    pub size: Option<TerminalSize>,
 }
 
 impl Executor for ContainerExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        if let Some((columns, rows)) = self.size {
-            set_size(columns, rows);
+        if let Some(size) = self.size {
+            set_size(size);
         }
         if let Some(filter) = &self.filter {
             super::seccomp_bpf::load(filter).map_err(|error| {
@@ -41,8 +42,9 @@ impl Executor for ContainerExecutor {
 }
 
 #[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]
-fn set_size(columns: u16, rows: u16) {
-    let size = libc::winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+fn set_size(size: TerminalSize) {
+    let size =
+        libc::winsize { ws_row: size.height, ws_col: size.width, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the kernel reads one struct. The call fails harmlessly if stdin is not a terminal.
     unsafe { libc::ioctl(0, libc::TIOCSWINSZ, &raw const size) };
 }

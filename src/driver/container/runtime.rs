@@ -21,7 +21,8 @@ use stead_sys::fs::listen_in;
 use super::executor::ContainerExecutor;
 use super::plan::{ContainerFlag, ContainerPlan, SeccompTiming};
 use crate::error::error_chain;
-use crate::shim::state_files::{MEMORY_DIR, write_private};
+use crate::shim::state_files::{MEMORY_DIR, SECCOMP_FILTER_FILE, write_private};
+use crate::shim::wire::TerminalSize;
 
 /// Text that libcontainer puts before an executor error, and after it when its cleanup fails
 /// because the process is still exiting. The driver does that cleanup itself.
@@ -53,8 +54,6 @@ fn with_sysctls(reason: String, plan: &ContainerPlan) -> String {
 const ID: &str = "task";
 /// libcontainer's state file, in `<root>/<id>/`.
 const STATE_FILE: &str = "state.json";
-/// The compiled seccomp filter, written by the agent.
-pub(crate) const SECCOMP_FILTER_FILE: &str = "filter.bpf";
 
 /// Standard streams of a container process.
 #[derive(Debug)]
@@ -64,8 +63,8 @@ pub(crate) enum Stdio {
         stdout: OwnedFd,
         stderr: OwnedFd,
     },
-    /// A terminal, with its columns and rows if known.
-    Terminal(Option<(u16, u16)>),
+    /// A terminal, with its size if known.
+    Terminal(Option<TerminalSize>),
 }
 
 /// A started container process. It is a child of the caller.

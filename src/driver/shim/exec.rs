@@ -5,18 +5,18 @@
 //! disconnects.
 
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
+use std::os::fd::FromRawFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
 
 use nix::fcntl::OFlag;
-use nix::pty::{OpenptyResult, Winsize, openpty};
+use nix::pty::{OpenptyResult, openpty};
 use nix::unistd::pipe2;
 
-use super::relay::{Relay, kill_children, relay};
+use super::relay::{Command, Relay, kill_children, relay, winsize};
 use super::state_files::{StateDir, Task, Workload};
-use super::wire::{FrameHeader, FrameType};
+use super::wire::{ExecRequest, FrameHeader, FrameType, TerminalSize};
 use super::{run, spawn};
 use crate::cgroup::Cgroup;
 use crate::container::plan::ContainerPlan;
@@ -24,16 +24,9 @@ use crate::container::runtime;
 use crate::error::failed_to;
 use crate::plan::ProcessPlan;
 use crate::process::Process;
-use crate::session::{ExecRequest, TerminalSize};
 
-/// A started command and the helper's ends of its standard streams.
-pub(super) struct Command {
-    pub pid: i32,
-    pub stdin: OwnedFd,
-    pub stdout: OwnedFd,
-    /// `None` with a terminal, in which case `stdin` and `stdout` are both the PTY master.
-    pub stderr: Option<OwnedFd>,
-}
+/// Terminal size when the request has none.
+const DEFAULT_SIZE: TerminalSize = TerminalSize { width: 80, height: 24 };
 
 #[expect(unsafe_code, reason = "takes ownership of the socket passed as stdin")]
 pub(super) fn exec(dir: &Path) -> io::Result<()> {
@@ -119,8 +112,7 @@ fn exec_in_container(
     }
     let env = request.env.clone().into_iter();
     if request.tty {
-        let Winsize { ws_col, ws_row, .. } = winsize(request.size);
-        let terminal = runtime::Stdio::Terminal(Some((ws_col, ws_row)));
+        let terminal = runtime::Stdio::Terminal(Some(request.size.unwrap_or(DEFAULT_SIZE)));
         let started = runtime::exec(dir, container, &request.command, env, terminal)?;
         let stdout = started.terminal.ok_or("the container did not send a terminal")?;
         let stdin = stdout.try_clone().map_err(failed_to("open the standard streams"))?;
@@ -152,7 +144,8 @@ fn pipes() -> io::Result<(spawn::ChildStdio, Command)> {
 }
 
 fn terminal(size: Option<TerminalSize>) -> io::Result<(spawn::ChildStdio, Command)> {
-    let OpenptyResult { master, slave } = openpty(Some(&winsize(size)), None)?;
+    let OpenptyResult { master, slave } =
+        openpty(Some(&winsize(size.unwrap_or(DEFAULT_SIZE))), None)?;
     for fd in [&master, &slave] {
         // openpty(3) does not set close-on-exec.
         nix::fcntl::fcntl(fd, nix::fcntl::FcntlArg::F_SETFD(nix::fcntl::FdFlag::FD_CLOEXEC))?;
@@ -164,17 +157,4 @@ fn terminal(size: Option<TerminalSize>) -> io::Result<(spawn::ChildStdio, Comman
         is_terminal: true,
     };
     Ok((stdio, Command { pid: 0, stdin: master.try_clone()?, stdout: master, stderr: None }))
-}
-
-#[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]
-pub(super) fn set_size(terminal: &impl AsRawFd, size: Option<TerminalSize>) {
-    let size = winsize(size);
-    // SAFETY: the descriptor is a terminal, and the kernel reads one struct.
-    unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCSWINSZ, &raw const size) };
-}
-
-/// Converts the size for `TIOCSWINSZ`. Defaults to 80 × 24.
-fn winsize(size: Option<TerminalSize>) -> Winsize {
-    let size = size.unwrap_or(TerminalSize { width: 80, height: 24 });
-    Winsize { ws_row: size.height, ws_col: size.width, ws_xpixel: 0, ws_ypixel: 0 }
 }

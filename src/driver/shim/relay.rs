@@ -7,18 +7,26 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::pty::Winsize;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
-use super::exec::{Command, set_size};
-use super::wire::{FrameHeader, FrameType};
+use super::wire::{FrameHeader, FrameType, TerminalSize};
 use crate::process::{ExitStatus, Process, ProcessId};
-use crate::session::TerminalSize;
+
+/// A started command and the helper's ends of its standard streams.
+pub(super) struct Command {
+    pub pid: i32,
+    pub stdin: OwnedFd,
+    pub stdout: OwnedFd,
+    /// `None` with a terminal, in which case `stdin` and `stdout` are both the PTY master.
+    pub stderr: Option<OwnedFd>,
+}
 
 pub(super) struct Relay {
     agent: UnixStream,
@@ -220,7 +228,7 @@ impl Relay {
         if let (true, Some(terminal), [w0, w1, h0, h1]) = (self.tty, &self.stdin, frame) {
             let width = u16::from_le_bytes([*w0, *w1]);
             let height = u16::from_le_bytes([*h0, *h1]);
-            set_size(terminal, Some(TerminalSize { width, height }));
+            set_size(terminal, TerminalSize { width, height });
         }
     }
 
@@ -292,4 +300,16 @@ fn wait(pid: i32) -> Option<ExitStatus> {
     // SAFETY: writes one integer.
     let waited = unsafe { libc::waitpid(pid, &raw mut status, 0) };
     (waited > 0).then(|| ExitStatus::from_wait_status(status))
+}
+
+#[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]
+fn set_size(terminal: &File, size: TerminalSize) {
+    let size = winsize(size);
+    // SAFETY: the descriptor is a terminal, and the kernel reads one struct.
+    unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCSWINSZ, &raw const size) };
+}
+
+/// Converts the size for `TIOCSWINSZ`.
+pub(super) fn winsize(size: TerminalSize) -> Winsize {
+    Winsize { ws_row: size.height, ws_col: size.width, ws_xpixel: 0, ws_ypixel: 0 }
 }

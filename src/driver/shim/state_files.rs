@@ -1,4 +1,6 @@
 //! The files in a task's state directory, through which the agent and the shim communicate.
+//!
+//! Both sides import this module, so it depends only on plain data types.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -10,14 +12,13 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use stead_sys::clock::unix_nanos;
 use stead_sys::fs::write_atomic;
 
 use crate::container::plan::ContainerPlan;
-use crate::container::runtime::SECCOMP_FILTER_FILE;
 use crate::context::TaskContext;
-use crate::handle::ExitResult;
 use crate::plan::ProcessPlan;
-use crate::process::ProcessId;
+use crate::process::{ExitStatus, ProcessId};
 
 /// The process or container to run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,6 +31,8 @@ pub(crate) enum Workload {
 /// symlink to tmpfs if possible.
 pub(crate) const MEMORY_DIR: &str = "memory";
 const TASK_FILE: &str = "memory/task.json";
+/// The compiled seccomp filter, written by the agent.
+pub(crate) const SECCOMP_FILTER_FILE: &str = "filter.bpf";
 /// Preallocated file of spaces. It is overwritten with the exit status if the disk is full.
 const EXIT_RESERVE_FILE: &str = "exit.room";
 
@@ -56,6 +59,72 @@ pub(crate) struct RunRecord {
 pub(crate) enum StartResult {
     Running(RunRecord),
     Failed { reason: String },
+}
+
+/// Exit status of a task. The shim writes it to `exit.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExitResult {
+    /// Exit code. As in a shell, it is 128 plus the signal number if a signal killed the task.
+    pub exit_code: i32,
+    /// Signal that killed the task, or 0.
+    pub signal: i32,
+    /// The task failed and the OOM killer killed one of its processes.
+    pub oom_killed: bool,
+    /// Set when the real exit status is unavailable, with the reason.
+    pub err: Option<String>,
+    /// Exit time, in Unix nanoseconds.
+    pub finished_at: i64,
+}
+
+impl ExitResult {
+    pub(crate) fn from_status(
+        status: Option<ExitStatus>,
+        oom_kills: u64,
+        finished_at: i64,
+    ) -> Self {
+        let (exit_code, signal, err) = match status {
+            Some(ExitStatus::Exited(code)) => (code, 0, None),
+            Some(ExitStatus::Signaled(signal)) => (128 + signal, signal, None),
+            None => (
+                1,
+                0,
+                Some(
+                    "exit status unknown: the task exited while neither its shim nor the \
+                     agent was running"
+                        .into(),
+                ),
+            ),
+        };
+        // A task that succeeds despite losing a child to the OOM killer does not count as
+        // OOM-killed.
+        Self { exit_code, signal, oom_killed: oom_kills > 0 && exit_code != 0, err, finished_at }
+    }
+
+    pub(crate) fn lost(cause: &str) -> Self {
+        let finished_at = unix_nanos();
+        Self {
+            exit_code: 1,
+            signal: 0,
+            oom_killed: false,
+            err: Some(cause.to_owned()),
+            finished_at,
+        }
+    }
+
+    pub fn is_successful(&self) -> bool {
+        self.exit_code == 0 && self.signal == 0 && self.err.is_none()
+    }
+}
+
+/// Persistent reference to a task, used for recovery. Available before the task starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredHandle {
+    pub driver: String,
+    pub alloc_id: String,
+    pub task: String,
+    /// The task's state directory.
+    pub state: PathBuf,
+    pub cgroup_parent: String,
 }
 
 /// A task's state directory.

@@ -11,10 +11,9 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use stead_sys::clock::{unix_nanos, uptime};
 
-use super::state_files::{RunRecord, StateDir};
+use super::state_files::{ExitResult, RunRecord, StateDir};
 use super::streams::Streams;
 use crate::cgroup::Cgroup;
-use crate::handle::ExitResult;
 use crate::process::{ExitStatus, Process};
 
 /// A running task and the state needed to supervise it.

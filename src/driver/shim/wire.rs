@@ -1,7 +1,30 @@
 //! Frame format between the agent and the exec helper: a type byte, a length and a payload.
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeMap;
 use std::io;
+
+use serde::{Deserialize, Serialize};
+
+/// A command to run as the task's user, in the task's cgroup and namespaces.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct ExecRequest {
+    /// Program and arguments. Must not be empty.
+    pub command: Vec<String>,
+    /// Allocates a terminal. All output then arrives on stdout.
+    pub tty: bool,
+    /// Initial terminal size.
+    pub size: Option<TerminalSize>,
+    /// Variables added to the task's environment.
+    pub env: BTreeMap<String, String>,
+}
+
+/// Terminal size, in characters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TerminalSize {
+    pub width: u16,
+    pub height: u16,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
