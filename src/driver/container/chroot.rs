@@ -57,7 +57,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         command: Some(keys.required("command")?),
         args: keys.strings("args")?,
         work_dir,
-        traits: flags,
+        flags,
         capabilities: caps::resolve(request)?,
         ..ContainerPlan::with_root(Root::Host)
     };

@@ -129,12 +129,12 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         work_dir: absolute(&keys, "work_dir")?,
         hostname: keys.text("hostname")?.filter(|name| !name.is_empty()),
         network: network(&keys)?,
-        traits: flags(&keys, settings)?,
+        flags: flags(&keys, settings)?,
         capabilities: capabilities(&keys, settings)?,
-        bounds: extra_limits(&keys, settings)?,
+        limits: extra_limits(&keys, settings)?,
         mounts: mounts::planned(
             &keys,
-            if settings.volumes { HostPaths::Allowed } else { HostPaths::Refused },
+            if settings.volumes { HostPaths::Allowed } else { HostPaths::Denied },
         )?,
         devices: devices(&keys)?,
         group_add: keys.strings("group_add")?,
@@ -152,7 +152,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         network: match container.network {
             Network::Group => NetworkRequirement::Own,
             Network::Host => NetworkRequirement::Host,
-            Network::Nothing => NetworkRequirement::Nothing,
+            Network::None => NetworkRequirement::Nothing,
         },
         // The target ports of `port_map` are resolved when ports are assigned.
         ports: keys
@@ -198,7 +198,7 @@ fn network(keys: &Keys<'_>) -> Result<Network, DriverError> {
     match keys.text("network_mode")?.as_deref() {
         None | Some("" | "default" | "bridge") => Ok(Network::Group),
         Some("host") => Ok(Network::Host),
-        Some("none") => Ok(Network::Nothing),
+        Some("none") => Ok(Network::None),
         Some(other) => Err(keys.invalid(
             "network_mode",
             format!("invalid value `{other}`: expected `bridge`, `host` or `none`"),

@@ -41,7 +41,7 @@ pub(super) fn planned(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HostPaths {
     Allowed,
-    Refused,
+    Denied,
 }
 
 /// Parses `source:target[:option,…]`.
@@ -61,8 +61,8 @@ fn parse_volume(
         target: parse_target(target)
             .ok_or_else(|| invalid("the target must be an absolute path"))?,
         read_only: false,
-        reach: MountPropagation::Alone,
-        missing: MissingSourcePolicy::Made,
+        propagation: MountPropagation::Private,
+        missing: MissingSourcePolicy::Create,
     };
     for option in parts.next().unwrap_or_default().split(',').filter(|option| !option.is_empty()) {
         match option {
@@ -70,7 +70,7 @@ fn parse_volume(
             // These apply only to SELinux labels, Docker volumes or Docker Desktop, so they have no
             // effect here.
             "rw" | "z" | "Z" | "nocopy" | "delegated" | "cached" | "consistent" => {}
-            other => mount.reach = parse_propagation(other).map_err(invalid)?,
+            other => mount.propagation = parse_propagation(other).map_err(invalid)?,
         }
     }
     Ok(mount)
@@ -85,8 +85,8 @@ fn parse_mount(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, Driver
         source: Source::Tmpfs { size: None, mode: None },
         target,
         read_only,
-        reach: MountPropagation::Alone,
-        missing: MissingSourcePolicy::Refused,
+        propagation: MountPropagation::Private,
+        missing: MissingSourcePolicy::Fail,
     };
     // In Nomad, a mount without a type is a Docker volume.
     match block.text("type")?.as_deref() {
@@ -96,8 +96,8 @@ fn parse_mount(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, Driver
                 .map_err(|reason| reason.into_error(block, "source", &source))?;
             for options in block.blocks("bind_options", &BIND)? {
                 let named = options.text("propagation")?.unwrap_or_default();
-                mount.reach = match named.as_str() {
-                    "" => MountPropagation::Alone,
+                mount.propagation = match named.as_str() {
+                    "" => MountPropagation::Private,
                     name => parse_propagation(name)
                         .map_err(|reason| options.invalid("propagation", reason))?,
                 };
@@ -128,19 +128,19 @@ fn parse_mount(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, Driver
 /// Parses a propagation mode. See `mount_namespaces(7)`.
 fn parse_propagation(propagation: &str) -> Result<MountPropagation, &'static str> {
     match propagation {
-        "private" | "rprivate" => Ok(MountPropagation::Alone),
-        "slave" | "rslave" => Ok(MountPropagation::Follows),
+        "private" | "rprivate" => Ok(MountPropagation::Private),
+        "slave" | "rslave" => Ok(MountPropagation::Slave),
         "shared" | "rshared" => Err(SHARED_UNSUPPORTED),
         _ => Err("invalid mount option: expected `ro`, `rw`, `rprivate` or `rslave`"),
     }
 }
 
-enum Refused {
+enum SourceError {
     NotAllowed,
     Escapes,
 }
 
-impl Refused {
+impl SourceError {
     fn into_error(self, keys: &Keys<'_>, key: &str, source: &str) -> DriverError {
         match self {
             Self::NotAllowed => DriverError::NotAllowed {
@@ -157,12 +157,12 @@ impl Refused {
 
 /// As in Nomad, a relative source is resolved from the task directory and can reach the shared
 /// `../alloc` directory.
-fn parse_source(text: &str, host: HostPaths) -> Result<Source, Refused> {
+fn parse_source(text: &str, host: HostPaths) -> Result<Source, SourceError> {
     let path = Path::new(text);
     if path.is_absolute() {
         return match host {
             HostPaths::Allowed => Ok(Source::Host(path.to_path_buf())),
-            HostPaths::Refused => Err(Refused::NotAllowed),
+            HostPaths::Denied => Err(SourceError::NotAllowed),
         };
     }
     let mut clean = PathBuf::new();
@@ -178,7 +178,7 @@ fn parse_source(text: &str, host: HostPaths) -> Result<Source, Refused> {
     match (above, clean.strip_prefix("alloc")) {
         (0, _) => Ok(Source::Task(clean)),
         (1, Ok(shared)) => Ok(Source::Shared(shared.to_path_buf())),
-        _ => Err(Refused::Escapes),
+        _ => Err(SourceError::Escapes),
     }
 }
 
@@ -205,9 +205,9 @@ mod tests {
     #[test]
     fn relative_sources_stay_in_the_allocation() {
         let config = json!({"volumes": ["local/www:/www:ro", "../alloc/data:/data", "a/../b:/b"]});
-        let mounts = plan(&config, HostPaths::Refused).unwrap();
+        let mounts = plan(&config, HostPaths::Denied).unwrap();
         assert_eq!(mounts[0].source, Source::Task("local/www".into()));
-        assert!(mounts[0].read_only && mounts[0].missing == MissingSourcePolicy::Made);
+        assert!(mounts[0].read_only && mounts[0].missing == MissingSourcePolicy::Create);
         assert_eq!(mounts[1].source, Source::Shared("data".into()));
         assert_eq!(mounts[2].source, Source::Task("b".into()));
         for outside in ["../x:/x", "../../alloc:/x", "a/../../b:/x"] {
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn host_paths_require_volumes_enabled() {
         let config = json!({"volumes": ["/srv:/srv"]});
-        let error = plan(&config, HostPaths::Refused).unwrap_err().to_string();
+        let error = plan(&config, HostPaths::Denied).unwrap_err().to_string();
         assert!(error.contains("`volumes { enabled = true }`"), "{error}");
         assert_eq!(
             plan(&config, HostPaths::Allowed).unwrap()[0].source,
@@ -234,8 +234,8 @@ mod tests {
              "bind_options": [{"propagation": "rslave"}]},
             {"type": "tmpfs", "target": "/t", "tmpfs_options": [{"size": 1000, "mode": 448}]},
         ]});
-        let mounts = plan(&config, HostPaths::Refused).unwrap();
-        assert_eq!(mounts[0].reach, MountPropagation::Follows);
+        let mounts = plan(&config, HostPaths::Denied).unwrap();
+        assert_eq!(mounts[0].propagation, MountPropagation::Slave);
         assert_eq!(mounts[1].source, Source::Tmpfs { size: Some(1000), mode: Some(448) });
         let volume = json!({"mount": [{"type": "volume", "target": "/v", "source": "x"}]});
         let error = plan(&volume, HostPaths::Allowed).unwrap_err().to_string();
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_target_is_absolute_and_not_the_root() {
         for invalid in ["x:rel", "x:/", "x:/a/../b", "x"] {
-            assert!(plan(&json!({"volumes": [invalid]}), HostPaths::Refused).is_err(), "{invalid}");
+            assert!(plan(&json!({"volumes": [invalid]}), HostPaths::Denied).is_err(), "{invalid}");
         }
     }
 }

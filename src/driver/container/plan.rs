@@ -24,7 +24,8 @@ pub(crate) enum Network {
     Group,
     Host,
     /// A new, empty namespace.
-    Nothing,
+    #[serde(rename = "Nothing")]
+    None,
 }
 
 /// A boolean container option. All are off by default.
@@ -81,8 +82,8 @@ pub(crate) struct PlannedMount {
     pub source: Source,
     pub target: PathBuf,
     pub read_only: bool,
-    #[serde(default)]
-    pub reach: MountPropagation,
+    #[serde(default, rename = "reach")]
+    pub propagation: MountPropagation,
     /// As in Docker, `volumes` creates a missing source and `mount` does not.
     pub missing: MissingSourcePolicy,
 }
@@ -92,18 +93,22 @@ pub(crate) struct PlannedMount {
 pub(crate) enum MountPropagation {
     /// `rprivate`: they do not.
     #[default]
-    Alone,
+    #[serde(rename = "Alone")]
+    Private,
     /// `rslave`: they do.
-    Follows,
+    #[serde(rename = "Follows")]
+    Slave,
 }
 
 /// Action when a mount's source does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MissingSourcePolicy {
     /// Creates it as a directory.
-    Made,
+    #[serde(rename = "Made")]
+    Create,
     /// Fails the task start.
-    Refused,
+    #[serde(rename = "Refused")]
+    Fail,
 }
 
 /// A setrlimit(2) limit.
@@ -152,9 +157,11 @@ pub(crate) struct ContainerPlan {
     pub work_dir: Option<String>,
     pub hostname: Option<String>,
     pub network: Network,
-    pub traits: BTreeSet<ContainerFlag>,
+    #[serde(rename = "traits")]
+    pub flags: BTreeSet<ContainerFlag>,
     pub capabilities: Vec<String>,
-    pub bounds: ExtraLimits,
+    #[serde(rename = "bounds")]
+    pub limits: ExtraLimits,
     pub mounts: Vec<PlannedMount>,
     pub devices: Vec<Device>,
     pub group_add: Vec<String>,
@@ -167,7 +174,7 @@ pub(crate) struct ContainerPlan {
 
 impl ContainerPlan {
     pub(crate) fn has(&self, flag: ContainerFlag) -> bool {
-        self.traits.contains(&flag)
+        self.flags.contains(&flag)
     }
 
     pub(crate) fn seccomp_timing(&self) -> SeccompTiming {
@@ -190,9 +197,9 @@ impl ContainerPlan {
             work_dir: None,
             hostname: None,
             network: Network::Group,
-            traits: BTreeSet::new(),
+            flags: BTreeSet::new(),
             capabilities: Vec::new(),
-            bounds: ExtraLimits::default(),
+            limits: ExtraLimits::default(),
             mounts: Vec::new(),
             devices: Vec::new(),
             group_add: Vec::new(),
@@ -201,5 +208,42 @@ impl ContainerPlan {
             sysctl: BTreeMap::new(),
             labels: BTreeMap::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// An upgraded agent must read the `task.json` of containers that are still running.
+    #[test]
+    fn stored_format_is_stable() {
+        let mount = |reach: &str, missing: &str| {
+            json!({
+                "source": {"Task": "local"}, "target": "/l", "read_only": false,
+                "reach": reach, "missing": missing,
+            })
+        };
+        let stored = json!({
+            "root": "Image", "entrypoint": null, "command": null, "args": [], "work_dir": null,
+            "hostname": null, "network": "Nothing", "traits": ["Tty"], "capabilities": [],
+            "bounds": {
+                "pids": 10, "memory": null, "cpu_period": null, "cores": null, "shm_size": null,
+                "oom_score_adj": null, "ulimits": [],
+            },
+            "mounts": [mount("Alone", "Made"), mount("Follows", "Refused")],
+            "devices": [], "group_add": [], "extra_hosts": [],
+            "dns": {"servers": [], "search": [], "options": []}, "sysctl": {}, "labels": {},
+        });
+        let plan: ContainerPlan = serde_json::from_value(stored.clone()).unwrap();
+        let mounts: Vec<_> = plan.mounts.iter().map(|m| (m.propagation, m.missing)).collect();
+        let expected = [
+            (MountPropagation::Private, MissingSourcePolicy::Create),
+            (MountPropagation::Slave, MissingSourcePolicy::Fail),
+        ];
+        assert_eq!(mounts, expected);
+        assert_eq!(serde_json::to_value(&plan).unwrap(), stored);
     }
 }

@@ -141,7 +141,7 @@ pub(super) fn stage(
     let read_only = if access == Access::ReadOnly { libc::MOUNT_ATTR_RDONLY } else { 0 };
     // The clone inherits slave propagation from this namespace unless it is made private.
     let propagation =
-        if mount_propagation == MountPropagation::Alone { libc::MS_PRIVATE } else { 0 };
+        if mount_propagation == MountPropagation::Private { libc::MS_PRIVATE } else { 0 };
     set_attributes(&tree, read_only, propagation)?;
     attach(&tree, mountpoint)
 }
@@ -157,7 +157,8 @@ pub(super) fn open_source(
     let flags = OFlag::O_PATH;
     match open_beneath(&base, path, flags, Mode::empty()) {
         Err(error)
-            if missing == MissingSourcePolicy::Made && error.kind() == io::ErrorKind::NotFound =>
+            if missing == MissingSourcePolicy::Create
+                && error.kind() == io::ErrorKind::NotFound =>
         {
             make_dirs(base.as_fd(), path, Resolve::Beneath)?;
             open_beneath(&base, path, flags, Mode::empty())
@@ -168,7 +169,7 @@ pub(super) fn open_source(
 
 /// Opens a trusted mount source: one that the operator allowed, or that no task can replace.
 pub(super) fn open_host_source(path: &Path, missing: MissingSourcePolicy) -> io::Result<OwnedFd> {
-    if missing == MissingSourcePolicy::Made && !path.exists() {
+    if missing == MissingSourcePolicy::Create && !path.exists() {
         if path.extension().is_some_and(|end| end == "sock") {
             // Creating a directory here would stop the socket's server from binding later.
             let text = "the socket does not exist; stead runs containers without a Docker daemon";

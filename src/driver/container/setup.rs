@@ -39,15 +39,15 @@ pub(crate) struct Bundle {
 /// Returns the container's cgroup limits.
 pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
     let mut limits = Limits::from_resources(&context.resources);
-    if let Some(hard) = plan.bounds.memory {
+    if let Some(hard) = plan.limits.memory {
         // As in Nomad, the `resources` memory then becomes a soft reservation.
         limits.reservation = limits.memory.filter(|memory| *memory < hard);
         limits.memory = Some(hard);
     }
-    limits.pids = plan.bounds.pids.or(limits.pids);
-    limits.cores = plan.bounds.cores.clone().or(limits.cores);
+    limits.pids = plan.limits.pids.or(limits.pids);
+    limits.cores = plan.limits.cores.clone().or(limits.cores);
     if plan.has(ContainerFlag::CpuHardLimit) {
-        let period = plan.bounds.cpu_period.unwrap_or(100_000);
+        let period = plan.limits.cpu_period.unwrap_or(100_000);
         let cores = std::thread::available_parallelism()
             .map_or(1.0, |n| u32::try_from(n.get()).map_or(1.0, f64::from));
         limits.cpu_quota = quota(context.resources.cpu_fraction, cores, period);
@@ -127,7 +127,7 @@ fn fit_to_host(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerP
         .map_err(io::Error::from)
         .map_err(failed_to("read the open file limit"))?;
     let too_many =
-        plan.bounds.ulimits.iter().find(|l| l.name == "RLIMIT_NOFILE" && l.hard > hard_limit);
+        plan.limits.ulimits.iter().find(|l| l.name == "RLIMIT_NOFILE" && l.hard > hard_limit);
     match too_many.filter(|_| !caps::has(bounding_set, "CAP_SYS_RESOURCE")) {
         Some(limit) => Err(format!(
             "`ulimit`: nofile = {} exceeds the agent's hard limit ({hard_limit}), and the agent \
@@ -406,17 +406,17 @@ impl Stage {
         let dirs = &context.dirs;
         let mut bind_dir = |opened: io::Result<OwnedFd>, target: &str, access| {
             opened
-                .and_then(|fd| self.add(&fd, Path::new(target), access, MountPropagation::Alone))
+                .and_then(|fd| self.add(&fd, Path::new(target), access, MountPropagation::Private))
                 .map_err(failed_to(format!("mount {target}")))
         };
         bind_dir(
-            rootfs::open_host_source(&dirs.shared, MissingSourcePolicy::Refused),
+            rootfs::open_host_source(&dirs.shared, MissingSourcePolicy::Fail),
             "/alloc",
             Access::ReadWrite,
         )?;
         // Read-only, or a task could plant symlinks for the agent to follow, or delete another
         // task's logs.
-        let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), MissingSourcePolicy::Refused);
+        let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), MissingSourcePolicy::Fail);
         bind_dir(logs, "/alloc/logs", Access::ReadOnly)?;
         // A previous run of the task may have replaced these with symlinks.
         let mut own = vec![(&dirs.local, "/local"), (&dirs.secrets, "/secrets")];
@@ -426,7 +426,7 @@ impl Stage {
         }
         for (source, target) in own {
             let path = source.strip_prefix(&dirs.task).unwrap_or(source);
-            let opened = rootfs::open_source(&dirs.task, path, MissingSourcePolicy::Refused);
+            let opened = rootfs::open_source(&dirs.task, path, MissingSourcePolicy::Fail);
             bind_dir(opened, target, Access::ReadWrite)?;
         }
         Ok(())
@@ -443,7 +443,7 @@ impl Stage {
         let shares_host = match plan.network {
             Network::Group => context.netns.is_none(),
             Network::Host => true,
-            Network::Nothing => false,
+            Network::None => false,
         };
         let host = |path: &str| Some(PathBuf::from(path)).filter(|_| shares_host);
         let read = |path: Option<PathBuf>| path.and_then(|path| fs::read_to_string(path).ok());
@@ -468,8 +468,8 @@ impl Stage {
                     .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
             }
             fs::write(&path, text)
-                .and_then(|()| rootfs::open_host_source(&path, MissingSourcePolicy::Refused))
-                .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, MountPropagation::Alone))
+                .and_then(|()| rootfs::open_host_source(&path, MissingSourcePolicy::Fail))
+                .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, MountPropagation::Private))
                 .map_err(failed_to(format!("mount {}", target.display())))?;
         }
         Ok(())
@@ -484,11 +484,11 @@ impl Stage {
         for mount in &context.mounts {
             let access = if mount.read_only { Access::ReadOnly } else { Access::ReadWrite };
             let propagation = if mount.follows_host {
-                MountPropagation::Follows
+                MountPropagation::Slave
             } else {
-                MountPropagation::Alone
+                MountPropagation::Private
             };
-            rootfs::open_host_source(&mount.source, MissingSourcePolicy::Refused)
+            rootfs::open_host_source(&mount.source, MissingSourcePolicy::Fail)
                 .and_then(|fd| self.add(&fd, &mount.target, access, propagation))
                 .map_err(failed_to(format!("mount {}", mount.source.display())))?;
         }
@@ -503,9 +503,9 @@ impl Stage {
             }
             // A missing source would be created as a directory, which cannot be mounted over a
             // file.
-            let is_file = mount.missing == MissingSourcePolicy::Made
+            let is_file = mount.missing == MissingSourcePolicy::Create
                 && rootfs::file_type(root, &mount.target).is_some_and(|kind| kind.is_file());
-            let missing = if is_file { MissingSourcePolicy::Refused } else { mount.missing };
+            let missing = if is_file { MissingSourcePolicy::Fail } else { mount.missing };
             let (opened, source) = match &mount.source {
                 Source::Tmpfs { .. } => continue,
                 Source::Host(path) => (rootfs::open_host_source(path, missing), path),
@@ -521,7 +521,7 @@ impl Stage {
             let is_read_only = mount.read_only || is_log_dir;
             let access = if is_read_only { Access::ReadOnly } else { Access::ReadWrite };
             opened
-                .and_then(|fd| self.add(&fd, &mount.target, access, mount.reach))
+                .and_then(|fd| self.add(&fd, &mount.target, access, mount.propagation))
                 .map_err(failed_to(format!("mount {}", source.display())))
                 .map_err(|reason| {
                     let hint = "; hint: create the file with a `template` or an `artifact`";
@@ -531,14 +531,14 @@ impl Stage {
                 let logs = rootfs::open_source(
                     &context.dirs.shared,
                     Path::new(LOGS),
-                    MissingSourcePolicy::Refused,
+                    MissingSourcePolicy::Fail,
                 );
                 logs.and_then(|fd| {
                     self.add(
                         &fd,
                         &mount.target.join(LOGS),
                         Access::ReadOnly,
-                        MountPropagation::Alone,
+                        MountPropagation::Private,
                     )
                 })
                 .map_err(failed_to("mount the log directory read-only"))?;

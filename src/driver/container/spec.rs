@@ -101,7 +101,7 @@ fn process(input: &Input<'_>) -> Result<Value, String> {
     let image = input.context.image.as_ref();
     let caps = capabilities(input);
     let rlimits: Vec<Value> = plan
-        .bounds
+        .limits
         .ulimits
         .iter()
         .map(|limit| json!({ "type": limit.name, "soft": limit.soft, "hard": limit.hard }))
@@ -121,7 +121,7 @@ fn process(input: &Input<'_>) -> Result<Value, String> {
         process["noNewPrivileges"] = json!(true);
     }
     // Always set, so that the task does not inherit the agent's OOM protection.
-    process["oomScoreAdj"] = json!(plan.bounds.oom_score_adj.unwrap_or(0));
+    process["oomScoreAdj"] = json!(plan.limits.oom_score_adj.unwrap_or(0));
     Ok(process)
 }
 
@@ -200,7 +200,7 @@ fn mount(target: &str, kind: &str, options: &[&str]) -> Value {
 
 fn mounts(input: &Input<'_>) -> Vec<Value> {
     let plan = input.plan;
-    let shm = format!("size={}", plan.bounds.shm_size.unwrap_or(DEFAULT_SHM_SIZE));
+    let shm = format!("size={}", plan.limits.shm_size.unwrap_or(DEFAULT_SHM_SIZE));
     let sys_mode = if plan.has(ContainerFlag::Privileged) { "rw" } else { "ro" };
     let shares = plan.has(ContainerFlag::HostIpc);
     let mut mounts = vec![
@@ -263,7 +263,7 @@ fn host_bind(path: &str) -> Value {
 fn linux(input: &Input<'_>) -> Value {
     let plan = input.plan;
     let privileged = plan.has(ContainerFlag::Privileged);
-    let follows = input.binds.iter().any(|bind| bind.propagation == MountPropagation::Follows);
+    let follows = input.binds.iter().any(|bind| bind.propagation == MountPropagation::Slave);
     // A node under a bind mount already exists and cannot be created.
     let is_mounted =
         |device: &&DeviceNode| input.binds.iter().any(|bind| device.path.starts_with(&bind.target));
@@ -299,7 +299,7 @@ fn linux(input: &Input<'_>) -> Value {
 /// Returns the network namespace entry, or `None` for host networking.
 fn network_namespace(input: &Input<'_>) -> Option<Value> {
     match (input.plan.network, &input.context.netns) {
-        (Network::Nothing, _) => Some(json!({ "type": "network" })),
+        (Network::None, _) => Some(json!({ "type": "network" })),
         (Network::Group, Some(path)) => Some(json!({ "type": "network", "path": path })),
         (Network::Group, None) | (Network::Host, _) => None,
     }

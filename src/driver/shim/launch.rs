@@ -92,8 +92,8 @@ impl Program {
                  directory",
             ));
         }
-        let launch = serde_json::from_slice(&line).map_err(io::Error::other)?;
-        Ok((process, launch))
+        let result = serde_json::from_slice(&line).map_err(io::Error::other)?;
+        Ok((process, result))
     }
 }
 

@@ -38,7 +38,7 @@ async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
 
 #[tokio::test]
 async fn denylisted_user_is_rejected() {
-    if !may_run("root_needs_the_owners_consent") {
+    if !may_run("denylisted_user_is_rejected") {
         return;
     }
     for user in ["root", "0", "0:0"] {

@@ -63,7 +63,7 @@ async fn a_container_runs_and_leaves_nothing() {
 
 #[tokio::test]
 async fn security_defaults_match_docker() {
-    if !may_run("the_posture_is_dockers") {
+    if !may_run("security_defaults_match_docker") {
         return;
     }
     let fixture = Fixture::new("c-posture");
@@ -95,7 +95,7 @@ async fn security_defaults_match_docker() {
 
 #[tokio::test]
 async fn seccomp_applies_without_no_new_privileges() {
-    if !may_run("a_container_that_may_gain_privileges_is_filtered_all_the_same") {
+    if !may_run("seccomp_applies_without_no_new_privileges") {
         return;
     }
     let fixture = Fixture::new("c-gain");
@@ -188,7 +188,7 @@ async fn users_come_from_the_image_or_the_task() {
 
 #[tokio::test]
 async fn failed_start_reports_the_cause_and_cleans_up() {
-    if !may_run("a_start_that_fails_says_why_and_leaves_nothing") {
+    if !may_run("failed_start_reports_the_cause_and_cleans_up") {
         return;
     }
     let fixture = Fixture::new("c-fail");
@@ -275,7 +275,7 @@ async fn commands_run_inside_with_and_without_a_terminal() {
 
 #[tokio::test]
 async fn failed_exec_does_not_block_container_exit() {
-    if !may_run("a_command_that_could_not_run_keeps_no_container_from_ending") {
+    if !may_run("failed_exec_does_not_block_container_exit") {
         return;
     }
     let fixture = Fixture::new("c-exec-no");
@@ -295,7 +295,7 @@ async fn failed_exec_does_not_block_container_exit() {
 
 #[tokio::test]
 async fn exec_is_killed_if_the_agent_disconnects_during_start() {
-    if !may_run("a_command_whose_agent_dies_while_it_starts_is_ended") {
+    if !may_run("exec_is_killed_if_the_agent_disconnects_during_start") {
         return;
     }
     let fixture = Fixture::new("c-exec-gone");
@@ -318,7 +318,7 @@ async fn exec_is_killed_if_the_agent_disconnects_during_start() {
 
 #[tokio::test]
 async fn orphaned_exec_does_not_block_container_kill() {
-    if !may_run("a_command_that_lost_its_parent_keeps_no_container_from_being_killed") {
+    if !may_run("orphaned_exec_does_not_block_container_kill") {
         return;
     }
     let fixture = Fixture::new("c-exec-orphan");
@@ -376,7 +376,7 @@ async fn a_container_survives_its_shim_and_its_agent() {
 
 #[tokio::test]
 async fn volumes_are_mounted_and_symlinks_cannot_escape() {
-    if !may_run("volumes_are_shown_and_links_cannot_lead_out") {
+    if !may_run("volumes_are_mounted_and_symlinks_cannot_escape") {
         return;
     }
     let settings = Settings { volumes: true, ..Settings::default() };
@@ -442,7 +442,7 @@ impl Drop for SharedMount {
 
 #[tokio::test]
 async fn rslave_volume_receives_later_host_mounts() {
-    if !may_run("a_container_sees_disks_that_come_later_if_it_wants_to") {
+    if !may_run("rslave_volume_receives_later_host_mounts") {
         return;
     }
     let fixture = Fixture::with("c-follow", Settings { volumes: true, ..Settings::default() });
@@ -465,7 +465,7 @@ async fn rslave_volume_receives_later_host_mounts() {
 
 #[tokio::test]
 async fn symlinked_task_directory_is_rejected() {
-    if !may_run("a_link_in_place_of_its_own_directory_shows_a_task_nothing_of_the_host") {
+    if !may_run("symlinked_task_directory_is_rejected") {
         return;
     }
     let fixture = Fixture::new("c-links");
@@ -484,7 +484,7 @@ async fn symlinked_task_directory_is_rejected() {
 
 #[tokio::test]
 async fn block_devices_require_allow_privileged() {
-    if !may_run("a_disk_needs_the_owners_consent") {
+    if !may_run("block_devices_require_allow_privileged") {
         return;
     }
     let is_disk = |entry: &fs::DirEntry| entry.file_type().unwrap().is_block_device();
@@ -508,7 +508,7 @@ async fn block_devices_require_allow_privileged() {
 
 #[tokio::test]
 async fn terminal_output_is_logged() {
-    if !may_run("a_task_with_a_terminal_logs_what_it_prints") {
+    if !may_run("terminal_output_is_logged") {
         return;
     }
     let fixture = Fixture::new("c-tty");
@@ -521,7 +521,7 @@ async fn terminal_output_is_logged() {
 
 #[tokio::test]
 async fn read_only_root_and_restrictions_apply() {
-    if !may_run("read_only_roots_and_tight_settings_hold") {
+    if !may_run("read_only_root_and_restrictions_apply") {
         return;
     }
     let fixture = Fixture::new("c-ro");
@@ -543,7 +543,7 @@ async fn read_only_root_and_restrictions_apply() {
 
 #[tokio::test]
 async fn built_in_init_reaps_and_forwards_signals() {
-    if !may_run("an_init_of_ours_reaps_and_passes_signals_on") {
+    if !may_run("built_in_init_reaps_and_forwards_signals") {
         return;
     }
     let fixture = Fixture::new("c-init");

@@ -51,7 +51,7 @@ async fn a_command_runs_beside_the_task() {
 
 #[tokio::test]
 async fn input_larger_than_a_pipe_buffer_is_echoed_intact() {
-    if !may_run("more_input_than_a_pipe_holds_comes_back_whole") {
+    if !may_run("input_larger_than_a_pipe_buffer_is_echoed_intact") {
         return;
     }
     let fixture = Fixture::new("exec-cat");

@@ -10,7 +10,7 @@ use super::support::{Fixture, may_run, within};
 
 #[tokio::test]
 async fn exec_failures_are_explained() {
-    if !may_run("a_program_that_the_kernel_refuses_says_why") {
+    if !may_run("exec_failures_are_explained") {
         return;
     }
     let mut foreign = fs::read("/bin/busybox").unwrap();
@@ -41,7 +41,7 @@ async fn exec_failures_are_explained() {
 
 #[tokio::test]
 async fn dangling_resolv_conf_symlink_is_replaced() {
-    if !may_run("an_image_whose_resolv_conf_leads_nowhere_gets_one") {
+    if !may_run("dangling_resolv_conf_symlink_is_replaced") {
         return;
     }
     let fixture = Fixture::new("c-dangling");
@@ -55,7 +55,7 @@ async fn dangling_resolv_conf_symlink_is_replaced() {
 
 #[tokio::test]
 async fn mount_on_a_dangling_symlink_creates_its_target() {
-    if !may_run("a_mount_on_a_link_that_leads_nowhere_is_made_where_it_leads") {
+    if !may_run("mount_on_a_dangling_symlink_creates_its_target") {
         return;
     }
     let fixture = Fixture::new("c-linked");
@@ -77,7 +77,7 @@ async fn mount_on_a_dangling_symlink_creates_its_target() {
 
 #[tokio::test]
 async fn unresolvable_mount_point_is_named_in_the_error() {
-    if !may_run("a_mount_on_links_that_cannot_be_followed_is_named") {
+    if !may_run("unresolvable_mount_point_is_named_in_the_error") {
         return;
     }
     for link in ["/local", "missing/../other", &format!("local/{}", "a/../".repeat(800))] {
@@ -92,7 +92,7 @@ async fn unresolvable_mount_point_is_named_in_the_error() {
 
 #[tokio::test]
 async fn mount_and_sysctl_errors_name_the_setting() {
-    if !may_run("what_cannot_be_mounted_or_set_is_named") {
+    if !may_run("mount_and_sysctl_errors_name_the_setting") {
         return;
     }
     for (key, value, expected) in [

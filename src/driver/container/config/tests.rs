@@ -49,10 +49,10 @@ fn common_keys_are_parsed() {
     assert_eq!(plan.args, ["1", "2"]);
     assert_eq!(plan.network, Network::Host);
     assert_eq!(plan.extra_hosts[1], ("six".into(), "::1".into()));
-    assert_eq!(plan.bounds.pids, Some(10));
-    assert_eq!(plan.bounds.memory, Some(2 << 20));
+    assert_eq!(plan.limits.pids, Some(10));
+    assert_eq!(plan.limits.memory, Some(2 << 20));
     let nofile = Ulimit { name: "RLIMIT_NOFILE".into(), soft: 1, hard: 2 };
-    assert_eq!(plan.bounds.ulimits, [nofile]);
+    assert_eq!(plan.limits.ulimits, [nofile]);
     assert_eq!(plan.devices[0].permissions, "rwm");
     for flag in [
         ContainerFlag::Tty,

@@ -51,7 +51,7 @@ fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value
         binds: &[Bind {
             source: "/s/0".into(),
             target: "/alloc".into(),
-            propagation: MountPropagation::Alone,
+            propagation: MountPropagation::Private,
         }],
         devices: &[],
         cgroup: Path::new("/stead/a.t"),
@@ -94,7 +94,7 @@ fn spec_has_seccomp_only_without_no_new_privileges() {
     };
     assert_eq!(filter(&plain()), (Some(true), false));
     let mut plan = plain();
-    plan.traits.insert(ContainerFlag::NewPrivileges);
+    plan.flags.insert(ContainerFlag::NewPrivileges);
     assert_eq!(filter(&plan), (None, true));
 }
 
@@ -146,7 +146,7 @@ fn mknod_is_dropped_without_device_enforcement() {
 #[test]
 fn only_privileged_removes_the_restrictions() {
     let mut plan = plain();
-    plan.traits.insert(ContainerFlag::Privileged);
+    plan.flags.insert(ContainerFlag::Privileged);
     let value = build(&plan, &context(Some(image())), Version::V1);
     assert!(value["linux"].get("seccomp").is_none() && value["linux"].get("maskedPaths").is_none());
     let value = build(&plain(), &context(Some(image())), Version::V1);
@@ -179,8 +179,8 @@ fn deeper_targets_are_mounted_later() {
             source: Source::Tmpfs { size: None, mode: None },
             target: target.into(),
             read_only: false,
-            reach: MountPropagation::Alone,
-            missing: MissingSourcePolicy::Refused,
+            propagation: MountPropagation::Private,
+            missing: MissingSourcePolicy::Fail,
         });
     }
     let value = build(&plan, &context(Some(image())), Version::V1);
@@ -196,8 +196,8 @@ fn a_tmpfs_has_its_size_and_mode() {
         source: Source::Tmpfs { size: Some(4096), mode: Some(0o700) },
         target: "/t".into(),
         read_only: true,
-        reach: MountPropagation::Alone,
-        missing: MissingSourcePolicy::Refused,
+        propagation: MountPropagation::Private,
+        missing: MissingSourcePolicy::Fail,
     });
     let value = build(&plan, &context(Some(image())), Version::V1);
     let mounts = value["mounts"].as_array().unwrap();
