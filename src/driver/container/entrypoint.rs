@@ -9,9 +9,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use libcontainer::oci_spec::runtime::Spec;
 use nix::errno::Errno;
 use nix::unistd::{execv, execvp};
+use oci_spec::runtime::Spec;
 
 /// Shell exit code for a command that exists but cannot be executed (POSIX, "Exit Status for
 /// Commands").

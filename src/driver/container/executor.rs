@@ -4,11 +4,11 @@
 //! one to processes that join the container later. With `init`, this process stays as PID 1, runs
 //! the program as its child, forwards signals and reaps orphans.
 
-use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork};
+use oci_spec::runtime::Spec;
 
 use super::entrypoint;
 use crate::shim::wire::TerminalSize;

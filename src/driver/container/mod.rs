@@ -5,7 +5,7 @@
 //! config.rs, chroot.rs   config map → ContainerPlan                  (agent, pure)
 //! seccomp_bpf.rs         seccomp.rs rules → BPF program              (agent)
 //! rootfs.rs              private mount namespace, root, bind mounts  (shim)
-//! spec.rs                plan, context, user → OCI spec              (shim, pure)
+//! spec/                  plan, context, user → OCI spec              (shim, pure)
 //! runtime.rs             libcontainer: create, start, exec           (shim)
 //! ```
 //!

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
-use serde_json::{Value, json};
+use oci_spec::runtime::{Process, Spec};
 use stead_sys::fs::listen_in;
 
 use super::executor::ContainerExecutor;
@@ -75,8 +75,14 @@ pub(crate) struct Started {
     pub terminal: Option<OwnedFd>,
 }
 
-pub(super) fn write_config(dir: &Path, config: &Value) -> io::Result<()> {
-    write_private(&dir.join(MEMORY_DIR).join("config.json"), config.to_string().as_bytes())
+pub(super) fn write_config(dir: &Path, spec: &Spec) -> io::Result<()> {
+    write_private(&dir.join(MEMORY_DIR).join("config.json"), &serde_json::to_vec(spec)?)
+}
+
+/// Reads the settings of the container's main process from its `config.json`.
+fn read_main_process(dir: &Path) -> io::Result<Process> {
+    let spec: Spec = serde_json::from_slice(&fs::read(dir.join(MEMORY_DIR).join("config.json"))?)?;
+    spec.process().clone().ok_or_else(|| io::Error::other("config.json has no process"))
 }
 
 fn builder(
@@ -168,11 +174,8 @@ pub(crate) fn exec(
     stdio: Stdio,
 ) -> Result<Started, String> {
     let failed = |error: io::Error| format!("failed to prepare the exec process: {error}");
-    let memory = dir.join(MEMORY_DIR);
-    let bytes = fs::read(memory.join("config.json")).map_err(failed)?;
-    let config: Value =
-        serde_json::from_slice(&bytes).map_err(|error| failed(io::Error::other(error)))?;
-    let process = memory.join(format!("process-{}.json", std::process::id()));
+    let main_process = read_main_process(dir).map_err(failed)?;
+    let process = dir.join(MEMORY_DIR).join(format!("process-{}.json", std::process::id()));
     let size = match stdio {
         Stdio::Terminal(size) => size,
         Stdio::Files { .. } => None,
@@ -180,12 +183,14 @@ pub(crate) fn exec(
     let is_confined = plan.seccomp_timing() != SeccompTiming::None;
     let filter = if is_confined { Some(filter(dir)?) } else { None };
     let executor = ContainerExecutor { init: false, filter, size };
-    let mut process_spec = exec_process(&config, args, env, matches!(stdio, Stdio::Terminal(_)));
+    let mut process_spec =
+        exec_process(main_process, args, env, matches!(stdio, Stdio::Terminal(_)));
     if is_confined {
         // Otherwise loading the filter needs `CAP_SYS_ADMIN`, which has been dropped by then.
-        process_spec["noNewPrivileges"] = json!(true);
+        process_spec.set_no_new_privileges(Some(true));
     }
-    write_private(&process, process_spec.to_string().as_bytes()).map_err(failed)?;
+    let json = serde_json::to_vec(&process_spec).map_err(|error| failed(error.into()))?;
+    write_private(&process, &json).map_err(failed)?;
     // Use a temporary root. libcontainer leaves a socket behind for each command, and a script
     // check would accumulate millions.
     let root = dir.join(format!("exec-{}", std::process::id()));
@@ -201,26 +206,22 @@ pub(crate) fn exec(
     Ok(Started { pid, terminal: terminal(dir, listener)? })
 }
 
+/// Derives the settings of an exec process from those of the main process.
 fn exec_process(
-    config: &Value,
+    mut process: Process,
     args: &[String],
     added: impl Iterator<Item = (String, String)>,
     is_terminal: bool,
-) -> Value {
-    let mut process = config["process"].clone();
-    let mut env: Vec<Value> = process["env"].as_array().cloned().unwrap_or_default();
+) -> Process {
+    let env = process.env_mut().get_or_insert_default();
     for (name, value) in added {
-        env.retain(|entry| {
-            !entry.as_str().is_some_and(|entry| entry.starts_with(&format!("{name}=")))
-        });
-        env.push(json!(format!("{name}={value}")));
+        let prefix = format!("{name}=");
+        env.retain(|entry| !entry.starts_with(&prefix));
+        env.push(prefix + &value);
     }
-    let is_term = |entry: &Value| entry.as_str().is_some_and(|entry| entry.starts_with("TERM="));
-    if is_terminal && !env.iter().any(is_term) {
-        env.push(json!("TERM=xterm"));
+    if is_terminal && !env.iter().any(|entry| entry.starts_with("TERM=")) {
+        env.push("TERM=xterm".to_owned());
     }
-    process["env"] = Value::Array(env);
-    process["args"] = json!(args);
-    process["terminal"] = json!(is_terminal);
+    process.set_args(Some(args.to_vec())).set_terminal(Some(is_terminal));
     process
 }

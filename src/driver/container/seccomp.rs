@@ -5,7 +5,10 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use serde_json::{Value, json};
+use oci_spec::runtime::{
+    Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder,
+    LinuxSeccompOperator, LinuxSyscall,
+};
 
 const ALWAYS: &str = "accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown \
      chown32 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime \
@@ -60,9 +63,10 @@ const ARCHITECTURE: &str =
     "arm_fadvise64_64 arm_sync_file_range sync_file_range2 breakpoint cacheflush set_tls";
 
 #[cfg(target_arch = "x86_64")]
-pub(super) const ARCHITECTURES: [&str; 3] = ["X86_64", "X86", "X32"];
+pub(super) const ARCHITECTURES: [Arch; 3] =
+    [Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchX32];
 #[cfg(not(target_arch = "x86_64"))]
-pub(super) const ARCHITECTURES: [&str; 2] = ["AARCH64", "ARM"];
+pub(super) const ARCHITECTURES: [Arch; 2] = [Arch::ScmpArchAarch64, Arch::ScmpArchArm];
 
 /// Syscalls allowed by each capability.
 const BY_CAPABILITY: [(&str, &str); 14] = [
@@ -149,44 +153,56 @@ pub(super) fn rules(capabilities: &[String]) -> Vec<Rule> {
 }
 
 /// Returns the rules as the OCI spec's `linux.seccomp`.
-pub(super) fn profile(capabilities: &[String]) -> Value {
-    let described = |rule: Rule| {
-        let names: Vec<&str> = rule.calls.split_whitespace().collect();
-        let mut described = match rule.action {
-            Action::Allow => json!({ "names": names, "action": "SCMP_ACT_ALLOW" }),
-            Action::Errno(errno) => {
-                json!({ "names": names, "action": "SCMP_ACT_ERRNO", "errnoRet": errno })
-            }
-        };
-        let (op, value, value_two) = match rule.when {
-            None => return described,
-            Some(Argument::Equal(value)) => ("SCMP_CMP_EQ", value, 0),
-            Some(Argument::Not(value)) => ("SCMP_CMP_NE", value, 0),
-            // The OCI spec puts the mask in the first value, but libcontainer 0.7 passes the two to
-            // libseccomp swapped, which would match everything. An integration test covers this.
-            Some(Argument::Without(mask)) => ("SCMP_CMP_MASKED_EQ", 0, mask),
-        };
-        described["args"] =
-            json!([{ "index": 0, "value": value, "valueTwo": value_two, "op": op }]);
-        described
+pub(super) fn profile(capabilities: &[String]) -> LinuxSeccomp {
+    let mut profile = LinuxSeccomp::default();
+    profile
+        .set_default_action(LinuxSeccompAction::ScmpActErrno)
+        .set_default_errno_ret(Some(libc::EPERM.cast_unsigned()))
+        .set_architectures(Some(ARCHITECTURES.to_vec()))
+        .set_syscalls(Some(rules(capabilities).into_iter().map(oci_rule).collect()));
+    profile
+}
+
+fn oci_rule(rule: Rule) -> LinuxSyscall {
+    let (action, errno) = match rule.action {
+        Action::Allow => (LinuxSeccompAction::ScmpActAllow, None),
+        Action::Errno(errno) => (LinuxSeccompAction::ScmpActErrno, Some(errno.cast_unsigned())),
     };
-    json!({
-        "defaultAction": "SCMP_ACT_ERRNO",
-        "defaultErrnoRet": libc::EPERM,
-        "architectures": ARCHITECTURES.map(|name| format!("SCMP_ARCH_{name}")),
-        "syscalls": rules(capabilities).into_iter().map(described).collect::<Vec<_>>(),
-    })
+    let mut syscall = LinuxSyscall::default();
+    syscall
+        .set_names(rule.calls.split_whitespace().map(str::to_owned).collect())
+        .set_action(action)
+        .set_errno_ret(errno)
+        .set_args(rule.when.map(|argument| vec![oci_argument(argument)]));
+    syscall
+}
+
+fn oci_argument(argument: Argument) -> LinuxSeccompArg {
+    let (operator, value, value_two) = match argument {
+        Argument::Equal(value) => (LinuxSeccompOperator::ScmpCmpEq, value, 0),
+        Argument::Not(value) => (LinuxSeccompOperator::ScmpCmpNe, value, 0),
+        // The OCI spec puts the mask in the first value, but libcontainer 0.7 passes the two to
+        // libseccomp swapped, which would match everything. An integration test covers this.
+        Argument::Without(mask) => (LinuxSeccompOperator::ScmpCmpMaskedEq, 0, mask),
+    };
+    LinuxSeccompArgBuilder::default()
+        .index(0_usize)
+        .op(operator)
+        .value(value)
+        .value_two(value_two)
+        .build()
+        .expect("the builder has no required fields and no validation")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn allowed(profile: &Value, name: &str) -> bool {
-        profile["syscalls"].as_array().unwrap().iter().any(|rule| {
-            rule["action"] == "SCMP_ACT_ALLOW"
-                && rule.get("args").is_none()
-                && rule["names"].as_array().unwrap().iter().any(|n| n == name)
+    fn allowed(profile: &LinuxSeccomp, name: &str) -> bool {
+        profile.syscalls().iter().flatten().any(|rule| {
+            rule.action() == LinuxSeccompAction::ScmpActAllow
+                && rule.args().is_none()
+                && rule.names().iter().any(|listed| listed == name)
         })
     }
 

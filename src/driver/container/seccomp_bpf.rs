@@ -54,8 +54,8 @@ fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
 
 fn build_filter(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> {
     let mut filter = ScmpFilterContext::new(ScmpAction::Errno(libc::EPERM))?;
-    for name in ARCHITECTURES {
-        filter.add_arch(ScmpArch::from_str(&format!("SCMP_ARCH_{name}"))?)?;
+    for architecture in ARCHITECTURES {
+        filter.add_arch(ScmpArch::from_str(&architecture.to_string())?)?;
     }
     // Use a binary tree: about ten comparisons per syscall instead of up to four hundred.
     filter.set_ctl_optimize(2)?;

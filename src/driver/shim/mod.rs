@@ -30,7 +30,7 @@
 //!
 //! The exit status is exact as long as the shim or the agent is alive. The agent is a subreaper, so
 //! a killed shim's task becomes its child, and the zombie holds the status until the adopting shim
-//! has read it. If both were gone, Linux 6.15 and later can still report it ([`super::process`]).
+//! has read it. If both were gone, Linux 6.15 and later can still report it (see `process.rs`).
 //! On older kernels it is recorded as unknown.
 
 mod exec;

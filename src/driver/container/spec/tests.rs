@@ -1,5 +1,8 @@
-use super::super::plan::{MissingSourcePolicy, PlannedMount};
+use serde_json::{Value, json};
+
 use super::*;
+use crate::container::caps;
+use crate::container::plan::{MissingSourcePolicy, Network, PlannedMount, Root, Source};
 use crate::context::{EtcFiles, LogPolicy, Resources, TaskDirs};
 
 fn context(image: Option<ImageRoot>) -> TaskContext {
@@ -40,10 +43,25 @@ fn image() -> ImageRoot {
     }
 }
 
-fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value {
+fn with_input<T>(
+    plan: &ContainerPlan,
+    context: &TaskContext,
+    version: Version,
+    use_input: impl FnOnce(&Input<'_>) -> T,
+) -> T {
     let identity =
         UserIds { uid: 33, gid: 34, groups: vec![44], home: "/home/web".into(), name: None };
-    spec(&Input {
+    let device = |path: &str, kind, minor| DeviceNode {
+        path: path.into(),
+        kind,
+        major: 10,
+        minor,
+        mode: 0o660,
+        uid: 5,
+        gid: 6,
+        permissions: "rw".into(),
+    };
+    use_input(&Input {
         plan,
         context,
         identity: &identity,
@@ -53,7 +71,7 @@ fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value
             target: "/alloc".into(),
             propagation: MountPropagation::Private,
         }],
-        devices: &[],
+        devices: &[device("/dev/fuse", Kind::Char, 229), device("/alloc/disk", Kind::Block, 1)],
         cgroup: Path::new("/stead/a.t"),
         version,
         device_enforcement: if version == Version::V1 {
@@ -63,7 +81,11 @@ fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value
         },
         hostname: "host",
     })
-    .unwrap()
+}
+
+/// Returns the spec as the JSON that libcontainer reads.
+fn build(plan: &ContainerPlan, context: &TaskContext, version: Version) -> Value {
+    serde_json::to_value(with_input(plan, context, version, spec).unwrap()).unwrap()
 }
 
 fn plain() -> ContainerPlan {
@@ -73,11 +95,44 @@ fn plain() -> ContainerPlan {
     }
 }
 
+fn privileged() -> ContainerPlan {
+    let mut plan = plain();
+    plan.flags.extend([
+        ContainerFlag::Privileged,
+        ContainerFlag::HostIpc,
+        ContainerFlag::HostUts,
+        ContainerFlag::Tty,
+    ]);
+    plan.network = Network::None;
+    plan.limits.ulimits = vec![Ulimit { name: "RLIMIT_NOFILE".into(), soft: 1, hard: u64::MAX }];
+    plan.limits.oom_score_adj = Some(500);
+    plan
+}
+
+/// Compares whole specs, so that a default of `oci-spec` cannot reach a container unnoticed.
+#[test]
+fn spec_matches_the_golden_files() {
+    for (plan, version, golden) in [
+        (plain(), Version::V1, include_str!("golden/default.json")),
+        (privileged(), Version::V2, include_str!("golden/privileged.json")),
+    ] {
+        let built = with_input(&plan, &context(Some(image())), version, spec).unwrap();
+        assert_eq!(built, serde_json::from_str(golden).unwrap());
+    }
+}
+
+#[test]
+fn every_capability_has_an_oci_equivalent() {
+    let sets = capability_sets(&caps::all()).unwrap();
+    assert_eq!(sets.bounding().as_ref().unwrap().len(), caps::all().len());
+    assert_eq!(capability_sets(&["CAP_X".into()]).unwrap_err(), "unknown capability `CAP_X`");
+}
+
 #[test]
 fn libcontainer_reads_what_is_written() {
     for version in [Version::V1, Version::V2] {
         let value = build(&plain(), &context(Some(image())), version);
-        let spec: oci_spec::runtime::Spec = serde_json::from_value(value).unwrap();
+        let spec: Spec = serde_json::from_value(value).unwrap();
         let process = spec.process().as_ref().unwrap();
         assert_eq!(process.user().uid(), 33);
         assert_eq!(process.no_new_privileges(), Some(true));
@@ -88,7 +143,7 @@ fn libcontainer_reads_what_is_written() {
 fn spec_has_seccomp_only_without_no_new_privileges() {
     let filter = |plan: &ContainerPlan| {
         let value = build(plan, &context(Some(image())), Version::V1);
-        let spec: oci_spec::runtime::Spec = serde_json::from_value(value).unwrap();
+        let spec: Spec = serde_json::from_value(value).unwrap();
         let no_new_privileges = spec.process().as_ref().unwrap().no_new_privileges();
         (no_new_privileges, spec.linux().as_ref().unwrap().seccomp().is_some())
     };
@@ -135,12 +190,12 @@ fn cgroup_is_mounted_only_on_v2() {
 
 #[test]
 fn mknod_is_dropped_without_device_enforcement() {
-    let caps = |version| {
-        build(&plain(), &context(Some(image())), version)["process"]["capabilities"]["bounding"]
-            .clone()
+    let caps = |version| -> Capabilities {
+        let value = build(&plain(), &context(Some(image())), version);
+        serde_json::from_value(value["process"]["capabilities"]["bounding"].clone()).unwrap()
     };
-    assert_eq!(caps(Version::V1), json!(["CAP_CHOWN", "CAP_MKNOD"]));
-    assert_eq!(caps(Version::V2), json!(["CAP_CHOWN"]));
+    assert_eq!(caps(Version::V1), [oci::Capability::Chown, oci::Capability::Mknod].into());
+    assert_eq!(caps(Version::V2), [oci::Capability::Chown].into());
 }
 
 #[test]
