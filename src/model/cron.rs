@@ -16,6 +16,9 @@
 //! Differences from Nomad: a reversed range is an error (Nomad accepts it and never launches),
 //! `1-7` includes Sunday, and day-of-week `01` is Monday (Nomad reads it as Sunday).
 //!
+//! The `croner` crate is not used, because it rejects expressions that Nomad accepts (`january`,
+//! `1,,2`), reads others differently (`1/2` as a day of the week) and has its own error messages.
+//!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
