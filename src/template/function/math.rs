@@ -9,24 +9,24 @@ const TWO: &[Type] = &[Any, Any];
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["add"], TWO, |call| {
-        let whole = |a: i64, b: i64| Some(a.wrapping_add(b));
-        calculate(call, whole, |a, b| Some(a.wrapping_add(b)), |a, b| Some(a + b))
+        let signed = |a: i64, b: i64| Some(a.wrapping_add(b));
+        calculate(call, signed, |a, b| Some(a.wrapping_add(b)), |a, b| Some(a + b))
     }),
     fixed(&["subtract"], TWO, |call| {
-        let whole = |a: i64, b: i64| Some(a.wrapping_sub(b));
-        calculate(call, whole, |a, b| Some(a.wrapping_sub(b)), |a, b| Some(a - b))
+        let signed = |a: i64, b: i64| Some(a.wrapping_sub(b));
+        calculate(call, signed, |a, b| Some(a.wrapping_sub(b)), |a, b| Some(a - b))
     }),
     fixed(&["multiply"], TWO, |call| {
-        let whole = |a: i64, b: i64| Some(a.wrapping_mul(b));
-        calculate(call, whole, |a, b| Some(a.wrapping_mul(b)), |a, b| Some(a * b))
+        let signed = |a: i64, b: i64| Some(a.wrapping_mul(b));
+        calculate(call, signed, |a, b| Some(a.wrapping_mul(b)), |a, b| Some(a * b))
     }),
     fixed(&["divide"], TWO, |call| {
-        let whole = |a: i64, b: i64| (b != 0).then(|| a.wrapping_div(b));
-        calculate(call, whole, u64::checked_div, |a, b| Some(a / b))
+        let signed = |a: i64, b: i64| (b != 0).then(|| a.wrapping_div(b));
+        calculate(call, signed, u64::checked_div, |a, b| Some(a / b))
     }),
     fixed(&["modulo"], TWO, |call| {
-        let whole = |a: i64, b: i64| (b != 0).then(|| a.wrapping_rem(b));
-        calculate(call, whole, u64::checked_rem, |_, _| None)
+        let signed = |a: i64, b: i64| (b != 0).then(|| a.wrapping_rem(b));
+        calculate(call, signed, u64::checked_rem, |_, _| None)
     }),
     fixed(&["minimum"], TWO, |call| choose(call, |a, b| a < b)),
     fixed(&["maximum"], TWO, |call| choose(call, |a, b| a > b)),

@@ -56,7 +56,8 @@ impl Span {
     pub(super) fn error(
         self,
         stage: Stage,
-        (template, source): (&str, &str),
+        template: &str,
+        source: &str,
         message: impl Into<String>,
     ) -> TemplateError {
         let before = source.get(..self.start).unwrap_or(source);

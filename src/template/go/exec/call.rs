@@ -18,22 +18,31 @@ fn weight(value: &Value) -> usize {
     }
 }
 
+/// Source locations for the errors of a call.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CallSpans {
+    /// The function's name with its arguments.
+    pub call: Span,
+    /// The function's name.
+    pub name: Span,
+}
+
 impl<'t> Run<'t> {
-    /// Calls a function. The spans are those of the whole call and of the function's name.
+    /// Calls a function.
     pub(super) fn call(
         &mut self,
         dot: &Value,
-        (whole, at): (Span, Span),
+        spans: CallSpans,
         name: &str,
         operands: &'t [Operand],
         piped: Option<Value>,
     ) -> Result<Value, TemplateError> {
         let own = builtin::signature(name);
         let Some(signature) = own.or_else(|| self.library.signature(name)) else {
-            return Err(self.error(at, format!("function {name:?} not defined")));
+            return Err(self.error(spans.name, format!("function {name:?} not defined")));
         };
         let count = operands.len() + usize::from(piped.is_some());
-        signature.check(name, count).map_err(|cause| self.error(at, cause))?;
+        signature.check(name, count).map_err(|cause| self.error(spans.name, cause))?;
         if let "and" | "or" = name {
             return self.short_circuit(dot, name == "or", operands, piped);
         }
@@ -43,18 +52,19 @@ impl<'t> Run<'t> {
         }
         if let Some(piped) = piped {
             let expected = signature.param_type(arguments.len());
-            arguments.push(convert(piped, expected).map_err(|cause| self.error(at, cause))?);
+            arguments
+                .push(convert(piped, expected).map_err(|cause| self.error(spans.name, cause))?);
         }
         let cost: usize = arguments.iter().map(weight).sum();
-        self.spend(whole, cost)?;
+        self.spend(spans.call, cost)?;
         let result = match (own, name) {
-            (Some(_), "executeTemplate") => return self.execute(whole, &arguments),
+            (Some(_), "executeTemplate") => return self.execute(spans.call, &arguments),
             (Some(_), _) => builtin::call(name, &arguments, &mut self.fuel),
             (None, _) => self.library.call(name, &arguments, &mut self.fuel),
         };
-        let result =
-            result.map_err(|cause| self.error(whole, format!("error calling {name}: {cause}")))?;
-        self.spend(whole, weight(&result))?;
+        let result = result
+            .map_err(|cause| self.error(spans.call, format!("error calling {name}: {cause}")))?;
+        self.spend(spans.call, weight(&result))?;
         Ok(result)
     }
 

@@ -84,7 +84,7 @@ struct Run<'t> {
 
 impl<'t> Run<'t> {
     fn error(&self, span: Span, message: impl Into<String>) -> TemplateError {
-        span.error(Stage::Execute, (&self.template.name, &self.template.source), message)
+        span.error(Stage::Execute, &self.template.name, &self.template.source, message)
     }
 
     fn spend(&mut self, span: Span, steps: usize) -> Result<(), TemplateError> {

@@ -6,6 +6,7 @@ use super::super::error::{Span, TemplateError};
 use super::super::parse::tree::{Command, Operand, Pipeline, Term};
 use super::super::value::Value;
 use super::Run;
+use super::call::CallSpans;
 
 impl<'t> Run<'t> {
     /// Evaluates a pipeline. The variables that it declares stay in scope until their block ends.
@@ -62,7 +63,8 @@ impl<'t> Run<'t> {
         self.spend(*span, 1)?;
         match &first.term {
             Term::Function(name) => {
-                return self.call(dot, (command.span, first.span), name, arguments, piped);
+                let spans = CallSpans { call: command.span, name: first.span };
+                return self.call(dot, spans, name, arguments, piped);
             }
             Term::Field(names) => {
                 let given = self.any_arguments(dot, arguments, piped)?;
@@ -105,7 +107,9 @@ impl<'t> Run<'t> {
             Term::Bool(value) => Ok(Value::Bool(*value)),
             Term::Number(number) => number.value().ok_or_else(|| self.error(span, "overflows int")),
             Term::Text(text) => Ok(Value::Text(Rc::clone(text))),
-            Term::Function(name) => self.call(dot, (span, span), name, &[], None),
+            Term::Function(name) => {
+                self.call(dot, CallSpans { call: span, name: span }, name, &[], None)
+            }
             Term::Field(names) => self.fields(span, dot.clone(), names, &[]),
             Term::Variable(name, names) => {
                 let value = self.variable(span, name)?;

@@ -38,15 +38,13 @@ impl Template {
         delimiters: (&str, &str),
         library: &dyn Library,
     ) -> Result<Self, TemplateError> {
-        let delimiters = (
-            if delimiters.0.is_empty() { "{{" } else { delimiters.0 },
-            if delimiters.1.is_empty() { "}}" } else { delimiters.1 },
-        );
+        let left = if delimiters.0.is_empty() { "{{" } else { delimiters.0 };
+        let right = if delimiters.1.is_empty() { "}}" } else { delimiters.1 };
         let mut parser = Parser {
             name,
             source,
             library,
-            tokens: tokens(source, delimiters),
+            tokens: tokens(source, left, right),
             at: 0,
             variables: vec!["$".to_owned()],
             ranges: 0,
@@ -92,7 +90,7 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn error(&self, span: Span, message: impl Into<String>) -> TemplateError {
-        span.error(Stage::Parse, (self.name, self.source), message)
+        span.error(Stage::Parse, self.name, self.source, message)
     }
 
     /// Returns the current token without consuming it.

@@ -50,8 +50,16 @@ const KEYWORDS: [&str; 10] =
     ["block", "break", "continue", "define", "else", "end", "if", "range", "template", "with"];
 
 /// Tokenizes `text`. The last token is [`Kind::End`] or [`Kind::Error`].
-pub(super) fn tokens(text: &str, delimiters: (&str, &str)) -> Vec<Token> {
-    let mut lexer = Lexer { text, delimiters, at: 0, start: 0, parentheses: 0, tokens: Vec::new() };
+pub(super) fn tokens(text: &str, left_delim: &str, right_delim: &str) -> Vec<Token> {
+    let mut lexer = Lexer {
+        text,
+        left_delim,
+        right_delim,
+        at: 0,
+        start: 0,
+        parentheses: 0,
+        tokens: Vec::new(),
+    };
     let last = match lexer.run() {
         Ok(()) => Kind::End,
         Err(cause) => Kind::Error(cause),
@@ -63,7 +71,8 @@ pub(super) fn tokens(text: &str, delimiters: (&str, &str)) -> Vec<Token> {
 
 struct Lexer<'a> {
     text: &'a str,
-    delimiters: (&'a str, &'a str),
+    left_delim: &'a str,
+    right_delim: &'a str,
     at: usize,
     start: usize,
     parentheses: usize,
@@ -100,14 +109,14 @@ impl<'a> Lexer<'a> {
     fn run(&mut self) -> Result<(), &'static str> {
         loop {
             let rest = self.rest();
-            let Some(length) = rest.find(self.delimiters.0) else {
+            let Some(length) = rest.find(self.left_delim) else {
                 self.at = self.text.len();
                 if !rest.is_empty() {
                     self.emit(Kind::Text);
                 }
                 return Ok(());
             };
-            let inside = &rest[length + self.delimiters.0.len()..];
+            let inside = &rest[length + self.left_delim.len()..];
             let trims = inside.starts_with('-') && inside[1..].starts_with(is_space);
             let text = &rest[..length];
             let kept = if trims { text.trim_end_matches(is_space).len() } else { length };
@@ -115,7 +124,7 @@ impl<'a> Lexer<'a> {
             if kept > 0 {
                 self.emit(Kind::Text);
             }
-            self.at += length - kept + self.delimiters.0.len() + 2 * usize::from(trims);
+            self.at += length - kept + self.left_delim.len() + 2 * usize::from(trims);
             self.start = self.at;
             if self.rest().starts_with("/*") {
                 self.comment()?;
@@ -129,16 +138,16 @@ impl<'a> Lexer<'a> {
     /// If a closing delimiter starts here, returns its length and whether it has a trim marker.
     fn closing(&self) -> Option<(usize, bool)> {
         let rest = self.rest();
-        let length = self.delimiters.1.len();
+        let length = self.right_delim.len();
         if let Some(inside) = rest.strip_prefix(is_space)
-            && inside.strip_prefix('-').is_some_and(|end| end.starts_with(self.delimiters.1))
+            && inside.strip_prefix('-').is_some_and(|end| end.starts_with(self.right_delim))
         {
             return Some((length + 2, true));
         }
-        rest.starts_with(self.delimiters.1).then_some((length, false))
+        rest.starts_with(self.right_delim).then_some((length, false))
     }
 
-    fn close(&mut self, (length, trims): (usize, bool)) {
+    fn close(&mut self, length: usize, trims: bool) {
         self.at += length;
         self.emit(Kind::Close);
         if trims {
@@ -150,8 +159,8 @@ impl<'a> Lexer<'a> {
     fn comment(&mut self) -> Result<(), &'static str> {
         let length = self.rest().find("*/").ok_or("unclosed comment")?;
         self.at += length + 2;
-        let closing = self.closing().ok_or("comment ends before closing delimiter")?;
-        self.close(closing);
+        let (length, trims) = self.closing().ok_or("comment ends before closing delimiter")?;
+        self.close(length, trims);
         self.tokens.pop();
         Ok(())
     }
@@ -159,11 +168,11 @@ impl<'a> Lexer<'a> {
     fn action(&mut self) -> Result<(), &'static str> {
         loop {
             self.start = self.at;
-            if let Some(closing) = self.closing() {
+            if let Some((length, trims)) = self.closing() {
                 if self.parentheses > 0 {
                     return Err("unclosed left paren");
                 }
-                self.close(closing);
+                self.close(length, trims);
                 return Ok(());
             }
             let first = self.peek().ok_or("unclosed action")?;
@@ -224,7 +233,7 @@ impl<'a> Lexer<'a> {
     /// Whether a name may end at the current position.
     fn at_terminator(&self) -> bool {
         self.peek().is_none_or(|c| is_space(c) || matches!(c, '.' | ',' | '|' | ':' | '(' | ')'))
-            || self.rest().starts_with(self.delimiters.1)
+            || self.rest().starts_with(self.right_delim)
     }
 
     fn name(&mut self, kind: Kind) -> Result<Kind, &'static str> {

@@ -234,7 +234,7 @@ impl Printer {
         true
     }
 
-    pub(super) fn complex(&mut self, (real, imaginary): (f64, f64), verb: char) -> bool {
+    pub(super) fn complex(&mut self, real: f64, imaginary: f64, verb: char) -> bool {
         if !matches!(verb, 'v' | 'b' | 'g' | 'G' | 'x' | 'X' | 'f' | 'F' | 'e' | 'E') {
             return false;
         }

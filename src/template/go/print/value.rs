@@ -33,7 +33,7 @@ impl Printer {
             Value::Byte(value) => self.unsigned(u64::from(*value), verb),
             Value::Uint64(value) => self.unsigned(*value, verb),
             Value::Float(value) => self.float(*value, verb),
-            Value::Complex(real, imaginary) => self.complex((*real, *imaginary), verb),
+            Value::Complex(real, imaginary) => self.complex(*real, *imaginary, verb),
             Value::Text(text) => self.text(text, verb),
             Value::List(list) => self.list(list, verb, is_top_level),
             Value::Map(map) => self.map(map, verb),
