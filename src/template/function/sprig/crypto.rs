@@ -6,6 +6,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockModeDecrypt as _, BlockModeEncrypt as _, KeyIvInit as _};
+use hmac::{Hmac, Mac as _};
+use sha2::Sha256;
 
 use super::super::encoding::decode;
 use super::super::{Call, Function, Outcome, checked_text, fixed, variadic};
@@ -64,12 +66,22 @@ fn key(password: &[u8]) -> [u8; 32] {
     std::array::from_fn(|at| password.get(at).copied().unwrap_or(0))
 }
 
+/// Derives the IV from the secret seed, the key and the plaintext.
+///
+/// A random IV would change the output on every render, and restart the task each time. An IV from
+/// the seed alone would be reused when the plaintext changes, and reveal a common prefix.
+fn synthetic_iv(random: &[u8; 32], key: &[u8; 32], plaintext: &[u8]) -> [u8; 16] {
+    let mac = Hmac::<Sha256>::new_from_slice(random).expect("HMAC accepts keys of any length");
+    half(mac.chain_update(key).chain_update(plaintext).finalize().into_bytes().into())
+}
+
 fn encrypt(call: &mut Call<'_, '_>) -> Outcome {
     if call.bytes(1).is_empty() {
         return checked_text("");
     }
-    let iv = half(call.functions.random());
-    let cipher = cbc::Encryptor::<Aes256>::new(&key(call.bytes(0)).into(), &iv.into());
+    let key = key(call.bytes(0));
+    let iv = synthetic_iv(&call.functions.random(), &key, call.bytes(1));
+    let cipher = cbc::Encryptor::<Aes256>::new(&key.into(), &iv.into());
     let ciphertext = cipher.encrypt_padded_vec::<Pkcs7>(call.bytes(1));
     checked_text(BASE64_STANDARD.encode([iv.as_slice(), &ciphertext].concat()))
 }

@@ -1,7 +1,9 @@
 //! Dependency tracking, error messages and seeded randomness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use stead_model::{Items, ServiceRegistration, Variable, VariableKey, VariableMetadata};
 use stead_template::go::Stage;
 use stead_template::{DependencyStatus, Rendering, Settings, SideFile, render};
@@ -109,13 +111,13 @@ fn side_files_are_returned_rather_than_written() {
          {{writeToFile \"y\" \"\" \"1\" \"\" \"d\"}}",
     );
     assert_eq!(rendering.output.unwrap(), b"a");
-    let file = |path: &str, (user, group): (&str, &str), mode, content: &[u8]| SideFile {
+    let file = |path: &str, user: &str, group: &str, mode, content: &[u8]| SideFile {
         path: path.to_owned(),
         owner: (user.to_owned(), group.to_owned()),
         mode,
         content: content.to_vec(),
     };
-    let expected = [file("x", ("me", ""), 0o640, b"bc\n"), file("y", ("", "1"), 0o644, b"d")];
+    let expected = [file("x", "me", "", 0o640, b"bc\n"), file("y", "", "1", 0o644, b"d")];
     assert_eq!(rendering.files, expected);
     for (invalid, message) in [
         ("{{writeToFile \"x\" \"\" \"\" \"0644\"}}", "as the last argument"),
@@ -162,4 +164,24 @@ fn random_output_depends_only_on_the_seed() {
     assert_ne!(numbers[0], numbers[1]);
     let other = Settings { seed: [1; 32], ..default_settings() };
     assert_ne!(render("", text, &other, &data_source()).output.unwrap(), first);
+}
+
+#[test]
+fn encrypt_aes_is_stable_and_never_reuses_an_iv() {
+    let encrypt = |seed: u8, password: &str, plaintext: &str| {
+        let settings = Settings { seed: [seed; 32], ..default_settings() };
+        let text = format!("{{{{sprig_encryptAES `{password}` `{plaintext}`}}}}");
+        String::from_utf8(render("", &text, &settings, &data_source()).output.unwrap()).unwrap()
+    };
+    // The plaintexts share their first AES block.
+    let (old, new) = ("postgres://app:secret-1", "postgres://app:secret-2");
+    let mut ivs = BTreeSet::new();
+    for (seed, password, plaintext) in [(0, "a", old), (0, "a", new), (0, "b", old), (1, "a", old)]
+    {
+        let ciphertext = encrypt(seed, password, plaintext);
+        assert_eq!(encrypt(seed, password, plaintext), ciphertext);
+        assert!(ivs.insert(BASE64_STANDARD.decode(&ciphertext).unwrap()[..16].to_vec()));
+        let decrypt = format!("{{{{sprig_decryptAES `{password}` `{ciphertext}`}}}}");
+        assert_eq!(rendered(&decrypt).output.unwrap(), plaintext.as_bytes());
+    }
 }
