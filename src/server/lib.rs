@@ -74,7 +74,7 @@ pub use stead_scheduler::Config as SchedulerConfig;
 use stead_scheduler::Config;
 use stead_state::{RowTable, State, Watch};
 use stead_sys::tasks::{CancellationToken, TaskSet};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::secrets::Keyring;
 
@@ -96,6 +96,8 @@ struct Inner {
     node_sets: NodeSets,
     /// Requests to pause the loops.
     pauses: mpsc::Sender<Pause>,
+    /// Allows one RSA key generation at a time.
+    rsa_generation: Arc<Semaphore>,
 }
 
 impl Server {
@@ -111,6 +113,7 @@ impl Server {
             loops: Mutex::new(None),
             node_sets: NodeSets::default(),
             pauses,
+            rsa_generation: Arc::new(Semaphore::new(1)),
         };
         let server = Self { inner: Arc::new(inner) };
         let tasks = &server.inner.tasks;

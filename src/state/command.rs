@@ -460,7 +460,7 @@ pub enum RowTable {
     /// is registered.
     PeriodicLaunches,
     /// Salts for secrets derived from the servers' key. A secret has a row once it has been
-    /// rotated.
+    /// rotated. Also holds the encrypted RSA signing keys, under `rsa_key/<root key ID>`.
     Salts,
 }
 

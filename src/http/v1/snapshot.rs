@@ -75,6 +75,8 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Ha
     if passphrase.is_some() {
         query.require(Permission::Management)?;
     }
+    // A cluster restored from this snapshot must publish the same keys.
+    server.complete_rsa_keys().await;
     let (file, digest) =
         apart(move || written(&server, passphrase.as_deref()).map_err(|error| io_error(&error)))
             .await?;

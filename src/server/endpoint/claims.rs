@@ -14,7 +14,9 @@ const RESERVED_CLAIMS: [&str; 7] = ["aud", "exp", "iat", "iss", "jti", "nbf", "s
 pub(super) fn extra_claims(
     namespace: &Value,
     identity: &WorkloadIdentity,
-    (alloc, task, node): (&Allocation, &str, Option<&Node>),
+    alloc: &Allocation,
+    task: &str,
+    node: Option<&Node>,
 ) -> BTreeMap<String, String> {
     let of = |field: &str| namespace[field].as_object().into_iter().flatten();
     let requested =
@@ -87,7 +89,7 @@ mod tests {
         };
         let identity =
             WorkloadIdentity { extra_claims: vec!["where".into()], ..WorkloadIdentity::default() };
-        let claims = extra_claims(&namespace, &identity, (&alloc, "main", None));
+        let claims = extra_claims(&namespace, &identity, &alloc, "main", None);
         let pairs: Vec<_> = claims.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         assert_eq!(pairs, [("team", "a-web"), ("where", "n1/main")]);
         assert_eq!(interpolate("a ${b", |_| None), "a ${b");

@@ -12,6 +12,7 @@ use stead_model::{AllocId, Allocation, Index, NodeId, RootKeyState, Timestamp, V
 use stead_state::{RowTable, State, Table};
 
 use super::claims;
+use super::rsa_keys::{lacks_rsa_key, stored_rsa_key};
 use crate::secrets::{Keyring, KeyringError, implicit_acl};
 use crate::{Server, ServerError, now};
 
@@ -27,7 +28,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    fn new(state: &State, alloc: Arc<Allocation>, task: &str) -> Self {
+    pub(super) fn new(state: &State, alloc: Arc<Allocation>, task: &str) -> Self {
         let (namespace, group) = (alloc.namespace.clone(), alloc.task_group.as_str());
         // An allocation without a job has no permissions.
         let access = alloc.job.as_deref().map_or(Acl::nothing(), |job| {
@@ -151,13 +152,20 @@ impl Server {
         let state = self.state();
         if let Some(namespace) = state.row(RowTable::Namespaces, workload.namespace()) {
             let node = state.node(workload.node()).map(|node| &**node);
-            let of = (&*workload.alloc, workload.task.as_str(), node);
-            claims.extra = claims::extra_claims(&namespace.value, identity, of);
+            let Workload { alloc, task, .. } = workload;
+            claims.extra = claims::extra_claims(&namespace.value, identity, alloc, task, node);
         }
         let algorithm =
             if identity.audience == [API_AUDIENCE] { Algorithm::Ed25519 } else { Algorithm::Rsa };
         let root_key = self.active_root_key().await?;
-        self.with_keyring(move |keyring| keyring.sign(&root_key, algorithm, &claims)).await
+        if algorithm == Algorithm::Rsa {
+            self.ensure_rsa_key(&root_key).await?;
+        }
+        let rsa_key = stored_rsa_key(&self.state(), &root_key.id);
+        self.with_keyring(move |keyring| {
+            Ok(keyring.signer(&root_key, rsa_key.as_deref(), algorithm)?.sign(&claims))
+        })
+        .await
     }
 
     /// Resolves a workload identity token to its task. Returns `None` if the token is invalid for
@@ -171,8 +179,14 @@ impl Server {
         let Some(root_key) = self.state().root_key(&token.root_key).cloned() else {
             return Ok(None);
         };
-        let claims = token.claims.clone();
-        if !self.with_keyring(move |keyring| keyring.has_signed(&root_key, &token)).await? {
+        if token.algorithm == Algorithm::Rsa && lacks_rsa_key(&self.state(), &root_key) {
+            return Ok(None);
+        }
+        let (claims, rsa_key) = (token.claims.clone(), stored_rsa_key(&self.state(), &root_key.id));
+        let is_valid = self.with_keyring(move |keyring| {
+            Ok(keyring.signer(&root_key, rsa_key.as_deref(), token.algorithm)?.verify(&token))
+        });
+        if !is_valid.await? {
             return Ok(None);
         }
         let found = self.workload(&claims.nomad_allocation_id.as_str().into(), &claims.nomad_task);
@@ -181,15 +195,23 @@ impl Server {
 
     /// Returns the index of the last root key change and the public keys as JSON Web Keys.
     pub async fn public_keys(&self) -> Result<(Index, Vec<Value>), ServerError> {
+        self.complete_rsa_keys().await;
         let state = self.state();
-        let mut root_keys: Vec<_> = state.root_keys().cloned().collect();
-        root_keys.sort_by_key(|key| (key.state != RootKeyState::Active, key.create_index));
+        let index = state.table_index(Table::RootKeys);
         let keys = self.with_keyring(move |keyring| {
-            let keys = root_keys.iter().map(|key| keyring.public_keys(key));
-            Ok(keys.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+            let mut root_keys: Vec<_> = state.root_keys().collect();
+            root_keys.sort_by_key(|key| (key.state != RootKeyState::Active, key.create_index));
+            let mut keys = Vec::new();
+            for root_key in root_keys {
+                if !lacks_rsa_key(&state, root_key) {
+                    let rsa_key = stored_rsa_key(&state, &root_key.id);
+                    keys.push(keyring.signer(root_key, rsa_key.as_deref(), Algorithm::Rsa)?.jwk());
+                }
+                keys.push(keyring.signer(root_key, None, Algorithm::Ed25519)?.jwk());
+            }
+            Ok(keys)
         });
-        let keys = keys.await?;
-        Ok((state.table_index(Table::RootKeys), keys))
+        Ok((index, keys.await?))
     }
 
     /// Returns the issuer URL of the tokens, if one is configured.
@@ -198,7 +220,7 @@ impl Server {
     }
 
     /// Runs a keyring operation on the blocking pool, because RSA operations are slow.
-    async fn with_keyring<T: Send + 'static>(
+    pub(super) async fn with_keyring<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Keyring) -> Result<T, KeyringError> + Send + 'static,
     ) -> Result<T, ServerError> {

@@ -12,6 +12,7 @@ pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod operator;
 mod root_keys;
+mod rsa_keys;
 mod services;
 pub(crate) mod variables;
 

@@ -8,6 +8,9 @@ use stead_state::Operation;
 
 use crate::{Server, ServerError, now};
 
+/// The only release that derives RSA keys and cannot use stored ones.
+const LEGACY_VERSION: &str = "0.1.0";
+
 impl Server {
     /// Generates a root key and activates it according to `rotation`. Returns the key as it was
     /// proposed.
@@ -15,7 +18,12 @@ impl Server {
         &self,
         rotation: Rotation,
     ) -> Result<(Index, RootKey), ServerError> {
-        let key = self.inner.config.keyring.make(now());
+        // During a rolling upgrade, all servers must still publish the same RSA key.
+        let key = if self.raft().has_other(|member| member.version == LEGACY_VERSION) {
+            self.keyring().make(now())
+        } else {
+            self.keyring().generate_root_key(now())
+        };
         let intent = Operation::RotateRootKey { key: Box::new(key.clone()), rotation };
         self.propose(intent).await.map(|proposed| (proposed.index, key))
     }

@@ -36,7 +36,7 @@ pub enum VariableConflict {
 }
 
 impl Server {
-    /// Returns a decrypted variable. Watch [`crate::state::RowKey::Variable`] for changes.
+    /// Returns a decrypted variable. Watch [`stead_state::RowKey::Variable`] for changes.
     pub fn variable(&self, namespace: &str, path: &str) -> Result<Option<Variable>, ServerError> {
         let state = self.state();
         let sealed = state.variable(&VariableKey::new(namespace, path));
@@ -44,7 +44,7 @@ impl Server {
     }
 
     /// Lists the variables of a namespace whose path starts with `prefix`. Watch
-    /// [`crate::state::Table::Variables`] for changes.
+    /// [`stead_state::Table::Variables`] for changes.
     pub fn variables(&self, namespace: &str, prefix: &str) -> Vec<VariableMetadata> {
         let state = self.state();
         state.variables_by_prefix(namespace, prefix).map(|found| found.metadata.clone()).collect()

@@ -8,6 +8,7 @@ pub mod gc;
 pub mod heartbeat;
 pub(crate) mod key_rotation;
 pub mod periodic;
+mod rsa_keys;
 pub mod triggers;
 
 use std::sync::Arc;
@@ -135,28 +136,24 @@ fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet 
     }
     let eval_loop = evals::runner::EvalLoop::new(server.clone(), tasks.clone(), workers);
     tasks.spawn("evals", evals::runner::run(eval_loop, evals_in));
-    tasks.spawn("nodes", heartbeat::runner::run(server.clone(), tasks.clone(), (nodes, nodes_in)));
+    tasks.spawn("nodes", heartbeat::runner::run(server.clone(), tasks.clone(), nodes, nodes_in));
     tasks.spawn(
         "deployments",
-        deployment_watcher::runner::run(server.clone(), tasks.clone(), (rollouts, rollouts_in)),
+        deployment_watcher::runner::run(server.clone(), tasks.clone(), rollouts, rollouts_in),
     );
     tasks.spawn(
         "drains",
-        drainer::runner::run(
-            server.clone(),
-            tasks.clone(),
-            (drains, drains_in),
-            Arc::clone(&flags),
-        ),
+        drainer::runner::run(server.clone(), tasks.clone(), drains, drains_in, Arc::clone(&flags)),
     );
     tasks.spawn("periodic", periodic::runner::run(server.clone(), tasks.clone(), launches_in));
-    tasks.spawn("garbage", gc::runner::run(server.clone(), tasks.clone(), garbage_in, flags));
+    tasks.spawn("gc", gc::runner::run(server.clone(), tasks.clone(), garbage_in, flags));
     tasks.spawn(
         "root keys",
         key_rotation::runner::run(server.clone(), root_keys_in, tasks.stop_token()),
     );
+    tasks.spawn("rsa keys", rsa_keys::run(server.clone(), tasks.stop_token()));
     tasks.spawn("cluster", init_cluster(server.clone(), tasks.stop_token()));
-    tasks.spawn("restoration", abort_restore(server.clone()));
+    tasks.spawn("abort restore", abort_restore(server.clone()));
     tracing::info!("this server leads the cluster");
     tasks
 }

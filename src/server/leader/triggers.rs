@@ -102,7 +102,7 @@ pub fn pending_triggers(intent: &Operation) -> PendingTriggers {
             triggers.evals(evals);
             triggers.drains = true;
             pending.allocs =
-                allocs.iter().map(|told| (told.id.clone(), told.client_status)).collect();
+                allocs.iter().map(|alloc| (alloc.id.clone(), alloc.client_status)).collect();
         }
         Operation::UpdateDesiredTransitions { evals, .. } => triggers.evals(evals),
         Operation::RegisterNode(node) => {

@@ -1,11 +1,12 @@
-//! AES-256-GCM encryption. The record's name is the associated data (AAD), so a ciphertext cannot
-//! be moved to another record. Pure: no I/O, clock or randomness.
+//! AES-256-GCM encryption and HKDF expansion. The record's name is the associated data (AAD), so a
+//! ciphertext cannot be moved to another record. Pure: no I/O, clock or randomness.
 
 use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hkdf::{KeyType, Prk};
 
 /// Key length in bytes.
 pub(super) const KEY_LEN: usize = 32;
@@ -53,6 +54,22 @@ impl Key {
         let plaintext = self.cipher().open_in_place(nonce, Aad::from(name), rest).ok()?;
         Some(plaintext.to_vec())
     }
+}
+
+struct Length(usize);
+
+impl KeyType for Length {
+    fn len(&self) -> usize {
+        self.0
+    }
+}
+
+/// Expands `secret` with HKDF, using `purpose` as the info string.
+pub(super) fn expand<const N: usize>(secret: &Prk, purpose: &[&[u8]]) -> [u8; N] {
+    let mut bytes = [0; N];
+    let filled = secret.expand(purpose, Length(N)).and_then(|output| output.fill(&mut bytes));
+    filled.expect("the output is below the HKDF limit of 8160 bytes");
+    bytes
 }
 
 #[cfg(test)]

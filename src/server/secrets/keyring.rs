@@ -10,10 +10,11 @@ use stead_model::acl::Secret;
 use stead_model::{Items, KeyId, RootKey, Sealed, Timestamp, VariableKey};
 use stead_sys::error::ErrorKind;
 use tokio::sync::watch;
+use uuid::{Builder, Uuid, Version};
 
 use super::cipher::Key;
 use super::kek::{FileError, KeyEncryptionKey};
-use super::signing::RsaKeys;
+use super::signing::LegacyRsaKeys;
 
 /// A failure to encrypt, decrypt or sign.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -56,6 +57,14 @@ pub enum KeyringError {
     /// The ciphertext failed authentication.
     #[error("failed to decrypt {0}: the data is corrupt or was modified")]
     Spoilt(String),
+    /// A root key's RSA key could not be generated or loaded.
+    #[error("RSA key of root key {root_key} is unavailable: {cause}")]
+    Rsa {
+        /// ID of the root key.
+        root_key: KeyId,
+        /// The underlying failure.
+        cause: String,
+    },
     /// The server shut down before the operation finished.
     #[error("server is shutting down")]
     Stopped,
@@ -66,7 +75,9 @@ impl KeyringError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Locked { .. } => ErrorKind::Denied,
-            Self::OtherKey { .. } | Self::Missing { .. } | Self::Spoilt(_) => ErrorKind::Internal,
+            Self::OtherKey { .. } | Self::Missing { .. } | Self::Spoilt(_) | Self::Rsa { .. } => {
+                ErrorKind::Internal
+            }
             Self::Stopped => ErrorKind::Unavailable,
         }
     }
@@ -78,13 +89,13 @@ impl KeyringError {
 pub struct Keyring {
     /// Replaced at most once, before it has encrypted anything.
     kek: watch::Sender<KeyEncryptionKey>,
-    pub(super) rsa: RsaKeys,
+    pub(super) legacy_rsa: LegacyRsaKeys,
 }
 
 impl Keyring {
     /// Creates a keyring whose root keys are encrypted with this key-encryption key.
     pub fn new(kek: KeyEncryptionKey) -> Self {
-        Self { kek: watch::Sender::new(kek), rsa: RsaKeys::default() }
+        Self { kek: watch::Sender::new(kek), legacy_rsa: LegacyRsaKeys::default() }
     }
 
     pub(super) fn kek(&self) -> KeyEncryptionKey {
@@ -115,9 +126,18 @@ impl Keyring {
         Ok(())
     }
 
-    /// Generates a root key.
+    /// Generates a root key whose RSA key is generated separately and stored in the state.
+    pub(crate) fn generate_root_key(&self, now: Timestamp) -> RootKey {
+        self.new_root_key(Builder::from_custom_bytes(random()).into_uuid().to_string().into(), now)
+    }
+
+    /// Generates a root key in the format of stead 0.1.0, whose RSA key is derived from it. Servers
+    /// create these only during a rolling upgrade.
     pub fn make(&self, now: Timestamp) -> RootKey {
-        let id = KeyId::from(stead_sys::ids::uuid());
+        self.new_root_key(stead_sys::ids::uuid().into(), now)
+    }
+
+    fn new_root_key(&self, id: KeyId, now: Timestamp) -> RootKey {
         let sealed = self.encrypt_root_key(&id, &Key(random()));
         RootKey { id, create_time: now, sealed, ..RootKey::default() }
     }
@@ -169,6 +189,14 @@ impl Keyring {
             .map(Key)
             .ok_or_else(|| KeyringError::Spoilt(format!("root key {id}")))
     }
+}
+
+/// Whether a root key's RSA key is generated and stored, rather than derived as in stead 0.1.0.
+///
+/// The UUID version of the ID records this: 8 for generated, 4 for derived. Unlike a new field, the
+/// ID survives when a 0.1.0 server rewrites the row.
+pub(crate) fn has_generated_rsa_key(id: &KeyId) -> bool {
+    Uuid::try_parse(id.as_str()).is_ok_and(|id| id.get_version() == Some(Version::Custom))
 }
 
 fn root_key_aad(id: &KeyId) -> String {

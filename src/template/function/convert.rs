@@ -29,7 +29,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["parseYAML"], &[Text], |call| {
         call.fuel.spend(call.bytes(0).len())?;
-        if call.bytes(0).is_empty() { Ok(empty_map()) } else { yaml::decode(call.text(0)?) }
+        if call.bytes(0).is_empty() {
+            Ok(empty_map())
+        } else {
+            yaml::decode(call.text(0)?, call.fuel)
+        }
     }),
     fixed(&["toJSON"], &[Any], |call| {
         checked_text(json::encode(call.value(0), json::Style::ESCAPED)?)

@@ -40,7 +40,8 @@ pub(crate) struct DeploymentWatcher {
 pub(crate) async fn run(
     server: Server,
     tasks: TaskSet,
-    (mailbox, events): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    mailbox: mpsc::Sender<Event>,
+    events: mpsc::Receiver<Event>,
 ) {
     let stop = tasks.stop_token();
     let mut watcher = DeploymentWatcher {

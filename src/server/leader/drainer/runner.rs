@@ -35,7 +35,8 @@ impl View for State {
 pub(crate) async fn run(
     server: Server,
     tasks: TaskSet,
-    (wake, hints): (mpsc::Sender<()>, mpsc::Receiver<()>),
+    wake: mpsc::Sender<()>,
+    hints: mpsc::Receiver<()>,
     flags: Arc<WakeFlags>,
 ) {
     // Skip reconciling while a step is in flight, because the old state would produce the same step

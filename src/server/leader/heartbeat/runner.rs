@@ -41,7 +41,8 @@ const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn run(
     server: Server,
     tasks: TaskSet,
-    (sender, mailbox): (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    sender: mpsc::Sender<Event>,
+    mailbox: mpsc::Receiver<Event>,
 ) {
     let config = server.inner.config.pace.of(server.state().nodes().count());
     let mut beats = Heartbeats::new(config, stead_sys::ids::random_u64());
@@ -82,7 +83,7 @@ pub(crate) async fn run(
         }
         for node in beats.tick(now) {
             let (server, sender) = (server.clone(), sender.clone());
-            tasks.spawn("missed", async move {
+            tasks.spawn("missed heartbeat", async move {
                 // A late confirmation would not prove that this server had a quorum when the
                 // heartbeat was due.
                 let has_quorum =
