@@ -26,13 +26,13 @@ use tokio_rustls::TlsAcceptor;
 
 use super::admin_socket::{LOCK, SOCKET};
 use super::cluster::{self, Cluster};
-use super::config::{Config, ServerRole, TlsFiles};
-use super::https::{HttpsFiles, TlsListener};
+use super::config::{Config, HttpsFiles, ServerRole};
+use super::https::TlsListener;
 use super::node_api::LocalNodeApi;
 use super::self_info::AgentInfo;
 use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
 use crate::cluster::pki::reload::Reloading;
-use crate::cluster::pki::tls::Tls;
+use crate::cluster::pki::tls::{Tls, TlsFiles};
 use crate::cluster::pki::{enroll, renew};
 
 /// Maximum wait at startup for a single server to elect itself.

@@ -2,7 +2,6 @@
 //! client does not block the accept loop.
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,19 +16,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
+use super::config::HttpsFiles;
 use crate::cluster::pki::reload::Reloading;
 use crate::cluster::pki::tls::{TlsError, certified_key, load_ca_roots};
-
-/// PEM files for the HTTPS API.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpsFiles {
-    /// Server certificate.
-    pub cert: PathBuf,
-    /// Private key of the certificate.
-    pub key: PathBuf,
-    /// CA that client certificates must chain to. `None` disables client verification.
-    pub clients: Option<PathBuf>,
-}
 
 impl HttpsFiles {
     /// Loads the files into an acceptor that reloads when they change.

@@ -28,7 +28,7 @@ mod node_api;
 mod notify;
 pub mod registry_auth;
 pub mod run;
-pub(crate) mod self_info;
+mod self_info;
 mod upstream;
 
 pub use admin_socket::{admin_address, default_port_admin_address};

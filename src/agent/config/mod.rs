@@ -38,7 +38,7 @@ use stead_network::NetworkConfig;
 use stead_template::InterfaceAddress;
 pub use syntax::SourceLocation;
 
-use crate::agent::https::HttpsFiles;
+pub use crate::cluster::pki::tls::TlsFiles;
 
 /// Default data directory.
 pub const DATA_DIR: &str = "/var/lib/stead";
@@ -100,25 +100,15 @@ impl Config {
     }
 }
 
-/// Paths of the PEM files for mutual TLS between agents.
+/// PEM files for the HTTPS API.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// Certificate of the cluster's CA.
-    pub ca: PathBuf,
-    /// Certificate of this agent.
+pub struct HttpsFiles {
+    /// Server certificate.
     pub cert: PathBuf,
-    /// Private key of this agent.
+    /// Private key of the certificate.
     pub key: PathBuf,
-    /// Whether stead generates the files itself, in the data directory.
-    pub is_own: bool,
-}
-
-impl TlsFiles {
-    /// Returns the paths of the generated files in `dir`.
-    pub fn own(dir: &Path) -> Self {
-        let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| dir.join(name));
-        Self { ca, cert, key, is_own: true }
-    }
+    /// CA that client certificates must chain to. `None` disables client verification.
+    pub clients: Option<PathBuf>,
 }
 
 /// Host properties that defaults depend on.

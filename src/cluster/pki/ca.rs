@@ -27,8 +27,7 @@ use stead_model::Timestamp;
 use stead_sys::clock;
 use stead_sys::fs::write_atomic;
 
-use super::tls::Role;
-use crate::agent::config::TlsFiles;
+use super::tls::{Role, TlsFiles};
 
 /// File name of the CA's private key, which only servers have.
 const CA_KEY_FILE: &str = "ca-key.pem";

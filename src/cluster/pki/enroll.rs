@@ -27,8 +27,7 @@ use stead_sys::tasks::TaskSet;
 use tokio_rustls::TlsConnector;
 
 use super::ca::{self, CertificateAuthority};
-use super::tls::Role;
-use crate::agent::config::TlsFiles;
+use super::tls::{Role, TlsFiles};
 use crate::cluster::rpc::connection::{DIAL_TIMEOUT, connect, with_timeout};
 use crate::cluster::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
 

@@ -17,8 +17,7 @@ use x509_parser::parse_x509_certificate;
 
 use super::ca::{self, CaError, CertificateAuthority};
 use super::enroll;
-use super::tls::{Role, certificates};
-use crate::agent::config::TlsFiles;
+use super::tls::{Role, TlsFiles, certificates};
 use crate::cluster::RpcError;
 use crate::cluster::rpc::server_picker::ServerPicker;
 

@@ -18,8 +18,28 @@ use stead_sys::error::ErrorKind;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::reload::Reloading;
-use crate::agent::config::TlsFiles;
 use crate::cluster::{ALPN_FORWARD, ALPN_REVERSE, RpcError};
+
+/// Paths of the PEM files for mutual TLS between agents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// Certificate of the cluster's CA.
+    pub ca: PathBuf,
+    /// Certificate of this agent.
+    pub cert: PathBuf,
+    /// Private key of this agent.
+    pub key: PathBuf,
+    /// Whether stead generates the files itself, in the data directory.
+    pub is_own: bool,
+}
+
+impl TlsFiles {
+    /// Returns the paths of the generated files in `dir`.
+    pub fn own(dir: &Path) -> Self {
+        let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| dir.join(name));
+        Self { ca, cert, key, is_own: true }
+    }
+}
 
 /// Failure to load the TLS configuration.
 #[derive(Debug, thiserror::Error)]

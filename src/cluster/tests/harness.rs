@@ -1,7 +1,5 @@
 //! Test fixture: a leader with an RPC listener, a CA and a fake node.
 
-use std::cell::LazyCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +12,7 @@ use stead_http::node_api::{
     AllocRequest, ExecRequest, ExecSession, FileChunk, FileStream, NodeApiError, NodeApiResult,
     NodeRequest, ReadRequest,
 };
-use stead_http::{Context, NodeApi};
+use stead_http::{AgentInfoSource, Context, LeaderContact, NodeApi};
 use stead_model::gauge::Gauge;
 use stead_model::{AllocId, Node, NodeId};
 use stead_raft::{Member, RaftConfig};
@@ -27,7 +25,7 @@ use tokio::net::TcpListener;
 use super::super::RpcError;
 use super::super::membership::bootstrap::{Bootstrapper, ClusterKeys, PeerDiscovery};
 use super::super::membership::bootstrap_expect::BootstrapState;
-use super::super::pki::tls::Tls;
+use super::super::pki::tls::{Tls, TlsFiles};
 use super::super::rpc::connection::RpcConnection;
 use super::super::rpc::forward::RpcForwarder;
 use super::super::rpc::node_conns::NodeConnections;
@@ -36,8 +34,6 @@ use super::super::rpc::peers::PeerPool;
 use super::super::rpc::server::{self, RpcServer};
 use super::super::rpc::server_addresses::ServerAddresses;
 use super::super::rpc::server_picker::{LeaderPicker, ServerPicker};
-use crate::agent::config::{HostFacts, Options, TlsFiles, resolve};
-use crate::agent::self_info::AgentInfo;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -129,27 +125,53 @@ pub(super) fn rpc_server(
     RpcServer { server, tls, nodes, leader, bootstrapper, routes, tasks }
 }
 
+/// Describes an agent that has no peers. The RPC tests never read the agent endpoints.
+struct FakeAgentInfo {
+    has_server: bool,
+}
+
+impl AgentInfoSource for FakeAgentInfo {
+    fn agent_self(&self) -> Arc<Value> {
+        Arc::default()
+    }
+
+    fn members(&self) -> Value {
+        Value::Null
+    }
+
+    fn leader(&self) -> String {
+        String::new()
+    }
+
+    fn contact(&self) -> LeaderContact {
+        LeaderContact { is_leader_known: self.has_server, last: Duration::ZERO }
+    }
+
+    fn peers(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn raft_configuration(&self) -> Value {
+        Value::Null
+    }
+
+    fn region(&self) -> String {
+        "global".to_owned()
+    }
+}
+
 /// Builds an agent's HTTP router.
 pub(super) fn routes(
     server: Option<&Server>,
     local: Option<Arc<dyn NodeApi>>,
     others: Option<Arc<dyn stead_http::Forwarder>>,
 ) -> stead_http::Router {
-    let machine = HostFacts {
-        hostname: "box".to_owned(),
-        temporary: "/tmp".into(),
-        environment: BTreeMap::new(),
-        is_root: false,
-        addresses: LazyCell::new(Vec::new),
-        knows_servers: |_| false,
-    };
-    let config = resolve(&[], &Options::default(), &machine).unwrap();
     stead_http::router(Context {
         server: server.cloned(),
         watch: server.map(|server| server.watch().clone()),
         local,
         others,
-        facts: Arc::new(AgentInfo::new(config, server, None)),
+        facts: Arc::new(FakeAgentInfo { has_server: server.is_some() }),
         acl: None,
     })
 }
