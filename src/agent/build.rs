@@ -139,28 +139,21 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         Some(node) => start_client(node, (server.as_ref(), cluster.as_ref()), stop).await?,
         None => (None, None),
     };
-    let bootstrapper = cluster
+    let membership = cluster
         .as_ref()
         .zip(server.as_ref())
-        .map(|(cluster, server)| cluster.bootstrapper(&config, server));
-    let bootstrapper = bootstrapper.transpose()?;
+        .map(|(cluster, server)| cluster.membership(&config, server));
+    let membership = membership.transpose()?;
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
         local: node.clone().map(|node| node_api(node, &config, &tasks)),
-        others: cluster
-            .as_ref()
-            .map(|cluster| cluster.others(server.as_ref(), bootstrapper.clone())),
+        others: cluster.as_ref().map(|cluster| cluster.others(server.as_ref(), membership.clone())),
         facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), node.as_ref())),
         acl: config.acl,
     });
     if let Some(cluster) = &cluster {
-        cluster.open(
-            &config,
-            (server.as_ref(), bootstrapper, rpc_listeners),
-            node.as_ref(),
-            &routes,
-        );
+        cluster.open(&config, (server.as_ref(), membership, rpc_listeners), node.as_ref(), &routes);
     }
     // Early requests wait in the listen backlog, so that they do not read state that lags the log.
     // A server with peers cannot bound that wait, so it serves immediately.

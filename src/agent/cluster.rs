@@ -17,9 +17,9 @@ use tokio_util::sync::DropGuard;
 
 use super::config::Config;
 use super::upstream::LocalUpstream;
-use crate::cluster::membership::bootstrap::{Bootstrapper, ClusterKeys, PeerDiscovery};
-use crate::cluster::membership::bootstrap_expect::BootstrapState;
-use crate::cluster::membership::{recovery_check, server_health};
+use crate::cluster::membership::{
+    BootstrapState, ClusterKeys, LocalServer, Membership, recovery_check,
+};
 use crate::cluster::pki::ca::CertificateAuthority;
 use crate::cluster::pki::renew::{CertRenewer, Signer};
 use crate::cluster::pki::tls::Tls;
@@ -142,22 +142,22 @@ impl Cluster {
     pub(crate) fn others(
         &self,
         server: Option<&Server>,
-        bootstrapper: Option<Bootstrapper>,
+        membership: Option<Membership>,
     ) -> Arc<dyn stead_http::Forwarder> {
         let picker = match server {
             Some(server) => self.to_leader(server),
             None => self.to_any(),
         };
         let (nodes, servers) = (self.nodes.clone(), self.servers.clone());
-        Arc::new(RpcForwarder { picker, nodes, bootstrapper, servers, tasks: self.tasks.clone() })
+        Arc::new(RpcForwarder { picker, nodes, membership, servers, tasks: self.tasks.clone() })
     }
 
     /// Starts renewing the certificate, if the built-in CA issued it.
-    fn spawn_cert_renewer(&self, config: &Config, bootstrapper: Option<&Bootstrapper>) {
+    fn spawn_cert_renewer(&self, config: &Config, membership: Option<&Membership>) {
         let Some(files) = config.tls.clone().filter(|files| files.is_own) else { return };
-        let is_node = config.client.is_some() && bootstrapper.is_none();
-        let signer = match bootstrapper.and_then(Bootstrapper::signer) {
-            Some(authority) => Some(Signer::Local(authority)),
+        let is_node = config.client.is_some() && membership.is_none();
+        let signer = match membership.and_then(Membership::authority) {
+            Some(authority) => Some(Signer::Local(Arc::clone(authority))),
             None => is_node.then(|| Signer::Server(Box::new(self.to_any()))),
         };
         if let Some(signer) = signer {
@@ -170,24 +170,14 @@ impl Cluster {
     pub(crate) fn open(
         &self,
         config: &Config,
-        (server, bootstrapper, listeners): (
-            Option<&Server>,
-            Option<Bootstrapper>,
-            Vec<TcpListener>,
-        ),
+        (server, membership, listeners): (Option<&Server>, Option<Membership>, Vec<TcpListener>),
         node: Option<&stead_client::ClientEndpoint>,
         routes: &Router,
     ) {
-        self.spawn_cert_renewer(config, bootstrapper.as_ref());
-        if let (Some(server), Some(role), Some(bootstrapper)) =
-            (server, &config.server, bootstrapper)
-        {
+        self.spawn_cert_renewer(config, membership.as_ref());
+        if let (Some(server), Some(role), Some(membership)) = (server, &config.server, membership) {
             if !config.ephemeral {
-                let (joiner, stop) = (bootstrapper.clone(), self.tasks.stop_token());
-                self.tasks.spawn("founding", joiner.run(role.join.clone(), stop));
-                let (prober, stop) = (bootstrapper.clone(), self.tasks.stop_token());
-                self.tasks
-                    .spawn("server health", server_health::watch(prober, server.clone(), stop));
+                membership.spawn_loops(server, role.join.clone(), &self.tasks);
             }
             let leader =
                 LeaderPicker::new(server.raft().clone(), self.peers.with_separate_connections());
@@ -196,7 +186,7 @@ impl Cluster {
                 tls: self.tls.clone(),
                 nodes: self.nodes.clone(),
                 leader,
-                bootstrapper,
+                membership,
                 routes: routes.clone(),
                 tasks: self.tasks.clone(),
             };
@@ -233,28 +223,25 @@ impl Cluster {
         }
     }
 
-    /// Builds the component that bootstraps or joins a cluster.
-    pub(crate) fn bootstrapper(
+    /// Builds the server's membership component.
+    pub(crate) fn membership(
         &self,
         config: &Config,
         server: &Server,
-    ) -> anyhow::Result<Bootstrapper> {
+    ) -> anyhow::Result<Membership> {
         let expect = config.server.as_ref().map_or(1, |role| role.bootstrap_expect);
         let state = match expect {
-            _ if config.ephemeral => BootstrapState::KeepsNothing,
-            0 => BootstrapState::Joins,
-            1 => BootstrapState::Belongs,
-            expect => BootstrapState::Waits { expect },
+            _ if config.ephemeral => BootstrapState::Ephemeral,
+            0 => BootstrapState::Joining,
+            1 => BootstrapState::Member,
+            expect => BootstrapState::Expecting { expect },
         };
         let (keyring, directory) = (server.keyring().clone(), config.data_dir.join("server"));
         let authority = config.tls.as_ref().map(CertificateAuthority::open).transpose()?.flatten();
         let keys = ClusterKeys { keyring, authority: authority.map(Arc::new), directory };
-        let discovery = PeerDiscovery {
-            peers: self.peers.with_separate_connections(),
-            peer_addresses: self.servers.clone(),
-        };
-        let member = member(config);
-        Ok(Bootstrapper::new(server.raft().clone(), member, state, (keys, discovery)))
+        let peers = self.peers.with_separate_connections();
+        let local = LocalServer::new(server.raft().clone(), member(config), state, peers);
+        Ok(Membership::new(local, keys, self.servers.clone()))
     }
 }
 

@@ -18,10 +18,11 @@ pub(crate) struct PeerHello {
     /// Random per-process ID. Empty on older servers.
     #[serde(default)]
     pub process: String,
-    pub standing: BootstrapState,
+    #[serde(rename = "standing")]
+    pub state: BootstrapState,
     /// Whether the server is fenced. Its vote then does not count towards any quorum.
-    #[serde(default)]
-    pub is_outcast: bool,
+    #[serde(default, rename = "is_outcast")]
+    pub is_fenced: bool,
     /// Known servers, including this one. For a cluster member, the members of its cluster.
     pub known: BTreeMap<u64, Member>,
 }
@@ -30,13 +31,17 @@ pub(crate) struct PeerHello {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum BootstrapState {
     /// Waiting to bootstrap a cluster of `expect` servers.
-    Waits { expect: u64 },
+    #[serde(rename = "Waits")]
+    Expecting { expect: u64 },
     /// Waiting to be added to an existing cluster.
-    Joins,
+    #[serde(rename = "Joins")]
+    Joining,
     /// Member of a cluster.
-    Belongs,
+    #[serde(rename = "Belongs")]
+    Member,
     /// A `-dev` server: an in-memory cluster of one.
-    KeepsNothing,
+    #[serde(rename = "KeepsNothing")]
+    Ephemeral,
 }
 
 /// The servers discovered so far.
@@ -68,7 +73,7 @@ impl DiscoveredPeers {
     /// Merges the peers that another server knows. A server that returns without its data has a new
     /// ID at the same address.
     pub(in crate::cluster) fn merge(&mut self, other: &PeerHello) {
-        if other.standing == BootstrapState::KeepsNothing {
+        if other.state == BootstrapState::Ephemeral {
             return;
         }
         if let Some(itself) = other.known.get(&other.id) {
@@ -94,34 +99,34 @@ impl DiscoveredPeers {
         let name = |id: u64| self.known.get(&id).map_or("?", |member| member.name.as_str());
         for other in hellos {
             let peer = name(other.id);
-            match other.standing {
-                BootstrapState::Waits { .. } | BootstrapState::Joins if self.expect == 0 => {}
-                BootstrapState::Waits { expect } if expect == self.expect => {}
-                BootstrapState::Joins => {
+            match other.state {
+                BootstrapState::Expecting { .. } | BootstrapState::Joining if self.expect == 0 => {}
+                BootstrapState::Expecting { expect } if expect == self.expect => {}
+                BootstrapState::Joining => {
                     return BootstrapDecision::Wait(format!(
                         "`server.bootstrap_expect` is {} here, but server `{peer}` is waiting \
                          to join an existing cluster",
                         self.expect
                     ));
                 }
-                BootstrapState::Waits { expect } => {
+                BootstrapState::Expecting { expect } => {
                     return BootstrapDecision::Wait(format!(
                         "`server.bootstrap_expect` is {} here and {expect} on server `{peer}`",
                         self.expect
                     ));
                 }
-                BootstrapState::Belongs if other.known.contains_key(&self.own) => {
+                BootstrapState::Member if other.known.contains_key(&self.own) => {
                     return BootstrapDecision::Wait(format!(
                         "server `{peer}` already lists this server as a member"
                     ));
                 }
-                BootstrapState::Belongs => {
+                BootstrapState::Member => {
                     return BootstrapDecision::Wait(format!(
                         "server `{peer}` is already in a cluster, whose leader has not added \
                          this server yet"
                     ));
                 }
-                BootstrapState::KeepsNothing => {
+                BootstrapState::Ephemeral => {
                     return BootstrapDecision::Wait(
                         "a server started with -dev has no persistent state and cannot be \
                          part of a cluster"
@@ -188,13 +193,13 @@ mod tests {
     }
 
     fn hello_from(discovered: &DiscoveredPeers) -> PeerHello {
-        let standing = BootstrapState::Waits { expect: discovered.expect };
+        let state = BootstrapState::Expecting { expect: discovered.expect };
         let process = String::new();
         PeerHello {
             id: discovered.own,
             process,
-            standing,
-            is_outcast: false,
+            state,
+            is_fenced: false,
             known: discovered.known.clone(),
         }
     }
@@ -231,18 +236,15 @@ mod tests {
     #[test]
     fn cluster_members_and_dev_servers_block_bootstrap() {
         let mut own = discovered(1);
-        for (standing, expected) in [
-            (BootstrapState::Belongs, "is already in a cluster"),
-            (BootstrapState::KeepsNothing, "-dev has no persistent state"),
-            (BootstrapState::Waits { expect: 5 }, "is 3 here and 5 on server `s2`"),
+        for (state, expected) in [
+            (BootstrapState::Member, "is already in a cluster"),
+            (BootstrapState::Ephemeral, "-dev has no persistent state"),
+            (BootstrapState::Expecting { expect: 5 }, "is 3 here and 5 on server `s2`"),
         ] {
             let known = BTreeMap::from([(2, member(2))]);
-            let other =
-                PeerHello { id: 2, process: String::new(), standing, is_outcast: false, known };
+            let other = PeerHello { id: 2, process: String::new(), state, is_fenced: false, known };
             own.merge(&other);
-            let BootstrapDecision::Wait(reason) = own.decide(&[other]) else {
-                panic!("{standing:?}")
-            };
+            let BootstrapDecision::Wait(reason) = own.decide(&[other]) else { panic!("{state:?}") };
             assert!(reason.contains(expected), "{reason}");
         }
         let old = hello_from(&own);
@@ -258,23 +260,41 @@ mod tests {
     #[test]
     fn joining_server_waits_and_never_bootstraps() {
         let own = DiscoveredPeers::new(1, member(1), 0);
-        let other = |standing, ids: &[u64]| {
+        let other = |state, ids: &[u64]| {
             let known = ids.iter().map(|id| (*id, member(*id))).collect();
-            PeerHello { id: 2, process: String::new(), standing, is_outcast: false, known }
+            PeerHello { id: 2, process: String::new(), state, is_fenced: false, known }
         };
         for (hellos, expected) in [
             (vec![], "no contacted server is in a cluster"),
-            (vec![other(BootstrapState::Joins, &[2])], "no contacted server is in a cluster"),
-            (vec![other(BootstrapState::Belongs, &[2])], "has not added this server yet"),
-            (vec![other(BootstrapState::Belongs, &[1, 2])], "server `?` already lists this server"),
+            (vec![other(BootstrapState::Joining, &[2])], "no contacted server is in a cluster"),
+            (vec![other(BootstrapState::Member, &[2])], "has not added this server yet"),
+            (vec![other(BootstrapState::Member, &[1, 2])], "server `?` already lists this server"),
         ] {
             let BootstrapDecision::Wait(reason) = own.decide(&hellos) else { panic!("{hellos:?}") };
             assert!(reason.contains(expected), "{reason}");
         }
-        let decision = discovered(3).decide(&[other(BootstrapState::Joins, &[2])]);
+        let decision = discovered(3).decide(&[other(BootstrapState::Joining, &[2])]);
         assert!(
             matches!(decision, BootstrapDecision::Wait(reason) if reason.contains("is waiting to join"))
         );
+    }
+
+    #[test]
+    fn hello_keeps_the_wire_format_of_version_0_1() {
+        for (state, encoded) in [
+            (BootstrapState::Expecting { expect: 3 }, r#"{"Waits":{"expect":3}}"#),
+            (BootstrapState::Joining, r#""Joins""#),
+            (BootstrapState::Member, r#""Belongs""#),
+            (BootstrapState::Ephemeral, r#""KeepsNothing""#),
+        ] {
+            let (process, known) = ("p".to_owned(), BTreeMap::new());
+            let hello = PeerHello { id: 7, process, state, is_fenced: true, known };
+            let json = format!(
+                r#"{{"id":7,"process":"p","standing":{encoded},"is_outcast":true,"known":{{}}}}"#
+            );
+            assert_eq!(serde_json::to_string(&hello).unwrap(), json);
+            assert_eq!(serde_json::from_str::<PeerHello>(&json).unwrap(), hello);
+        }
     }
 
     proptest! {
@@ -309,8 +329,8 @@ mod tests {
             PeerHello {
                 id: 2,
                 process,
-                standing: BootstrapState::Waits { expect: 2 },
-                is_outcast: false,
+                state: BootstrapState::Expecting { expect: 2 },
+                is_fenced: false,
                 known,
             }
         };

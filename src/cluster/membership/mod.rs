@@ -1,7 +1,137 @@
-//! Server membership: bootstrap, join, health probes and changes of the voter count.
+//! Server membership: bootstrap, join, health probes, voter changes and forced recovery.
+//!
+//! [`Membership`] is the entry point for the agent, the RPC listener and the HTTP API.
+//!
+//! - `local_server`: this server's identity and its view of its peers.
+//! - `bootstrap`: the discovery loop. `bootstrap_expect` decides when it may bootstrap.
+//! - `admission`: the receiving side of a join. `keys` hands the cluster's keys to the new server.
+//! - `server_health`: health reports and the leader's probes.
+//! - `resize`: changes between one and three voters.
+//! - `recovery_check`: safety checks around a forced recovery.
+//! - `protocol`: paths and timeouts of the RPCs.
 
-pub(crate) mod bootstrap;
-pub(crate) mod bootstrap_expect;
+mod admission;
+mod bootstrap;
+mod bootstrap_expect;
+mod keys;
+mod local_server;
+mod protocol;
 pub(crate) mod recovery_check;
-pub(crate) mod resize;
-pub(crate) mod server_health;
+mod resize;
+mod server_health;
+
+use std::sync::Arc;
+
+use bootstrap::Bootstrapper;
+pub(crate) use bootstrap_expect::BootstrapState;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+pub(crate) use keys::ClusterKeys;
+pub(crate) use local_server::LocalServer;
+pub(in crate::cluster) use protocol::MEMBERSHIP_PREFIX;
+use protocol::{HEALTH_PATH, IDENTIFY_PATH, SHARE_KEY_PATH};
+use server_health::{HealthProblem, PeerHealth};
+use stead_http::middleware::forward::ResizeProgress;
+use stead_http::node_api::NodeApiError;
+use stead_model::Timestamp;
+use stead_server::Server;
+use stead_sys::error::ErrorKind;
+use stead_sys::tasks::TaskSet;
+
+use crate::cluster::RpcError;
+use crate::cluster::pki::ca::CertificateAuthority;
+use crate::cluster::pki::tls::Role;
+use crate::cluster::rpc::server_addresses::ServerAddresses;
+
+/// The membership operations of one server. Cheap to clone; clones share state.
+#[derive(Debug, Clone)]
+pub(crate) struct Membership {
+    local: LocalServer,
+    keys: ClusterKeys,
+    bootstrapper: Bootstrapper,
+    health: PeerHealth,
+}
+
+impl Membership {
+    /// `peer_addresses` receives the addresses of the other members.
+    pub(crate) fn new(
+        local: LocalServer,
+        keys: ClusterKeys,
+        peer_addresses: ServerAddresses,
+    ) -> Self {
+        let bootstrapper = Bootstrapper::new(local.clone(), keys.clone(), peer_addresses);
+        Self { local, keys, bootstrapper, health: PeerHealth::default() }
+    }
+
+    /// Starts peer discovery at the addresses in `seeds`, and the health probes.
+    pub(crate) fn spawn_loops(&self, server: &Server, seeds: Vec<String>, tasks: &TaskSet) {
+        tasks.spawn("bootstrap", self.bootstrapper.clone().run(seeds, tasks.stop_token()));
+        let (local, health) = (self.local.clone(), self.health.clone());
+        let probes = server_health::watch(local, health, server.clone(), tasks.stop_token());
+        tasks.spawn("server health", probes);
+    }
+
+    /// Returns the built-in CA, or `None` if the operator supplies the certificates.
+    pub(crate) fn authority(&self) -> Option<&Arc<CertificateAuthority>> {
+        self.keys.authority.as_ref()
+    }
+
+    /// Handles an RPC below [`MEMBERSHIP_PREFIX`] from another server.
+    pub(in crate::cluster) async fn handle(
+        &self,
+        path: &str,
+        body: &[u8],
+    ) -> Result<Bytes, RpcError> {
+        let invalid =
+            |error: serde_json::Error| RpcError::new(ErrorKind::Invalid, error.to_string());
+        let response = match path {
+            SHARE_KEY_PATH => {
+                let key: String = serde_json::from_slice(body).map_err(invalid)?;
+                self.keys.adopt(&self.local, &key)?;
+                serde_json::to_vec(&())
+            }
+            HEALTH_PATH => {
+                let others = serde_json::from_slice(body).map_err(invalid)?;
+                serde_json::to_vec(&server_health::health_report(&self.local, &others).await)
+            }
+            IDENTIFY_PATH => serde_json::to_vec(&self.local.hello()),
+            _ => {
+                let other = serde_json::from_slice(body).map_err(invalid)?;
+                serde_json::to_vec(&admission::handle_hello(&self.local, &self.keys, &other).await?)
+            }
+        };
+        response.map(Bytes::from).map_err(invalid)
+    }
+
+    /// Creates a join token. Returns it with the address to join.
+    pub(in crate::cluster) fn join_token(
+        &self,
+        role: Role,
+        until: Timestamp,
+    ) -> Result<(String, String), RpcError> {
+        Ok((self.keys.join_token(role, until)?, self.local.member.address.clone()))
+    }
+
+    /// Adds addresses to the discovery. Fails on a member of a working cluster.
+    pub(in crate::cluster) fn add_seeds(&self, addresses: Vec<String>) -> Result<(), RpcError> {
+        self.bootstrapper.add_seeds(addresses)
+    }
+
+    /// Changes the number of voters to `to`, and streams the progress.
+    pub(in crate::cluster) fn resize(
+        &self,
+        to: usize,
+    ) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>> {
+        resize::resize(self.local.clone(), to)
+    }
+
+    /// Returns the problem that this server, as leader, found on server `id`.
+    pub(in crate::cluster) fn peer_problem(&self, id: u64) -> Option<HealthProblem> {
+        self.health.get(id)
+    }
+
+    /// Prepares a forced recovery and stops the agent.
+    pub(in crate::cluster) fn recover(&self) -> Result<(), RpcError> {
+        recovery_check::request_recovery(&self.local, &self.keys.directory)
+    }
+}

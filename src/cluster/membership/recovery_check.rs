@@ -1,24 +1,57 @@
-//! Checks, before a forced recovery takes effect, that the lost peers are still down.
+//! Safety checks around a forced recovery. A recovery is accepted only after quorum is lost, and
+//! takes effect at the next start only if the lost peers are still down. `stead_raft` rewrites the
+//! log.
 
 use std::path::Path;
 
-use super::bootstrap::{IDENTIFY_PATH, LIVENESS_TIMEOUT};
-use super::bootstrap_expect::{BootstrapState, PeerHello};
+use stead_sys::error::{self, ErrorKind};
+
+use super::bootstrap_expect::BootstrapState;
+use super::local_server::LocalServer;
+use super::protocol::identify;
+use crate::cluster::RpcError;
 use crate::cluster::rpc::peers::PeerPool;
+
+/// Prepares a forced recovery and stops the agent. After a restart, this server is a
+/// single-server cluster.
+pub(super) fn request_recovery(local: &LocalServer, directory: &Path) -> Result<(), RpcError> {
+    if !local.raft.is_lost() {
+        let text = if local.raft.is_led() {
+            "this server has a leader, so there is nothing to recover; hint: `stead \
+             operator shrink -to 1` reduces three servers to one"
+        } else {
+            "this server had a leader moments ago, so quorum is not lost yet; hint: retry \
+             in a few seconds"
+        };
+        return Err(RpcError::new(ErrorKind::Conflict, text));
+    }
+    if local.raft.members().is_empty() {
+        let text = "this server is not in a cluster yet, so there is nothing to recover; hint: to \
+         bootstrap a single server, start it with `bootstrap_expect = 1`";
+        return Err(RpcError::new(ErrorKind::Conflict, text));
+    }
+    let address = &local.member.address;
+    let voters =
+        local.raft.members().into_iter().filter(|server| server.role == stead_raft::Role::Voter);
+    let others = voters.filter(|server| server.id != local.raft.id());
+    let lost = others.map(|server| (server.id, server.member.address)).collect();
+    let prepared = stead_raft::prepare_recovery(directory, (local.raft.id(), address), lost);
+    prepared.map_err(|error| RpcError::new(ErrorKind::Internal, error::chain(&error)))?;
+    // Shut down as on a normal stop. systemd then restarts the agent.
+    nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM).map_err(|error| {
+        RpcError::new(ErrorKind::Internal, format!("failed to stop this agent: {error}"))
+    })
+}
 
 /// Cancels the pending recovery in `directory` if enough peers are reachable again. They may have
 /// formed a quorum, and the recovery would discard writes that they acknowledged.
 pub(crate) async fn cancel_if_peers_returned(directory: &Path, peers: &PeerPool) {
     let lost_peers = stead_raft::peers_to_remove(directory);
     let probes = lost_peers.iter().map(|(id, address)| async move {
-        let identify = async {
-            let conn = peers.conn(address).await?;
-            conn.call::<_, PeerHello>(IDENTIFY_PATH, &(), LIVENESS_TIMEOUT).await
-        };
-        let found = tokio::time::timeout(LIVENESS_TIMEOUT, identify).await.ok()?.ok()?;
+        let found = identify(peers, address).await?;
         // A server that lost its data has a new ID and nothing to lose.
         let is_reachable =
-            found.id == *id && found.standing == BootstrapState::Belongs && !found.is_outcast;
+            found.id == *id && found.state == BootstrapState::Member && !found.is_fenced;
         is_reachable.then_some(address.as_str())
     });
     let reachable: Vec<&str> =

@@ -1,5 +1,5 @@
 //! Runs a change between one and three voters: probes all servers, executes the step that
-//! `raft::resize` plans, and streams progress.
+//! `stead_raft::resize` plans, and streams progress.
 //!
 //! The caller may disconnect at any time. A membership change that has started still completes, and
 //! the next command resumes from there.
@@ -15,44 +15,44 @@ use stead_raft::resize::{self, ServerStatus, Step};
 use stead_raft::{Member, MemberChange, MemberStatus, Role};
 use stead_sys::error::ErrorKind;
 
-use super::bootstrap::{Bootstrapper, HealthReport};
-use super::server_health::problem;
+use super::local_server::LocalServer;
+use super::server_health::{HealthReport, probe_with_peers, problem};
 use crate::cluster::RpcError;
 
 /// Delay between probes while waiting.
 const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Changes the number of voters to `to`. Streams each reason for waiting, then the result.
-pub(in crate::cluster) fn resize(
-    bootstrapper: Bootstrapper,
+pub(super) fn resize(
+    local: LocalServer,
     to: usize,
 ) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>> {
-    let resizer = Resizer { bootstrapper, to, progress_text: String::new(), is_done: false };
-    let progress_text = stream::unfold(resizer, |mut resizer| async move {
+    let resizer = Resizer { local, to, last_reason: String::new(), is_done: false };
+    let progress = stream::unfold(resizer, |mut resizer| async move {
         if resizer.is_done {
             return None;
         }
-        let next_progress = resizer.next_progress().await;
-        resizer.is_done |= next_progress.is_err();
-        Some((next_progress, resizer))
+        let next = resizer.next_progress().await;
+        resizer.is_done |= next.is_err();
+        Some((next, resizer))
     });
-    progress_text.boxed()
+    progress.boxed()
 }
 
 /// A server's health report and clock offset. `None` for the leader itself.
 type ProbeResult = Result<Option<(HealthReport, i64)>, RpcError>;
 
 struct Resizer {
-    bootstrapper: Bootstrapper,
+    local: LocalServer,
     to: usize,
-    progress_text: String,
+    last_reason: String,
     is_done: bool,
 }
 
 impl Resizer {
     async fn next_progress(&mut self) -> Result<ResizeProgress, NodeApiError> {
         loop {
-            let raft = self.bootstrapper.raft();
+            let raft = &self.local.raft;
             if !raft.leadership().borrow().is_leader() {
                 return Err(unavailable(
                     "leadership changed; hint: run the command again to resume",
@@ -71,8 +71,8 @@ impl Resizer {
                     let text = format!("{} {noun}: {}", names.len(), names.join(", "));
                     return Ok(ResizeProgress::Done(text));
                 }
-                Step::Wait(reason) if reason != self.progress_text => {
-                    self.progress_text.clone_from(&reason);
+                Step::Wait(reason) if reason != self.last_reason => {
+                    self.last_reason.clone_from(&reason);
                     return Ok(ResizeProgress::Waits(reason));
                 }
                 Step::Wait(_) => tokio::time::sleep(RESIZE_POLL_INTERVAL).await,
@@ -81,7 +81,7 @@ impl Resizer {
     }
 
     async fn change(&self, voters: BTreeSet<u64>) -> Result<(), NodeApiError> {
-        let done = self.bootstrapper.raft().change_members(MemberChange::Voters(voters)).await;
+        let done = self.local.raft.change_members(MemberChange::Voters(voters)).await;
         done.map_err(|error| {
             unavailable(&format!(
                 "the change may still take effect, and running the command again resumes it: \
@@ -94,7 +94,7 @@ impl Resizer {
     /// lost their disks. Call this only when all voters are healthy, because otherwise the voter
     /// may be the stale one.
     async fn remove_replaced(&self) {
-        let members = self.bootstrapper.raft().members();
+        let members = self.local.raft.members();
         let (voters, learners): (Vec<_>, Vec<_>) =
             members.iter().partition(|status| status.role == Role::Voter);
         let is_old = |status: &&&MemberStatus| {
@@ -104,8 +104,7 @@ impl Resizer {
         if old.is_empty() {
             return;
         }
-        if let Err(error) = self.bootstrapper.raft().change_members(MemberChange::Remove(old)).await
-        {
+        if let Err(error) = self.local.raft.change_members(MemberChange::Remove(old)).await {
             // Harmless: the stale entry just stays in the list.
             tracing::info!(%error, "failed to remove the old identity of a server that lost its disk");
         }
@@ -113,7 +112,7 @@ impl Resizer {
 
     /// Probes every member.
     async fn statuses(&self) -> Vec<ServerStatus> {
-        let raft = self.bootstrapper.raft();
+        let raft = &self.local.raft;
         let members = raft.members();
         let all: BTreeMap<u64, Member> =
             members.iter().map(|status| (status.id, status.member.clone())).collect();
@@ -121,7 +120,7 @@ impl Resizer {
             if status.is_leader {
                 Ok(None)
             } else {
-                self.bootstrapper.probe_with_peers(status.id, &status.member, &all).await.map(Some)
+                probe_with_peers(&self.local, status.id, &status.member, &all).await.map(Some)
             }
         });
         let probes = futures::future::join_all(probes).await;
@@ -165,7 +164,7 @@ fn fault(report: &HealthReport, offset_ns: i64, reachable: &BTreeSet<u64>) -> Op
         let (_, reason) = report.unreached.iter().find(|(id, _)| reachable.contains(id))?;
         Some(format!("it cannot reach all peers: {reason}"))
     };
-    problem(report, offset_ns).map(|trouble| trouble.to_string()).or_else(unreached)
+    problem(report, offset_ns).map(|problem| problem.to_string()).or_else(unreached)
 }
 
 fn unavailable(text: &str) -> NodeApiError {

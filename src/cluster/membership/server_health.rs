@@ -1,5 +1,5 @@
-//! The leader's periodic health probe of its peers. A server with a full disk or a skewed clock
-//! still responds to Raft, so nothing else detects these problems.
+//! Server health reports, and the leader's periodic probe of its peers. A server with a full disk
+//! or a skewed clock still responds to Raft, so nothing else detects these problems.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,16 +7,35 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use stead_raft::{Leadership, MemberStatus};
+use serde::{Deserialize, Serialize};
+use stead_raft::{Leadership, Member, MemberStatus};
 use stead_server::Server;
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
 use stead_sys::tasks::CancellationToken;
 
-use super::bootstrap::{Bootstrapper, HealthReport};
+use super::local_server::LocalServer;
+use super::protocol::{HEALTH_PATH, RPC_TIMEOUT};
+use crate::cluster::RpcError;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum clock difference to the leader. Certificates, node heartbeat TTLs and periodic jobs
 /// depend on the clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
+
+/// A server's report on its fitness to vote.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HealthReport {
+    /// Wall clock, in Unix nanoseconds.
+    pub clock: i64,
+    /// Version of its binary.
+    pub version: String,
+    /// Peers that it cannot reach, each with the error.
+    pub unreached: BTreeMap<u64, String>,
+    /// Whether its data disk is full.
+    #[serde(default)]
+    pub is_full: bool,
+}
 
 /// A problem of a server that is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +66,7 @@ impl fmt::Display for HealthProblem {
 
 /// Returns the problem of a server, given its report and its clock offset from the leader in
 /// nanoseconds.
-pub(in crate::cluster) fn problem(report: &HealthReport, offset_ns: i64) -> Option<HealthProblem> {
+pub(super) fn problem(report: &HealthReport, offset_ns: i64) -> Option<HealthProblem> {
     if report.is_full {
         return Some(HealthProblem::DiskFull);
     }
@@ -57,7 +76,7 @@ pub(in crate::cluster) fn problem(report: &HealthReport, offset_ns: i64) -> Opti
 
 /// Current problems by server ID. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PeerHealth(Arc<Mutex<BTreeMap<u64, HealthProblem>>>);
+pub(super) struct PeerHealth(Arc<Mutex<BTreeMap<u64, HealthProblem>>>);
 
 impl PeerHealth {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, HealthProblem>> {
@@ -65,7 +84,7 @@ impl PeerHealth {
     }
 
     /// Returns `None` for a healthy server.
-    pub(in crate::cluster) fn get(&self, id: u64) -> Option<HealthProblem> {
+    pub(super) fn get(&self, id: u64) -> Option<HealthProblem> {
         self.lock().get(&id).copied()
     }
 
@@ -92,12 +111,16 @@ impl PeerHealth {
 
 /// Probes the peers while this server leads. If its own disk is full, which would block all writes,
 /// it transfers leadership to a peer with free space.
-pub(crate) async fn watch(bootstrapper: Bootstrapper, server: Server, stop: CancellationToken) {
+pub(super) async fn watch(
+    local: LocalServer,
+    health: PeerHealth,
+    server: Server,
+    stop: CancellationToken,
+) {
     let raft = server.raft();
     let (mut leadership, mut members) = (raft.leadership(), raft.follow_members());
     let mut was_full = false;
     loop {
-        let health = bootstrapper.health();
         if !leadership.borrow().is_leader() {
             health.clear();
         }
@@ -105,7 +128,7 @@ pub(crate) async fn watch(bootstrapper: Bootstrapper, server: Server, stop: Canc
             // A single server has no peer to probe or to transfer leadership to.
             members.wait_for(|members| members.len() > 1).await.ok()?;
             leadership.wait_for(Leadership::is_leader).await.ok()?;
-            probe_peers(&bootstrapper).await;
+            probe_peers(&local, &health).await;
             let problem = raft.disk_trouble();
             if let Some(problem) = problem.as_ref().filter(|_| !was_full) {
                 tracing::warn!("transferring leadership: {problem}");
@@ -125,17 +148,65 @@ pub(crate) async fn watch(bootstrapper: Bootstrapper, server: Server, stop: Canc
     }
 }
 
-async fn probe_peers(bootstrapper: &Bootstrapper) {
-    let (raft, health) = (bootstrapper.raft(), bootstrapper.health());
-    let members = raft.members();
-    let others = members.iter().filter(|peer| peer.id != raft.id());
-    let probes = others.map(|peer| async move { (peer, bootstrapper.probe(&peer.member).await) });
+async fn probe_peers(local: &LocalServer, health: &PeerHealth) {
+    let members = local.raft.members();
+    let others = members.iter().filter(|peer| peer.id != local.raft.id());
+    let probes = others.map(|peer| async move { (peer, probe(local, &peer.member).await) });
     for (peer, result) in join_all(probes).await {
         // Unreachable peers are reported through Raft's last contact instead.
         if let Ok((report, offset_ns)) = result {
             health.record(peer, problem(&report, offset_ns));
         }
     }
+}
+
+/// Reports this server's health, including which of `others` it cannot reach.
+pub(super) async fn health_report(
+    local: &LocalServer,
+    others: &BTreeMap<u64, Member>,
+) -> HealthReport {
+    let others = others.iter().filter(|(id, _)| **id != local.raft.id());
+    let calls = others.map(|(id, member)| async {
+        check_reachable(local, *id, member).await.err().map(|error| (*id, error.reason))
+    });
+    let unreached = join_all(calls).await.into_iter().flatten().collect();
+    let (version, is_full) = (local.member.version.clone(), local.raft.disk_trouble().is_some());
+    HealthReport { clock: clock::unix_nanos(), version, unreached, is_full }
+}
+
+async fn check_reachable(local: &LocalServer, id: u64, member: &Member) -> Result<(), RpcError> {
+    if local.greet(&member.address, &local.hello()).await?.id == id {
+        return Ok(());
+    }
+    let reason = format!("a different server responds at {}", member.address);
+    Err(RpcError::new(ErrorKind::Conflict, reason))
+}
+
+/// Fetches a peer's health report, including which of `others` it cannot reach, and its clock
+/// offset in nanoseconds.
+pub(super) async fn probe_with_peers(
+    local: &LocalServer,
+    id: u64,
+    member: &Member,
+    others: &BTreeMap<u64, Member>,
+) -> Result<(HealthReport, i64), RpcError> {
+    // A server that lost its disk has a new ID, even at the old address.
+    check_reachable(local, id, member).await?;
+    // Measure the offset separately, because the reachability checks would distort it.
+    let (_, offset_ns) = probe(local, member).await?;
+    let conn = local.peers.conn(&member.address).await?;
+    Ok((conn.call(HEALTH_PATH, others, RPC_TIMEOUT * 3).await?, offset_ns))
+}
+
+/// Fetches a peer's health report without reachability checks, and its clock offset in
+/// nanoseconds.
+async fn probe(local: &LocalServer, member: &Member) -> Result<(HealthReport, i64), RpcError> {
+    let conn = local.peers.conn(&member.address).await?;
+    let none = BTreeMap::<u64, Member>::new();
+    let before = clock::unix_nanos();
+    let report: HealthReport = conn.call(HEALTH_PATH, &none, RPC_TIMEOUT).await?;
+    let offset_ns = report.clock - before.midpoint(clock::unix_nanos());
+    Ok((report, offset_ns))
 }
 
 #[cfg(test)]

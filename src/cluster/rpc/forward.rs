@@ -27,8 +27,7 @@ use super::server_addresses::ServerAddresses;
 use super::server_picker::ServerPicker;
 use super::websocket_proxy::PendingUpgrade;
 use crate::cluster::RpcError;
-use crate::cluster::membership::bootstrap::Bootstrapper;
-use crate::cluster::membership::resize;
+use crate::cluster::membership::Membership;
 use crate::cluster::pki::tls::Role;
 
 /// Time a deposed leader has to report the outcome of a write.
@@ -56,7 +55,7 @@ pub(crate) struct RpcForwarder {
     /// Reverse connections to this server.
     pub nodes: NodeConnections,
     /// `None` on a client-only agent.
-    pub bootstrapper: Option<Bootstrapper>,
+    pub membership: Option<Membership>,
     /// Known server addresses, used on a client-only agent.
     pub servers: ServerAddresses,
     pub tasks: TaskSet,
@@ -75,15 +74,15 @@ impl stead_http::Forwarder for RpcForwarder {
     }
 
     fn grow(&self, to: usize) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>> {
-        match &self.bootstrapper {
-            Some(bootstrapper) => resize::resize(bootstrapper.clone(), to),
+        match &self.membership {
+            Some(membership) => membership.resize(to),
             None => stream::empty().boxed(),
         }
     }
 
     fn token(&self, is_server: bool, until: Timestamp) -> Result<(String, String), NodeApiError> {
         let role = if is_server { Role::Server } else { Role::Client };
-        as_server(self.bootstrapper.as_ref(), |bootstrapper| bootstrapper.token(role, until))
+        as_server(self.membership.as_ref(), |membership| membership.join_token(role, until))
     }
 
     fn have_acl(&self) -> bool {
@@ -91,27 +90,24 @@ impl stead_http::Forwarder for RpcForwarder {
     }
 
     fn servers(&self) -> Option<Vec<String>> {
-        self.bootstrapper.is_none().then(|| self.servers.all())
+        self.membership.is_none().then(|| self.servers.all())
     }
 
     fn trouble(&self, server: &str) -> Option<String> {
-        self.bootstrapper
-            .as_ref()?
-            .health()
-            .get(server.parse().ok()?)
-            .map(|trouble| trouble.to_string())
+        let problem = self.membership.as_ref()?.peer_problem(server.parse().ok()?)?;
+        Some(problem.to_string())
     }
 
     fn recover(&self) -> Result<(), NodeApiError> {
-        as_server(self.bootstrapper.as_ref(), Bootstrapper::recover)
+        as_server(self.membership.as_ref(), Membership::recover)
     }
 
     fn join(&self, addresses: Vec<String>) -> Result<(), NodeApiError> {
-        as_server(self.bootstrapper.as_ref(), |bootstrapper| bootstrapper.add_seeds(addresses))
+        as_server(self.membership.as_ref(), |membership| membership.add_seeds(addresses))
     }
 
     fn turn_to(&self, addresses: Vec<String>) -> Result<(), NodeApiError> {
-        if self.bootstrapper.is_some() {
+        if self.membership.is_some() {
             let text = "this agent is a server and discovers its peers automatically".to_owned();
             return Err(NodeApiError { kind: ErrorKind::Invalid, text });
         }
@@ -280,12 +276,10 @@ fn no_path(node: &Node) -> String {
 
 /// Runs an operation that requires a server.
 fn as_server<T>(
-    bootstrapper: Option<&Bootstrapper>,
-    work: impl FnOnce(&Bootstrapper) -> Result<T, RpcError>,
+    membership: Option<&Membership>,
+    work: impl FnOnce(&Membership) -> Result<T, RpcError>,
 ) -> Result<T, NodeApiError> {
-    let bootstrapper =
-        bootstrapper.ok_or_else(|| RpcError::new(ErrorKind::Invalid, "this agent is not a server"));
-    bootstrapper
-        .and_then(work)
-        .map_err(|error| NodeApiError { kind: error.kind, text: error.reason })
+    let membership =
+        membership.ok_or_else(|| RpcError::new(ErrorKind::Invalid, "this agent is not a server"));
+    membership.and_then(work).map_err(|error| NodeApiError { kind: error.kind, text: error.reason })
 }

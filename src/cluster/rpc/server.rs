@@ -30,7 +30,8 @@ use super::node_conns::NodeConnections;
 use super::node_endpoint::{self, ReverseHello};
 use super::reject_log::RejectLogLimiter;
 use super::server_picker::LeaderPicker;
-use crate::cluster::membership::bootstrap::{Bootstrapper, MEMBERSHIP_PREFIX};
+use crate::cluster::membership::{MEMBERSHIP_PREFIX, Membership};
+use crate::cluster::pki::ca::CertificateAuthority;
 use crate::cluster::pki::enroll::{self, ENROLL_PATH};
 use crate::cluster::pki::renew::{self, RENEW_PATH};
 use crate::cluster::pki::tls::{Role, Tls};
@@ -69,7 +70,7 @@ pub(crate) struct RpcServer {
     pub nodes: NodeConnections,
     /// Route to the leader while this server is a follower.
     pub leader: LeaderPicker,
-    pub bootstrapper: Bootstrapper,
+    pub membership: Membership,
     /// Handles forwarded API requests.
     pub routes: Router,
     pub tasks: TaskSet,
@@ -263,11 +264,15 @@ impl RpcServer {
             .map_err(RpcError::unavailable)
     }
 
+    fn authority(&self) -> Option<&CertificateAuthority> {
+        self.membership.authority().map(Arc::as_ref)
+    }
+
     /// Handles enrollment, the only call allowed without a client certificate.
     async fn handle_enroll(&self, request: Request<Incoming>) -> Result<Bytes, RpcError> {
         let body = collect(request.into_body(), enroll::MAX_MESSAGE_BYTES);
         let body = with_timeout(ENROLL_PATH, HANDSHAKE_TIMEOUT, body).await??;
-        enroll::handle(self.bootstrapper.authority(), &body).map(Bytes::from)
+        enroll::handle(self.authority(), &body).map(Bytes::from)
     }
 
     async fn handle_rpc(&self, request: Request<Incoming>, role: Role) -> Result<Bytes, RpcError> {
@@ -290,7 +295,7 @@ impl RpcServer {
             };
         }
         if path == RENEW_PATH {
-            return renew::handle(self.bootstrapper.authority(), role, &body).map(Bytes::from);
+            return renew::handle(self.authority(), role, &body).map(Bytes::from);
         }
         if role != Role::Server {
             let reason = format!(
@@ -306,7 +311,7 @@ impl RpcServer {
             return node_endpoint::handle(&self.server, method, &body).await;
         }
         if path.starts_with(MEMBERSHIP_PREFIX) {
-            return self.bootstrapper.handle(&path, &body).await;
+            return self.membership.handle(&path, &body).await;
         }
         if let Some(kind) = path.strip_prefix("/raft/").and_then(RpcKind::named) {
             let result = self.server.raft().handle_rpc(kind, &body).await;

@@ -23,8 +23,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 use super::super::RpcError;
-use super::super::membership::bootstrap::{Bootstrapper, ClusterKeys, PeerDiscovery};
-use super::super::membership::bootstrap_expect::BootstrapState;
+use super::super::membership::{BootstrapState, ClusterKeys, LocalServer, Membership};
 use super::super::pki::tls::{Tls, TlsFiles};
 use super::super::rpc::connection::RpcConnection;
 use super::super::rpc::forward::RpcForwarder;
@@ -107,22 +106,18 @@ pub(super) fn rpc_server(
     let others = RpcForwarder {
         picker,
         nodes: nodes.clone(),
-        bootstrapper: None,
+        membership: None,
         servers: ServerAddresses::new(Vec::new(), None),
         tasks: tasks_of_others,
     };
     let routes = routes(Some(server), None, Some(Arc::new(others)));
     let (keyring, directory) = (server.keyring().clone(), "/nowhere".into());
-    let secrets = ClusterKeys { keyring, authority: None, directory };
+    let keys = ClusterKeys { keyring, authority: None, directory };
     let peers = PeerPool::new(tls.clone(), tasks.clone());
-    let bootstrapper = Bootstrapper::new(
-        raft.clone(),
-        member.clone(),
-        BootstrapState::Belongs,
-        (secrets, PeerDiscovery { peers, peer_addresses: ServerAddresses::new(Vec::new(), None) }),
-    );
+    let local = LocalServer::new(raft.clone(), member.clone(), BootstrapState::Member, peers);
+    let membership = Membership::new(local, keys, ServerAddresses::new(Vec::new(), None));
     let (server, leader) = (server.clone(), leader());
-    RpcServer { server, tls, nodes, leader, bootstrapper, routes, tasks }
+    RpcServer { server, tls, nodes, leader, membership, routes, tasks }
 }
 
 /// Describes an agent that has no peers. The RPC tests never read the agent endpoints.

@@ -41,7 +41,7 @@ fn forwarder(harness: &Harness) -> RpcForwarder {
     RpcForwarder {
         picker,
         nodes: harness.nodes.clone(),
-        bootstrapper: None,
+        membership: None,
         servers: ServerAddresses::new(Vec::new(), None),
         tasks: harness.tasks.clone(),
     }

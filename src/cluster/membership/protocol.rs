@@ -1,0 +1,33 @@
+//! Paths and timeouts of the membership RPCs, and the calls that several modules share.
+//!
+//! Servers of different versions exchange these RPCs, so the paths must not change.
+
+use std::time::Duration;
+
+use super::bootstrap_expect::PeerHello;
+use crate::cluster::rpc::peers::PeerPool;
+
+/// Path prefix of the membership RPCs.
+pub(in crate::cluster) const MEMBERSHIP_PREFIX: &str = "/founding/";
+/// Exchanges a `PeerHello`. A leader also admits the caller.
+pub(super) const HELLO_PATH: &str = "/founding/meet";
+/// Returns the recipient's `PeerHello`, without side effects.
+pub(super) const IDENTIFY_PATH: &str = "/founding/who";
+/// Delivers the cluster's key-encryption key to a server that is about to join.
+pub(super) const SHARE_KEY_PATH: &str = "/founding/share-key";
+/// Returns the recipient's `HealthReport`.
+pub(super) const HEALTH_PATH: &str = "/founding/look";
+
+/// Timeout of one membership RPC.
+pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time within which a live server responds at its known address.
+pub(super) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the hello of the server at `address`, or `None` if no live server is there.
+pub(super) async fn identify(peers: &PeerPool, address: &str) -> Option<PeerHello> {
+    let call = async {
+        let conn = peers.conn(address).await?;
+        conn.call(IDENTIFY_PATH, &(), LIVENESS_TIMEOUT).await
+    };
+    tokio::time::timeout(LIVENESS_TIMEOUT, call).await.ok()?.ok()
+}
