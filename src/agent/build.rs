@@ -31,9 +31,10 @@ use super::https::TlsListener;
 use super::node_api::LocalNodeApi;
 use super::self_info::AgentInfo;
 use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
+use crate::cluster::pki::enroll::{Enrollment, enroll};
 use crate::cluster::pki::reload::Reloading;
+use crate::cluster::pki::renew;
 use crate::cluster::pki::tls::{Tls, TlsFiles};
-use crate::cluster::pki::{enroll, renew};
 
 /// Maximum wait at startup for a single server to elect itself.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,24 +137,31 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         None => None,
     };
     let (node, mut client) = match preparing {
-        Some(node) => start_client(node, (server.as_ref(), cluster.as_ref()), stop).await?,
+        Some(node) => start_client(node, server.as_ref(), cluster.as_ref(), stop).await?,
         None => (None, None),
     };
-    let membership = cluster
-        .as_ref()
-        .zip(server.as_ref())
-        .map(|(cluster, server)| cluster.membership(&config, server));
-    let membership = membership.transpose()?;
+    let membership = match (&cluster, &server) {
+        (Some(cluster), Some(server)) => Some(cluster.membership(&config, server)?),
+        _ => None,
+    };
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
         local: node.clone().map(|node| node_api(node, &config, &tasks)),
-        others: cluster.as_ref().map(|cluster| cluster.others(server.as_ref(), membership.clone())),
+        others: cluster
+            .as_ref()
+            .map(|cluster| cluster.forwarder(server.as_ref(), membership.clone())),
         facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), node.as_ref())),
         acl: config.acl,
     });
     if let Some(cluster) = &cluster {
-        cluster.open(&config, (server.as_ref(), membership, rpc_listeners), node.as_ref(), &routes);
+        cluster.spawn_cert_renewer(&config, membership.as_ref());
+        if let Some((server, membership)) = server.as_ref().zip(membership) {
+            cluster.serve_rpc(&config, server, membership, rpc_listeners, &routes);
+        }
+        if let Some(node) = &node {
+            cluster.dial_servers(node, server.as_ref(), &routes);
+        }
     }
     // Early requests wait in the listen backlog, so that they do not read state that lags the log.
     // A server with peers cannot bound that wait, so it serves immediately.
@@ -166,7 +174,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     if let Some(sockets) = client.as_mut().and_then(ClientHandle::task_sockets) {
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
-    let listener = serve(&routes, (listeners, https), &tasks, stop);
+    let listener = serve(&routes, listeners, https.as_ref(), &tasks, stop);
     let socket = bind_admin_socket(&config.data_dir).with_context(|| {
         format!("failed to listen on {}", config.data_dir.join(SOCKET).display())
     })?;
@@ -268,8 +276,8 @@ async fn ensure_certificate(
 ) -> anyhow::Result<()> {
     let (server, client) = (config.server.as_ref(), config.client.as_ref());
     // Written by `stead setup`.
-    let left = config.data_dir.join("join-token");
-    let token = config.join_token.clone().or_else(|| std::fs::read_to_string(&left).ok());
+    let token_file = config.data_dir.join("join-token");
+    let token = config.join_token.clone().or_else(|| std::fs::read_to_string(&token_file).ok());
     let has_cert = files.cert.exists();
     // A server with Raft state never changes clusters.
     let has_state = server.is_some() && config.data_dir.join("server/raft.db").exists();
@@ -304,17 +312,18 @@ async fn ensure_certificate(
     let servers =
         server.map(|server| &server.join).or_else(|| client.map(|client| &client.servers));
     let servers: Vec<&String> = servers.into_iter().flatten().collect();
-    let role = (server.is_some(), config.region.as_str());
+    let enrollment =
+        Enrollment { token: &token, is_server: server.is_some(), region: &config.region };
     let started = clock::monotonic();
     loop {
         let mut failure =
             anyhow::anyhow!("no server address to join; hint: pass one, such as `-join 10.0.0.1`");
         let mut is_retryable = false;
         for address in &servers {
-            match enroll::enroll(files, (address, &token), role, tasks).await {
+            match enroll(files, address, enrollment, tasks).await {
                 Ok(()) => {
                     // The token is no longer needed.
-                    drop(std::fs::remove_file(&left));
+                    drop(std::fs::remove_file(&token_file));
                     return Ok(());
                 }
                 Err(error) => {
@@ -357,7 +366,8 @@ fn prepare(config: &Config, data_dir_lock: &File) -> anyhow::Result<Option<Clien
 
 async fn start_client(
     preparing: ClientInit,
-    (server, cluster): (Option<&Server>, Option<&Cluster>),
+    server: Option<&Server>,
+    cluster: Option<&Cluster>,
     stop: &CancellationToken,
 ) -> anyhow::Result<(Option<stead_client::ClientEndpoint>, Option<ClientHandle>)> {
     let upstream = cluster::upstream(server, cluster)?;
@@ -374,14 +384,15 @@ async fn start_client(
 
 fn serve(
     routes: &Router,
-    (listeners, tls): (Vec<TcpListener>, Option<Arc<Reloading<TlsAcceptor>>>),
+    listeners: Vec<TcpListener>,
+    tls: Option<&Arc<Reloading<TlsAcceptor>>>,
     tasks: &TaskSet,
     stop: &CancellationToken,
 ) -> CancellationToken {
     let listening = stop.child_token();
     for listener in listeners {
         let (routes, stop) = (routes.clone(), listening.clone());
-        match &tls {
+        match tls {
             None => tasks.spawn("http", stead_http::serve(listener, routes, stop)),
             Some(tls) => {
                 let tls_listener = TlsListener(listener, Arc::clone(tls));

@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// Returns the forwarder for HTTP API requests.
-    pub(crate) fn others(
+    pub(crate) fn forwarder(
         &self,
         server: Option<&Server>,
         membership: Option<Membership>,
@@ -153,7 +153,7 @@ impl Cluster {
     }
 
     /// Starts renewing the certificate, if the built-in CA issued it.
-    fn spawn_cert_renewer(&self, config: &Config, membership: Option<&Membership>) {
+    pub(crate) fn spawn_cert_renewer(&self, config: &Config, membership: Option<&Membership>) {
         let Some(files) = config.tls.clone().filter(|files| files.is_own) else { return };
         let is_node = config.client.is_some() && membership.is_none();
         let signer = match membership.and_then(Membership::authority) {
@@ -166,36 +166,42 @@ impl Cluster {
         }
     }
 
-    /// Starts serving RPC: the listeners on a server, and the reverse connections on a client.
-    pub(crate) fn open(
+    /// Starts a server's membership loops and serves RPC on `listeners`.
+    pub(crate) fn serve_rpc(
         &self,
         config: &Config,
-        (server, membership, listeners): (Option<&Server>, Option<Membership>, Vec<TcpListener>),
-        node: Option<&stead_client::ClientEndpoint>,
+        server: &Server,
+        membership: Membership,
+        listeners: Vec<TcpListener>,
         routes: &Router,
     ) {
-        self.spawn_cert_renewer(config, membership.as_ref());
-        if let (Some(server), Some(role), Some(membership)) = (server, &config.server, membership) {
-            if !config.ephemeral {
-                membership.spawn_loops(server, role.join.clone(), &self.tasks);
-            }
-            let leader =
-                LeaderPicker::new(server.raft().clone(), self.peers.with_separate_connections());
-            let rpc_server = RpcServer {
-                server: server.clone(),
-                tls: self.tls.clone(),
-                nodes: self.nodes.clone(),
-                leader,
-                membership,
-                routes: routes.clone(),
-                tasks: self.tasks.clone(),
-            };
-            for listener in listeners {
-                let serving = server::serve(rpc_server.clone(), listener, self.tasks.stop_token());
-                self.tasks.spawn("rpc", serving);
-            }
+        if let Some(role) = config.server.as_ref().filter(|_| !config.ephemeral) {
+            membership.spawn_loops(server, role.join.clone(), &self.tasks);
         }
-        let Some(node) = node.map(stead_client::ClientEndpoint::node) else { return };
+        let peers = self.peers.with_separate_connections();
+        let rpc_server = RpcServer {
+            server: server.clone(),
+            tls: self.tls.clone(),
+            nodes: self.nodes.clone(),
+            leader: LeaderPicker::new(server.raft().clone(), peers),
+            membership,
+            routes: routes.clone(),
+            tasks: self.tasks.clone(),
+        };
+        for listener in listeners {
+            let serving = server::serve(rpc_server.clone(), listener, self.tasks.stop_token());
+            self.tasks.spawn("rpc", serving);
+        }
+    }
+
+    /// Opens a client's reverse connections to all servers except `server`, the one in this process.
+    pub(crate) fn dial_servers(
+        &self,
+        client: &stead_client::ClientEndpoint,
+        server: Option<&Server>,
+        routes: &Router,
+    ) {
+        let node = client.node();
         let credentials = NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() };
         let dialer =
             ReverseDialer::new(self.tls.clone(), credentials, routes.clone(), self.tasks.clone());

@@ -140,7 +140,7 @@ impl LocalNodeApi {
             }
             ReadRequest::Log { task, stderr, origin, follow } => {
                 let stream = if stderr { Stream::Stderr } else { Stream::Stdout };
-                self.open_log(alloc, &task, (stream, origin), follow).await
+                self.open_log(alloc, &task, stream, origin, follow).await
             }
         }
     }
@@ -149,7 +149,8 @@ impl LocalNodeApi {
         &self,
         alloc: &AllocId,
         task: &str,
-        (stream, origin): (Stream, Origin),
+        stream: Stream,
+        origin: Origin,
         follow: bool,
     ) -> NodeApiResult<FileStream> {
         self.check_task(alloc, task, format!("unknown task name \"{task}\""))?;

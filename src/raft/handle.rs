@@ -92,7 +92,7 @@ pub async fn open(config: RaftConfig) -> Result<RaftHandle, OpenError> {
 /// Starts Raft on opened storage.
 pub(crate) async fn start(
     config: RaftConfig,
-    (log, state_writer, watch, mut machine): OpenedStorage,
+    OpenedStorage { log, state_writer, watch, mut machine }: OpenedStorage,
 ) -> Result<RaftHandle, OpenError> {
     let id = log.node();
     let settings = settings(config.timing, config.retention)?;
@@ -131,13 +131,13 @@ pub(crate) async fn start(
     let tasks = TaskSet::new("raft", &CancellationToken::new());
     let (leadership_tx, leadership) = watch::channel(Leadership::Follower { leader: None });
     members_tx.send_replace(members::list(&raft));
-    let leadership_tx = (leadership_tx, members_tx);
+    let stop = tasks.stop_token();
     let following =
-        leadership::follow(raft.clone(), leadership_tx, Arc::clone(&fence), tasks.stop_token());
+        leadership::follow(raft.clone(), leadership_tx, members_tx, Arc::clone(&fence), stop);
     tasks.spawn("leadership", following);
     let (proposals, mailbox) = proposer::mailbox();
     tasks.spawn("proposer", proposer::run(raft.clone(), mailbox, tasks.stop_token()));
-    let handler = RpcHandler::new(id, raft, watch, (log.clone(), Arc::clone(&fence)));
+    let handler = RpcHandler::new(id, raft, watch, log.clone(), Arc::clone(&fence));
     let (in_flight, timing) = (AtomicUsize::new(0), config.timing);
     let inner = Inner {
         id,
@@ -164,12 +164,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(crate) type OpenedStorage = (LogStore, Option<StateWriter>, Watch, StateMachine);
+/// A server's log and state, before Raft is started on them.
+pub(crate) struct OpenedStorage {
+    log: LogStore,
+    /// `None` if the state is in memory only.
+    state_writer: Option<StateWriter>,
+    watch: Watch,
+    machine: StateMachine,
+}
 
 /// Returns storage with an in-memory state, which is rebuilt by replaying `log`.
 pub(crate) fn without_disk(log: LogStore) -> OpenedStorage {
     let watch = Watch::new(Arc::new(State::new()));
-    (log, None, watch.clone(), StateMachine::in_memory(watch))
+    let machine = StateMachine::in_memory(watch.clone());
+    OpenedStorage { log, state_writer: None, watch, machine }
 }
 
 fn open_directory(path: &Path) -> Result<OpenedStorage, OpenError> {
@@ -185,7 +193,7 @@ fn open_directory(path: &Path) -> Result<OpenedStorage, OpenError> {
     let state_writer = StateWriter::start(disk).map_err(directory)?;
     let machine = StateMachine::loaded(loaded, state_writer.clone(), watch.clone())
         .map_err(|error| OpenError::Start(format!("state.db: {error}")))?;
-    Ok((log, Some(state_writer), watch, machine))
+    Ok(OpenedStorage { log, state_writer: Some(state_writer), watch, machine })
 }
 
 fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {

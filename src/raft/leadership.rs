@@ -69,7 +69,8 @@ pub struct Peer {
 /// leader, and stops its heartbeats so that its followers notice.
 pub(crate) async fn follow(
     raft: Openraft,
-    (leadership, members): (watch::Sender<Leadership>, watch::Sender<Vec<MemberStatus>>),
+    leadership: watch::Sender<Leadership>,
+    members: watch::Sender<Vec<MemberStatus>>,
     fence: Arc<Fence>,
     stop: CancellationToken,
 ) {
@@ -82,8 +83,8 @@ pub(crate) async fn follow(
             let term = current.vote.leader_id.term;
             let membership = current.membership_config.membership();
             let follows = current.current_leader.is_some_and(|leader| leader != current.id);
-            let is_readmitted = notice.is_some_and(|FenceNotice { by, reason: why }| {
-                follows && !why.is_barred() && membership.get_node(&by).is_none()
+            let is_readmitted = notice.is_some_and(|FenceNotice { by, reason }| {
+                follows && !reason.is_barred() && membership.get_node(&by).is_none()
             });
             (current.state, current.current_leader, term, membership.nodes().count(), is_readmitted)
         };

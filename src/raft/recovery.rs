@@ -175,8 +175,8 @@ pub(crate) fn recover_if_requested(
         tracing::info!(path = %path.display(), "the peers file lists all voters, so none is removed; using its addresses to find them");
         return std::fs::remove_file(&path).map_err(file);
     }
-    let survivors = surviving_membership(&membership, &named, (log.node, log.last_index()))
-        .map_err(mismatch)?;
+    let survivors =
+        surviving_membership(&membership, &named, log.node, log.last_index()).map_err(mismatch)?;
     let lost: BTreeSet<u64> = membership
         .members
         .keys()
@@ -210,7 +210,8 @@ fn lists_all_voters(membership: &MembershipConfig, named: &[PeerEntry]) -> bool 
 fn surviving_membership(
     membership: &MembershipConfig,
     named: &[PeerEntry],
-    (own, last): (u64, u64),
+    own: u64,
+    last: u64,
 ) -> Result<MembershipConfig, String> {
     let mut members: BTreeMap<u64, Member> = BTreeMap::new();
     let mut voters = BTreeSet::new();
@@ -271,7 +272,8 @@ mod tests {
         surviving_membership(
             &membership(),
             &serde_json::from_str::<Vec<PeerEntry>>(text).unwrap(),
-            (1, 70),
+            1,
+            70,
         )
     }
 

@@ -116,8 +116,13 @@ impl CertificateAuthority {
         let authority = Self::from_pem(certificate, key.serialize_pem())?;
         let own = KeyPair::generate()?;
         let signed = authority.sign(own.der_bytes(), Role::Server, region)?;
-        let all = (authority.certificate.as_str(), signed.as_str(), own.serialize_pem());
-        store(files, all, Some(&authority.key))
+        let bundle = PemBundle {
+            ca_cert: &authority.certificate,
+            ca_key: Some(&authority.key),
+            cert: &signed,
+            key: &own.serialize_pem(),
+        };
+        store(files, &bundle)
     }
 
     /// Issues a certificate for `public_key`. Returns it in PEM, followed by the CA certificate.
@@ -217,13 +222,18 @@ pub(crate) fn is_from_another_ca(token: &str, files: &TlsFiles) -> bool {
     known.is_some() && token_ca_hash(token).is_some_and(|hash| Some(hash) != known)
 }
 
-/// Stores the CA certificate and the agent's certificate and key. The agent's certificate is
-/// removed first and written last, so its presence means that the set is complete.
-pub(in crate::cluster) fn store(
-    files: &TlsFiles,
-    (authority, own, key): (&str, &str, String),
-    authority_key: Option<&str>,
-) -> Result<(), CaError> {
+/// An agent's certificates and keys, in PEM.
+pub(in crate::cluster) struct PemBundle<'a> {
+    pub ca_cert: &'a str,
+    /// Present only on servers.
+    pub ca_key: Option<&'a str>,
+    pub cert: &'a str,
+    pub key: &'a str,
+}
+
+/// Stores `bundle` in `files`. The agent's certificate is removed first and written last, so its
+/// presence means that the set is complete.
+pub(in crate::cluster) fn store(files: &TlsFiles, bundle: &PemBundle<'_>) -> Result<(), CaError> {
     let dir = files.ca.parent().unwrap_or_else(|| Path::new("/"));
     std::fs::create_dir_all(dir).map_err(|error| CaError::File(dir.to_owned(), error))?;
     match std::fs::remove_file(&files.cert) {
@@ -232,12 +242,12 @@ pub(in crate::cluster) fn store(
         }
         Ok(()) | Err(_) => {}
     }
-    if let Some(authority_key) = authority_key {
-        write(&files.ca.with_file_name(CA_KEY_FILE), authority_key)?;
+    if let Some(ca_key) = bundle.ca_key {
+        write(&files.ca.with_file_name(CA_KEY_FILE), ca_key)?;
     }
-    write(&files.ca, authority)?;
-    write(&files.key, &key)?;
-    write(&files.cert, own)
+    write(&files.ca, bundle.ca_cert)?;
+    write(&files.key, bundle.key)?;
+    write(&files.cert, bundle.cert)
 }
 
 /// Replaces the agent's certificate with a renewed one for the same key.

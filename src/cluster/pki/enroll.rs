@@ -26,7 +26,7 @@ use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
 use tokio_rustls::TlsConnector;
 
-use super::ca::{self, CertificateAuthority};
+use super::ca::{self, CertificateAuthority, PemBundle};
 use super::tls::{Role, TlsFiles};
 use crate::cluster::rpc::connection::{DIAL_TIMEOUT, connect, with_timeout};
 use crate::cluster::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
@@ -88,11 +88,19 @@ pub(in crate::cluster) fn no_ca_error() -> RpcError {
     RpcError::new(ErrorKind::Invalid, text)
 }
 
+/// The certificate that an agent requests, and the join token that authorizes it.
+#[derive(Clone, Copy)]
+pub(crate) struct Enrollment<'a> {
+    pub token: &'a str,
+    pub is_server: bool,
+    pub region: &'a str,
+}
+
 /// Obtains a certificate from the server at `address` and stores it in `files`.
 pub(crate) async fn enroll(
     files: &TlsFiles,
-    (address, token): (&str, &str),
-    (is_server, region): (bool, &str),
+    address: &str,
+    Enrollment { token, is_server, region }: Enrollment<'_>,
     tasks: &TaskSet,
 ) -> Result<(), RpcError> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
@@ -106,11 +114,15 @@ pub(crate) async fn enroll(
         region: region.to_owned(),
     };
     let payload = serde_json::to_vec(&request).map_err(|error| failed(&error))?;
-    let handle = send(address, token, region, payload, tasks).await?;
-    let response: EnrollResponse =
-        serde_json::from_slice(&handle).map_err(|error| failed(&error))?;
-    let all = (response.authority.as_str(), response.certificate.as_str(), key.serialize_pem());
-    ca::store(files, all, response.authority_key.as_deref()).map_err(|error| failed(&error))
+    let body = send(address, token, region, payload, tasks).await?;
+    let response: EnrollResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
+    let bundle = PemBundle {
+        ca_cert: &response.authority,
+        ca_key: response.authority_key.as_deref(),
+        cert: &response.certificate,
+        key: &key.serialize_pem(),
+    };
+    ca::store(files, &bundle).map_err(|error| failed(&error))
 }
 
 async fn send(

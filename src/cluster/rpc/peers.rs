@@ -47,7 +47,7 @@ struct StallDetector {
 
 impl StallDetector {
     /// Records an unanswered call, given when it started and when its connection was established.
-    fn record_timeout(&mut self, (started, established): (Instant, Instant), now: Instant) {
+    fn record_timeout(&mut self, started: Instant, established: Instant, now: Instant) {
         let since = (*self.since.get_or_insert(started)).max(established);
         if now.saturating_duration_since(since) >= STALL_TIMEOUT {
             self.stalled_at = self.stalled_at.max(Some(since));
@@ -108,7 +108,8 @@ impl PeerPool {
     fn record_response(
         &self,
         address: &str,
-        (started, conn): (Instant, &RpcConnection),
+        started: Instant,
+        conn: &RpcConnection,
         responded: bool,
     ) {
         let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -118,7 +119,7 @@ impl PeerPool {
             }
         } else {
             let stall = stalls.entry(address.to_owned()).or_default();
-            stall.record_timeout((started, conn.established()), clock::monotonic());
+            stall.record_timeout(started, conn.established(), clock::monotonic());
         }
     }
 
@@ -181,7 +182,7 @@ impl Transport for PeerPool {
                     let result = conn.send(&path, full_body(body), remaining).await;
                     let responded =
                         !matches!(&result, Err(error) if error.kind == ErrorKind::Unavailable);
-                    peers.record_response(&address, (started, &conn), responded);
+                    peers.record_response(&address, started, &conn, responded);
                     result
                 }
                 Err(error) => Err(error),
@@ -210,17 +211,17 @@ mod tests {
         let at = |ms| begin + Duration::from_millis(ms);
         let mut stall = StallDetector::default();
         for late in [100, 200, 900] {
-            stall.record_timeout((at(late), at(0)), at(late + 100));
+            stall.record_timeout(at(late), at(0), at(late + 100));
             assert!(!stall.is_stalled(at(0)), "{late}");
         }
-        stall.record_timeout((at(1000), at(0)), at(1100));
+        stall.record_timeout(at(1000), at(0), at(1100));
         assert!(stall.is_stalled(at(0)) && !stall.is_stalled(at(1101)));
         // The next connection gets the full timeout, regardless of calls on the old one.
-        stall.record_timeout((at(1200), at(1101)), at(1300));
-        stall.record_timeout((at(50), at(0)), at(2000));
+        stall.record_timeout(at(1200), at(1101), at(1300));
+        stall.record_timeout(at(50), at(0), at(2000));
         assert!(!stall.is_stalled(at(1101)));
         stall.since = None;
-        stall.record_timeout((at(9000), at(1101)), at(9100));
+        stall.record_timeout(at(9000), at(1101), at(9100));
         assert!(!stall.is_stalled(at(1101)), "an idle or responsive connection is not stalled");
     }
 }

@@ -28,15 +28,14 @@ pub(crate) async fn watch(
                     &key.name,
                 )))
             };
-            block_on_topic(server, (Topic::Service(key.clone()), Table::Services), after, read)
-                .await
+            block_on_topic(server, Topic::Service(key.clone()), Table::Services, after, read).await
         }
         WatchQuery::Services { namespace } => {
             let read = |state: &State| {
                 let here = state.services().filter(|(key, _)| *key.namespace == **namespace);
                 Ok(WatchResult::Services(catalog::names(here.map(|(_, alloc)| alloc))))
             };
-            block_on_topic(server, (Topic::Table(Table::Services), Table::Services), after, read)
+            block_on_topic(server, Topic::Table(Table::Services), Table::Services, after, read)
                 .await
         }
         WatchQuery::Variable { by, key } => {
@@ -49,7 +48,7 @@ pub(crate) async fn watch(
                 Ok(WatchResult::Variable(decrypted.transpose()?.map(without_lock)))
             };
             let row = Topic::Row(RowKey::Variable(key.clone()));
-            block_on_topic(server, (row, Table::Variables), after, read).await
+            block_on_topic(server, row, Table::Variables, after, read).await
         }
         WatchQuery::Variables { by, namespace, prefix } => {
             let caller = caller(server, node, by)?;
@@ -62,7 +61,7 @@ pub(crate) async fn watch(
                 let found = state.variables().map(|found| &found.metadata);
                 Ok(WatchResult::Variables(found.filter(is_visible).map(without_lock).collect()))
             };
-            block_on_topic(server, (Topic::Table(Table::Variables), Table::Variables), after, read)
+            block_on_topic(server, Topic::Table(Table::Variables), Table::Variables, after, read)
                 .await
         }
         // Tokens are signed on demand, so this query never blocks.
@@ -76,7 +75,8 @@ pub(crate) async fn watch(
 /// Blocks until `topic` changes past `after`, then evaluates `read` on the state.
 async fn block_on_topic(
     server: &Server,
-    (topic, table): (Topic, Table),
+    topic: Topic,
+    table: Table,
     after: Index,
     read: impl Fn(&State) -> Result<WatchResult, ServerError>,
 ) -> Result<(Index, WatchResult), ServerError> {

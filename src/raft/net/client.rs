@@ -19,7 +19,7 @@ use stead_state::{State, Watch};
 use stead_sys::clock;
 use tokio::sync::watch;
 
-use super::divergence::AckedLogIds;
+use super::divergence::{AckedLogIds, LeaderView};
 use super::wire::{
     AppendEntriesMsg, AppendEntriesReply, Envelope, InstallSnapshotMsg, InstallSnapshotReply,
     REMOVED_REPLY, TransferLeaderMsg, TransferLeaderReply, VoteMsg, VoteReply,
@@ -217,10 +217,9 @@ impl RaftNetworkV2<Types> for Client {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let known = self.network.acked.get(self.target, &request.vote);
-        let last = self.network.log.last();
-        let body =
-            AppendEntriesMsg::from_request(&request, (known, last)).map_err(CallError::Entry)?;
+        let acked = self.network.acked.get(self.target, &request.vote);
+        let leader = LeaderView { acked, last: self.network.log.last() };
+        let body = AppendEntriesMsg::from_request(&request, leader).map_err(CallError::Entry)?;
         let bytes: usize = request.entries.iter().map(estimated_size).sum();
         let transfer_time =
             TIMEOUT_PER_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));

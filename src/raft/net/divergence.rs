@@ -38,21 +38,29 @@ impl AckedLogIds {
     }
 }
 
-/// Returns the reason to fence this server, if `request` reveals a rolled-back disk. The leader
-/// sends the last entry that this server acknowledged, and its own last entry.
+/// Log positions that a leader sends with each `AppendEntries`. Older servers send neither.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LeaderView {
+    /// The last entry that the recipient acknowledged to this leader.
+    pub(super) acked: Option<LogId>,
+    /// The leader's own last entry.
+    pub(super) last: Option<LogId>,
+}
+
+/// Returns the reason to fence this server, if `request` reveals a rolled-back disk.
 pub(super) async fn detect(
     log: &LogStore,
     applied: Option<LogId>,
-    (known, leader_last): (Option<LogId>, Option<LogId>),
+    leader: LeaderView,
     request: &AppendEntriesRequest<Types>,
 ) -> io::Result<Option<FenceReason>> {
     let last = log.last();
     let has = |id: LogId| last.is_some_and(|last| last.index >= id.index);
-    if known.is_some_and(|known| !has(known)) {
+    if leader.acked.is_some_and(|acked| !has(acked)) {
         return Ok(Some(FenceReason::RolledBack));
     }
     // Applied entries are committed, so every later leader must have them.
-    if leader_last.zip(applied).is_some_and(|(leader_last, applied)| {
+    if leader.last.zip(applied).is_some_and(|(leader_last, applied)| {
         lacks(request.vote.leader_id.term, leader_last, applied)
     }) {
         return Ok(Some(FenceReason::LeaderRolledBack));

@@ -23,7 +23,7 @@ use crate::fencing::Fence;
 use crate::format::{DecodeError, StoredLogId, StoredVote};
 use crate::log::LogStore;
 use crate::members;
-use crate::types::{LogId, Openraft, Snapshot, Types, Vote};
+use crate::types::{Openraft, Snapshot, Types, Vote};
 
 /// State needed to handle Raft RPCs.
 #[derive(Debug)]
@@ -45,7 +45,8 @@ impl RpcHandler {
         own_id: u64,
         raft: Openraft,
         watch: Watch,
-        (log, fence): (LogStore, Arc<Fence>),
+        log: LogStore,
+        fence: Arc<Fence>,
     ) -> Self {
         let last_contact = std::sync::Mutex::new(clock::monotonic());
         Self { own_id, raft, watch, log, fence, incoming: Mutex::default(), last_contact }
@@ -77,7 +78,7 @@ impl RpcHandler {
     /// Decodes an `AppendEntries` request and checks it for divergence.
     async fn checked_append(&self, body: &[u8]) -> Result<AppendEntriesRequest<Types>, RpcError> {
         let append = self.open::<AppendEntriesMsg>(body)?;
-        let leader = (append.known.map(LogId::from), append.last.map(LogId::from));
+        let leader = append.leader_view();
         let request = append.into_request().map_err(malformed_entry)?;
         let applied = self.raft.metrics().borrow_watched().last_applied;
         // A read error surfaces when the entries are written.
@@ -111,11 +112,11 @@ async fn dispatch(handler: &RpcHandler, kind: RpcKind, body: &[u8]) -> Result<By
     match kind {
         RpcKind::Append => {
             let request = handler.checked_append(body).await?;
-            let dispatch = handler.raft.append_entries(request).await.map_err(stopped)?;
-            if !matches!(dispatch, AppendEntriesResponse::HigherVote(_)) {
+            let reply = handler.raft.append_entries(request).await.map_err(stopped)?;
+            if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
                 handler.record_contact();
             }
-            encode(&AppendEntriesReply::from(dispatch))
+            encode(&AppendEntriesReply::from(reply))
         }
         RpcKind::Vote => {
             let request = handler.open::<VoteMsg>(body)?.into();
@@ -130,8 +131,8 @@ async fn dispatch(handler: &RpcHandler, kind: RpcKind, body: &[u8]) -> Result<By
         }
         RpcKind::TransferLeader => {
             let request = handler.open::<TransferLeaderMsg>(body)?.into();
-            let dispatch = handler.raft.handle_transfer_leader(request).await.map_err(stopped)?;
-            encode(&match dispatch {
+            let reply = handler.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+            encode(&match reply {
                 Ok(()) => TransferLeaderReply::Begun,
                 Err(TransferLeaderError::VoteChanged { expected, actual }) => {
                     let (expected, actual) =
@@ -160,12 +161,12 @@ async fn install_chunk(
         return Ok(InstallSnapshotReply { vote: None });
     };
     let snapshot = Snapshot { meta, snapshot: Arc::new(state) };
-    let dispatch = handler.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-    Ok(dispatch.into())
+    let reply = handler.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+    Ok(reply.into())
 }
 
-fn encode<T: Serialize>(dispatch: &T) -> Result<Bytes, RpcError> {
-    serde_json::to_vec(dispatch).map(Bytes::from).map_err(|source| RpcError::Malformed { source })
+fn encode<T: Serialize>(reply: &T) -> Result<Bytes, RpcError> {
+    serde_json::to_vec(reply).map(Bytes::from).map_err(|source| RpcError::Malformed { source })
 }
 
 fn malformed_entry(DecodeError { index, source }: DecodeError) -> RpcError {

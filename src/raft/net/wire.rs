@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use stead_model::StoredRow;
 
+use super::divergence::LeaderView;
 use crate::error::RpcError;
 use crate::format::{DecodeError, EncodedEntry, FORMAT, SnapshotHeader, StoredLogId, StoredVote};
 use crate::log::RemovedPeers;
@@ -81,7 +82,7 @@ pub(super) struct AppendEntriesMsg {
 impl AppendEntriesMsg {
     pub(super) fn from_request(
         request: &AppendEntriesRequest<Types>,
-        (known, last): (Option<LogId>, Option<LogId>),
+        leader: LeaderView,
     ) -> Result<Self, DecodeError> {
         Ok(Self {
             vote: StoredVote::from(&request.vote),
@@ -92,9 +93,13 @@ impl AppendEntriesMsg {
                 .iter()
                 .map(EncodedEntry::from_entry)
                 .collect::<Result<_, _>>()?,
-            known: known.map(StoredLogId::from),
-            last: last.map(StoredLogId::from),
+            known: leader.acked.map(StoredLogId::from),
+            last: leader.last.map(StoredLogId::from),
         })
+    }
+
+    pub(super) fn leader_view(&self) -> LeaderView {
+        LeaderView { acked: self.known.map(LogId::from), last: self.last.map(LogId::from) }
     }
 
     pub(super) fn into_request(self) -> Result<AppendEntriesRequest<Types>, DecodeError> {
