@@ -165,8 +165,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     }
     // Early requests wait in the listen backlog, so that they do not read state that lags the log.
     // A server with peers cannot bound that wait, so it serves immediately.
-    if let Some(server) = &server
-        && is_single_server(server)
+    if let Some(server) = server.as_ref().filter(|server| is_single_server(server))
         && !server.wait_until_leading(ELECTION_TIMEOUT).await
     {
         tracing::warn!("server has not become leader yet");
@@ -175,9 +174,9 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
     let listener = serve(&routes, listeners, https.as_ref(), &tasks, stop);
-    let socket = bind_admin_socket(&config.data_dir).with_context(|| {
-        format!("failed to listen on {}", config.data_dir.join(SOCKET).display())
-    })?;
+    let path = config.data_dir.join(SOCKET);
+    let socket = bind_admin_socket(&config.data_dir)
+        .with_context(|| format!("failed to listen on {}", path.display()))?;
     let serving = stead_http::serve_admin_socket(routes, socket, server.clone(), listener.clone());
     tasks.spawn("admin http", serving);
     Ok(Agent {

@@ -124,7 +124,7 @@ impl Cluster {
     }
 
     fn to_leader(&self, server: &Server) -> ServerPicker {
-        ServerPicker::LeaderPicker(LeaderPicker::new(
+        ServerPicker::Leader(LeaderPicker::new(
             server.raft().clone(),
             self.peers.with_separate_connections(),
         ))

@@ -12,8 +12,7 @@
 //! - `run` waits for a signal, then shuts down in reverse order: listeners, leader loops, client
 //!   loops (tasks keep running), Raft. A second signal exits immediately.
 //! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
-//!   and
-//!   membership for agents on different hosts.
+//!   and membership for agents on different hosts.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
 mod admin_socket;

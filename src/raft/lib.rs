@@ -14,11 +14,9 @@
 //! ```
 //!
 //! - `format`: on-disk and wire types. openraft's own types change between its versions, so they
-//!   are
-//!   never stored or sent.
+//!   are never stored or sent.
 //! - `log/`: the log in memory and in `raft.db`, with one writer thread, group commit and
-//!   background
-//!   checkpoints.
+//!   background checkpoints.
 //! - `state_machine`: applies committed entries. `state_writer` then writes changed rows to
 //!   `state.db`.
 //! - `apply`: the effects of an entry. For a single writer they are computed during the fsync.

@@ -153,7 +153,7 @@ stead agent -config /srv/disk.hcl >/srv/disk.log 2>&1 &
 put() { stead var put -force -address unix:///srv/disk/data/api.sock disk now=1 2>&1; }
 until_ok "another agent has a disk of its own" put
 mount -o remount,abort /srv/disk
-says_so() { [[ $(put) == *"takes no writes"* ]]; }
+says_so() { [[ $(put) == *"rejects writes"* ]]; }
 until_ok "a disk that takes no writes is told of" says_so
 kill %%
 wait %%

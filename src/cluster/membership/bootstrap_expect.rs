@@ -93,47 +93,40 @@ impl DiscoveredPeers {
         }
     }
 
+    /// Returns why the state of `other`, which is named `peer`, rules out a bootstrap.
+    fn conflict(&self, other: &PeerHello, peer: &str) -> Option<String> {
+        let own = self.expect;
+        match other.state {
+            BootstrapState::Expecting { .. } | BootstrapState::Joining if own == 0 => None,
+            BootstrapState::Expecting { expect } if expect == own => None,
+            BootstrapState::Joining => Some(format!(
+                "`server.bootstrap_expect` is {own} here, but server `{peer}` is waiting to join \
+                 an existing cluster"
+            )),
+            BootstrapState::Expecting { expect } => Some(format!(
+                "`server.bootstrap_expect` is {own} here and {expect} on server `{peer}`"
+            )),
+            BootstrapState::Member if other.known.contains_key(&self.own) => {
+                Some(format!("server `{peer}` already lists this server as a member"))
+            }
+            BootstrapState::Member => Some(format!(
+                "server `{peer}` is already in a cluster, whose leader has not added this server \
+                 yet"
+            )),
+            BootstrapState::Ephemeral => Some(
+                "a server started with -dev has no persistent state and cannot be part of a \
+                 cluster"
+                    .to_owned(),
+            ),
+        }
+    }
+
     /// Decides on the next step from the responses of all known peers. With `expect` = 0 it never
     /// bootstraps.
     pub(in crate::cluster) fn decide(&self, hellos: &[PeerHello]) -> BootstrapDecision {
         let name = |id: u64| self.known.get(&id).map_or("?", |member| member.name.as_str());
-        for other in hellos {
-            let peer = name(other.id);
-            match other.state {
-                BootstrapState::Expecting { .. } | BootstrapState::Joining if self.expect == 0 => {}
-                BootstrapState::Expecting { expect } if expect == self.expect => {}
-                BootstrapState::Joining => {
-                    return BootstrapDecision::Wait(format!(
-                        "`server.bootstrap_expect` is {} here, but server `{peer}` is waiting \
-                         to join an existing cluster",
-                        self.expect
-                    ));
-                }
-                BootstrapState::Expecting { expect } => {
-                    return BootstrapDecision::Wait(format!(
-                        "`server.bootstrap_expect` is {} here and {expect} on server `{peer}`",
-                        self.expect
-                    ));
-                }
-                BootstrapState::Member if other.known.contains_key(&self.own) => {
-                    return BootstrapDecision::Wait(format!(
-                        "server `{peer}` already lists this server as a member"
-                    ));
-                }
-                BootstrapState::Member => {
-                    return BootstrapDecision::Wait(format!(
-                        "server `{peer}` is already in a cluster, whose leader has not added \
-                         this server yet"
-                    ));
-                }
-                BootstrapState::Ephemeral => {
-                    return BootstrapDecision::Wait(
-                        "a server started with -dev has no persistent state and cannot be \
-                         part of a cluster"
-                            .to_owned(),
-                    );
-                }
-            }
+        if let Some(reason) = hellos.iter().find_map(|other| self.conflict(other, name(other.id))) {
+            return BootstrapDecision::Wait(reason);
         }
         if self.expect == 0 {
             let text = "no contacted server is in a cluster; hint: to bootstrap one, set the number of \

@@ -152,7 +152,7 @@ async fn send(
     })?;
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(tls_stream)).await;
     let (mut sender, connection) = connected.map_err(|error| unavailable(&error))?;
-    tasks.spawn("join", async move {
+    tasks.spawn("enroll", async move {
         // Connection errors reach the caller through the pending request.
         drop(connection.await);
     });

@@ -66,7 +66,7 @@ impl<T: Clone> Reloading<T> {
 
 impl<T> fmt::Debug for Reloading<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Renewed").field(&self.paths).finish()
+        f.debug_tuple("Reloading").field(&self.paths).finish()
     }
 }
 

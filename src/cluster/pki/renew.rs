@@ -175,7 +175,7 @@ mod tests {
         };
         let first = serial();
         let secret = std::fs::read(&files.key).unwrap();
-        std::fs::write(&files.cert, "spoilt").unwrap();
+        std::fs::write(&files.cert, "corrupt").unwrap();
         assert!(valid_for(&files.cert).is_zero());
         assert_eq!(time_left(&files.cert), None);
         let signer = Signer::Local(authority);

@@ -112,7 +112,7 @@ impl RpcConnection {
         let (sender, connection) = connected.map_err(|error| transport_error(&remote, &error))?;
         let (close_tx, close_reason) = watch::channel(None);
         let (stop, tls, name) = (tasks.stop_token(), tls.clone(), remote.clone());
-        tasks.spawn("line", async move {
+        tasks.spawn("rpc client", async move {
             let reason = tokio::select! {
                 biased;
                 () = stop.cancelled() => RpcError::unavailable(format!("{name}: this agent is shutting down")),
@@ -169,9 +169,9 @@ impl RpcConnection {
                 format!("{}: `{path}`: invalid {label}: {error}", self.remote),
             )
         };
-        let text = serde_json::to_vec(request).map_err(|error| json_error("question", &error))?;
+        let text = serde_json::to_vec(request).map_err(|error| json_error("request", &error))?;
         let bytes = self.send(path, full_body(text), timeout).await?;
-        serde_json::from_slice(&bytes).map_err(|error| json_error("answer", &error))
+        serde_json::from_slice(&bytes).map_err(|error| json_error("response", &error))
     }
 
     /// Sends a raw body and buffers the response.

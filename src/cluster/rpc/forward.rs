@@ -137,7 +137,7 @@ impl RpcForwarder {
         };
         let hop = match &self.picker {
             ServerPicker::Any(_) => Hop::Server,
-            ServerPicker::LeaderPicker(_) => Hop::Leader,
+            ServerPicker::Leader(_) => Hop::Leader,
         };
         let is_read = is_idempotent(&request);
         let leader_changed = || {

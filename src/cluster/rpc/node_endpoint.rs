@@ -100,8 +100,8 @@ fn decode<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RpcError> {
 }
 
 fn encode<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
-    let encode = serde_json::to_vec(value);
-    encode.map(Bytes::from).map_err(|error| RpcError::new(ErrorKind::Internal, error.to_string()))
+    let json = serde_json::to_vec(value);
+    json.map(Bytes::from).map_err(|error| RpcError::new(ErrorKind::Internal, error.to_string()))
 }
 
 /// Handles the RPC at `/node/{method}`.

@@ -34,7 +34,8 @@ struct StoredServerList {
     /// The configured addresses at the time of writing. If they have changed, the node may belong
     /// to another cluster.
     configured: Vec<String>,
-    told: Vec<String>,
+    #[serde(rename = "told")]
+    advertised: Vec<String>,
     #[serde(default)]
     have_acl: bool,
 }
@@ -47,9 +48,9 @@ impl ServerAddresses {
         let stored: StoredServerList = serde_json::from_slice(&text).unwrap_or_default();
         let advertised = if configured.is_empty() {
             // The addresses were given only once, on the command line.
-            stored.configured.into_iter().chain(stored.told).collect()
+            stored.configured.into_iter().chain(stored.advertised).collect()
         } else if stored.configured == configured {
-            stored.told
+            stored.advertised
         } else {
             Vec::new()
         };
@@ -120,7 +121,7 @@ impl ServerAddresses {
     fn persist(&self) {
         let Some(file) = &self.file else { return };
         let (configured, advertised) = (self.configured.to_vec(), self.advertised());
-        let stored = StoredServerList { configured, told: advertised, have_acl: self.have_acl() };
+        let stored = StoredServerList { configured, advertised, have_acl: self.have_acl() };
         let text = serde_json::to_vec(&stored).unwrap_or_default();
         if let Err(error) = write_atomic(file, &text, 0o600) {
             tracing::warn!(file = %file.display(), %error, "failed to store the server addresses");

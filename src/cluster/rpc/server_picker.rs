@@ -29,7 +29,7 @@ pub(crate) enum ServerPicker {
     /// The first known server that responds.
     Any(FailoverPicker),
     /// The current leader.
-    LeaderPicker(LeaderPicker),
+    Leader(LeaderPicker),
 }
 
 impl ServerPicker {
@@ -37,7 +37,7 @@ impl ServerPicker {
     pub(in crate::cluster) async fn conn(&self) -> Result<RpcConnection, RpcError> {
         match self {
             Self::Any(any) => any.conn().await,
-            Self::LeaderPicker(leader) => {
+            Self::Leader(leader) => {
                 let conn = leader.conn().await?;
                 // This server is the leader but cannot serve the call: it was just elected, or has
                 // lost its quorum.
@@ -54,7 +54,7 @@ impl ServerPicker {
                 any.servers.update(servers);
             }
             // A server has the Raft membership.
-            Self::LeaderPicker(_) => {}
+            Self::Leader(_) => {}
         }
     }
 
@@ -69,7 +69,7 @@ impl ServerPicker {
     pub(in crate::cluster) fn leadership_changed(&self) -> BoxFuture<'static, ()> {
         match self {
             Self::Any(_) => pending().boxed(),
-            Self::LeaderPicker(leader) => {
+            Self::Leader(leader) => {
                 let mut leadership = leader.raft.leadership();
                 leadership.mark_unchanged();
                 async move {
@@ -84,7 +84,7 @@ impl ServerPicker {
 
     /// Completes when a different server is known to be the leader.
     pub(in crate::cluster) fn leader_replaced(&self) -> BoxFuture<'static, ()> {
-        let Self::LeaderPicker(leader) = self else { return pending().boxed() };
+        let Self::Leader(leader) = self else { return pending().boxed() };
         let (mut leadership, own) = (leader.raft.leadership(), leader.raft.id());
         let leader_id = move |leadership: &Leadership| match leadership {
             Leadership::Leader { .. } => Some(own),

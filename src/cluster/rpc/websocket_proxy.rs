@@ -54,7 +54,7 @@ impl PendingUpgrade {
         tasks: &TaskSet,
     ) -> Response<Body> {
         let (ours, theirs, stop) = (self.upgrade, on(&mut response), tasks.stop_token());
-        tasks.spawn("socket", async move {
+        tasks.spawn("websocket proxy", async move {
             let proxied = async {
                 // The caller's upgrade completes only after the response is sent.
                 let (ours, theirs) = futures::try_join!(ours, theirs).ok()?;

@@ -107,8 +107,8 @@ async fn garbage_and_idle_connections_do_not_block_others() {
     }
     let mut noisy = connection::connect(&harness.address).await.unwrap();
     noisy.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let ended = tokio::time::timeout(TIMEOUT, noisy.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let ended = tokio::time::timeout(TIMEOUT, noisy.read_to_end(&mut response)).await;
     assert!(ended.is_ok(), "the server closes the connection");
     let conn = harness.dial("client.global.nomad").await;
     harness.register(&conn, &credentials(1, "own")).await.unwrap();

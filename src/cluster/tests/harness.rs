@@ -102,13 +102,13 @@ pub(super) fn rpc_server(
 ) -> RpcServer {
     let raft = server.raft();
     let leader = || LeaderPicker::new(raft.clone(), PeerPool::new(tls.clone(), tasks.clone()));
-    let (picker, tasks_of_others) = (ServerPicker::LeaderPicker(leader()), tasks.clone());
+    let (picker, forwarder_tasks) = (ServerPicker::Leader(leader()), tasks.clone());
     let others = RpcForwarder {
         picker,
         nodes: nodes.clone(),
         membership: None,
         servers: ServerAddresses::new(Vec::new(), None),
-        tasks: tasks_of_others,
+        tasks: forwarder_tasks,
     };
     let routes = routes(Some(server), None, Some(Arc::new(others)));
     let (keyring, directory) = (server.keyring().clone(), "/nowhere".into());
@@ -256,7 +256,7 @@ impl NodeApi for FakeNode {
     }
 
     fn node(&self, _: NodeRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
-        std::future::ready(Ok(json!("well"))).boxed()
+        std::future::ready(Ok(json!("healthy"))).boxed()
     }
 
     fn read(&self, _: AllocId, _: ReadRequest) -> BoxFuture<'_, NodeApiResult<FileStream>> {

@@ -36,8 +36,7 @@ async fn joined(harness: &Harness) -> (Node, DropGuard) {
 
 fn forwarder(harness: &Harness) -> RpcForwarder {
     let peers = PeerPool::new(harness.tls("server.global.nomad"), harness.tasks.clone());
-    let picker =
-        ServerPicker::LeaderPicker(LeaderPicker::new(harness.server.raft().clone(), peers));
+    let picker = ServerPicker::Leader(LeaderPicker::new(harness.server.raft().clone(), peers));
     RpcForwarder {
         picker,
         nodes: harness.nodes.clone(),
@@ -61,7 +60,7 @@ async fn node_api_requests_are_forwarded_unchanged() {
     for (path, status, expected) in [
         (format!("fs/ls/{ALLOC}?path=/etc"), 200, "\"Name\":\"/etc\""),
         (format!("allocation/{ALLOC}/stats?task=web"), 200, "\"web\""),
-        ("stats".to_owned(), 200, "\"well\""),
+        ("stats".to_owned(), 200, "\"healthy\""),
         (format!("fs/stat/{ALLOC}?path=x"), 404, "Unknown allocation \"none\""),
         ("../jobs".to_owned(), 307, "/v1/jobs"),
     ] {

@@ -103,7 +103,7 @@ impl Transport for Link {
         let (network, own, address) = (Arc::clone(&self.network), self.own, address.to_owned());
         Box::pin(async move {
             let [there, back] = lock(&network).delays([own, target]);
-            let answered = timeout(limit, async {
+            let exchange = timeout(limit, async {
                 let arrived = async |late: Option<Duration>| match late {
                     Some(late) => sleep(late).await,
                     None => std::future::pending().await,
@@ -113,17 +113,17 @@ impl Transport for Link {
                     let network = lock(&network);
                     network.there.get(&target).filter(|_| network.there.contains_key(&own)).cloned()
                 };
-                let answer = known?.handle_rpc(kind, &body).await;
+                let reply = known?.handle_rpc(kind, &body).await;
                 arrived(back).await;
-                Some(answer)
+                Some(reply)
             });
-            let why = match answered.await {
-                Ok(Some(Ok(answer))) => return Ok(answer),
+            let reason = match exchange.await {
+                Ok(Some(Ok(reply))) => return Ok(reply),
                 Ok(Some(Err(error))) => error.to_string(),
                 Ok(None) => "server is down".to_owned(),
                 Err(_) => "timed out".to_owned(),
             };
-            Err(TransportError::Unreachable { target, address, reason: why })
+            Err(TransportError::Unreachable { target, address, reason })
         })
     }
 }
@@ -341,7 +341,7 @@ async fn command(leader: &RaftHandle, network: &Mutex<SimNetwork>, to: usize) ->
             }
             Step::Done => return true,
             Step::Wait(_) => sleep(Duration::from_millis(100)).await,
-            Step::Refuse(why) => panic!("{why}"),
+            Step::Refuse(reason) => panic!("{reason}"),
         }
     }
     false

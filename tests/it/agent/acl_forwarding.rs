@@ -17,7 +17,7 @@ fn get(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
 
 #[test]
 fn client_enforces_the_servers_acls() {
-    let Some(lan) = Lan::new("a_client_lets_in_whom_the_servers_do") else { return };
+    let Some(lan) = Lan::new("client_enforces_the_servers_acls") else { return };
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
     server.launch();
     let root = eventually("the management token works", || {
@@ -62,9 +62,18 @@ fn client_enforces_the_servers_acls() {
     for agent in [&server, &client] {
         eventually("the log is readable", || (agent.cli(&read).stdout == b"out\n").then_some(()));
     }
-    // The node also closes streams once their token is revoked.
-    let created = ["acl", "token", "create", "-token", &root, "-type", "management", "-json"];
-    let created: serde_json::Value = serde_json::from_str(&client.ok(&created)).unwrap();
+    assert_revocation_closes_streams(&client, &root);
+    client.ok(&["job", "stop", "-detach", "-token", &root, "sleeper"]);
+    eventually("the allocation is complete", || {
+        let allocs = get(&server, &root, "/v1/job/sleeper/allocations").ok()?;
+        allocs.contains("\"ClientStatus\":\"complete\"").then_some(())
+    });
+}
+
+/// Asserts that the node closes a log stream and an exec session once their token is revoked.
+fn assert_revocation_closes_streams(client: &Agent, root: &str) {
+    let create = ["acl", "token", "create", "-token", root, "-type", "management", "-json"];
+    let created: serde_json::Value = serde_json::from_str(&client.ok(&create)).unwrap();
     let short = created["SecretID"].as_str().unwrap();
     let follow = ["alloc", "logs", "-f", "-job", "sleeper", "-token", short];
     let sleep = ["alloc", "exec", "-i=false", "-job", "sleeper", "-token", short, "sleep", "6006"];
@@ -80,27 +89,15 @@ fn client_enforces_the_servers_acls() {
         let processes = Command::new("pgrep").args(["-fx", "sleep 6006"]).output().unwrap();
         processes.status.success().then_some(())
     });
-    client.ok(&[
-        "acl",
-        "token",
-        "delete",
-        "-token",
-        &root,
-        created["AccessorID"].as_str().unwrap(),
-    ]);
+    client.ok(&["acl", "token", "delete", "-token", root, created["AccessorID"].as_str().unwrap()]);
     for one in [&mut followed, &mut slept] {
         assert!(!one.wait().unwrap().success());
     }
-    client.ok(&["job", "stop", "-detach", "-token", &root, "sleeper"]);
-    eventually("the allocation is complete", || {
-        let allocs = get(&server, &root, "/v1/job/sleeper/allocations").ok()?;
-        allocs.contains("\"ClientStatus\":\"complete\"").then_some(())
-    });
 }
 
 #[test]
 fn server_without_acls_adopts_the_clusters_mode() {
-    let Some(lan) = Lan::new("a_server_without_access_control_opens_nobodys_nodes") else { return };
+    let Some(lan) = Lan::new("server_without_acls_adopts_the_clusters_mode") else { return };
     let both = "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\n";
     let mut guarded = lan.agent("server", &format!("{both}{ACL}"));
     guarded.launch();
@@ -133,8 +130,7 @@ fn server_without_acls_adopts_the_clusters_mode() {
 
 #[test]
 fn rotated_management_token_is_rejected_on_every_server() {
-    let Some(lan) = Lan::new("a_management_token_that_was_replaced_opens_nothing_on_any_server")
-    else {
+    let Some(lan) = Lan::new("rotated_management_token_is_rejected_on_every_server") else {
         return;
     };
     let stored_token = |server: &Agent| {

@@ -9,8 +9,7 @@ use crate::e2e::eventually;
 
 #[test]
 fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
-    let Some(lan) = Lan::new("a_client_that_is_no_server_runs_jobs_and_is_served_through_one")
-    else {
+    let Some(lan) = Lan::new("client_only_agent_runs_jobs_and_is_reached_through_a_server") else {
         return;
     };
     let cluster = Cluster::new(&lan);
@@ -88,7 +87,7 @@ pub(super) fn piped(server: &Agent, alloc: &str, command: &[&str], input: &[u8])
 
 #[test]
 fn node_keeps_running_through_a_server_restart() {
-    let Some(lan) = Lan::new("a_node_goes_on_through_a_restart_of_its_server") else {
+    let Some(lan) = Lan::new("node_keeps_running_through_a_server_restart") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);

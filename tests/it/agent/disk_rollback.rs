@@ -40,7 +40,7 @@ fn wipe_and_restart(agent: &mut Agent) {
 
 #[test]
 fn rolled_back_follower_is_fenced() {
-    let Some(lan) = Lan::new("a_server_with_an_older_disk_takes_no_part_and_harms_nobody") else {
+    let Some(lan) = Lan::new("rolled_back_follower_is_fenced") else {
         return;
     };
     let mut servers = three(&lan);
@@ -74,7 +74,7 @@ fn rolled_back_follower_is_fenced() {
 
 #[test]
 fn rolled_back_single_voter_fences_its_learner() {
-    let Some(lan) = Lan::new("nobody_goes_on_with_what_the_only_voter_has_forgotten") else {
+    let Some(lan) = Lan::new("rolled_back_single_voter_fences_its_learner") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);
@@ -119,7 +119,7 @@ fn rolled_back_single_voter_fences_its_learner() {
 
 #[test]
 fn cloned_server_is_rejected() {
-    let Some(lan) = Lan::new("a_copy_of_a_server_takes_nobodys_place") else { return };
+    let Some(lan) = Lan::new("cloned_server_is_rejected") else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
     let copied = servers.iter().position(|server| server.address != led).unwrap();
@@ -143,7 +143,7 @@ fn cloned_server_is_rejected() {
 
 #[test]
 fn server_with_two_addresses_is_not_a_clone() {
-    let Some(lan) = Lan::new("a_server_that_is_reached_in_two_places_is_no_copy_of_itself") else {
+    let Some(lan) = Lan::new("server_with_two_addresses_is_not_a_clone") else {
         return;
     };
     let mut servers = three(&lan);

@@ -58,8 +58,7 @@ fn wait_until_resolves(server: &Agent, task: &str, name: &str, address: Option<&
 
 #[test]
 fn service_name_resolves_while_the_service_runs() {
-    let Some(lan) = Lan::new("a_task_finds_a_service_by_its_name_for_as_long_as_it_is_there")
-    else {
+    let Some(lan) = Lan::new("service_name_resolves_while_the_service_runs") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);

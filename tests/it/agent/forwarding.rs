@@ -121,8 +121,7 @@ fn assert_serves_api(agent: &Agent, name: &str) {
 
 #[test]
 fn followers_and_clients_serve_the_api_across_a_leader_change() {
-    let Some(lan) = Lan::new("a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it")
-    else {
+    let Some(lan) = Lan::new("followers_and_clients_serve_the_api_across_a_leader_change") else {
         return;
     };
     // Declared first, so that it is dropped after its tasks have stopped.
@@ -169,7 +168,7 @@ fn followers_and_clients_serve_the_api_across_a_leader_change() {
 
 #[test]
 fn graceful_shutdown_transfers_leadership() {
-    let Some(lan) = Lan::new("a_leader_that_stops_in_order_hands_over_first") else {
+    let Some(lan) = Lan::new("graceful_shutdown_transfers_leadership") else {
         return;
     };
     let mut grown = three(&lan, "");
@@ -183,7 +182,7 @@ fn graceful_shutdown_transfers_leadership() {
 
 #[test]
 fn combined_agents_serve_each_others_allocations() {
-    let Some(lan) = Lan::new("agents_that_are_both_serve_each_others_allocations") else {
+    let Some(lan) = Lan::new("combined_agents_serve_each_others_allocations") else {
         return;
     };
     let raw_exec = "client {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}";
@@ -212,7 +211,7 @@ fn combined_agents_serve_each_others_allocations() {
 
 #[test]
 fn dev_server_cannot_join_a_cluster() {
-    let Some(lan) = Lan::new("a_server_that_keeps_nothing_takes_part_in_no_cluster") else {
+    let Some(lan) = Lan::new("dev_server_cannot_join_a_cluster") else {
         return;
     };
     let mut server = lan.agent("server", EXPECT_THREE);
@@ -227,8 +226,7 @@ fn dev_server_cannot_join_a_cluster() {
 
 #[test]
 fn follower_does_not_wait_for_a_hung_leader() {
-    let Some(lan) = Lan::new("whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs")
-    else {
+    let Some(lan) = Lan::new("follower_does_not_wait_for_a_hung_leader") else {
         return;
     };
     let mut grown = three(&lan, "");

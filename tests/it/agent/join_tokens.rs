@@ -33,7 +33,7 @@ fn installed_at(server: &str, agent: &Agent, token: &str, own_address: Option<Ip
 
 #[test]
 fn join_token_is_enough_to_join() {
-    let Some(lan) = Lan::new("a_token_is_all_that_another_box_needs") else { return };
+    let Some(lan) = Lan::new("join_token_is_enough_to_join") else { return };
     let server = "server {\n  enabled = true\n}";
     let mut first = lan.agent("server", "");
     first.configure("tls {\n  rpc = true\n}\n", server);

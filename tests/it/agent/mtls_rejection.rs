@@ -4,7 +4,7 @@ use super::harness::{Lan, TestCa, client_of};
 
 #[test]
 fn client_from_another_ca_is_rejected_with_a_reason() {
-    let Some(lan) = Lan::new("a_client_of_another_authority_is_refused_and_told_why") else {
+    let Some(lan) = Lan::new("client_from_another_ca_is_rejected_with_a_reason") else {
         return;
     };
     let server = lan.server();
@@ -41,7 +41,7 @@ fn client_from_another_ca_is_rejected_with_a_reason() {
 
 #[test]
 fn certificate_with_the_wrong_name_is_rejected() {
-    let Some(lan) = Lan::new("a_certificate_for_something_else_is_refused_and_named") else {
+    let Some(lan) = Lan::new("certificate_with_the_wrong_name_is_rejected") else {
         return;
     };
     let server = lan.server();
@@ -72,7 +72,7 @@ fn certificate_with_the_wrong_name_is_rejected() {
 
 #[test]
 fn client_without_servers_or_certificates_explains_the_fix() {
-    let Some(lan) = Lan::new("a_client_without_servers_or_certificates_says_what_it_needs") else {
+    let Some(lan) = Lan::new("client_without_servers_or_certificates_explains_the_fix") else {
         return;
     };
     let mut client = lan.agent("client", "client {\n  enabled = true\n}");

@@ -8,7 +8,7 @@ use crate::e2e::eventually;
 
 #[test]
 fn node_is_down_while_it_misses_heartbeats() {
-    let Some(lan) = Lan::new("a_node_that_is_not_heard_of_is_down_until_it_is") else {
+    let Some(lan) = Lan::new("node_is_down_while_it_misses_heartbeats") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);
@@ -42,7 +42,7 @@ fn node_is_down_while_it_misses_heartbeats() {
 
 #[test]
 fn node_reregisters_with_a_server_that_lost_its_data() {
-    let Some(lan) = Lan::new("a_server_that_lost_all_it_knew_gets_its_node_back") else {
+    let Some(lan) = Lan::new("node_reregisters_with_a_server_that_lost_its_data") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);
@@ -69,7 +69,7 @@ fn node_reregisters_with_a_server_that_lost_its_data() {
 
 #[test]
 fn stop_on_client_after_stops_tasks_without_servers() {
-    let Some(lan) = Lan::new("what_may_not_outlast_its_servers_ends_by_itself") else {
+    let Some(lan) = Lan::new("stop_on_client_after_stops_tasks_without_servers") else {
         return;
     };
     let mut cluster = Cluster::new(&lan);
@@ -100,9 +100,7 @@ fn stop_on_client_after_stops_tasks_without_servers() {
 
 #[test]
 fn partitioned_leader_does_not_extend_stop_on_client_after() {
-    let Some(lan) =
-        Lan::new("a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace")
-    else {
+    let Some(lan) = Lan::new("partitioned_leader_does_not_extend_stop_on_client_after") else {
         return;
     };
     let mut others = three(&lan);
@@ -131,7 +129,7 @@ fn partitioned_leader_does_not_extend_stop_on_client_after() {
 
 #[test]
 fn allocation_survives_a_disconnect_within_lost_after() {
-    let Some(lan) = Lan::new("an_allocation_waits_for_its_node_as_long_as_it_may") else {
+    let Some(lan) = Lan::new("allocation_survives_a_disconnect_within_lost_after") else {
         return;
     };
     let cluster = Cluster::new(&lan);
@@ -151,7 +149,7 @@ fn allocation_survives_a_disconnect_within_lost_after() {
 
 #[test]
 fn client_waits_for_a_late_server() {
-    let Some(lan) = Lan::new("a_client_waits_for_a_server_that_comes_later") else {
+    let Some(lan) = Lan::new("client_waits_for_a_late_server") else {
         return;
     };
     // The server gets the next address, 10.88.0.2.
@@ -165,7 +163,7 @@ fn client_waits_for_a_late_server() {
 
 #[test]
 fn leader_without_quorum_marks_no_node_down() {
-    let Some(lan) = Lan::new("a_leader_without_quorum_misses_nobody") else { return };
+    let Some(lan) = Lan::new("leader_without_quorum_marks_no_node_down") else { return };
     let mut others = three(&lan);
     let server = others.remove(0);
     let client = lan.client_of(&server);

@@ -23,7 +23,7 @@ fn fails_fast(agent: &Agent, args: &[&str]) -> String {
 
 #[test]
 fn last_of_three_servers_recovers_alone() {
-    let Some(lan) = Lan::new("the_last_of_three_servers_goes_on_alone_when_told_to") else {
+    let Some(lan) = Lan::new("last_of_three_servers_recovers_alone") else {
         return;
     };
     let mut servers = three(&lan);
@@ -87,8 +87,12 @@ fn last_of_three_servers_recovers_alone() {
     assert!(last.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
     assert_eq!(others[1].ok(&["var", "get", "-item", "k", "b"]), "alone");
 
-    // Recover with Nomad's `peers.json`.
     others.iter_mut().for_each(Agent::kill);
+    assert_recovers_with_peers_json(last);
+}
+
+/// Recovers the last server with Nomad's `peers.json`, after a first attempt with a wrong address.
+fn assert_recovers_with_peers_json(last: &mut Agent) {
     last.kill();
     let directory = last.dir.join("data/server/raft");
     std::fs::create_dir_all(&directory).unwrap();
@@ -107,7 +111,7 @@ fn last_of_three_servers_recovers_alone() {
 
 #[test]
 fn recovery_is_cancelled_when_peers_return() {
-    let Some(lan) = Lan::new("who_comes_back_before_a_server_goes_on_alone_is_not_given_up") else {
+    let Some(lan) = Lan::new("recovery_is_cancelled_when_peers_return") else {
         return;
     };
     let mut servers = three(&lan);
@@ -133,7 +137,7 @@ fn recovery_is_cancelled_when_peers_return() {
 
 #[test]
 fn server_that_lost_its_disk_becomes_a_voter_again() {
-    let Some(lan) = Lan::new("a_server_that_lost_its_disk_is_one_of_three_again") else { return };
+    let Some(lan) = Lan::new("server_that_lost_its_disk_becomes_a_voter_again") else { return };
     let mut servers = three(&lan);
     servers[0].ok(&["var", "put", "a", "k=v"]);
     let lost = &mut servers[2];
@@ -155,7 +159,7 @@ fn server_that_lost_its_disk_becomes_a_voter_again() {
 
 #[test]
 fn node_without_servers_fails_fast() {
-    let Some(lan) = Lan::new("a_node_that_reaches_no_server_says_so_without_waiting") else {
+    let Some(lan) = Lan::new("node_without_servers_fails_fast") else {
         return;
     };
     let mut server = lan.server();

@@ -48,7 +48,7 @@ pub(super) fn leader(agent: &Agent) -> Option<String> {
 
 #[test]
 fn one_server_grows_to_three_and_survives_a_loss() {
-    let Some(lan) = Lan::new("one_server_becomes_three_and_outlives_the_loss_of_any") else {
+    let Some(lan) = Lan::new("one_server_grows_to_three_and_survives_a_loss") else {
         return;
     };
     let mut first = first(&lan);
@@ -102,8 +102,11 @@ fn one_server_grows_to_three_and_survives_a_loss() {
     first.0.wait_for_leader();
     assert_eq!(first.0.alloc_with("sleeper", "running")["ID"], alloc);
 
-    // Shrink to one voter. The others stay learners and can be removed.
-    let one = &first.0;
+    assert_shrinks_to(&first.0, &mut others);
+}
+
+/// Shrinks the cluster to the voter `one`. The others stay learners and can then be removed.
+fn assert_shrinks_to(one: &Agent, others: &mut [Agent]) {
     let id = |agent: &Agent, address: &str| {
         let servers = agent.api("/v1/operator/raft/configuration")["Servers"].clone();
         let at = format!("{address}:4647");
@@ -134,7 +137,7 @@ fn one_server_grows_to_three_and_survives_a_loss() {
 
 #[test]
 fn voter_change_is_atomic_across_a_leader_crash() {
-    let name = "a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none";
+    let name = "voter_change_is_atomic_across_a_leader_crash";
     let Some(lan) = Lan::new(name) else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
@@ -206,7 +209,7 @@ pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
 
 #[test]
 fn servers_keep_their_identity_when_addresses_change() {
-    let Some(lan) = Lan::new("servers_that_move_are_the_same_servers") else { return };
+    let Some(lan) = Lan::new("servers_keep_their_identity_when_addresses_change") else { return };
     let mut one = lan.agent("server", "server {\n  enabled = true\n}");
     one.launch();
     one.wait_for_leader();

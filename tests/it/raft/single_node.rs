@@ -99,7 +99,7 @@ async fn purging_the_log_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_after_a_full_disk() {
-    if !crate::e2e::is_root("a_full_disk_is_waited_out") {
+    if !crate::e2e::is_root("writes_resume_after_a_full_disk") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
