@@ -36,6 +36,9 @@ use crate::cluster::pki::reload::Reloading;
 use crate::cluster::pki::renew;
 use crate::cluster::pki::tls::{Tls, TlsFiles};
 
+#[doc(hidden)]
+pub use crate::compat::agent_build::*;
+
 /// Maximum wait at startup for a single server to elect itself.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time the client delays its startup so that a single server can elect itself first.

@@ -34,3 +34,6 @@ pub use admin_socket::{admin_address, default_port_admin_address};
 pub use build::{is_join_token, is_member};
 pub use config::Options;
 pub use run::{ConfigReport, check, run};
+
+#[doc(hidden)]
+pub use crate::compat::agent::*;

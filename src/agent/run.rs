@@ -20,6 +20,9 @@ use super::cluster::SERVERS_FILE;
 use super::config::{self, Config, HostFacts, Options};
 use super::{dev_cleanup, logging, notify};
 
+#[doc(hidden)]
+pub use crate::compat::agent_run::*;
+
 /// Time each subsystem has to stop.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Minimum open file limit.

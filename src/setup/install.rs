@@ -17,6 +17,9 @@ use super::plan::{
 };
 use crate::agent;
 
+#[doc(hidden)]
+pub use crate::compat::setup_install::*;
+
 /// Reads the current installation state. Fails if the host does not run systemd, or this binary
 /// belongs to the Debian package.
 pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {

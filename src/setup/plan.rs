@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+#[doc(hidden)]
+pub use crate::compat::setup_plan::*;
+
 /// Path that `setup` installs the binary to.
 pub const BINARY: &str = "/usr/local/bin/stead";
 /// Path of the binary in the Debian package.

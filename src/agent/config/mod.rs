@@ -40,6 +40,9 @@ pub use syntax::SourceLocation;
 
 pub use crate::cluster::pki::tls::TlsFiles;
 
+#[doc(hidden)]
+pub use crate::compat::agent_config::*;
+
 /// Default data directory.
 pub const DATA_DIR: &str = "/var/lib/stead";
 /// Default port of the HTTP API.

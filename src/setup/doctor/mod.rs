@@ -10,6 +10,9 @@ use std::path::Path;
 
 pub use checks::{Finding, Severity};
 
+#[doc(hidden)]
+pub use crate::compat::setup_doctor::*;
+
 /// Runs all checks for an agent with the configuration at `config`. Takes about a second, mostly to
 /// measure disk latency.
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
