@@ -1,10 +1,11 @@
 //! Renders the templates of a task before it starts, and again whenever their dependencies change.
 //!
 //! ```text
-//!  task runner ──render──▶ runner ──one blocking query per dependency──▶ servers
-//!       ▲                    │  ▲──────────── data_cache ◀──results────────┘
-//!       │                    ├── sink          atomic writes, confined to the allocation
-//!       └─restart, signal────┴── change_mode   effect on the task; script runs inside it
+//!  task runner ──render──▶ runner ◀──one blocking query per dependency──▶ servers
+//!       ▲                    ├── state    decides what to query, write and deliver
+//!       │                    ├── render   evaluates the templates against `data_cache`
+//!       │                    ├── sink     atomic writes, confined to the allocation
+//!       └─restart, signal────┴── notify   applies `change_mode` to the task
 //! ```
 //!
 //! The `wait` block debounces changes. `file_watch` watches the files that templates read.
@@ -18,8 +19,10 @@ pub mod change_mode;
 mod data_cache;
 mod file_watch;
 pub(crate) mod handle;
+mod notify;
 pub mod paths;
 mod render;
 pub(crate) mod runner;
 mod script;
 pub(crate) mod sink;
+mod state;

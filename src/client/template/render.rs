@@ -47,7 +47,7 @@ pub(super) struct RenderedFile {
     /// Variables that it adds to the task's environment.
     pub environment: Vec<(String, String)>,
     /// Render time, if the output depends on the clock.
-    rendered_at: Option<Timestamp>,
+    pub rendered_at: Option<Timestamp>,
 }
 
 impl RenderedFile {
@@ -100,7 +100,7 @@ pub(super) struct RenderFailure {
 impl RenderFailure {
     /// Returns the variables that the existing file adds to the environment. Returns `None` if the
     /// file does not match `digest`, for example after a power loss.
-    pub(super) fn environment(&self, digest: &str) -> Option<Vec<(String, String)>> {
+    fn environment(&self, digest: &str) -> Option<Vec<(String, String)>> {
         let bytes =
             sink::read(&self.location).ok().filter(|bytes| Digest::of(bytes).hex() == digest)?;
         if !self.is_environment {
@@ -147,23 +147,7 @@ impl RenderPass {
             location: location.clone(),
             is_environment: template.envvars,
         };
-        let text = if template.source_path.is_empty() {
-            Ok(template.embedded_tmpl.clone())
-        } else {
-            let path = interpolator.fill(&template.source_path);
-            let read = sink::read(&paths::resolve(&path, dirs));
-            read.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).map_err(|error| {
-                let is_absolute_miss =
-                    error.kind() == io::ErrorKind::NotFound && path.starts_with('/');
-                let hint = if is_absolute_miss {
-                    " (absolute paths are resolved within the task directory)"
-                } else {
-                    ""
-                };
-                format!("source `{path}`: {error}{hint}")
-            })
-        };
-        let text = match text {
+        let text = match source_text(template, &interpolator, dirs) {
             Ok(text) => text,
             Err(failure) => {
                 self.failures.push(failure);
@@ -209,7 +193,7 @@ impl RenderPass {
             return;
         }
         let files =
-            output_files(template, rendering, (&destination, &location, rendered_at), context);
+            output_files(template, rendering, &destination, &location, rendered_at, context);
         match files.and_then(|files| self.reject_duplicates(files)) {
             Ok(files) => self.files.extend(files),
             Err(failure) => {
@@ -230,23 +214,36 @@ impl RenderPass {
         }
     }
 
-    /// Returns whether a template is stale and a `writeToFile` output from an earlier pass is
-    /// missing or modified. Reads those files.
-    pub(super) fn has_lost_side_file(
+    /// Returns the variables from the existing files of the stale templates, or `None` unless all
+    /// those files still match the digests in `written`. Reads the files.
+    pub(super) fn fallback(
         &self,
         written: &BTreeMap<String, String>,
         dirs: &TaskDirs,
-    ) -> bool {
+    ) -> Option<BTreeMap<String, String>> {
+        if self.has_lost_side_file(written, dirs) {
+            return None;
+        }
+        let mut environment = BTreeMap::new();
+        for stale in &self.stale {
+            environment.extend(stale.environment(written.get(&stale.destination)?)?);
+        }
+        Some(environment)
+    }
+
+    /// Returns whether a template is stale and a `writeToFile` output from an earlier pass is
+    /// missing or modified. Reads those files.
+    fn has_lost_side_file(&self, written: &BTreeMap<String, String>, dirs: &TaskDirs) -> bool {
         let is_own = |path: &str| {
             self.files.iter().any(|file| file.destination == path)
                 || self.stale.iter().any(|stale| stale.destination == path)
         };
-        let mut side_file = written.iter().filter(|(path, _)| !is_own(path));
+        let mut side_files = written.iter().filter(|(path, _)| !is_own(path));
         let is_lost = |(path, digest): (&String, &String)| {
             let read = sink::read(&paths::resolve(path, dirs));
             !read.is_ok_and(|bytes| Digest::of(&bytes).hex() == *digest)
         };
-        !self.stale.is_empty() && side_file.any(is_lost)
+        !self.stale.is_empty() && side_files.any(is_lost)
     }
 
     /// Returns the digest of each file, by destination.
@@ -275,14 +272,35 @@ impl RenderPass {
         if let Some(failure) = self.failures.first() {
             return Some(format!("Template failed: {failure}"));
         }
-        let template_dest: Vec<&str> =
+        let listed: Vec<&str> =
             self.missing.iter().take(MAX_LISTED_MISSING).map(String::as_str).collect();
         match self.missing.len().checked_sub(MAX_LISTED_MISSING) {
-            _ if template_dest.is_empty() => None,
-            None | Some(0) => Some(format!("Missing: {}", template_dest.join(", "))),
-            Some(more) => Some(format!("Missing: {}, and {more} more", template_dest.join(", "))),
+            _ if listed.is_empty() => None,
+            None | Some(0) => Some(format!("Missing: {}", listed.join(", "))),
+            Some(more) => Some(format!("Missing: {}, and {more} more", listed.join(", "))),
         }
     }
+}
+
+/// Returns the template's text: embedded in the job, or read from its `source` file.
+fn source_text(
+    template: &Template,
+    interpolator: &Interpolator<'_>,
+    dirs: &TaskDirs,
+) -> Result<String, String> {
+    if template.source_path.is_empty() {
+        return Ok(template.embedded_tmpl.clone());
+    }
+    let path = interpolator.fill(&template.source_path);
+    let bytes = sink::read(&paths::resolve(&path, dirs)).map_err(|error| {
+        let hint = if error.kind() == io::ErrorKind::NotFound && path.starts_with('/') {
+            " (absolute paths are resolved within the task directory)"
+        } else {
+            ""
+        };
+        format!("source `{path}`: {error}{hint}")
+    })?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Builds the files of one rendered template. Its own file comes last, so that a watcher of that
@@ -290,7 +308,9 @@ impl RenderPass {
 fn output_files(
     template: &Template,
     rendering: Rendering,
-    (destination, location, rendered_at): (&str, &ConfinedPath, Option<Timestamp>),
+    destination: &str,
+    location: &ConfinedPath,
+    rendered_at: Option<Timestamp>,
     context: &RenderContext<'_>,
 ) -> Result<Vec<RenderedFile>, String> {
     let bytes = rendering.output.map_err(|error| error.to_string())?;
