@@ -20,9 +20,9 @@ pub(crate) async fn enforce(
     loop {
         let mut assignment = CoreAssignment::default();
         for handle in allocs.borrow().clone().values() {
-            let view = handle.snapshot.borrow();
-            if !view.ended {
-                assignment.add(&view.alloc);
+            let snapshot = handle.snapshot.borrow();
+            if !snapshot.ended {
+                assignment.add(&snapshot.alloc);
             }
         }
         let is_shared = assignment.reserved.is_empty();

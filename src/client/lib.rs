@@ -161,7 +161,7 @@ impl ClientHandle {
         let gone = async {
             for handle in allocs.values() {
                 // An error means that the runner has exited, so the allocation is gone too.
-                drop(handle.snapshot.clone().wait_for(|view| view.gone).await);
+                drop(handle.snapshot.clone().wait_for(|snapshot| snapshot.gone).await);
             }
         };
         if tokio::time::timeout(STOP_TASKS_TIMEOUT, gone).await.is_err() {
@@ -215,8 +215,8 @@ impl ClientEndpoint {
         let InitializedClient { config, deps, identity, meta, journal, node } = prepared;
         let (journal, writer, recovered) = journal;
         let resolver = Resolver::start(config.dns.as_ref(), &upstream, &identity.id).await;
-        let known = (&identity, &node);
-        let (networks, plans) = networks(&config, known, &recovered, resolver.as_ref(), stop);
+        let (networks, plans) =
+            networks(&config, &identity, &node, &recovered, resolver.as_ref(), stop);
         let (node_out, node) = watch::channel(Arc::new(node));
         let (sockets, task_sockets) = mpsc::channel(TASK_SOCKET_QUEUE_LEN);
         let tasks = TaskSet::new("client", stop);
@@ -258,7 +258,7 @@ impl ClientEndpoint {
         let host_monitor = HostMonitor::new(&config, node_out.clone());
         let registered = spawn_server_sync(&client, host_monitor, desired_out, &tasks);
         tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, stop()));
-        tasks.spawn("keeper", supervisor.run(stop()));
+        tasks.spawn("supervisor", supervisor.run(stop()));
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
         let running = ClientHandle {
             tasks,
@@ -298,7 +298,8 @@ fn settings(config: &ClientConfig) -> Settings {
 /// Returns the unopened network and the plans of the networks that the previous agent left in use.
 fn networks(
     config: &ClientConfig,
-    (identity, node): (&Identity, &Node),
+    identity: &Identity,
+    node: &Node,
     recovered: &Recovered,
     resolver: Option<&Resolver>,
     stop: &CancellationToken,
@@ -337,7 +338,7 @@ fn spawn_maintenance(
     let stop = || tasks.stop_token();
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
     if let (Some(store), Some(delay)) = (&client.images, image_delay) {
-        tasks.spawn("images", image_gc::collect(store.clone(), delay, stop()));
+        tasks.spawn("image gc", image_gc::collect(store.clone(), delay, stop()));
     }
 }
 
@@ -356,6 +357,6 @@ fn spawn_server_sync(
     tasks.spawn("register", register);
     let watching =
         run::watch_desired(Arc::clone(client), upstream, registered.clone(), desired, stop());
-    tasks.spawn("watch", watching);
+    tasks.spawn("alloc watch", watching);
     registered
 }

@@ -69,7 +69,7 @@ impl QueryCache {
         let stop = self.tasks.stop_token().child_token();
         let (sender, result) = watch::channel(None);
         let refreshing = self.clone().refresh(query.clone(), sender, stop.clone());
-        self.tasks.spawn("learn", refreshing);
+        self.tasks.spawn("query cache", refreshing);
         let cached =
             CacheEntry { result: result.clone(), last_used, _cancel_on_drop: stop.drop_guard() };
         entries.insert(query, cached);

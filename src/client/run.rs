@@ -371,13 +371,13 @@ impl AllocSupervisor {
         let known: BTreeMap<AllocId, LocalAlloc> = handles
             .iter()
             .map(|(id, handle)| {
-                let view = handle.snapshot.borrow();
-                let is_foreign = !view.cluster.is_empty() && *view.cluster != *cluster;
+                let snapshot = handle.snapshot.borrow();
+                let is_foreign = !snapshot.cluster.is_empty() && *snapshot.cluster != *cluster;
                 let known = LocalAlloc {
-                    index: if rolled_back { 0 } else { view.alloc.alloc_modify_index },
-                    ended: view.ended,
-                    of_others: is_foreign.then(|| Arc::clone(&view.alloc)),
-                    ports: view.alloc.host_ports().collect(),
+                    index: if rolled_back { 0 } else { snapshot.alloc.alloc_modify_index },
+                    ended: snapshot.ended,
+                    of_others: is_foreign.then(|| Arc::clone(&snapshot.alloc)),
+                    ports: snapshot.alloc.host_ports().collect(),
                 };
                 (id.clone(), known)
             })

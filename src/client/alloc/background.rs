@@ -40,9 +40,14 @@ pub(super) enum Completion {
 }
 
 /// Inputs of setup, teardown and removal.
-pub(super) type SetupArgs = (Arc<ClientContext>, AllocRow, AllocDir);
+pub(super) struct SetupArgs {
+    pub client: Arc<ClientContext>,
+    pub row: AllocRow,
+    pub dir: AllocDir,
+}
 
-pub(super) async fn set_up((client, row, dir): SetupArgs, is_journaled: bool) -> Completion {
+pub(super) async fn set_up(args: SetupArgs, is_journaled: bool) -> Completion {
+    let SetupArgs { client, row, dir } = args;
     Completion::SetUp(setup::set_up_alloc(client, row, dir, is_journaled).await.map(Box::new))
 }
 
@@ -79,10 +84,12 @@ pub(super) async fn deregister(
     Completion::Deregistered
 }
 
-pub(super) async fn tear_down((client, row, dir): SetupArgs) -> Completion {
+pub(super) async fn tear_down(args: SetupArgs) -> Completion {
+    let SetupArgs { client, row, dir } = args;
     Completion::TornDown(setup::tear_down(client, row, dir).await)
 }
 
-pub(super) async fn remove((client, row, dir): SetupArgs) -> Completion {
+pub(super) async fn remove(args: SetupArgs) -> Completion {
+    let SetupArgs { client, row, dir } = args;
     Completion::Removed(setup::remove(client, row, dir).await)
 }

@@ -52,7 +52,8 @@ pub enum CheckKind {
 pub(super) fn resolve(
     context: RegistrationContext<'_>,
     interpolator: &Interpolator<'_>,
-    (owner, service): (&str, &Service),
+    owner: &str,
+    service: &Service,
     check: &ServiceCheck,
 ) -> ResolvedCheck {
     let name = interpolator.fill(&check.name);

@@ -94,7 +94,7 @@ fn resolve_service(
         if task.is_empty() { format!("group-{}", alloc.task_group) } else { task.to_owned() };
     let checks = service.checks.iter();
     let checks =
-        checks.map(|check| check::resolve(context, interpolator, (task, service), check)).collect();
+        checks.map(|check| check::resolve(context, interpolator, task, service, check)).collect();
     let registration = Registration {
         id: format!("_nomad-task-{}-{owner}-{name}-{port_label}", alloc.id),
         name,

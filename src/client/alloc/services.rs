@@ -233,12 +233,12 @@ impl Services {
         let is_up =
             |resolve: &&ResolvedService| registration::is_up(&resolve.registration.task, tasks);
         let registrations = |resolve: &ResolvedService| {
-            let is = |wanted: CheckStatus| {
+            let is = |expected: CheckStatus| {
                 if self.lists_unhealthy {
                     return false;
                 }
                 let mut checks = resolve.checks.iter().filter_map(|c| self.checks.get(&c.id));
-                checks.any(|check| check.status() == wanted)
+                checks.any(|check| check.status() == expected)
             };
             let status = [CheckStatus::Failure, CheckStatus::Pending].into_iter().find(|s| is(*s));
             let status = status.unwrap_or(CheckStatus::Success);

@@ -10,7 +10,7 @@ use crate::journal::AllocRow;
 
 /// Returns the status and Nomad's description of it.
 pub fn derive(tasks: &BTreeMap<String, TaskState>) -> (ClientStatus, &'static str) {
-    let any = |wanted: TaskPhase| tasks.values().any(|task| task.state == wanted);
+    let any = |expected: TaskPhase| tasks.values().any(|task| task.state == expected);
     if tasks.values().any(|task| task.state == TaskPhase::Dead && task.failed) {
         (ClientStatus::Failed, "Failed tasks")
     } else if any(TaskPhase::Running) {

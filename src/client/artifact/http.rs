@@ -16,7 +16,8 @@ pub(super) async fn download(
     client: &Client,
     url: Url,
     headers: &BTreeMap<String, String>,
-    (file, max_bytes): (std::fs::File, u64),
+    file: std::fs::File,
+    max_bytes: u64,
     checksum: Option<&Checksum>,
 ) -> Result<(), FetchFailure> {
     let mut file = File::from_std(file);

@@ -80,7 +80,7 @@ pub struct Target {
 pub struct ArtifactError {
     shown: String,
     #[source]
-    why: FetchFailure,
+    cause: FetchFailure,
 }
 
 /// Cause of an [`ArtifactError`].
@@ -128,7 +128,7 @@ impl From<FetchError> for FetchFailure {
 impl ArtifactError {
     /// Returns `Invalid` if the job specification is at fault. All other errors may be transient.
     pub fn kind(&self) -> ErrorKind {
-        match self.why {
+        match self.cause {
             FetchFailure::Source(_) | FetchFailure::Header(_) => ErrorKind::Invalid,
             _ => ErrorKind::Unavailable,
         }
@@ -192,7 +192,7 @@ impl ArtifactFetcher {
             tokio::time::timeout(patience, self.download_and_unpack(artifact, target)).await;
         let fetched = fetched.unwrap_or(Err(FetchFailure::Timeout(patience)));
         let shown = || source::redact(&artifact.getter_source);
-        fetched.map_err(|cause| ArtifactError { shown: shown(), why: cause })
+        fetched.map_err(|cause| ArtifactError { shown: shown(), cause })
     }
 
     async fn download_and_unpack(
@@ -213,7 +213,7 @@ impl ArtifactFetcher {
             Getter::Http => {
                 let client = self.client(artifact.getter_insecure).await?;
                 let (url, headers) = (source.url.clone(), &artifact.getter_headers);
-                http::download(client, url, headers, (into, max_bytes), source.checksum.as_ref())
+                http::download(client, url, headers, into, max_bytes, source.checksum.as_ref())
                     .await
                     .map(|()| false)
             }

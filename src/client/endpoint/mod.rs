@@ -221,7 +221,7 @@ impl ClientEndpoint {
         tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
         blocking(move || {
             let now = stats::task_counters(&runner);
-            Ok(stats::alloc(&runner, task.as_deref(), mhz, (&before, &now)))
+            Ok(stats::alloc(&runner, task.as_deref(), mhz, &before, &now))
         })
         .await
     }
@@ -231,7 +231,7 @@ impl ClientEndpoint {
         let (dir, mhz) = (self.client.settings.alloc_dir.clone(), self.core_mhz());
         let before = blocking(|| Ok(stats::host_cpu_counters())).await?;
         tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
-        blocking(move || Ok(stats::host(&dir, mhz, (&before, &stats::host_cpu_counters())))).await
+        blocking(move || Ok(stats::host(&dir, mhz, &before, &stats::host_cpu_counters()))).await
     }
 
     /// Returns the node's metrics. Sampling happens only on request, so CPU percentages are
@@ -257,19 +257,19 @@ impl ClientEndpoint {
         let none = stats::Counters::new();
         let sample = |(id, runner): (&AllocId, &AllocHandle)| {
             let (old, new) = (before.tasks.get(id), now.tasks.get(id));
-            let counters = (old.unwrap_or(&none), new.unwrap_or(&none));
+            let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
             let state = |(name, runner): (&String, &TaskRunnerHandle)| {
                 (name.clone(), runner.snapshot.borrow().state.clone())
             };
             gauges::AllocSample {
                 alloc: Arc::clone(&runner.snapshot.borrow().alloc),
                 tasks: runner.tasks.iter().map(state).collect(),
-                usage: stats::alloc(runner, None, mhz, counters),
+                usage: stats::alloc(runner, None, mhz, old, new),
             }
         };
         let allocs: Vec<gauges::AllocSample> = handles.iter().map(sample).collect();
         let alloc_dir = &self.client.settings.alloc_dir;
-        let host = stats::host(alloc_dir, mhz, (&before.host_cpu, &now.host_cpu));
+        let host = stats::host(alloc_dir, mhz, &before.host_cpu, &now.host_cpu);
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         if samples[0].as_ref().is_none_or(|last| last.at.elapsed() >= MIN_SAMPLE_INTERVAL) {
             *samples = [Some(Arc::new(now)), samples[0].take()];

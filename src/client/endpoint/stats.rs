@@ -96,29 +96,31 @@ pub struct CpuStats {
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the current counters of the allocation's running tasks.
-pub(super) fn task_counters(line: &AllocHandle) -> Counters {
-    let read = |(name, line): (&String, &TaskRunnerHandle)| {
-        let handle = line.snapshot.borrow().handle.clone()?;
+pub(super) fn task_counters(runner: &AllocHandle) -> Counters {
+    let read = |(name, runner): (&String, &TaskRunnerHandle)| {
+        let handle = runner.snapshot.borrow().handle.clone()?;
         Some((name.clone(), handle.stats().ok()?))
     };
-    line.tasks.iter().filter_map(read).collect()
+    runner.tasks.iter().filter_map(read).collect()
 }
 
 /// Returns the usage of an allocation or of one task. CPU usage is the average between `before` and
 /// `now`.
 pub(super) fn alloc(
-    line: &AllocHandle,
+    runner: &AllocHandle,
     task: Option<&str>,
     core_mhz: i64,
-    (before, now): (&Counters, &Counters),
+    before: &Counters,
+    now: &Counters,
 ) -> AllocUsage {
     let timestamp = context::now();
     let mut usage = AllocUsage { timestamp, ..AllocUsage::default() };
-    for (name, line) in line.tasks.iter().filter(|(name, _)| task.is_none_or(|t| t == *name)) {
+    for (name, runner) in runner.tasks.iter().filter(|(name, _)| task.is_none_or(|t| t == *name)) {
         let Some(stats) = now.get(name) else { continue };
         // If the task restarted between the samples, average from its start.
         let before = before.get(name).filter(|before| before.cpu_total <= stats.cpu_total);
-        let since = before.map_or_else(|| line.snapshot.borrow().state.started_at.0, |one| one.at);
+        let since =
+            before.map_or_else(|| runner.snapshot.borrow().state.started_at.0, |one| one.at);
         let before = before.cloned().unwrap_or_default();
         let task_usage =
             usage_between(stats, &before, stats.at.saturating_sub(since).max(1), core_mhz);
@@ -236,7 +238,7 @@ pub struct DiskUsage {
 }
 
 /// Measures the host. `before` and `now` are two reads of `/proc/stat`.
-pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str)) -> HostUsage {
+pub(super) fn host(alloc_dir: &Path, core_mhz: i64, before: &str, now: &str) -> HostUsage {
     let memory_info = read("/proc/meminfo");
     let bytes = |name: &str| {
         let line = memory_info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));

@@ -292,21 +292,24 @@ pub(super) async fn prepare(
 fn config(
     task: &Task,
     interpolator: Interpolator<'_>,
-    given: &TaskCredentials,
+    credentials: &TaskCredentials,
 ) -> Result<Map<String, Value>, PrepareError> {
     let written = task.config.clone().unwrap_or_default();
     let mut config = interpolator.fill_map(&written);
-    check_secrets(task, given)?;
+    check_secrets(task, credentials)?;
     if let Some(auth) = written.get("auth") {
-        let env = &given.among(interpolator.env);
+        let env = &credentials.among(interpolator.env);
         config.insert("auth".to_owned(), Interpolator { env, ..interpolator }.fill_value(auth));
     }
     Ok(config)
 }
 
 /// Fails if the task references a secret that it does not have.
-pub(super) fn check_secrets(task: &Task, given: &TaskCredentials) -> Result<(), PrepareError> {
-    secret::unknown(task, &given.secrets).map_or(Ok(()), |name| {
+pub(super) fn check_secrets(
+    task: &Task,
+    credentials: &TaskCredentials,
+) -> Result<(), PrepareError> {
+    secret::unknown(task, &credentials.secrets).map_or(Ok(()), |name| {
         let problem = match name.matches('.').count() {
             0 | 1 => "expected an item name, as in `${secret.name.item}`",
             _ => "the task has no `secret` block with that name",
@@ -403,14 +406,14 @@ fn log_policy(task: &Task) -> LogPolicy {
 }
 
 fn resources(task_ref: TaskRef<'_>, node: &Node) -> Resources {
-    let Some(given) = task_ref.alloc.allocated_resources.tasks.get(&task_ref.task.name) else {
+    let Some(allocated) = task_ref.alloc.allocated_resources.tasks.get(&task_ref.task.name) else {
         return Resources::default();
     };
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
-    let cpu_shares = positive(given.cpu.cpu_shares);
+    let cpu_shares = positive(allocated.cpu.cpu_shares);
     let total = positive(node.node_resources.cpu.cpu_shares).max(1);
-    let cores = cpuset::list(&given.cpu.reserved_cores);
-    let memory_max_mb = match given.memory.memory_max_mb {
+    let cores = cpuset::list(&allocated.cpu.reserved_cores);
+    let memory_max_mb = match allocated.memory.memory_max_mb {
         0 => None,
         // In Nomad, -1 means all of the node's memory.
         -1 => Some(positive(node.node_resources.memory.memory_mb)),
@@ -425,7 +428,7 @@ fn resources(task_ref: TaskRef<'_>, node: &Node) -> Resources {
         cpu_shares,
         cpu_fraction,
         cores: Some(cores).filter(|cores| !cores.is_empty()),
-        memory_mb: positive(given.memory.memory_mb),
+        memory_mb: positive(allocated.memory.memory_mb),
         memory_max_mb,
         pids_limit: None,
     }

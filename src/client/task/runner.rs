@@ -305,8 +305,8 @@ impl Runner {
             {
                 None
             }
-            TaskCommand::Emit(happening) => {
-                self.emit(&happening);
+            TaskCommand::Emit(task_event) => {
+                self.emit(&task_event);
                 self.save();
                 None
             }
@@ -403,7 +403,7 @@ impl Runner {
                     self.background.push(Box::pin(force_kill(handle)));
                 }
             }
-            Action::Tell(happening) => self.emit(&happening),
+            Action::Tell(task_event) => self.emit(&task_event),
             Action::CountRestart => {
                 self.row.state.restarts += 1;
                 self.row.state.last_restart = context::now();
@@ -439,7 +439,7 @@ impl Runner {
                 return Completion::NotPrepared { event: told, fatal: false };
             }
             let prepared = async {
-                let emit = |happening| send(TaskCommand::Emit(happening));
+                let emit = |task_event| send(TaskCommand::Emit(task_event));
                 let sandbox = credentials.ready(emit).await?;
                 artifacts::fetch(&client, &alloc, &task, &sandbox, &fetched, &send).await?;
                 prepare::prepare(&client, &alloc, &task, &sandbox, templates.as_ref(), emit).await
@@ -529,16 +529,16 @@ impl Runner {
         self.save();
     }
 
-    fn emit(&mut self, happening: &TaskEventKind) {
-        if let TaskEventKind::DriverFailure(reason) = happening
+    fn emit(&mut self, task_event: &TaskEventKind) {
+        if let TaskEventKind::DriverFailure(reason) = task_event
             && let Some(resource) = node::exhausted_resource(reason)
         {
             self.client.emit_node_event(&format!(
                 "Tasks are failing to start: the host is out of {resource}"
             ));
         }
-        let ended = self.ended_at.filter(|_| matches!(happening, TaskEventKind::Terminated(_)));
-        self.row.state.push(happening.at(ended.unwrap_or_else(context::now)));
+        let ended = self.ended_at.filter(|_| matches!(task_event, TaskEventKind::Terminated(_)));
+        self.row.state.push(task_event.at(ended.unwrap_or_else(context::now)));
     }
 
     fn save(&self) {

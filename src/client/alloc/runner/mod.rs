@@ -192,7 +192,7 @@ impl Runner {
     }
 
     fn setup_args(&self) -> SetupArgs {
-        (Arc::clone(&self.client), self.row.clone(), self.dir.clone())
+        SetupArgs { client: Arc::clone(&self.client), row: self.row.clone(), dir: self.dir.clone() }
     }
 
     async fn run(mut self, mut mailbox: mpsc::Receiver<AllocCommand>, stop: CancellationToken) {
@@ -346,7 +346,7 @@ impl Runner {
 
     fn on_completion(&mut self, completion: Completion) -> Vec<Action> {
         match completion {
-            Completion::SetUp(result) => self.sandbox(result),
+            Completion::SetUp(result) => self.on_set_up(result),
             Completion::Deregistered => self.lifecycle.step(Event::Left, context::monotonic_now()),
             Completion::TornDown(failures) => {
                 self.log_cleanup_errors(&failures);
@@ -370,7 +370,7 @@ impl Runner {
         }
     }
 
-    fn sandbox(&mut self, result: Result<Box<(TaskSandbox, AllocRow)>, String>) -> Vec<Action> {
+    fn on_set_up(&mut self, result: Result<Box<(TaskSandbox, AllocRow)>, String>) -> Vec<Action> {
         let runs = self.task_runners.values().any(|handle| handle.snapshot.borrow().running);
         if let Err(reason) = &result
             && runs
