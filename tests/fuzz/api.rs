@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use serde_json::{Value, json};
 use stead_api::admission::{AdmissionContext, admit};
-use stead_api::filter::{Filter, FieldType};
+use stead_api::filter::{FieldType, Filter};
 use stead_api::job::Job;
 use stead_api::{decode, diff};
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use libfuzzer_sys::fuzz_target;
 use stead_model::{ServiceRegistration, Timestamp, Variable, VariableMetadata};
-use stead_template::go::Limits;
 use stead_template::data_source::InterfaceAddress;
-use stead_template::{DataResult, DataSource, VariablePath, Settings, render};
+use stead_template::go::Limits;
+use stead_template::{DataResult, DataSource, Settings, VariablePath, render};
 
 /// Data source with one value of each kind; variable listings stay pending.
 struct FixedData;
@@ -30,7 +30,11 @@ impl DataSource for FixedData {
     }
 
     fn file(&self, path: &str) -> DataResult<Vec<u8>> {
-        if path.contains('/') { DataResult::Failed("no".to_owned()) } else { DataResult::Known(vec![0xff]) }
+        if path.contains('/') {
+            DataResult::Failed("no".to_owned())
+        } else {
+            DataResult::Known(vec![0xff])
+        }
     }
 
     fn service(&self, name: &str, _: Option<&str>) -> DataResult<Vec<ServiceRegistration>> {
@@ -64,7 +68,9 @@ fuzz_target!(|text: &str| {
     let rendered = render("fuzz", text, &settings, &FixedData);
     match &rendered.output {
         Ok(output) => assert!(output.len() <= 100_000),
-        Err(error) => assert!(error.to_string().contains("fuzz:"), "error without a location: {error}"),
+        Err(error) => {
+            assert!(error.to_string().contains("fuzz:"), "error without a location: {error}")
+        }
     }
     assert_eq!(rendered, render("fuzz", text, &settings, &FixedData));
 });

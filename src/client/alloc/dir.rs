@@ -114,7 +114,8 @@ impl AllocDir {
         let is_unisolated =
             |task: &Task| !matches!(task.driver.as_str(), "docker" | "container" | "exec");
         let mode = if group.tasks.iter().any(is_unisolated) { 0o755 } else { 0o700 };
-        let root = ensure_dir(&parent, Path::new(name), mode).map_err(failed("make"))?;
+        let root =
+            ensure_dir(&parent, Path::new(name), mode).map_err(failed("create the directory"))?;
         let shared =
             ensure_dir(&root, Path::new("alloc"), 0o777).map_err(failed("create alloc/"))?;
         for (name, mode) in SHARED_SUBDIRS {
@@ -386,7 +387,7 @@ mod tests {
         dir.0.build(&group()).unwrap();
         let local = dir.0.task("main").join("local");
         let (input, sent) = (local.join("in/data"), vec![7; 20_000]);
-        if nix::unistd::geteuid().is_root() {
+        if stead_testkit::require(nix::unistd::geteuid().is_root(), "partly skipped: needs root") {
             // The disk is full on the first attempt and has space on the retry.
             let size = |flags, size| {
                 mount(Some("tmpfs"), &local, Some("tmpfs"), flags, Some(size)).unwrap();

@@ -104,12 +104,10 @@ mod tests {
 
     #[test]
     fn a_process_in_the_cgroup_opens_only_listed_devices() {
-        let Some(root) = cgroup2().filter(|_| nix::unistd::geteuid().is_root()) else {
-            eprintln!(
-                "skipped: a_process_in_the_cgroup_opens_only_listed_devices needs root and cgroup2"
-            );
+        if !stead_testkit::require_root() {
             return;
-        };
+        }
+        let Some(root) = cgroup2() else { return stead_testkit::skip("needs a cgroup2 mount") };
         let cgroup = TempCgroup(root.join(format!("stead-unit-bpf-{}", std::process::id())));
         fs::create_dir(&cgroup.0).unwrap();
         attach(File::open(&cgroup.0).unwrap().as_fd(), &program(&STANDARD)).unwrap();

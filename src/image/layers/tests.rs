@@ -156,17 +156,9 @@ fn expected(blob: &[u8]) -> Expected {
     Expected { blob: None, diff_id: Digest::of(blob) }
 }
 
-fn is_root() -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        println!("skipped: unpacking needs root");
-    }
-    root
-}
-
 #[test]
 fn owners_modes_times_links_and_devices_are_kept() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let fixture = Fixture::new();
@@ -207,7 +199,7 @@ fn owners_modes_times_links_and_devices_are_kept() {
 
 #[test]
 fn only_allowed_xattrs_are_set() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let fixture = Fixture::new();
@@ -241,7 +233,7 @@ fn only_allowed_xattrs_are_set() {
 
 #[test]
 fn whiteouts_become_overlayfs_markers_however_they_are_written() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let fixture = Fixture::new();
@@ -277,7 +269,7 @@ fn whiteouts_become_overlayfs_markers_however_they_are_written() {
 
 #[test]
 fn nothing_is_written_outside_by_dots_paths_or_links() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let outside = |fixture: &Fixture| fixture.outside().to_str().unwrap().to_owned();
@@ -328,7 +320,7 @@ fn nothing_is_written_outside_by_dots_paths_or_links() {
 
 #[test]
 fn a_link_is_replaced_and_not_written_through() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let fixture = Fixture::new();
@@ -355,7 +347,7 @@ fn a_link_is_replaced_and_not_written_through() {
 
 #[test]
 fn the_last_entry_of_a_name_wins() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let fixture = Fixture::new();
@@ -379,7 +371,7 @@ fn the_last_entry_of_a_name_wins() {
 
 #[test]
 fn digests_and_size_are_verified() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let plain = Archive::default().file("a", "x").end();
@@ -418,7 +410,7 @@ fn digests_and_size_are_verified() {
 
 #[test]
 fn layer_limits_are_enforced() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let blob = Archive::default().file("a", "x").file("b", "y").end();
@@ -484,7 +476,7 @@ fn tree(path: &Path, found: &mut BTreeMap<PathBuf, (u64, u32)>) {
 proptest! {
     #[test]
     fn no_order_of_entries_writes_outside(entries in proptest::collection::vec(malicious_entry(), 1..24)) {
-        if !is_root() {
+        if !stead_testkit::require_root() {
             return Ok(());
         }
         let fixture = Fixture::new();
@@ -513,7 +505,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..3000), magic in 0..4_usize) {
-        if !is_root() {
+        if !stead_testkit::require_root() {
             return Ok(());
         }
         let head: &[u8] = [&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3][..], &[0x28, 0xb5, 0x2f, 0xfd], &[0x50, 0x2a, 0x4d, 0x18], b""][magic];
@@ -526,7 +518,7 @@ proptest! {
 
 #[test]
 fn non_utf8_names_are_unpacked() {
-    if !is_root() {
+    if !stead_testkit::require_root() {
         return;
     }
     let fixture = Fixture::new();

@@ -42,10 +42,8 @@ fn plan_with_ports(ports: u16) -> NetworkPlan {
 }
 
 fn in_new_namespace(test: fn(Nftables)) {
-    if nix::unistd::geteuid().is_root() {
+    if stead_testkit::require_root() {
         netns::in_new_namespace(move || Nftables::open("stead".to_owned()).map(test)).unwrap();
-    } else {
-        eprintln!("skipped: {} needs root", std::thread::current().name().unwrap_or_default());
     }
 }
 

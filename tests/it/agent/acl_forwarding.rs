@@ -17,7 +17,7 @@ fn get(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
 
 #[test]
 fn client_enforces_the_servers_acls() {
-    let Some(lan) = Lan::new("client_enforces_the_servers_acls") else { return };
+    let Some(lan) = Lan::new() else { return };
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
     server.launch();
     let root = eventually("the management token works", || {
@@ -97,7 +97,7 @@ fn assert_revocation_closes_streams(client: &Agent, root: &str) {
 
 #[test]
 fn server_without_acls_adopts_the_clusters_mode() {
-    let Some(lan) = Lan::new("server_without_acls_adopts_the_clusters_mode") else { return };
+    let Some(lan) = Lan::new() else { return };
     let both = "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\n";
     let mut guarded = lan.agent("server", &format!("{both}{ACL}"));
     guarded.launch();
@@ -130,9 +130,7 @@ fn server_without_acls_adopts_the_clusters_mode() {
 
 #[test]
 fn rotated_management_token_is_rejected_on_every_server() {
-    let Some(lan) = Lan::new("rotated_management_token_is_rejected_on_every_server") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let stored_token = |server: &Agent| {
         let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
         token.unwrap_or_default().trim().to_owned()

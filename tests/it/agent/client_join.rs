@@ -9,9 +9,7 @@ use crate::e2e::eventually;
 
 #[test]
 fn client_only_agent_runs_jobs_and_is_reached_through_a_server() {
-    let Some(lan) = Lan::new("client_only_agent_runs_jobs_and_is_reached_through_a_server") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let cluster = Cluster::new(&lan);
     let (server, client) = (&cluster.server, &cluster.client);
     server.run_job("sleeper.hcl", SLEEPER);
@@ -87,9 +85,7 @@ pub(super) fn piped(server: &Agent, alloc: &str, command: &[&str], input: &[u8])
 
 #[test]
 fn node_keeps_running_through_a_server_restart() {
-    let Some(lan) = Lan::new("node_keeps_running_through_a_server_restart") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
     let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
@@ -156,9 +152,7 @@ job "site" {
 
 #[test]
 fn a_port_of_a_client_is_reached_from_the_servers_machine() {
-    let Some(lan) = Lan::new("a_port_of_a_client_is_reached_from_the_servers_machine") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let cluster = Cluster::new(&lan);
     let (server, client) = (&cluster.server, &cluster.client);
     server.run_job("site.hcl", SITE);

@@ -40,9 +40,7 @@ fn wipe_and_restart(agent: &mut Agent) {
 
 #[test]
 fn rolled_back_follower_is_fenced() {
-    let Some(lan) = Lan::new("rolled_back_follower_is_fenced") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
     let follower = servers.iter().position(|server| server.address != led).unwrap();
@@ -74,9 +72,7 @@ fn rolled_back_follower_is_fenced() {
 
 #[test]
 fn rolled_back_single_voter_fences_its_learner() {
-    let Some(lan) = Lan::new("rolled_back_single_voter_fences_its_learner") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut cluster = Cluster::new(&lan);
     let mut learner = lan.agent("server", JOINS);
     learner.launch();
@@ -119,7 +115,7 @@ fn rolled_back_single_voter_fences_its_learner() {
 
 #[test]
 fn cloned_server_is_rejected() {
-    let Some(lan) = Lan::new("cloned_server_is_rejected") else { return };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
     let copied = servers.iter().position(|server| server.address != led).unwrap();
@@ -143,9 +139,7 @@ fn cloned_server_is_rejected() {
 
 #[test]
 fn server_with_two_addresses_is_not_a_clone() {
-    let Some(lan) = Lan::new("server_with_two_addresses_is_not_a_clone") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     let led = eventually("there is a leader", || leader(&servers[0]));
     let moved = servers.iter().position(|server| server.address != led).unwrap();
@@ -168,9 +162,7 @@ fn server_with_two_addresses_is_not_a_clone() {
 
 #[test]
 fn the_first_server_finds_the_others_when_its_disk_is_lost() {
-    let Some(lan) = Lan::new("the_first_server_finds_the_others_when_its_disk_is_lost") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     // Its configuration has no join address.
     let mut servers = three(&lan);
     eventually("the peers are stored", || {

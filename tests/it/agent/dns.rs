@@ -58,9 +58,7 @@ fn wait_until_resolves(server: &Agent, task: &str, name: &str, address: Option<&
 
 #[test]
 fn service_name_resolves_while_the_service_runs() {
-    let Some(lan) = Lan::new("service_name_resolves_while_the_service_runs") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("web.hcl", WEB);
     cluster.server.run_job("asker.hcl", RESOLVER);
@@ -114,7 +112,7 @@ const SERVES: &str = r#"
 
 #[test]
 fn a_service_on_one_machine_is_known_on_the_others() {
-    let Some(lan) = Lan::new("a_service_on_one_machine_is_known_on_the_others") else { return };
+    let Some(lan) = Lan::new() else { return };
     let server = lan.server();
     // Dropped after the cluster, which waits for its tasks.
     let mut reads = lan.agent("client", &client_of(&server.address));

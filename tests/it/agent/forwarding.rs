@@ -121,9 +121,7 @@ fn assert_serves_api(agent: &Agent, name: &str) {
 
 #[test]
 fn followers_and_clients_serve_the_api_across_a_leader_change() {
-    let Some(lan) = Lan::new("followers_and_clients_serve_the_api_across_a_leader_change") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     // Declared first, so that it is dropped after its tasks have stopped.
     let all = "10.88.0.2\", \"10.88.0.3\", \"10.88.0.4";
     let mut client = lan.agent("client", &client_of(all));
@@ -168,9 +166,7 @@ fn followers_and_clients_serve_the_api_across_a_leader_change() {
 
 #[test]
 fn graceful_shutdown_transfers_leadership() {
-    let Some(lan) = Lan::new("graceful_shutdown_transfers_leadership") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut grown = three(&lan, "");
     let servers = &mut grown.0;
     let old = servers[0].address.clone();
@@ -182,9 +178,7 @@ fn graceful_shutdown_transfers_leadership() {
 
 #[test]
 fn combined_agents_serve_each_others_allocations() {
-    let Some(lan) = Lan::new("combined_agents_serve_each_others_allocations") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let raw_exec = "client {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}";
     let grown = three(&lan, raw_exec);
     let agents = &grown.0;
@@ -211,9 +205,7 @@ fn combined_agents_serve_each_others_allocations() {
 
 #[test]
 fn dev_server_cannot_join_a_cluster() {
-    let Some(lan) = Lan::new("dev_server_cannot_join_a_cluster") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut server = lan.agent("server", EXPECT_THREE);
     let config = server.dir.join("agent.hcl");
     let kept = std::fs::read_to_string(&config).unwrap();
@@ -226,9 +218,7 @@ fn dev_server_cannot_join_a_cluster() {
 
 #[test]
 fn follower_does_not_wait_for_a_hung_leader() {
-    let Some(lan) = Lan::new("follower_does_not_wait_for_a_hung_leader") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut grown = three(&lan, "");
     let (old, follower) = (&grown.0[0], &grown.0[1]);
     old.signal(Signal::SIGSTOP);

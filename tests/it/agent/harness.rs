@@ -12,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::Value;
+use stead_testkit::require_root;
 use tempfile::TempDir;
 
 use crate::e2e::eventually;
@@ -100,8 +101,8 @@ pub(super) struct Lan {
 
 impl Lan {
     /// Returns `None` and reports a skip unless run as root.
-    pub(super) fn new(test: &str) -> Option<Self> {
-        if !crate::e2e::is_root(test) {
+    pub(super) fn new() -> Option<Self> {
+        if !require_root() {
             return None;
         }
         let bridge = Namespace::new();

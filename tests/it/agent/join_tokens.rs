@@ -33,7 +33,7 @@ fn installed_at(server: &str, agent: &Agent, token: &str, own_address: Option<Ip
 
 #[test]
 fn join_token_is_enough_to_join() {
-    let Some(lan) = Lan::new("join_token_is_enough_to_join") else { return };
+    let Some(lan) = Lan::new() else { return };
     let server = "server {\n  enabled = true\n}";
     let mut first = lan.agent("server", "");
     first.configure("tls {\n  rpc = true\n}\n", server);
@@ -107,7 +107,7 @@ impl Drop for Moving {
 
 #[test]
 fn a_server_moves_to_other_hardware_as_the_readme_says() {
-    let Some(lan) = Lan::new("a_server_moves_to_other_hardware_as_the_readme_says") else { return };
+    let Some(lan) = Lan::new() else { return };
     let server = "server {\n  enabled = true\n}";
     let servers = [lan.agent("server", ""), lan.agent("server", "")];
     let mut moving = Moving { servers, node: lan.agent("client", "") };

@@ -4,9 +4,7 @@ use super::harness::{Lan, TestCa, client_of};
 
 #[test]
 fn client_from_another_ca_is_rejected_with_a_reason() {
-    let Some(lan) = Lan::new("client_from_another_ca_is_rejected_with_a_reason") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let server = lan.server();
     let mut client = lan.agent("client", "");
     let (dir, join) = (client.dir.join("tls"), client_of(&server.address));
@@ -41,9 +39,7 @@ fn client_from_another_ca_is_rejected_with_a_reason() {
 
 #[test]
 fn certificate_with_the_wrong_name_is_rejected() {
-    let Some(lan) = Lan::new("certificate_with_the_wrong_name_is_rejected") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let server = lan.server();
     let mut client = lan.agent("client", "");
     let (dir, join) = (client.dir.join("tls"), client_of(&server.address));
@@ -72,9 +68,7 @@ fn certificate_with_the_wrong_name_is_rejected() {
 
 #[test]
 fn client_without_servers_or_certificates_explains_the_fix() {
-    let Some(lan) = Lan::new("client_without_servers_or_certificates_explains_the_fix") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut client = lan.agent("client", "client {\n  enabled = true\n}");
     client.launch();
     let log = client.wait_for_failure();

@@ -8,9 +8,7 @@ use crate::e2e::eventually;
 
 #[test]
 fn node_is_down_while_it_misses_heartbeats() {
-    let Some(lan) = Lan::new("node_is_down_while_it_misses_heartbeats") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
     let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
@@ -42,9 +40,7 @@ fn node_is_down_while_it_misses_heartbeats() {
 
 #[test]
 fn node_reregisters_with_a_server_that_lost_its_data() {
-    let Some(lan) = Lan::new("node_reregisters_with_a_server_that_lost_its_data") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut cluster = Cluster::new(&lan);
     cluster.server.run_job("sleeper.hcl", SLEEPER);
     let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
@@ -69,9 +65,7 @@ fn node_reregisters_with_a_server_that_lost_its_data() {
 
 #[test]
 fn stop_on_client_after_stops_tasks_without_servers() {
-    let Some(lan) = Lan::new("stop_on_client_after_stops_tasks_without_servers") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut cluster = Cluster::new(&lan);
     let group = r#"group "app" {
     disconnect {
@@ -100,9 +94,7 @@ fn stop_on_client_after_stops_tasks_without_servers() {
 
 #[test]
 fn partitioned_leader_does_not_extend_stop_on_client_after() {
-    let Some(lan) = Lan::new("partitioned_leader_does_not_extend_stop_on_client_after") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut others = three(&lan);
     let server = others.remove(0);
     let client = lan.client_of(&server);
@@ -129,9 +121,7 @@ fn partitioned_leader_does_not_extend_stop_on_client_after() {
 
 #[test]
 fn allocation_survives_a_disconnect_within_lost_after() {
-    let Some(lan) = Lan::new("allocation_survives_a_disconnect_within_lost_after") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let cluster = Cluster::new(&lan);
     let group = r#"group "app" {
     disconnect {
@@ -149,9 +139,7 @@ fn allocation_survives_a_disconnect_within_lost_after() {
 
 #[test]
 fn client_waits_for_a_late_server() {
-    let Some(lan) = Lan::new("client_waits_for_a_late_server") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     // The server gets the next address, 10.88.0.2.
     let mut client = lan.agent("client", &super::harness::client_of("10.88.0.2"));
     client.launch();
@@ -163,7 +151,7 @@ fn client_waits_for_a_late_server() {
 
 #[test]
 fn leader_without_quorum_marks_no_node_down() {
-    let Some(lan) = Lan::new("leader_without_quorum_marks_no_node_down") else { return };
+    let Some(lan) = Lan::new() else { return };
     let mut others = three(&lan);
     let server = others.remove(0);
     let client = lan.client_of(&server);

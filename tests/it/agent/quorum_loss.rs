@@ -23,9 +23,7 @@ fn fails_fast(agent: &Agent, args: &[&str]) -> String {
 
 #[test]
 fn last_of_three_servers_recovers_alone() {
-    let Some(lan) = Lan::new("last_of_three_servers_recovers_alone") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     let (last, others) = servers.split_first_mut().unwrap();
     last.ok(&["var", "put", "a", "k=v"]);
@@ -111,9 +109,7 @@ fn assert_recovers_with_peers_json(last: &mut Agent) {
 
 #[test]
 fn recovery_is_cancelled_when_peers_return() {
-    let Some(lan) = Lan::new("recovery_is_cancelled_when_peers_return") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     let (last, others) = servers.split_first_mut().unwrap();
     others.iter_mut().for_each(Agent::kill);
@@ -137,7 +133,7 @@ fn recovery_is_cancelled_when_peers_return() {
 
 #[test]
 fn server_that_lost_its_disk_becomes_a_voter_again() {
-    let Some(lan) = Lan::new("server_that_lost_its_disk_becomes_a_voter_again") else { return };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     servers[0].ok(&["var", "put", "a", "k=v"]);
     let lost = &mut servers[2];
@@ -159,9 +155,7 @@ fn server_that_lost_its_disk_becomes_a_voter_again() {
 
 #[test]
 fn node_without_servers_fails_fast() {
-    let Some(lan) = Lan::new("node_without_servers_fails_fast") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut server = lan.server();
     let client = lan.client_of(&server);
     server.kill();

@@ -48,9 +48,7 @@ pub(super) fn leader(agent: &Agent) -> Option<String> {
 
 #[test]
 fn one_server_grows_to_three_and_survives_a_loss() {
-    let Some(lan) = Lan::new("one_server_grows_to_three_and_survives_a_loss") else {
-        return;
-    };
+    let Some(lan) = Lan::new() else { return };
     let mut first = first(&lan);
     let one = &first.0;
     one.run_job("sleeper.hcl", SLEEPER);
@@ -137,8 +135,7 @@ fn assert_shrinks_to(one: &Agent, others: &mut [Agent]) {
 
 #[test]
 fn voter_change_is_atomic_across_a_leader_crash() {
-    let name = "voter_change_is_atomic_across_a_leader_crash";
-    let Some(lan) = Lan::new(name) else { return };
+    let Some(lan) = Lan::new() else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     // Rebind to drop it before the others, because any server may end up as the voter.
@@ -168,7 +165,7 @@ fn voter_change_is_atomic_across_a_leader_crash() {
 
 #[test]
 fn a_snapshot_of_another_cluster_reaches_every_server() {
-    let Some(lan) = Lan::new("a_snapshot_of_another_cluster_reaches_every_server") else { return };
+    let Some(lan) = Lan::new() else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     // Rebind to drop it before the others, whose votes the cleanup needs.
@@ -209,7 +206,7 @@ pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
 
 #[test]
 fn servers_keep_their_identity_when_addresses_change() {
-    let Some(lan) = Lan::new("servers_keep_their_identity_when_addresses_change") else { return };
+    let Some(lan) = Lan::new() else { return };
     let mut one = lan.agent("server", "server {\n  enabled = true\n}");
     one.launch();
     one.wait_for_leader();

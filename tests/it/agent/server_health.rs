@@ -7,9 +7,7 @@ use crate::e2e::resource_exhaustion::Disk;
 
 #[test]
 fn leader_with_a_full_disk_transfers_leadership() {
-    let Some(lan) = super::harness::Lan::new("a_leader_without_room_lets_another_lead") else {
-        return;
-    };
+    let Some(lan) = super::harness::Lan::new() else { return };
     // Declared before the servers, so that it is dropped after them.
     let disk = Disk::new();
     let mut servers = three(&lan);

@@ -6,18 +6,11 @@ use serde_json::json;
 use stead_model::policy::RestartPolicy;
 use stead_model::{ClientStatus, JobType, Nanos, Task};
 use stead_sys::clock;
+use stead_testkit::require_root;
 
 use super::support::{NodeDir, NodeUnderTest, Servers, alloc, events, mock, script};
 
 const ID: &str = "77c5a2f1-9a5f-4a76-9a63-0a8f0a5d1c22";
-
-fn may_run(test: &str) -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        eprintln!("skipped: {test} needs root");
-    }
-    root
-}
 
 fn pid(dir: &Path) -> Option<i32> {
     std::fs::read_to_string(dir.join("alloc").join(ID).join("alloc/data/pid"))
@@ -40,7 +33,7 @@ fn waiting_task() -> Task {
 
 #[tokio::test]
 async fn task_outlives_its_agent_and_its_exit_is_recovered() {
-    if !may_run("a_task_outlives_its_agent_and_its_end_is_learned") {
+    if !require_root() {
         return;
     }
     let dir = NodeDir::new();
@@ -86,7 +79,7 @@ async fn task_outlives_its_agent_and_its_exit_is_recovered() {
 
 #[tokio::test]
 async fn unrecorded_task_start_is_recovered() {
-    if !may_run("an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_it_did") {
+    if !require_root() {
         return;
     }
     let dir = NodeDir::new();
@@ -117,7 +110,7 @@ async fn unrecorded_task_start_is_recovered() {
 
 #[tokio::test]
 async fn stop_during_agent_downtime_is_applied() {
-    if !may_run("a_stop_that_came_while_the_agent_was_away_is_carried_out") {
+    if !require_root() {
         return;
     }
     let dir = NodeDir::new();

@@ -9,7 +9,7 @@ use super::support::{Fixture, may_run, within};
 
 #[tokio::test]
 async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
-    if !may_run("a_host_program_runs_as_nobody_in_a_root_of_its_own") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("x-run");
@@ -38,7 +38,7 @@ async fn a_host_program_runs_as_nobody_in_a_root_of_its_own() {
 
 #[tokio::test]
 async fn denylisted_user_is_rejected() {
-    if !may_run("denylisted_user_is_rejected") {
+    if !may_run() {
         return;
     }
     for user in ["root", "0", "0:0"] {
@@ -59,7 +59,7 @@ async fn denylisted_user_is_rejected() {
 
 #[tokio::test]
 async fn a_program_in_the_task_directory_is_found() {
-    if !may_run("a_program_in_the_task_directory_is_found") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("x-local");

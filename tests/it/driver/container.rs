@@ -38,7 +38,7 @@ pub(super) async fn output(fixture: &Fixture, config: Value, context: TaskContex
 
 #[tokio::test]
 async fn a_container_runs_and_leaves_nothing() {
-    if !may_run("a_container_runs_and_leaves_nothing") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-run");
@@ -63,7 +63,7 @@ async fn a_container_runs_and_leaves_nothing() {
 
 #[tokio::test]
 async fn security_defaults_match_docker() {
-    if !may_run("security_defaults_match_docker") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-posture");
@@ -95,7 +95,7 @@ async fn security_defaults_match_docker() {
 
 #[tokio::test]
 async fn seccomp_applies_without_no_new_privileges() {
-    if !may_run("seccomp_applies_without_no_new_privileges") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-gain");
@@ -109,7 +109,7 @@ async fn seccomp_applies_without_no_new_privileges() {
 
 #[tokio::test]
 async fn a_container_cannot_raise_its_limits() {
-    if !may_run("a_container_cannot_raise_its_limits") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-raise");
@@ -122,7 +122,7 @@ async fn a_container_cannot_raise_its_limits() {
 
 #[tokio::test]
 async fn devices_that_were_not_given_cannot_be_opened() {
-    if !may_run("devices_that_were_not_given_cannot_be_opened") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-device");
@@ -137,7 +137,7 @@ async fn devices_that_were_not_given_cannot_be_opened() {
 /// comparison.
 #[tokio::test]
 async fn clone_makes_processes_but_no_namespaces() {
-    if !may_run("clone_makes_processes_but_no_namespaces") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-clone");
@@ -157,7 +157,7 @@ async fn clone_makes_processes_but_no_namespaces() {
         .arg(&program)
         .status();
     if !built.is_ok_and(|status| status.success()) {
-        eprintln!("skipped: clone_makes_processes_but_no_namespaces needs cc and a static libc");
+        stead_testkit::skip("needs `cc` and a static libc");
         return;
     }
     let text = output(&fixture, shell("/local/clone"), context(&fixture)).await;
@@ -166,7 +166,7 @@ async fn clone_makes_processes_but_no_namespaces() {
 
 #[tokio::test]
 async fn users_come_from_the_image_or_the_task() {
-    if !may_run("users_come_from_the_image_or_the_task") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-user");
@@ -188,7 +188,7 @@ async fn users_come_from_the_image_or_the_task() {
 
 #[tokio::test]
 async fn failed_start_reports_the_cause_and_cleans_up() {
-    if !may_run("failed_start_reports_the_cause_and_cleans_up") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-fail");
@@ -207,7 +207,7 @@ async fn failed_start_reports_the_cause_and_cleans_up() {
 
 #[tokio::test]
 async fn a_container_that_ignores_its_signal_is_killed_with_its_children() {
-    if !may_run("a_container_that_ignores_its_signal_is_killed_with_its_children") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-kill");
@@ -226,7 +226,7 @@ async fn a_container_that_ignores_its_signal_is_killed_with_its_children() {
 
 #[tokio::test]
 async fn memory_and_processes_are_limited_in_containers() {
-    if !may_run("memory_and_processes_are_limited_in_containers") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-limits");
@@ -247,7 +247,7 @@ async fn memory_and_processes_are_limited_in_containers() {
 
 #[tokio::test]
 async fn commands_run_inside_with_and_without_a_terminal() {
-    if !may_run("commands_run_inside_with_and_without_a_terminal") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-exec");
@@ -275,7 +275,7 @@ async fn commands_run_inside_with_and_without_a_terminal() {
 
 #[tokio::test]
 async fn failed_exec_does_not_block_container_exit() {
-    if !may_run("failed_exec_does_not_block_container_exit") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-exec-no");
@@ -295,7 +295,7 @@ async fn failed_exec_does_not_block_container_exit() {
 
 #[tokio::test]
 async fn exec_is_killed_if_the_agent_disconnects_during_start() {
-    if !may_run("exec_is_killed_if_the_agent_disconnects_during_start") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-exec-gone");
@@ -318,7 +318,7 @@ async fn exec_is_killed_if_the_agent_disconnects_during_start() {
 
 #[tokio::test]
 async fn orphaned_exec_does_not_block_container_kill() {
-    if !may_run("orphaned_exec_does_not_block_container_kill") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-exec-orphan");
@@ -342,7 +342,7 @@ async fn orphaned_exec_does_not_block_container_kill() {
 
 #[tokio::test]
 async fn a_container_survives_its_shim_and_its_agent() {
-    if !may_run("a_container_survives_its_shim_and_its_agent") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-shim");
@@ -376,7 +376,7 @@ async fn a_container_survives_its_shim_and_its_agent() {
 
 #[tokio::test]
 async fn volumes_are_mounted_and_symlinks_cannot_escape() {
-    if !may_run("volumes_are_mounted_and_symlinks_cannot_escape") {
+    if !may_run() {
         return;
     }
     let settings = Settings { volumes: true, ..Settings::default() };
@@ -442,7 +442,7 @@ impl Drop for SharedMount {
 
 #[tokio::test]
 async fn rslave_volume_receives_later_host_mounts() {
-    if !may_run("rslave_volume_receives_later_host_mounts") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::with("c-follow", Settings { volumes: true, ..Settings::default() });
@@ -465,7 +465,7 @@ async fn rslave_volume_receives_later_host_mounts() {
 
 #[tokio::test]
 async fn symlinked_task_directory_is_rejected() {
-    if !may_run("symlinked_task_directory_is_rejected") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-links");
@@ -484,13 +484,13 @@ async fn symlinked_task_directory_is_rejected() {
 
 #[tokio::test]
 async fn block_devices_require_allow_privileged() {
-    if !may_run("block_devices_require_allow_privileged") {
+    if !may_run() {
         return;
     }
     let is_disk = |entry: &fs::DirEntry| entry.file_type().unwrap().is_block_device();
     let mut disks = fs::read_dir("/dev").unwrap().map(Result::unwrap).filter(is_disk);
     let Some(disk) = disks.next() else {
-        eprintln!("skipped: block_devices_require_allow_privileged needs a block device");
+        stead_testkit::skip("needs a block device in /dev");
         return;
     };
     let mut config = shell("true");
@@ -508,7 +508,7 @@ async fn block_devices_require_allow_privileged() {
 
 #[tokio::test]
 async fn terminal_output_is_logged() {
-    if !may_run("terminal_output_is_logged") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-tty");
@@ -521,7 +521,7 @@ async fn terminal_output_is_logged() {
 
 #[tokio::test]
 async fn read_only_root_and_restrictions_apply() {
-    if !may_run("read_only_root_and_restrictions_apply") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-ro");
@@ -543,7 +543,7 @@ async fn read_only_root_and_restrictions_apply() {
 
 #[tokio::test]
 async fn built_in_init_reaps_and_forwards_signals() {
-    if !may_run("built_in_init_reaps_and_forwards_signals") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-init");

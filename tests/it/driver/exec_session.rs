@@ -30,7 +30,7 @@ async fn sleeper(fixture: &Fixture) -> TaskHandle {
 
 #[tokio::test]
 async fn a_command_runs_beside_the_task() {
-    if !may_run("a_command_runs_beside_the_task") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("exec");
@@ -51,7 +51,7 @@ async fn a_command_runs_beside_the_task() {
 
 #[tokio::test]
 async fn input_larger_than_a_pipe_buffer_is_echoed_intact() {
-    if !may_run("input_larger_than_a_pipe_buffer_is_echoed_intact") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("exec-cat");
@@ -85,7 +85,7 @@ async fn input_larger_than_a_pipe_buffer_is_echoed_intact() {
 
 #[tokio::test]
 async fn a_terminal_has_a_size_and_is_controlled() {
-    if !may_run("a_terminal_has_a_size_and_is_controlled") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("exec-tty");
@@ -111,7 +111,7 @@ async fn a_terminal_has_a_size_and_is_controlled() {
 
 #[tokio::test]
 async fn a_dropped_session_kills_its_command() {
-    if !may_run("a_dropped_session_kills_its_command") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("exec-drop");

@@ -22,7 +22,7 @@ fn kill_shim(task: &TaskHandle) {
 
 #[tokio::test]
 async fn task_output_and_exit_code_are_recorded() {
-    if !may_run("task_output_and_exit_code_are_recorded") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("code");
@@ -40,7 +40,7 @@ async fn task_output_and_exit_code_are_recorded() {
 
 #[tokio::test]
 async fn terminating_signal_is_reported() {
-    if !may_run("terminating_signal_is_reported") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("signal");
@@ -57,7 +57,7 @@ async fn terminating_signal_is_reported() {
 #[tokio::test]
 #[expect(unsafe_code, reason = "signal(2) is unsafe because it can install a handler")]
 async fn task_does_not_inherit_ignored_signals() {
-    if !may_run("task_does_not_inherit_ignored_signals") {
+    if !may_run() {
         return;
     }
     // SAFETY: sets `SIG_IGN`, not a handler function.
@@ -75,7 +75,7 @@ async fn task_does_not_inherit_ignored_signals() {
 
 #[tokio::test]
 async fn kill_terminates_the_task_and_its_children() {
-    if !may_run("kill_terminates_the_task_and_its_children") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("kill");
@@ -96,7 +96,7 @@ async fn kill_terminates_the_task_and_its_children() {
 
 #[tokio::test]
 async fn background_processes_are_killed_when_the_task_exits() {
-    if !may_run("background_processes_are_killed_when_the_task_exits") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("orphan");
@@ -110,7 +110,7 @@ async fn background_processes_are_killed_when_the_task_exits() {
 
 #[tokio::test]
 async fn unknown_command_fails_and_cleans_up() {
-    if !may_run("unknown_command_fails_and_cleans_up") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("unknown");
@@ -126,7 +126,7 @@ async fn unknown_command_fails_and_cleans_up() {
 
 #[tokio::test]
 async fn environment_user_and_directory_are_applied() {
-    if !may_run("environment_user_and_directory_are_applied") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("user");
@@ -148,7 +148,7 @@ async fn environment_user_and_directory_are_applied() {
 
 #[tokio::test]
 async fn logs_rotate_and_exit_code_is_recorded_without_an_agent() {
-    if !may_run("logs_rotate_and_exit_code_is_recorded_without_an_agent") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("away");
@@ -173,7 +173,7 @@ async fn logs_rotate_and_exit_code_is_recorded_without_an_agent() {
 
 #[tokio::test]
 async fn a_running_task_is_recovered() {
-    if !may_run("a_running_task_is_recovered") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("recover");
@@ -193,7 +193,7 @@ async fn a_running_task_is_recovered() {
 
 #[tokio::test]
 async fn a_task_survives_its_shim_and_keeps_its_output_and_code() {
-    if !may_run("a_task_survives_its_shim_and_keeps_its_output_and_code") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("shimless");
@@ -219,7 +219,7 @@ async fn a_task_survives_its_shim_and_keeps_its_output_and_code() {
 
 #[tokio::test]
 async fn exit_code_is_exact_if_the_shim_died_before_the_task() {
-    if !may_run("exit_code_is_exact_if_the_shim_died_before_the_task") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("late");
@@ -238,7 +238,7 @@ async fn exit_code_is_exact_if_the_shim_died_before_the_task() {
 
 #[tokio::test]
 async fn memory_and_process_limits_are_enforced() {
-    if !may_run("memory_and_process_limits_are_enforced") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("limits");
@@ -263,7 +263,7 @@ async fn memory_and_process_limits_are_enforced() {
 
 #[tokio::test]
 async fn task_from_a_previous_boot_is_reported_lost() {
-    if !may_run("task_from_a_previous_boot_is_reported_lost") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("boot");

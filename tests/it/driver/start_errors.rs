@@ -10,7 +10,7 @@ use super::support::{Fixture, may_run, within};
 
 #[tokio::test]
 async fn exec_failures_are_explained() {
-    if !may_run("exec_failures_are_explained") {
+    if !may_run() {
         return;
     }
     let mut foreign = fs::read("/bin/busybox").unwrap();
@@ -41,7 +41,7 @@ async fn exec_failures_are_explained() {
 
 #[tokio::test]
 async fn dangling_resolv_conf_symlink_is_replaced() {
-    if !may_run("dangling_resolv_conf_symlink_is_replaced") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-dangling");
@@ -55,7 +55,7 @@ async fn dangling_resolv_conf_symlink_is_replaced() {
 
 #[tokio::test]
 async fn mount_on_a_dangling_symlink_creates_its_target() {
-    if !may_run("mount_on_a_dangling_symlink_creates_its_target") {
+    if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-linked");
@@ -77,7 +77,7 @@ async fn mount_on_a_dangling_symlink_creates_its_target() {
 
 #[tokio::test]
 async fn unresolvable_mount_point_is_named_in_the_error() {
-    if !may_run("unresolvable_mount_point_is_named_in_the_error") {
+    if !may_run() {
         return;
     }
     for link in ["/local", "missing/../other", &format!("local/{}", "a/../".repeat(800))] {
@@ -92,7 +92,7 @@ async fn unresolvable_mount_point_is_named_in_the_error() {
 
 #[tokio::test]
 async fn mount_and_sysctl_errors_name_the_setting() {
-    if !may_run("mount_and_sysctl_errors_name_the_setting") {
+    if !may_run() {
         return;
     }
     for (key, value, expected) in [

@@ -14,10 +14,9 @@ use stead_driver::{
 /// Timeout for every wait. It is reached only if something hangs.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Returns whether the test can run, and prints the reason if it is skipped.
-pub(crate) fn may_run(test: &str) -> bool {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: {test} needs root");
+/// Returns whether the test can run, and records a skip if not.
+pub(crate) fn may_run() -> bool {
+    if !stead_testkit::require_root() {
         return false;
     }
     stead_driver::become_subreaper().unwrap();

@@ -6,9 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Output;
 
 use serde_json::{Value, json};
+use stead_testkit::require_root;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use super::{Agent, eventually, examples, is_root};
+use super::{Agent, eventually, examples};
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
@@ -54,7 +55,7 @@ fn shell(agent: &Agent, name: &str, script: &str) -> String {
 
 #[test]
 fn only_root_needs_no_token() {
-    if !is_root("root_needs_no_token_and_everybody_else_does") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with(ACL);
@@ -88,7 +89,7 @@ fn only_root_needs_no_token() {
 
 #[test]
 fn root_in_a_container_is_not_host_root() {
-    if !is_root("root_in_a_container_is_not_root_on_this_machine") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with(ACL);
@@ -150,7 +151,7 @@ fn exec_in_browser(agent: &Agent, alloc: &str, token: &str) -> String {
 
 #[test]
 fn exec_requires_the_exec_capabilities() {
-    if !is_root("a_command_in_a_task_needs_the_right_to_run_it") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with(ACL);
@@ -200,7 +201,7 @@ fn start_streaming(agent: &Agent, token: &str, args: &[&str]) -> std::process::C
 
 #[test]
 fn streams_close_when_their_token_is_deleted() {
-    if !is_root("whoever_listens_hears_no_more_without_its_token") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with(ACL);

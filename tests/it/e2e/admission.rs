@@ -1,7 +1,9 @@
 //! Job admission, and flags that preserve or inspect the registered job.
 
+use stead_testkit::require_root;
+
 use super::traffic::get;
-use super::{Agent, eventually, examples, free_port, is_root};
+use super::{Agent, eventually, examples, free_port};
 
 fn job(namespace: &str, task: &str, driver: &str) -> String {
     format!(
@@ -47,7 +49,7 @@ fn task_names_cannot_traverse_directories() {
 
 #[test]
 fn namespace_driver_limits_also_apply_to_reverts() {
-    if !is_root("a_namespace_keeps_drivers_out_also_those_of_old_versions") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -68,7 +70,7 @@ fn namespace_driver_limits_also_apply_to_reverts() {
 
 #[test]
 fn preserve_counts_keeps_a_scaled_count() {
-    if !is_root("a_count_that_somebody_set_may_be_kept") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -120,7 +122,7 @@ fn nomad_flags_used_by_scripts_work() {
 
 #[test]
 fn ports_are_published_without_a_group_network_mode() {
-    if !is_root("a_container_of_a_group_without_a_network_mode_answers_on_its_published_port") {
+    if !require_root() {
         return;
     }
     let (agent, port) = (Agent::with_bridge(), free_port());
@@ -168,7 +170,7 @@ job "plain" {{
 
 #[test]
 fn without_acls_a_job_can_read_any_variable() {
-    if !is_root("without_access_control_a_job_reads_every_variable") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

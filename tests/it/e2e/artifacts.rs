@@ -7,8 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use stead_testkit::require_root;
+
 use super::variables::find_secret;
-use super::{Agent, eventually, free_port, is_root};
+use super::{Agent, eventually, free_port};
 
 const SECRET: &str = "token-of-an-artifact-91c2e0";
 
@@ -126,7 +128,7 @@ fn sum(path: &Path) -> String {
 
 #[test]
 fn a_task_finds_its_artifacts() {
-    if !is_root("a_task_finds_its_artifacts") {
+    if !require_root() {
         return;
     }
     let dir = tempfile::Builder::new().prefix("stead-artifacts-").tempdir().unwrap();
@@ -204,7 +206,7 @@ job "tool" {{
 
 #[test]
 fn download_failures_are_reported_in_task_events() {
-    if !is_root("what_cannot_be_had_is_told") {
+    if !require_root() {
         return;
     }
     let dir = tempfile::Builder::new().prefix("stead-artifacts-").tempdir().unwrap();

@@ -6,8 +6,9 @@ use std::process::{Child, Command};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_testkit::require_root;
 
-use super::{Agent, eventually, free_port, is_root};
+use super::{Agent, eventually, free_port};
 
 const ALLOC_COUNT: usize = 20;
 
@@ -52,7 +53,7 @@ pub(super) fn runtime_dir(alloc: &str) -> (PathBuf, String) {
 
 #[test]
 fn shutdown_while_tasks_are_stopping_leaves_nothing_behind() {
-    if !is_root("an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_them") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with_bridge();
@@ -83,7 +84,7 @@ fn shutdown_while_tasks_are_stopping_leaves_nothing_behind() {
 
 #[test]
 fn kill_timeout_is_enforced_while_the_agent_is_down() {
-    if !is_root("a_task_that_ignores_its_signal_is_killed_also_while_no_agent_runs") {
+    if !require_root() {
         return;
     }
     let job = r#"
@@ -134,7 +135,7 @@ fn dev_agent(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
 
 #[test]
 fn a_dev_agent_cleans_up_after_a_killed_one() {
-    if !is_root("what_a_killed_trial_left_ends_with_the_next") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

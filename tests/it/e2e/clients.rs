@@ -2,21 +2,9 @@
 
 use std::process::{Command, Output};
 
-use super::{Agent, is_root};
+use stead_testkit::require_root;
 
-/// Whether `program` is installed. If not, reports `test` as skipped.
-fn has(program: &str, test: &str) -> bool {
-    let found = Command::new("sh")
-        .args(["-c", &format!("command -v {program}")])
-        .output()
-        .unwrap()
-        .status
-        .success();
-    if !found {
-        println!("skipped: {test} needs {program}");
-    }
-    found
-}
+use super::Agent;
 
 fn assert_passed(out: &Output, agent: &Agent) {
     let text =
@@ -26,8 +14,7 @@ fn assert_passed(out: &Output, agent: &Agent) {
 
 #[test]
 fn nomads_go_sdk_works_unmodified() {
-    const TEST: &str = "nomads_go_sdk_works_unmodified";
-    if !is_root(TEST) || !has("go", TEST) {
+    if !require_root() || !stead_testkit::require_program("go") {
         return;
     }
     let agent = Agent::start();
@@ -48,8 +35,7 @@ fn nomads_go_sdk_works_unmodified() {
 
 #[test]
 fn python_nomad_works_unmodified() {
-    const TEST: &str = "python_nomad_works_unmodified";
-    if !is_root(TEST) || !has("python3", TEST) {
+    if !require_root() || !stead_testkit::require_program("python3") {
         return;
     }
     let agent = Agent::start();

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use serde_json::Value;
+use stead_testkit::require_root;
 
-use super::{Agent, is_root};
+use super::Agent;
 
 /// API sections that are compared. The others cover unimplemented resources or operations on
 /// several servers.
@@ -41,13 +42,7 @@ const ALLOWED: &str = include_str!("conformance.allow.json");
 
 /// Returns the scenario directory, or reports a skip if it is missing.
 fn scenario() -> Option<PathBuf> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/conformance");
-    let root = std::env::var_os("STEAD_CONFORMANCE").map_or(beside, PathBuf::from).join("api");
-    if root.join("scenario.py").exists() {
-        return Some(root);
-    }
-    println!("skipped: no scenario in {}", root.display());
-    None
+    stead_testkit::conformance_path("api")
 }
 
 fn text(out: &Output) -> String {
@@ -108,7 +103,7 @@ client {
 
 #[test]
 fn the_api_answers_as_nomad_did() {
-    if !is_root("the_api_answers_as_nomad_did") {
+    if !require_root() {
         return;
     }
     let Some(api) = scenario() else { return };
@@ -143,7 +138,7 @@ const ACL_ALLOWED: &str = include_str!("conformance.acl.allow.json");
 
 #[test]
 fn the_api_guards_what_nomads_does() {
-    if !is_root("the_api_guards_what_nomads_does") {
+    if !require_root() {
         return;
     }
     let Some(api) = scenario() else { return };
@@ -239,7 +234,7 @@ fn without_later(dir: &Path, later: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn the_command_line_answers_as_nomads_did() {
-    if !is_root("the_command_line_answers_as_nomads_did") {
+    if !require_root() {
         return;
     }
     let Some(api) = scenario() else { return };
@@ -258,7 +253,7 @@ fn the_command_line_answers_as_nomads_did() {
 
 #[test]
 fn the_command_line_guards_what_nomads_does() {
-    if !is_root("the_command_line_guards_what_nomads_does") {
+    if !require_root() {
         return;
     }
     let Some(api) = scenario() else { return };

@@ -3,7 +3,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use super::{Agent, eventually, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually};
 
 /// Returns a job with one task and no restart attempts.
 fn job(name: &str, kind: &str, driver: &str, script: &str) -> String {
@@ -41,7 +43,7 @@ fn stderr(out: &std::process::Output) -> String {
 
 #[test]
 fn monitoring_a_deployment_reports_why_it_failed() {
-    if !is_root("who_follows_a_deployment_is_told_why_it_fails") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -62,7 +64,7 @@ fn monitoring_a_deployment_reports_why_it_failed() {
 
 #[test]
 fn stopping_a_job_during_its_deployment_succeeds() {
-    if !is_root("stopping_a_job_in_the_middle_of_its_deployment_is_no_failure") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -74,7 +76,7 @@ fn stopping_a_job_during_its_deployment_succeeds() {
 
 #[test]
 fn logs_of_a_finished_task_are_found_by_job_name() {
-    if !is_root("a_finished_task_is_looked_at_by_the_name_of_its_job") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -89,7 +91,7 @@ fn logs_of_a_finished_task_are_found_by_job_name() {
 
 #[test]
 fn tail_prints_whole_lines_when_following() {
-    if !is_root("the_last_lines_of_a_log_are_whole_also_when_it_is_followed") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -135,7 +137,7 @@ fn zombies(agent: &Agent) -> Vec<String> {
 
 #[test]
 fn a_missing_executable_is_reported_and_does_not_block_shutdown() {
-    if !is_root("what_could_not_be_run_keeps_nothing_from_ending") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -159,7 +161,7 @@ fn a_missing_executable_is_reported_and_does_not_block_shutdown() {
 
 #[test]
 fn server_configuration_sets_job_limits_and_scheduler_defaults() {
-    if !is_root("what_a_job_may_be_and_how_it_is_placed_is_the_owners_word") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with(
@@ -200,7 +202,7 @@ server {
 
 #[test]
 fn plan_warns_about_compose_style_volumes_and_ports() {
-    if !is_root("habits_of_compose_are_answered_before_anything_runs") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -218,7 +220,7 @@ fn plan_warns_about_compose_style_volumes_and_ports() {
 
 #[test]
 fn a_job_cannot_take_the_agents_port() {
-    if !is_root("no_job_answers_in_the_agents_place") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with_bridge();

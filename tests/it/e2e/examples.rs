@@ -7,9 +7,10 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use jiff::Timestamp;
+use stead_testkit::require_root;
 
 use super::traffic::{during, get};
-use super::{Agent, eventually, is_root, readme_commands};
+use super::{Agent, eventually, readme_commands};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -107,28 +108,28 @@ fn healthy_since(agent: &Agent) -> Timestamp {
 
 #[test]
 fn rollout_behind_caddy_drops_no_requests() {
-    if is_root("nobody_notices_that_a_service_behind_caddy_is_replaced") {
+    if require_root() {
         replace_behind("caddy.hcl", &[], 8081, 20);
     }
 }
 
 #[test]
 fn rollout_behind_host_mode_caddy_drops_no_requests() {
-    if is_root("nobody_notices_that_a_service_behind_caddy_on_the_host_is_replaced") {
+    if require_root() {
         replace_behind("caddy.hcl", &["-var", "mode=host"], 8083, 20);
     }
 }
 
 #[test]
 fn rollout_behind_containerized_nginx_drops_no_requests() {
-    if is_root("nobody_notices_that_a_service_behind_nginx_in_a_container_is_replaced") {
+    if require_root() {
         replace_behind("nginx.hcl", &[], 8082, 5);
     }
 }
 
 #[test]
 fn job_restart_drops_no_requests() {
-    if !is_root("nobody_notices_that_a_service_is_restarted") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with_bridge();
@@ -170,7 +171,7 @@ type Reached = fn(&Agent, &BTreeSet<String>, u32) -> bool;
 
 #[test]
 fn rollout_survives_an_agent_kill_at_every_step() {
-    if !is_root("an_agent_may_be_killed_at_any_step_of_a_replacement") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with_bridge();
@@ -234,7 +235,7 @@ const PASSWORD: &str = "never-seen-again-51f3";
 
 #[test]
 fn redis_waits_for_its_password_and_does_not_leak_it() {
-    if !is_root("redis_waits_for_its_password_which_is_found_nowhere_else") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with_bridge();
@@ -286,7 +287,7 @@ fn on_disk(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn the_last_line_of_a_leader_is_shipped() {
-    if !is_root("the_last_line_of_a_leader_is_shipped") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with_bridge();
@@ -298,7 +299,7 @@ fn the_last_line_of_a_leader_is_shipped() {
 
 #[test]
 fn documented_update_and_revert_commands_work() {
-    if !is_root("the_readme_updates_a_job_and_takes_it_back") {
+    if !require_root() {
         return;
     }
     let (agent, app) = (Agent::with_bridge(), example("app.hcl"));

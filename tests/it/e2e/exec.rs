@@ -3,7 +3,9 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
-use super::{Agent, eventually, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually};
 
 const SLEEPER: &str = r#"
 job "sleeper" {
@@ -36,7 +38,7 @@ fn session(agent: &Agent, args: &[&str]) -> Command {
 
 #[test]
 fn exec_command_is_killed_when_the_client_disconnects() {
-    if !is_root("a_command_ends_when_whoever_asked_for_it_has_gone") {
+    if !require_root() {
         return;
     }
     let (agent, alloc) = sleeper();
@@ -61,7 +63,7 @@ fn exec_command_is_killed_when_the_client_disconnects() {
 
 #[test]
 fn exec_streams_input_and_output_concurrently() {
-    if !is_root("a_command_may_answer_while_it_is_still_being_told") {
+    if !require_root() {
         return;
     }
     let (agent, alloc) = sleeper();
@@ -81,7 +83,7 @@ fn exec_streams_input_and_output_concurrently() {
 
 #[test]
 fn following_a_log_fails_when_the_agent_stops() {
-    if !is_root("a_followed_log_does_not_seem_to_end_when_the_agent_stops") {
+    if !require_root() {
         return;
     }
     let (mut agent, alloc) = sleeper();

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use super::is_root;
+use stead_testkit::require_root;
 
 #[test]
 fn the_first_job_of_the_readme_runs_and_leaves_nothing() {
-    if !is_root("the_first_job_of_the_readme_runs_and_leaves_nothing") {
+    if !require_root() {
         return;
     }
     let root = env!("CARGO_MANIFEST_DIR");

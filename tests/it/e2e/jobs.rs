@@ -5,8 +5,10 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use stead_testkit::require_root;
+
 use super::examples::image;
-use super::{Agent, eventually, free_port, is_root};
+use super::{Agent, eventually, free_port};
 
 const SLEEPER: &str = r#"
 job "sleeper" {
@@ -35,7 +37,7 @@ job "sleeper" {
 
 #[test]
 fn a_job_can_be_run_inspected_and_stopped() {
-    if !is_root("a_job_runs_is_looked_at_and_stops") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -80,7 +82,7 @@ fn alloc_job(agent: &Agent) -> String {
 
 #[test]
 fn an_update_replaces_allocations_and_keeps_versions() {
-    if !is_root("a_change_replaces_what_runs_and_keeps_versions") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -111,7 +113,7 @@ fn an_update_replaces_allocations_and_keeps_versions() {
 
 #[test]
 fn a_blocked_job_reports_the_cause_and_starts_when_unblocked() {
-    if !is_root("what_cannot_be_placed_says_why_and_starts_when_there_is_room") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -137,7 +139,7 @@ fn a_blocked_job_reports_the_cause_and_starts_when_unblocked() {
 
 #[test]
 fn invalid_input_is_rejected_with_its_location() {
-    if !is_root("bad_input_is_refused_with_its_place") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -154,7 +156,7 @@ fn invalid_input_is_rejected_with_its_location() {
 
 #[test]
 fn group_hostname_is_interpolated() {
-    if !is_root("a_groups_hostname_may_be_made_of_what_the_allocation_is") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with_bridge();
@@ -188,7 +190,7 @@ job "named" {
 /// Uses the syntax from before Nomad 0.12: ports in the task's `resources`, mapped by `port_map`.
 #[test]
 fn ports_of_a_task_are_published() {
-    if !is_root("ports_of_a_task_are_published") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with_bridge();
@@ -238,11 +240,11 @@ job "old" {{
 
 #[test]
 fn reserved_cores_are_exclusive() {
-    if !is_root("who_asks_for_cores_has_them_alone") {
+    if !require_root() {
         return;
     }
     if std::thread::available_parallelism().unwrap().get() < 2 {
-        eprintln!("skipped: reserved_cores_are_exclusive needs two cores");
+        stead_testkit::skip("needs two CPU cores");
         return;
     }
     let agent = Agent::start();
@@ -272,7 +274,7 @@ fn reserved_cores_are_exclusive() {
 
 #[test]
 fn a_job_that_is_run_right_after_its_stop_waits_for_its_own_port() {
-    if !is_root("a_job_that_is_run_right_after_its_stop_waits_for_its_own_port") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

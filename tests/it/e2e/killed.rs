@@ -8,8 +8,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rusqlite::{Connection, OpenFlags};
+use stead_testkit::require_root;
 
-use super::{Agent, eventually, examples, is_root};
+use super::{Agent, eventually, examples};
 
 /// Driver and network settings of the task under test.
 struct TaskSetup {
@@ -183,7 +184,7 @@ fn raw_exec_task_survives_an_agent_kill_at_every_step() {
 
 #[test]
 fn exec_task_survives_an_agent_kill_at_every_step() {
-    if !is_root("an_agent_may_be_killed_at_any_step_of_an_isolated_process") {
+    if !require_root() {
         return;
     }
     at_every_step(&TaskSetup {
@@ -195,7 +196,7 @@ fn exec_task_survives_an_agent_kill_at_every_step() {
 
 #[test]
 fn container_survives_an_agent_kill_at_every_step() {
-    if !is_root("an_agent_may_be_killed_at_any_step_of_a_container") {
+    if !require_root() {
         return;
     }
     let image = examples::image().replacen('=', " = \"", 1);

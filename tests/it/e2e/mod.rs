@@ -41,15 +41,6 @@ use tempfile::TempDir;
 /// Deadline for any condition that a test waits on.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Whether the process is root. If not, reports `test` as skipped.
-pub(crate) fn is_root(test: &str) -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        eprintln!("skipped: {test} needs root");
-    }
-    root
-}
-
 /// Polls `check` until it returns a value. Panics with `condition` after the deadline.
 pub(crate) fn eventually<T>(condition: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT_TIMEOUT;

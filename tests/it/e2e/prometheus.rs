@@ -3,8 +3,9 @@
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
+use stead_testkit::require_root;
 
-use super::{Agent, eventually, free_port, is_root};
+use super::{Agent, eventually, free_port};
 
 /// A job with one task that uses some memory.
 const JOB: &str = r#"
@@ -76,12 +77,10 @@ impl Drop for Prometheus {
 
 #[test]
 fn prometheus_scrapes_an_agent_and_its_tasks() {
-    const TEST: &str = "prometheus_watches_an_agent_and_its_tasks";
-    if !is_root(TEST) {
+    if !require_root() {
         return;
     }
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        println!("skipped: {TEST} needs prometheus");
+    if !stead_testkit::require_program("prometheus") {
         return;
     }
     let agent = Agent::start();

@@ -5,9 +5,10 @@ use std::path::Path;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_testkit::require_root;
 
 use super::cleanup::runtime_dir;
-use super::{Agent, eventually, is_root};
+use super::{Agent, eventually};
 
 const LONG: &str = r#"
 job "long" {
@@ -49,7 +50,7 @@ job "long" {
 
 #[test]
 fn tasks_outlive_a_killed_agent_and_are_adopted() {
-    if !is_root("tasks_outlive_a_killed_agent_and_are_adopted") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::start();
@@ -91,7 +92,7 @@ fn tasks_outlive_a_killed_agent_and_are_adopted() {
 /// Every task is started exactly once, however often the agent is killed.
 #[test]
 fn fifty_tasks_outlive_fifty_restarts() {
-    if !is_root("fifty_tasks_outlive_fifty_restarts") {
+    if !require_root() {
         return;
     }
     let job = r#"
@@ -205,7 +206,7 @@ job "bridged" {
 
 #[test]
 fn after_a_reboot_tasks_run_again_in_their_own_networks() {
-    if !is_root("after_a_reboot_tasks_run_again_in_their_own_networks") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with_bridge();

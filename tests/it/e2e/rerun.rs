@@ -1,6 +1,8 @@
 //! Restarted tasks, and jobs that reuse the ID of an earlier job.
 
-use super::{Agent, eventually, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually};
 
 const READER: &str = r#"
 job "reader" {
@@ -29,7 +31,7 @@ job "reader" {
 
 #[test]
 fn a_restarted_task_keeps_its_last_rendered_templates() {
-    if !is_root("a_task_starts_again_with_its_last_good_files") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -61,7 +63,7 @@ fn a_restarted_task_keeps_its_last_rendered_templates() {
 
 #[test]
 fn a_job_ignores_failures_of_a_purged_job_with_its_id() {
-    if !is_root("a_job_does_not_wait_for_what_became_of_another_of_its_name") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -167,7 +169,7 @@ job "db" {
 
 #[test]
 fn a_task_waits_for_an_item_and_for_the_first_instance() {
-    if !is_root("a_task_waits_for_an_item_and_for_the_first_instance") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with(
@@ -196,7 +198,7 @@ fn a_task_waits_for_an_item_and_for_the_first_instance() {
 
 #[test]
 fn rescheduling_a_system_job_replaces_its_allocation() {
-    if !is_root("a_system_job_has_its_allocation_replaced_where_it_was") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

@@ -8,9 +8,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use stead_testkit::require_root;
 use tempfile::TempDir;
 
-use super::{Agent, eventually, is_root};
+use super::{Agent, eventually};
 
 /// A 64 MiB tmpfs.
 pub(crate) struct Disk(TempDir);
@@ -69,7 +70,7 @@ job "web" {
 
 #[test]
 fn cleanup_operations_work_on_a_full_disk() {
-    if !is_root("on_a_full_disk_works_what_frees_room") {
+    if !require_root() {
         return;
     }
     let disk = Disk::new();
@@ -151,11 +152,11 @@ impl Drop for FaultyDisk {
 
 #[test]
 fn a_failed_disk_is_reported_and_reads_still_work() {
-    if !is_root("a_disk_that_fails_is_told_with_everything_that_can_still_be_read") {
+    if !require_root() {
         return;
     }
     let Some(disk) = FaultyDisk::new() else {
-        println!("skipped: loop mounts are unavailable");
+        stead_testkit::skip("needs loop mounts");
         return;
     };
     let mut agent = Agent::start();
@@ -187,7 +188,7 @@ fn set_file_limit(pid: u32, limit: usize) {
 
 #[test]
 fn nearing_the_file_limit_emits_a_node_event() {
-    if !is_root("an_agent_that_can_hardly_open_a_file_says_so_with_its_node") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with("server {\n  min_heartbeat_ttl = \"500ms\"\n}");
@@ -206,7 +207,7 @@ fn nearing_the_file_limit_emits_a_node_event() {
 
 #[test]
 fn requests_are_rejected_with_a_reason_at_the_file_limit() {
-    if !is_root("an_agent_that_can_open_no_file_refuses_with_the_reason_until_it_can") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -269,7 +270,7 @@ impl Drop for Pids {
 
 #[test]
 fn tasks_start_once_the_pid_limit_is_lifted() {
-    if !is_root("tasks_start_when_the_machine_has_processes_again") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

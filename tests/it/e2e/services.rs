@@ -1,6 +1,8 @@
 //! Service registration, health checks, and deregistration before tasks are signalled.
 
-use super::{Agent, eventually, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually};
 
 /// An HTTP file server that prints its service's catalog entries when it receives SIGTERM.
 const SERVER: &str = r#"
@@ -92,7 +94,7 @@ fn catalog_at_shutdown(agent: &Agent, alloc: &str) -> String {
 
 #[test]
 fn a_service_is_registered_when_healthy_and_deregistered_before_its_signal() {
-    if !is_root("a_service_is_listed_when_it_is_well_and_gone_before_it_is_signalled") {
+    if !require_root() {
         return;
     }
     let agent = agent();
@@ -115,7 +117,7 @@ fn a_service_is_registered_when_healthy_and_deregistered_before_its_signal() {
 
 #[test]
 fn an_unhealthy_service_fails_its_deployment() {
-    if !is_root("a_service_that_is_not_well_fails_its_deployment") {
+    if !require_root() {
         return;
     }
     let agent = agent();
@@ -132,7 +134,7 @@ fn an_unhealthy_service_fails_its_deployment() {
 
 #[test]
 fn a_service_is_deregistered_when_its_leader_task_exits() {
-    if !is_root("a_service_leaves_the_catalogue_also_when_its_node_ends_it") {
+    if !require_root() {
         return;
     }
     let agent = agent();
@@ -174,7 +176,7 @@ fn a_service_is_deregistered_when_its_leader_task_exits() {
 
 #[test]
 fn a_service_without_a_provider_is_registered() {
-    if !is_root("a_service_whose_job_names_no_provider_is_in_the_catalogue") {
+    if !require_root() {
         return;
     }
     let agent = agent();
@@ -207,7 +209,7 @@ job "old" {
 
 #[test]
 fn agent_downtime_does_not_fail_a_deployment() {
-    if !is_root("the_time_without_an_agent_does_not_fail_a_deployment") {
+    if !require_root() {
         return;
     }
     let mut agent = agent();

@@ -4,7 +4,9 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use super::{Agent, eventually, free_port, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually, free_port};
 
 /// Whether any process has a command line that ends with `suffix`.
 fn runs(suffix: &str) -> bool {
@@ -132,7 +134,7 @@ fn doctor_reports_problems_and_sets_its_exit_code() {
 
 #[test]
 fn two_agents_never_share_their_data() {
-    if !is_root("two_agents_never_share_their_data") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

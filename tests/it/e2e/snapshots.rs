@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use super::{Agent, eventually, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually};
 
 /// Server configuration that detects missed heartbeats quickly.
 const FAST_HEARTBEATS: &str =
@@ -53,7 +55,7 @@ fn write(agent: &Agent, name: &str, text: &str) -> String {
 
 #[test]
 fn a_snapshot_moves_jobs_and_variables_to_another_host() {
-    if !is_root("a_snapshot_brings_jobs_and_variables_to_another_box") {
+    if !require_root() {
         return;
     }
     let old = Agent::start();
@@ -123,7 +125,7 @@ fn a_snapshot_moves_jobs_and_variables_to_another_host() {
 
 #[test]
 fn token_secrets_are_encrypted_in_a_snapshot_and_valid_after_restore() {
-    if !is_root("the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it") {
+    if !require_root() {
         return;
     }
     let with_acls = || Agent::with("acl {\n  enabled = true\n}");
@@ -165,7 +167,7 @@ fn token_secrets_are_encrypted_in_a_snapshot_and_valid_after_restore() {
 
 #[test]
 fn tasks_survive_server_data_loss_and_are_adopted_after_restore() {
-    if !is_root("what_runs_outlives_the_loss_of_the_servers_data_and_is_adopted") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with(FAST_HEARTBEATS);
@@ -199,7 +201,7 @@ fn tasks_survive_server_data_loss_and_are_adopted_after_restore() {
 
 #[test]
 fn restore_after_server_data_loss_reverts_later_changes() {
-    if !is_root("what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with(FAST_HEARTBEATS);
@@ -234,7 +236,7 @@ fn restore_after_server_data_loss_reverts_later_changes() {
 
 #[test]
 fn tasks_are_not_duplicated_after_total_data_loss() {
-    if !is_root("what_ran_before_all_data_was_lost_does_not_run_beside_its_successor") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with(FAST_HEARTBEATS);
@@ -268,7 +270,7 @@ fn tasks_are_not_duplicated_after_total_data_loss() {
 
 #[test]
 fn restore_restarts_stopped_jobs_and_stops_newer_ones() {
-    if !is_root("what_was_stopped_since_runs_again_and_what_came_since_goes") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

@@ -1,8 +1,10 @@
 //! Templates in running tasks, including a real nginx whose upstreams are re-rendered during
 //! rollouts.
 
+use stead_testkit::require_root;
+
 use super::traffic::{during, get};
-use super::{Agent, eventually, is_root};
+use super::{Agent, eventually};
 
 const SERVER: &str = r#"
 import http.server, os, signal
@@ -116,7 +118,7 @@ job "front" {
 
 #[test]
 fn rollout_behind_nginx_drops_no_requests() {
-    if !is_root("nobody_notices_that_a_service_behind_nginx_is_replaced") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with("client {\n  network_interface = \"lo\"\n}\n");
@@ -176,7 +178,7 @@ job "slow" {
 
 #[test]
 fn a_slow_change_script_does_not_block_other_templates() {
-    if !is_root("a_file_is_written_while_the_task_is_told_of_another") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -198,7 +200,7 @@ fn a_slow_change_script_does_not_block_other_templates() {
 /// The task keeps running with its old file, but the deployment that changed the template fails.
 #[test]
 fn a_deployment_fails_whose_template_cannot_be_rendered() {
-    if !is_root("a_deployment_fails_whose_template_cannot_be_rendered") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

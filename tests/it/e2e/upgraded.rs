@@ -5,9 +5,11 @@
 
 use std::path::PathBuf;
 
+use stead_testkit::require_root;
+
+use super::Agent;
 use super::examples::{example, image};
 use super::traffic::get;
-use super::{Agent, is_root};
 
 const JOB: &str = r#"
 job "stays" {
@@ -73,12 +75,11 @@ fn observed(agent: &Agent) -> Vec<String> {
 
 #[test]
 fn upgrade_and_downgrade_preserve_tasks_and_state() {
-    const TEST: &str = "an_older_binary_and_a_newer_one_take_over_from_each_other";
     let Some(before) = std::env::var_os("STEAD_TEST_BEFORE").map(PathBuf::from) else {
-        eprintln!("skipped: {TEST} needs STEAD_TEST_BEFORE, the path of an older binary");
+        stead_testkit::skip("needs an older stead binary (STEAD_TEST_BEFORE)");
         return;
     };
-    if !is_root(TEST) {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::with_bridge();

@@ -6,8 +6,9 @@ use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use stead_testkit::require_root;
 
-use super::{Agent, is_root};
+use super::Agent;
 
 const SECRET: &str = "plain-text-of-an-item-7f3a";
 
@@ -62,7 +63,7 @@ fn run_with_stdin(agent: &Agent, args: &[&str], input: &str) -> String {
 
 #[test]
 fn variable_values_never_appear_in_plaintext() {
-    if !is_root("nothing_of_a_variable_can_be_read_from_outside") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::start();
@@ -87,7 +88,7 @@ fn variable_values_never_appear_in_plaintext() {
 
 #[test]
 fn var_lock_is_mutually_exclusive() {
-    if !is_root("a_command_runs_while_nobody_else_holds_the_lock") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();
@@ -103,7 +104,7 @@ fn var_lock_is_mutually_exclusive() {
 
 #[test]
 fn job_init_reads_templates_from_variables() {
-    if !is_root("a_variable_holds_jobs_to_begin_with") {
+    if !require_root() {
         return;
     }
     let agent = Agent::start();

@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::{Agent, eventually, is_root};
+use stead_testkit::require_root;
+
+use super::{Agent, eventually};
 
 fn job(source: &str, more: &str, script: &str) -> String {
     format!(
@@ -34,7 +36,7 @@ job "photos" {{
 
 #[test]
 fn a_job_stores_data_in_a_host_volume() {
-    if !is_root("a_job_keeps_its_data_in_a_volume_of_the_host") {
+    if !require_root() {
         return;
     }
     let disk = tempfile::Builder::new().prefix("stead-volume-").tempdir().unwrap();

@@ -3,9 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
+use stead_testkit::require_root;
 
 use super::variables::find_secret;
-use super::{Agent, eventually, is_root};
+use super::{Agent, eventually};
 
 /// Python script that calls the task API with and without its token, and writes the responses to a
 /// file.
@@ -89,7 +90,7 @@ fn part(token: &str, number: usize) -> Value {
 
 #[test]
 fn a_workload_token_grants_access_to_the_tasks_own_variables() {
-    if !is_root("a_task_is_known_by_its_token_and_reaches_what_is_its_own") {
+    if !require_root() {
         return;
     }
     let agent = Agent::with("server {\n  oidc_issuer = \"https://box.example\"\n}\n");
@@ -181,7 +182,7 @@ job "holders" {
 
 #[test]
 fn task_secrets_are_never_written_to_disk() {
-    if !is_root("what_a_task_is_given_is_on_no_disk_while_it_runs") {
+    if !require_root() {
         return;
     }
     let mut agent = Agent::start();

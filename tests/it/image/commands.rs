@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+use stead_testkit::require_root;
 
 use super::fake::{FakeRegistry, Response, blob_path};
 use super::fixture::{
-    Compression, Layer, TestImage, busybox, busybox_with, digest, is_root, runtime, skopeo,
-    wait_until,
+    Compression, Layer, TestImage, busybox, busybox_with, digest, runtime, skopeo, wait_until,
 };
 use super::registry::Registry;
 use crate::e2e::{Agent, eventually, free_port};
@@ -165,7 +165,7 @@ fn pull_errors_name_their_cause() {
 
 #[test]
 fn platform_is_selected_from_an_index_or_reported_missing() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let runtime = runtime();
@@ -206,7 +206,7 @@ fn platform_is_selected_from_an_index_or_reported_missing() {
 fn credentials_come_from_standard_input_the_environment_or_a_file() {
     let htpasswd = Command::new("htpasswd").args(["-Bbn", "user", "pa:ss word"]).output();
     let Ok(users) = htpasswd else {
-        println!("skipped: htpasswd is not installed");
+        stead_testkit::skip("needs the program `htpasswd`");
         return;
     };
     let Some(registry) = Registry::start(Some(&String::from_utf8(users.stdout).unwrap())) else {
@@ -334,7 +334,7 @@ fn an_image_that_an_allocation_uses_stays() {
 
 #[test]
 fn archives_and_directories_are_loaded() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let (agent, image) = (agent(""), busybox_with(Compression::Gzip));
@@ -372,7 +372,7 @@ fn archives_and_directories_are_loaded() {
 
 #[test]
 fn a_broken_archive_is_refused_and_leaves_nothing() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let (agent, image) = (agent(""), busybox_with(Compression::Gzip));
@@ -422,7 +422,7 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
 
 #[test]
 fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let runtime = runtime();
@@ -483,7 +483,7 @@ fn progress_bar_is_shown_on_a_terminal() {
 
 #[test]
 fn image_routes_reject_invalid_requests() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let agent = agent("");

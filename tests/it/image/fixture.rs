@@ -12,15 +12,6 @@ use stead_sys::command::command;
 
 use crate::e2e::eventually;
 
-/// Whether the test runs as root. Prints a skip notice if not.
-pub(super) fn is_root() -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        println!("skipped: unpacking layers needs root");
-    }
-    root
-}
-
 pub(super) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }

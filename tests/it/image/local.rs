@@ -6,9 +6,10 @@ use std::os::unix::fs::MetadataExt as _;
 use stead_image::{Progress, PullPolicy, Reference};
 use stead_sys::command::command;
 use stead_sys::error::{ErrorKind, chain};
+use stead_testkit::require_root;
 
 use super::fixture::{
-    Compression, Layer, TestDir, TestImage, busybox_with, ensure, is_root, runtime, skopeo,
+    Compression, Layer, TestDir, TestImage, busybox_with, ensure, runtime, skopeo,
 };
 
 fn small(text: &str) -> TestImage {
@@ -17,7 +18,7 @@ fn small(text: &str) -> TestImage {
 
 #[test]
 fn a_layout_directory_is_read_again_when_it_has_changed() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -47,7 +48,7 @@ fn a_layout_directory_is_read_again_when_it_has_changed() {
 
 #[test]
 fn names_are_written_only_when_one_is_new() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -70,7 +71,7 @@ fn names_are_written_only_when_one_is_new() {
 
 #[test]
 fn oci_and_docker_archives_load_plain_and_compressed() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let (test_dir, image) = (TestDir::new(), busybox_with(Compression::Gzip));
@@ -118,7 +119,7 @@ fn oci_and_docker_archives_load_plain_and_compressed() {
 
 #[test]
 fn invalid_local_images_give_specific_errors() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use stead_image::{PullPolicy, overlay};
 use stead_sys::command::command;
 use stead_sys::error::chain;
+use stead_testkit::require_root;
 
-use super::fixture::{Compression, Layer, TestDir, TestImage, busybox, ensure, is_root, runtime};
+use super::fixture::{Compression, Layer, TestDir, TestImage, busybox, ensure, runtime};
 
 /// Unmounts on drop.
 struct Mounted(PathBuf);
@@ -34,7 +35,7 @@ fn read(path: &Path) -> String {
 
 #[test]
 fn the_layers_of_an_image_are_one_file_system_that_runs() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let (test_dir, image) = (TestDir::new(), busybox());
@@ -76,7 +77,7 @@ fn the_layers_of_an_image_are_one_file_system_that_runs() {
 
 #[test]
 fn a_layer_that_an_image_has_twice_is_mounted_once() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let layer = |text: &str| Layer::new().file("top", text, 0o644).end(Compression::Gzip);
@@ -94,7 +95,7 @@ fn a_layer_that_an_image_has_twice_is_mounted_once() {
 
 #[test]
 fn as_many_layers_as_an_image_may_have_are_mounted() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -124,7 +125,7 @@ fn as_many_layers_as_an_image_may_have_are_mounted() {
 
 #[test]
 fn the_root_of_a_container_is_like_the_root_of_its_image() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();

@@ -12,11 +12,12 @@ use stead_image::{
 use stead_sys::command::command;
 use stead_sys::error::{ErrorKind, chain};
 use stead_sys::http_client::HttpClientConfig;
+use stead_testkit::require_root;
 use tokio::sync::Notify;
 
 use super::fake::{FakeRegistry, Response, blob_path};
 use super::fixture::{
-    Compression, Layer, TestDir, TestImage, busybox, digest, ensure, is_root, runtime, wait_until,
+    Compression, Layer, TestDir, TestImage, busybox, digest, ensure, runtime, wait_until,
 };
 
 /// Returns an image with incompressible layers, large enough to interrupt halfway.
@@ -36,7 +37,7 @@ fn image(seed: u8, layers: usize) -> TestImage {
 }
 
 fn test(body: impl AsyncFnOnce()) {
-    if is_root() {
+    if require_root() {
         runtime().block_on(body());
     }
 }
@@ -334,6 +335,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
 
 /// The child process of the next test.
 #[test]
+#[ignore = "another test runs it as a child process"]
 fn a_pull_for_the_parent_to_kill() {
     let (Some(host), Some(dir)) =
         (std::env::var_os("STEAD_TEST_HOST"), std::env::var_os("STEAD_TEST_DIR"))
@@ -362,7 +364,7 @@ fn a_pull_killed_in_the_middle_leaves_a_store_that_works() {
             Response { gate: Some(gate), ..Response::ok(image.layers[1].bytes.clone()) },
         );
         let mut child = command(std::env::current_exe().unwrap())
-            .args(["image::pull::a_pull_for_the_parent_to_kill", "--exact"])
+            .args(["image::pull::a_pull_for_the_parent_to_kill", "--exact", "--ignored"])
             .env("STEAD_TEST_HOST", &fake.host)
             .env("STEAD_TEST_DIR", test_dir.path("store"))
             .stdout(std::process::Stdio::null())

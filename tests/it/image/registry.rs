@@ -7,10 +7,10 @@ use std::process::Child;
 use stead_image::{Auth, Progress, PullPolicy, Reference, RegistryConfig, Request};
 use stead_sys::command::command;
 use stead_sys::error::{ErrorKind, chain};
+use stead_testkit::require_root;
 
 use super::fixture::{
-    Compression, Layer, TestDir, TestImage, busybox, digest, ensure, is_root, runtime, skopeo,
-    wait_until,
+    Compression, Layer, TestDir, TestImage, busybox, digest, ensure, runtime, skopeo, wait_until,
 };
 
 /// A `docker-registry` process on its own port, killed on drop.
@@ -31,7 +31,7 @@ impl Drop for Registry {
 impl Registry {
     /// Starts a registry, or returns `None` if it is not installed or the test is not run as root.
     pub(super) fn start(users: Option<&str>) -> Option<Self> {
-        if !is_root() {
+        if !require_root() {
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
@@ -57,7 +57,7 @@ impl Registry {
             .stderr(log)
             .spawn();
         let Ok(child) = started else {
-            println!("skipped: docker-registry is not installed");
+            stead_testkit::skip("needs the program `docker-registry`");
             return None;
         };
         let registry = Self { host: format!("127.0.0.1:{port}"), child, _dir: dir };
@@ -126,7 +126,7 @@ fn an_image_is_pulled_by_tag_and_by_digest() {
 fn private_registry_accepts_a_password() {
     let htpasswd = command("htpasswd").args(["-Bbn", "user", "pass"]).output();
     let Ok(users) = htpasswd else {
-        println!("skipped: htpasswd is not installed");
+        stead_testkit::skip("needs the program `htpasswd`");
         return;
     };
     let Some(registry) = Registry::start(Some(&String::from_utf8(users.stdout).unwrap())) else {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use stead_image::{Image, ImageError, Progress, PullPolicy, Reference, Store};
 use stead_sys::error::{ErrorKind, chain};
+use stead_testkit::require_root;
 
-use super::fixture::{Blob, Compression, Layer, TestDir, TestImage, ensure, is_root, runtime};
+use super::fixture::{Blob, Compression, Layer, TestDir, TestImage, ensure, runtime};
 
 fn layer(text: &str) -> Blob {
     Layer::new().file(text, text, 0o644).end(Compression::Gzip)
@@ -32,7 +33,7 @@ fn reference(name: &str) -> Reference {
 
 #[test]
 fn an_image_in_use_is_not_removed_and_a_shared_layer_stays() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -64,7 +65,7 @@ fn an_image_in_use_is_not_removed_and_a_shared_layer_stays() {
 
 #[test]
 fn task_images_expire_unless_loaded() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -99,7 +100,7 @@ fn task_images_expire_unless_loaded() {
 
 #[test]
 fn gc_removes_only_unused_idle_images() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -121,7 +122,7 @@ fn gc_removes_only_unused_idle_images() {
 
 #[test]
 fn a_store_is_the_same_after_it_is_opened_again() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -158,7 +159,7 @@ fn a_store_is_the_same_after_it_is_opened_again() {
 
 #[test]
 fn damaged_images_are_dropped_and_pulled_again() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -196,7 +197,7 @@ fn damaged_images_are_dropped_and_pulled_again() {
 
 #[test]
 fn unreferenced_layers_are_dropped_after_a_reboot() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();
@@ -239,7 +240,7 @@ impl Drop for SmallFs {
 
 #[test]
 fn failed_pull_on_a_full_disk_frees_its_space() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let test_dir = TestDir::new();

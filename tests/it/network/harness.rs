@@ -173,8 +173,7 @@ impl Drop for RuntimeDir {
 impl Harness {
     /// Returns `None` and prints the reason when not run as root.
     pub(super) fn new() -> Option<Self> {
-        if !nix::unistd::geteuid().is_root() {
-            println!("skipped: network namespaces need root");
+        if !stead_testkit::require_root() {
             return None;
         }
         let (host, client) = (Namespace::new(), Namespace::new());

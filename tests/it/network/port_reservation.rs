@@ -108,7 +108,7 @@ fn mode_none_has_a_namespace_with_loopback_only() {
 #[test]
 fn host_mode_works_without_root() {
     if nix::unistd::geteuid().is_root() {
-        println!("skipped: this test needs a non-root user");
+        stead_testkit::skip("needs a non-root user");
         return;
     }
     let directory = tempfile::tempdir().unwrap();

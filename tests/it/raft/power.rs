@@ -222,9 +222,7 @@ impl Machine {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_a_power_failure() {
     const FAILURES: usize = 60;
-    let found = std::process::Command::new("strace").arg("-V").output();
-    if found.is_err() {
-        println!("skipped: the power failure test needs strace");
+    if !stead_testkit::require_program("strace") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

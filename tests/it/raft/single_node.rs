@@ -3,6 +3,7 @@
 use stead_model::Evaluation;
 use stead_raft::{ProposeError, Role};
 use stead_state::ApplyError;
+use stead_testkit::require_root;
 
 use super::*;
 
@@ -99,7 +100,7 @@ async fn purging_the_log_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_after_a_full_disk() {
-    if !crate::e2e::is_root("writes_resume_after_a_full_disk") {
+    if !require_root() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use stead_api::admission::{AdmissionContext, admit};
 use stead_api::job::Job;
-
-use super::conformance;
+use stead_testkit::conformance_path;
 
 /// Returns every recorded `job run -output`, with its name.
 pub(crate) fn outputs() -> Vec<(String, Value)> {
-    let Some(dir) = conformance("jobspec/ok") else { return Vec::new() };
+    let Some(dir) = conformance_path("jobspec/ok") else { return Vec::new() };
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).collect();
     paths.sort();
     paths
@@ -116,7 +115,7 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
 
 #[test]
 fn admission_matches_nomad() {
-    let Some(dir) = conformance("jobspec/registered") else { return };
+    let Some(dir) = conformance_path("jobspec/registered") else { return };
     let mut differences = Vec::new();
     let outputs = outputs();
     for (name, output) in &outputs {
@@ -165,7 +164,7 @@ fn admission_matches_nomad() {
 
 #[test]
 fn registered_jobs_can_be_resubmitted_unchanged() {
-    let Some(dir) = conformance("jobspec/registered") else { return };
+    let Some(dir) = conformance_path("jobspec/registered") else { return };
     let mut differences = Vec::new();
     for (name, _) in outputs() {
         let Ok(recorded) = fs::read_to_string(dir.join(format!("{name}.json"))) else { continue };

@@ -8,12 +8,11 @@ use stead_api::{duration, number, size};
 use stead_model::cron::{Cron, CronError};
 use stead_model::policy::PeriodicConfig;
 use stead_model::{Nanos, Timestamp};
-
-use super::conformance;
+use stead_testkit::conformance_path;
 
 /// Returns the notes and cases of a table.
 pub(crate) fn table(name: &str) -> (Value, Vec<Value>) {
-    let Some(dir) = conformance("oracle") else { return (Value::Null, Vec::new()) };
+    let Some(dir) = conformance_path("oracle") else { return (Value::Null, Vec::new()) };
     let mut table: Value =
         serde_json::from_str(&fs::read_to_string(dir.join(name)).unwrap()).unwrap();
     let cases = table["cases"].as_array().unwrap().clone();

@@ -8,8 +8,8 @@ use stead_api::admission::{AdmissionContext, admit};
 use stead_api::diff;
 use stead_api::job::Job;
 use stead_model::plan::PlanAnnotations;
+use stead_testkit::conformance_path;
 
-use super::conformance;
 use super::refused::parse;
 
 /// Cases that differ on purpose, with the reason.
@@ -103,7 +103,7 @@ fn text(dir: &Path, diff: &diff::JobDiff) -> Option<String> {
 
 #[test]
 fn job_diffs_match_nomad() {
-    let Some(dir) = conformance("plan") else { return };
+    let Some(dir) = conformance_path("plan") else { return };
     let mut dirs: Vec<_> =
         fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).filter(|p| p.is_dir()).collect();
     dirs.sort();

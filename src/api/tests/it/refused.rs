@@ -7,8 +7,7 @@ use serde_json::Value;
 use stead_api::admission::{AdmissionContext, admit};
 use stead_api::job::Job;
 use stead_jobspec::{Inputs, NoFiles, ParseError, Source};
-
-use super::conformance;
+use stead_testkit::conformance_path;
 
 /// Cases that Nomad rejects and stead accepts, with the reason.
 const DIFFERENT: &[(&str, &str)] = &[
@@ -36,7 +35,7 @@ fn lines(text: &str) -> Vec<&str> {
 
 #[test]
 fn invalid_jobs_are_rejected_with_nomads_text() {
-    let Some(dir) = conformance("jobspec/bad") else { return };
+    let Some(dir) = conformance_path("jobspec/bad") else { return };
     let mut names: Vec<_> = fs::read_dir(&dir)
         .unwrap()
         .filter_map(|e| Some(e.unwrap().file_name().to_str()?.strip_suffix(".txt")?.to_owned()))

@@ -1,5 +1,5 @@
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use stead_model::Deployment;
 
@@ -7,13 +7,7 @@ use super::*;
 
 /// Returns a recorded Nomad response, or `None` if the recordings are absent.
 fn recorded(step: &str) -> Option<Value> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance");
-    let root = std::env::var_os("STEAD_CONFORMANCE").map_or(beside, PathBuf::from);
-    let dir = root.join("api/recorded/plain");
-    let Ok(files) = std::fs::read_dir(&dir) else {
-        println!("skipped: no recordings in {}", dir.display());
-        return None;
-    };
+    let files = std::fs::read_dir(stead_testkit::conformance_path("api/recorded/plain")?).unwrap();
     let suffix = format!("-{step}.json");
     let of_step = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();

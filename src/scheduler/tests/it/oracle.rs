@@ -6,13 +6,6 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-fn conformance() -> PathBuf {
-    std::env::var_os("STEAD_CONFORMANCE").map_or_else(
-        || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance"),
-        PathBuf::from,
-    )
-}
-
 /// Runs `holds` on every case of a table. `None` means that the case belongs to another module.
 ///
 /// Known failures are listed in `<table>.differences`, one `name: reason` per line. A listed case
@@ -23,11 +16,10 @@ pub(crate) fn check(
     module: &str,
     mut holds: impl FnMut(&Value) -> Option<Result<(), String>>,
 ) {
-    let path = conformance().join("oracle").join(format!("{table}.json"));
-    let Ok(text) = std::fs::read_to_string(&path) else {
-        println!("skipped: {} does not exist", path.display());
+    let Some(path) = stead_testkit::conformance_path(&format!("oracle/{table}.json")) else {
         return;
     };
+    let text = std::fs::read_to_string(path).expect("the table is readable");
     let document: Value = serde_json::from_str(&text).expect("the table is valid JSON");
     let listed = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join(format!("../{module}/tests/it/{table}.differences"));

@@ -58,7 +58,7 @@ impl Drop for Closing<'_> {
 
 #[test]
 fn three_servers_are_linearizable_under_faults() {
-    let Some(lan) = Lan::new("three_servers_are_linearizable_under_faults") else { return };
+    let Some(lan) = Lan::new() else { return };
     let duration = Duration::from_secs(setting("STEAD_TEST_CLUSTER_SECONDS").unwrap_or(15));
     let seed = setting("STEAD_TEST_CLUSTER_SEED").unwrap_or_else(|| std::process::id().into());
     eprintln!("STEAD_TEST_CLUSTER_SEED={seed}");
@@ -112,7 +112,7 @@ fn three_servers_are_linearizable_under_faults() {
 #[test]
 #[ignore = "measurement, not a test"]
 fn measure_leader_failover() {
-    let Some(lan) = Lan::new("measure_leader_failover") else { return };
+    let Some(lan) = Lan::new() else { return };
     let mut servers = three(&lan);
     let body = r#"{"Items": {"k": "v"}}"#;
     let is_written = || request("PUT", "/v1/var/a", body).is_some_and(|(status, _)| status == 200);
