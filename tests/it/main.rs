@@ -13,6 +13,7 @@ mod agent;
 mod client;
 mod driver;
 mod e2e;
+mod golden;
 mod http;
 mod image;
 mod network;

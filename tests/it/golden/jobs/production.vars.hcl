@@ -1,0 +1,2 @@
+environment = "production"
+queues      = { mail = 3 }
