@@ -1,7 +1,8 @@
 //! The `monitor` command, which streams an agent's logs.
 
-use super::connection::{Connection, failed};
+use super::connection::Connection;
 use super::exit::Outcome;
+use super::request::failed;
 use super::{output, resolve};
 
 /// Stream an agent's logs
@@ -29,10 +30,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = &connection.client();
     let node = match &args.node_id {
-        Some(prefix) => {
-            let node = resolve::node(client, prefix).await?;
-            node["ID"].as_str().unwrap_or_default().to_owned()
-        }
+        Some(prefix) => resolve::node(client, prefix).await?.id,
         None => String::new(),
     };
     let mut query = vec![("log_level", args.log_level.as_str()), ("plain", "true")];

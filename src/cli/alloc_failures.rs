@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use stead_model::AllocMetric;
 use stead_model::task::DRIVERS;
 
-use super::format::{self, list, number, text};
+use super::format;
+use super::response::{Allocation, CheckResults, TaskEvent};
 
 /// Tracks reported failures, so that each is printed once.
 #[derive(Debug, Default)]
@@ -20,22 +21,20 @@ pub(super) struct FailureReporter {
 
 impl FailureReporter {
     /// Returns one line for each failure in `allocs` that has not been reported yet.
-    pub(super) fn find(&mut self, allocs: &[Value], verbose: bool) -> Vec<String> {
+    pub(super) fn find(&mut self, allocs: &[Allocation], verbose: bool) -> Vec<String> {
         let mut lines = Vec::new();
         for alloc in allocs {
-            let id = text(alloc, "ID");
-            for (task, state) in alloc["TaskStates"].as_object().into_iter().flatten() {
-                for event in failures(list(state, "Events")) {
-                    let description = description(event);
+            for (task, state) in &alloc.task_states {
+                for event in failures(&state.events) {
                     // "Alloc Unhealthy" adds nothing once its cause has been reported.
-                    if text(event, "Type") == "Alloc Unhealthy"
-                        && self.reported.iter().any(|t| t[0] == id)
+                    if event.kind == "Alloc Unhealthy"
+                        && self.reported.iter().any(|[id, ..]| *id == alloc.id)
                     {
                         continue;
                     }
-                    let short_id = format::id(id, verbose);
+                    let (short_id, description) = (format::id(&alloc.id, verbose), describe(event));
                     let line = line(&short_id, task, &description);
-                    if self.reported.insert([id.to_owned(), task.clone(), description]) {
+                    if self.reported.insert([alloc.id.clone(), task.clone(), description]) {
                         lines.push(line);
                         self.latest = Some(short_id);
                     }
@@ -46,40 +45,45 @@ impl FailureReporter {
     }
 
     /// Returns the most recent failure of an allocation.
-    pub(super) fn latest(&mut self, alloc: &Value, verbose: bool) -> Option<String> {
-        let tasks = alloc["TaskStates"].as_object().into_iter().flatten();
-        let events = tasks.flat_map(|(task, state)| {
-            failures(list(state, "Events")).map(move |event| (task, event))
-        });
+    pub(super) fn latest(&mut self, alloc: &Allocation, verbose: bool) -> Option<String> {
+        let events = alloc
+            .task_states
+            .iter()
+            .flat_map(|(task, state)| failures(&state.events).map(move |event| (task, event)));
         // Prefer an event that gives the cause over one that only gives the consequence.
-        let gives_cause = |event: &Value| {
-            !["Alloc Unhealthy", "Failed Restoring Task"].contains(&text(event, "Type"))
+        let gives_cause = |event: &TaskEvent| {
+            !matches!(event.kind.as_str(), "Alloc Unhealthy" | "Failed Restoring Task")
         };
-        let (task, event) =
-            events.max_by_key(|(_, event)| (gives_cause(event), number(event, "Time")))?;
-        let id = format::id(text(alloc, "ID"), verbose);
-        let line = line(&id, task, &description(event));
+        let (task, event) = events.max_by_key(|(_, event)| (gives_cause(event), event.time))?;
+        let id = format::id(&alloc.id, verbose);
+        let line = line(&id, task, &describe(event));
         self.latest = Some(id);
         Some(line)
     }
 
     /// Returns one line for each failing check that has not been reported yet.
-    pub(super) fn failing(&mut self, id: &str, checks: &Value, verbose: bool) -> Vec<String> {
-        let checks = checks.as_object().into_iter().flat_map(|checks| checks.values());
+    pub(super) fn failing(
+        &mut self,
+        id: &str,
+        checks: &CheckResults,
+        verbose: bool,
+    ) -> Vec<String> {
         let mut lines = Vec::new();
-        for check in checks.filter(|check| text(check, "Status") == "failure") {
-            let (name, service) = (text(check, "Check"), text(check, "Service"));
-            let output = text(check, "Output").lines().next().unwrap_or_default();
-            let short_id = format::id(id, verbose);
-            if self.reported.insert([id.to_owned(), service.to_owned(), name.to_owned()]) {
+        for check in checks.values().filter(|check| check.status == "failure") {
+            let (name, service) = (&check.check, &check.service);
+            if self.reported.insert([id.to_owned(), service.clone(), name.clone()]) {
                 // An unnamed check has a generated name, which only repeats the service name.
-                let is_named = !name.starts_with("service: ");
-                let name = if is_named { format!("\"{name}\" ") } else { String::new() };
+                let name = if name.starts_with("service: ") {
+                    String::new()
+                } else {
+                    format!("\"{name}\" ")
+                };
+                let output = check.output.lines().next().unwrap_or_default();
+                let id = format::id(id, verbose);
                 lines.push(format!(
-                    "Allocation \"{short_id}\", check {name}of service \"{service}\" is \
-                     failing: {output}"
+                    "Allocation \"{id}\", check {name}of service \"{service}\" is failing: {output}"
                 ));
-                self.latest = Some(short_id);
+                self.latest = Some(id);
             }
         }
         lines
@@ -96,9 +100,11 @@ impl FailureReporter {
 }
 
 /// Returns a hint for each constraint failure that a node configuration change would fix.
-pub(super) fn placement_hints<'a>(metrics: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
-    let reasons = metrics.filter_map(|metric| metric["ConstraintFiltered"].as_object());
-    reasons.flat_map(|reasons| reasons.keys()).filter_map(|reason| hint(reason)).collect()
+pub(super) fn placement_hints<'a>(
+    metrics: impl Iterator<Item = &'a AllocMetric>,
+) -> BTreeSet<String> {
+    let reasons = metrics.flat_map(|metric| metric.constraint_filtered.keys());
+    reasons.filter_map(|reason| hint(reason)).collect()
 }
 
 fn hint(reason: &str) -> Option<String> {
@@ -127,8 +133,8 @@ fn missing_variable(description: &str) -> Option<&str> {
     rest.split_once('@').map(|(path, _)| path)
 }
 
-fn description(event: &Value) -> String {
-    format!("{}: {}", text(event, "Type"), text(event, "DisplayMessage"))
+fn describe(event: &TaskEvent) -> String {
+    format!("{}: {}", event.kind, event.display_message)
 }
 
 fn line(id: &str, task: &str, description: &str) -> String {
@@ -138,19 +144,21 @@ fn line(id: &str, task: &str, description: &str) -> String {
     format!("Allocation \"{id}\", task \"{task}\": {description}{hint}")
 }
 
-fn failures(events: &[Value]) -> impl Iterator<Item = &Value> {
-    let before = std::iter::once("").chain(events.iter().map(|event| text(event, "Type")));
+/// Returns the events that indicate a failure of the task itself.
+fn failures(events: &[TaskEvent]) -> impl Iterator<Item = &TaskEvent> {
+    let previous = std::iter::once("").chain(events.iter().map(|event| event.kind.as_str()));
     // Later events were caused by the sibling's failure.
-    let own = events.iter().take_while(|event| text(event, "Type") != "Sibling Task Failed");
-    own.zip(before).filter_map(|(event, before)| {
-        let is_failure = match text(event, "Type") {
+    let own = events.iter().take_while(|event| event.kind != "Sibling Task Failed");
+    own.zip(previous).filter_map(|(event, previous)| {
+        let is_failure = match event.kind.as_str() {
             "Driver Failure"
             | "Setup Failure"
             | "Failed Validation"
-            | "Failed Artifact Download" => true,
-            "Failed Restoring Task" | "Alloc Unhealthy" => true,
-            "Template" => text(event, "DisplayMessage").contains("Missing: "),
-            "Terminated" => number(event, "ExitCode") != 0 && before != "Killing",
+            | "Failed Artifact Download"
+            | "Failed Restoring Task"
+            | "Alloc Unhealthy" => true,
+            "Template" => event.display_message.contains("Missing: "),
+            "Terminated" => event.exit_code != 0 && previous != "Killing",
             _ => false,
         };
         is_failure.then_some(event)
@@ -159,9 +167,10 @@ fn failures(events: &[Value]) -> impl Iterator<Item = &Value> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::request::decode;
 
     fn event(kind: &str, message: &str, code: i64) -> Value {
         json!({ "Type": kind, "DisplayMessage": message, "ExitCode": code })
@@ -175,22 +184,23 @@ mod tests {
             event("Restarting", "Task restarting in 15s", 0),
         ];
         let alloc = |events: &[Value]| {
-            [json!({ "ID": "7ef6e862-da86", "TaskStates": { "web": { "Events": events } } })]
+            let tasks = json!({ "web": { "Events": events } });
+            [decode::<Allocation>(json!({ "ID": "7ef6e862-da86", "TaskStates": tasks })).unwrap()]
         };
-        let mut failures = FailureReporter::default();
-        assert_eq!(failures.hint(), None);
+        let mut reporter = FailureReporter::default();
+        assert_eq!(reporter.hint(), None);
         let reported = ["Allocation \"7ef6e862\", task \"web\": Terminated: Exit Code: 3"];
-        assert_eq!(failures.find(&alloc(&events), false), reported);
+        assert_eq!(reporter.find(&alloc(&events), false), reported);
         events.extend([
             event("Terminated", "Exit Code: 3", 3),
             event("Alloc Unhealthy", "Unhealthy because of dead task", 0),
             event("Killing", "Sent interrupt", 0),
             event("Terminated", "Exit Code: 143", 143),
         ]);
-        assert!(failures.find(&alloc(&events), false).is_empty());
-        assert!(failures.hint().unwrap().contains("alloc logs 7ef6e862"));
+        assert!(reporter.find(&alloc(&events), false).is_empty());
+        assert!(reporter.hint().unwrap().contains("alloc logs 7ef6e862"));
         let missing = "Missing: nomad.var.block(nomad/jobs/web@default.global)";
-        let reported = failures.find(&alloc(&[event("Template", missing, 0)]), false);
+        let reported = reporter.find(&alloc(&[event("Template", missing, 0)]), false);
         assert!(
             reported[0].ends_with("; create it with `stead var put nomad/jobs/web NAME=VALUE`"),
             "{reported:?}"
@@ -202,7 +212,7 @@ mod tests {
         let cause = [event("Setup Failure", "no such user", 0)];
         let victim = [event("Sibling Task Failed", "", 0), event("Terminated", "Signal: 9", 137)];
         let tasks = json!({ "cause": { "Events": cause }, "victim": { "Events": victim } });
-        let alloc = json!({ "ID": "7ef6e862-da86", "TaskStates": tasks });
+        let alloc = decode(json!({ "ID": "7ef6e862-da86", "TaskStates": tasks })).unwrap();
         let reported = FailureReporter::default().latest(&alloc, false).unwrap();
         assert!(reported.ends_with("Setup Failure: no such user"), "{reported}");
     }
@@ -215,19 +225,24 @@ mod tests {
             "missing drivers: qemu": 1,
             "${attr.cpu.arch} = arm64": 1,
         } });
-        let reported = placement_hints([&metric, &json!({})].into_iter());
+        let reported = placement_hints([decode(metric).unwrap(), AllocMetric::default()].iter());
         assert_eq!(reported.len(), 3, "{reported:?}");
         assert!(reported.iter().any(|hint| hint.contains("host_volume \"photos\"")));
     }
 
     #[test]
     fn a_failing_check_is_reported_once() {
-        let check = |status: &str| json!({ "c": { "Check": "up", "Service": "web", "Status": status, "Output": "refused\nmore" } });
-        let mut failures = FailureReporter::default();
-        assert!(failures.failing("7ef6e862-da86", &check("success"), false).is_empty());
+        let check = |status: &str| {
+            let check = json!({
+                "Check": "up", "Service": "web", "Status": status, "Output": "refused\nmore",
+            });
+            decode::<CheckResults>(json!({ "c": check })).unwrap()
+        };
+        let mut reporter = FailureReporter::default();
+        assert!(reporter.failing("7ef6e862-da86", &check("success"), false).is_empty());
         let reported =
             ["Allocation \"7ef6e862\", check \"up\" of service \"web\" is failing: refused"];
-        assert_eq!(failures.failing("7ef6e862-da86", &check("failure"), false), reported);
-        assert!(failures.failing("7ef6e862-da86", &check("failure"), false).is_empty());
+        assert_eq!(reporter.failing("7ef6e862-da86", &check("failure"), false), reported);
+        assert!(reporter.failing("7ef6e862-da86", &check("failure"), false).is_empty());
     }
 }

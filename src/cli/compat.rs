@@ -173,6 +173,44 @@ pub(super) fn ignored_flags_in(matches: &ArgMatches) -> Vec<&'static str> {
     flags(&path).map(|(name, _)| name).filter(is_given).collect()
 }
 
+/// Error prefixes and statuses for which the recorded Nomad CLI prints
+/// `Unexpected response code: <status> (<message>)`. Scripts may match on that text.
+const STATUS_CODE_ERRORS: [(&str, &[u16]); 25] = [
+    ("Error bootstrapping", &[400]),
+    ("Error creating ACL role", &[400]),
+    ("Error creating token", &[400]),
+    ("Error creating variable", &[400]),
+    ("Error deleting ACL role", &[500]),
+    ("Error deleting namespace", &[500]),
+    ("Error deleting node pool", &[500]),
+    ("Error deleting service registration", &[500]),
+    ("Error during plan", &[500]),
+    ("Error failing deployment", &[500]),
+    ("Error fetching info on ACL policy", &[404]),
+    ("Error fetching token", &[404]),
+    ("Error listing ACL tokens", &[403]),
+    ("Error promoting deployment", &[500]),
+    ("Error querying jobs", &[403, 500]),
+    ("Error querying node status", &[403]),
+    ("Error querying servers", &[403]),
+    ("Error removing peer", &[500]),
+    ("Error running system garbage-collection", &[403]),
+    ("Error setting scheduler configuration", &[400]),
+    ("Error submitting job", &[403, 500]),
+    ("Error tagging job version", &[500]),
+    ("Error writing ACL policy", &[400]),
+    ("Failed to dispatch job", &[500]),
+    // Nomad's prefix for all keyring commands.
+    ("error", &[500]),
+];
+
+/// Whether a rejection must be printed with its status code, to match Nomad's output.
+pub(super) fn prints_status_code(context: &str, status: u16) -> bool {
+    STATUS_CODE_ERRORS
+        .iter()
+        .any(|(prefix, statuses)| *prefix == context && statuses.contains(&status))
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;

@@ -1,5 +1,4 @@
-//! Builds the API client from flags and environment variables, and turns request errors into
-//! failures with hints.
+//! Builds the API client from the global flags and their environment variables.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -7,17 +6,12 @@ use std::sync::Once;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use clap::Args;
-use http::Method;
-use serde_json::Value;
-use stead_sys::error::chain;
 
-use super::exit::Failure;
+use super::client::tls::TlsConfig;
+use super::client::{Client, ClientConfig};
 use super::output;
 use crate::agent;
-use crate::cli::client::tls::TlsConfig;
-use crate::cli::client::{Client, ClientConfig, ClientError};
 
 /// Global flags that select the agent. Each falls back to a `STEAD_…` or `NOMAD_…` environment
 /// variable.
@@ -82,7 +76,8 @@ impl Connection {
         let address = self.client().config().address.clone();
         if !is_private(&address) {
             output::note(format!(
-                "warning: {context} is sent to {address} unencrypted\nhint: run this command on the agent's host, or use HTTPS or an `ssh -L` tunnel"
+                "warning: {context} is sent to {address} unencrypted\n\
+                 hint: run this command on the agent's host, or use HTTPS or an `ssh -L` tunnel"
             ));
         }
     }
@@ -183,63 +178,6 @@ fn is_private(address: &str) -> bool {
     let host = uri.as_ref().ok().and_then(http::Uri::host).unwrap_or_default();
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
-}
-
-/// Sends `body` as JSON with PUT and decodes the response. An empty response decodes as null.
-pub(super) async fn put(
-    client: &Client,
-    path: &str,
-    query: &[(&str, &str)],
-    body: &Value,
-    context: &str,
-) -> Result<Value, Failure> {
-    let body = Bytes::from(body.to_string());
-    let response =
-        client.send(Method::PUT, path, query, Some(body)).await.map_err(failed(context))?;
-    if response.body.is_empty() {
-        Ok(Value::Null)
-    } else {
-        response.json().map_err(failed(context))
-    }
-}
-
-/// Returns a function that converts a request error to a failure prefixed with `context`, with a
-/// hint where one applies.
-pub(super) fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
-    move |error| {
-        let failure = Failure::with_context(context, &error);
-        match error {
-            ClientError::Connect { source, .. } => failure.hint(connect_hint(&chain(&*source))),
-            ClientError::Status { reason: Some(reason), .. } => failure.hint(reason),
-            ClientError::Read { .. } => {
-                failure.hint("the agent closed the connection, or the token expired or was revoked")
-            }
-            ClientError::Address { .. } | ClientError::Status { .. } => failure,
-        }
-    }
-}
-
-/// Returns the hint for a connection error, chosen by its message.
-fn connect_hint(message: &str) -> &'static str {
-    if message.contains("Permission denied") {
-        "only the agent's user can open its Unix socket; use sudo, or pass -address \
-         http://127.0.0.1:4646 -token <token>"
-    } else if message.contains("certificate expired") {
-        "the agent's certificate has expired; replace it (`stead tls cert create`) and the \
-         agent reloads it without a restart"
-    } else if message.contains("UnknownIssuer") {
-        "pass the CA that signed the agent's certificate with -ca-cert"
-    } else if message.contains("invalid HTTP version")
-        || message.contains("connection closed before")
-    {
-        "if the agent serves HTTPS, use an https:// address with -address"
-    } else if message.contains("403 Forbidden") {
-        "the token is not authorized: exec requires the `alloc-exec` capability in the \
-         namespace, and `alloc-node-exec` for tasks without filesystem isolation"
-    } else {
-        "check that the agent is running; start one with `stead agent`, or select another \
-         with -address"
-    }
 }
 
 #[cfg(test)]

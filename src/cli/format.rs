@@ -2,29 +2,10 @@
 
 use serde_json::Value;
 use stead_api::duration;
-pub(super) use stead_api::size::binary as bytes;
 use stead_model::policy::PeriodicConfig;
 use stead_model::{Nanos, Timestamp};
 
-/// Returns a string field, or an empty string if it is missing.
-pub(super) fn text<'a>(value: &'a Value, field: &str) -> &'a str {
-    value[field].as_str().unwrap_or_default()
-}
-
-/// Returns an integer field, or 0 if it is missing.
-pub(super) fn number(value: &Value, field: &str) -> i64 {
-    value[field].as_i64().unwrap_or_default()
-}
-
-/// Whether a boolean field is present and true.
-pub(super) fn is_true(value: &Value, field: &str) -> bool {
-    value[field].as_bool().unwrap_or_default()
-}
-
-/// Returns the elements of an array field, which may be null.
-pub(super) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
-    value[field].as_array().map(Vec::as_slice).unwrap_or_default()
-}
+pub(super) use stead_api::size::binary as bytes;
 
 /// Shortens an ID to eight characters, unless `verbose`.
 pub(super) fn id(full: &str, verbose: bool) -> String {
@@ -51,9 +32,8 @@ pub(super) fn time_text(text: &str) -> String {
 
 /// Formats the next launch of a periodic job. Returns `None` if it is disabled or has no future
 /// launch.
-pub(super) fn next_launch(periodic: &Value, now: i64) -> Option<String> {
-    let config: PeriodicConfig = serde_json::from_value(periodic.clone()).ok()?;
-    let next = config.next_launch(Timestamp(now)).filter(|_| config.enabled)?;
+pub(super) fn next_launch(periodic: &PeriodicConfig, now: i64) -> Option<String> {
+    let next = periodic.next_launch(Timestamp(now)).filter(|_| periodic.enabled)?;
     Some(launch(next, now))
 }
 
@@ -103,6 +83,21 @@ pub(super) fn json(value: &Value) -> String {
         Ok(()) => String::from_utf8_lossy(&out).into_owned(),
         Err(_) => value.to_string(),
     }
+}
+
+/// Formats Unix nanoseconds as an absolute time if `verbose`, and otherwise as an age.
+pub(super) fn time_or_age(nanos: i64, now: i64, verbose: bool) -> String {
+    if verbose { time(nanos) } else { ago(nanos, now) }
+}
+
+/// Formats a size given in MiB.
+pub(super) fn mebibytes(mib: i64) -> String {
+    bytes(mib.unsigned_abs().saturating_mul(1024 * 1024))
+}
+
+/// Formats a JSON string without its quotes, and any other value as JSON.
+pub(super) fn scalar(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 #[cfg(test)]

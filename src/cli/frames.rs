@@ -2,7 +2,8 @@
 //! the file. Pure: no I/O, clock or randomness.
 
 use base64::Engine as _;
-use serde_json::Value;
+
+use super::response::StreamFrame;
 
 /// Incremental frame decoder. Buffers an incomplete frame between calls.
 #[derive(Debug, Default)]
@@ -15,12 +16,13 @@ impl Frames {
     /// heartbeats and are skipped.
     pub(super) fn push(&mut self, chunk: &[u8]) -> Vec<Vec<u8>> {
         self.rest.extend_from_slice(chunk);
-        let mut stream = serde_json::Deserializer::from_slice(&self.rest).into_iter::<Value>();
+        let mut stream =
+            serde_json::Deserializer::from_slice(&self.rest).into_iter::<StreamFrame>();
         let mut found = Vec::new();
         let mut used = 0;
         while let Some(Ok(frame)) = stream.next() {
             used = stream.byte_offset();
-            if let Some(data) = frame["Data"].as_str() {
+            if let Some(data) = frame.data {
                 found.extend(base64::engine::general_purpose::STANDARD.decode(data));
             }
         }

@@ -3,19 +3,21 @@
 //! Used by every command that creates an evaluation, unless `-detach` is given.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::Duration;
 
-use serde_json::Value;
+use stead_model::AllocMetric;
 use stead_sys::clock;
 
+use super::alloc::checks;
 use super::alloc_failures::{self, FailureReporter};
-use super::connection::failed;
+use super::client::{Client, Query, escape};
 use super::deployment::status as deployment;
 use super::exit::{Failure, Outcome};
-use super::format::{self, is_true, number, text};
-use super::output;
-use crate::cli::client::{Client, escape};
+use super::request::{get, watch};
+use super::response::{Allocation, Deployment, Evaluation, WriteResult};
+use super::{format, output};
+
+const ALL_NAMESPACES: &Query<'static> = &[("namespace", "*")];
 
 fn now() -> String {
     format::time(clock::unix_nanos())
@@ -38,8 +40,8 @@ pub(super) struct MonitorArgs {
 
 impl MonitorArgs {
     /// Monitors the evaluation named in a write response, or prints its ID if detached.
-    pub(super) async fn monitor_response(self, client: &Client, response: &Value) -> Outcome {
-        match text(response, "EvalID") {
+    pub(super) async fn follow(self, client: &Client, result: &WriteResult) -> Outcome {
+        match result.eval_id.as_str() {
             "" => Ok(0),
             id if self.detach => {
                 output::line(format!("Evaluation ID: {id}"));
@@ -63,154 +65,115 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
     let mut id = id.to_owned();
     let mut code = 0;
     loop {
-        let (eval, placed) = one_evaluation(client, &id, verbose).await?;
-        if !placed {
-            let blocked = text(&eval, "BlockedEval");
-            if !blocked.is_empty() && waits_for_stopping_alloc(&eval) {
+        let eval = watch_evaluation(client, &id, verbose).await?;
+        if !report_result(&eval, verbose) {
+            if !eval.blocked_eval.is_empty() && waits_for_stopping_alloc(&eval) {
                 step("Waiting for the stopping allocation to release its port");
-                blocked.clone_into(&mut id);
+                id = eval.blocked_eval;
                 continue;
             }
             code = 2;
         }
-        let next = text(&eval, "NextEval");
-        if text(&eval, "Status") != "failed" || next.is_empty() {
-            let deployment = text(&eval, "DeploymentID");
-            if deployment.is_empty() || code != 0 {
+        if eval.status != "failed" || eval.next_eval.is_empty() {
+            if eval.deployment_id.is_empty() || code != 0 {
                 return Ok(code);
             }
-            return self::deployment(client, deployment, verbose).await;
+            return deployment(client, &eval.deployment_id, verbose).await;
         }
-        next.clone_into(&mut id);
+        id = eval.next_eval;
     }
 }
 
 /// Whether every failed placement is waiting for a port held by a stopping allocation, as when
 /// `job run` follows `job stop`.
-fn waits_for_stopping_alloc(eval: &Value) -> bool {
-    let groups = eval["FailedTGAllocs"].as_object();
-    let waits = |metric: &Value| {
-        let lacks = metric["DimensionExhausted"].as_object();
-        lacks.is_some_and(|lacks| lacks.keys().any(|lack| lack.contains("which is ending")))
+fn waits_for_stopping_alloc(eval: &Evaluation) -> bool {
+    let is_waiting = |metric: &AllocMetric| {
+        metric.dimension_exhausted.keys().any(|dimension| dimension.contains("which is ending"))
     };
-    groups.is_some_and(|groups| groups.values().all(waits))
+    !eval.failed_tg_allocs.is_empty() && eval.failed_tg_allocs.values().all(is_waiting)
 }
 
-async fn one_evaluation(
-    client: &Client,
-    id: &str,
-    verbose: bool,
-) -> Result<(Value, bool), Failure> {
+/// Prints the progress of one evaluation until it finishes, and returns its final state.
+async fn watch_evaluation(client: &Client, id: &str, verbose: bool) -> Result<Evaluation, Failure> {
     let short = |id: &str| format::id(id, verbose);
     output::line(format!("==> {}: Monitoring evaluation \"{}\"", now(), short(id)));
     let path = format!("/v1/evaluation/{}", escape(id));
-    let mut seen: BTreeMap<String, String> = BTreeMap::new();
+    let mut alloc_statuses = BTreeMap::new();
     let (mut index, mut status, mut deployment) = (0, "pending".to_owned(), String::new());
-    let mut first = true;
+    let mut is_first = true;
     loop {
-        let wait = index.to_string();
-        let response = client
-            .get(&path, &[("namespace", "*"), ("index", wait.as_str())])
-            .await
-            .map_err(failed("Error reading evaluation"))?;
-        index = response.index;
-        let eval: Value = response.json().map_err(failed("Error reading evaluation"))?;
-        if std::mem::take(&mut first) {
-            match (text(&eval, "NodeID"), text(&eval, "JobID")) {
-                ("", job) => step(&format!("Evaluation triggered by job \"{job}\"")),
-                (node, _) => step(&format!("Evaluation triggered by node \"{}\"", short(node))),
+        let eval: Evaluation =
+            watch(client, &path, ALL_NAMESPACES, &mut index, "Error reading evaluation").await?;
+        if std::mem::take(&mut is_first) {
+            match eval.node_id.as_str() {
+                "" => step(&format!("Evaluation triggered by job \"{}\"", eval.job_id)),
+                node => step(&format!("Evaluation triggered by node \"{}\"", short(node))),
             }
         }
-        if text(&eval, "DeploymentID") != deployment {
-            text(&eval, "DeploymentID").clone_into(&mut deployment);
+        if eval.deployment_id != deployment {
+            deployment.clone_from(&eval.deployment_id);
             step(&format!("Evaluation within deployment: \"{}\"", short(&deployment)));
         }
-        allocations(client, &eval, &mut seen, verbose).await?;
-        let current = text(&eval, "Status").to_owned();
-        if current != status {
-            step(&format!("Evaluation status changed: \"{status}\" -> \"{current}\""));
-            status = current;
+        report_allocations(client, &eval, &mut alloc_statuses, verbose).await?;
+        if eval.status != status {
+            step(&format!("Evaluation status changed: \"{status}\" -> \"{}\"", eval.status));
+            status.clone_from(&eval.status);
         }
         if matches!(status.as_str(), "complete" | "failed" | "canceled") {
-            let placed = finished(&eval, id, verbose);
-            return Ok((eval, placed));
+            return Ok(eval);
         }
     }
 }
 
 /// Prints the result of a finished evaluation. Returns whether all allocations were placed.
-fn finished(eval: &Value, id: &str, verbose: bool) -> bool {
-    let short = |id: &str| format::id(id, verbose);
-    let status = text(eval, "Status");
-    let failures = eval["FailedTGAllocs"].as_object().filter(|map| !map.is_empty());
-    if let Some(groups) = failures {
-        output::line(format!(
-            "==> {}: Evaluation \"{}\" finished with status \"{status}\" but failed to place all allocations:",
-            now(),
-            short(id)
+fn report_result(eval: &Evaluation, verbose: bool) -> bool {
+    let (id, status) = (format::id(&eval.id, verbose), &eval.status);
+    let finished = format!("==> {}: Evaluation \"{id}\" finished with status \"{status}\"", now());
+    if eval.failed_tg_allocs.is_empty() {
+        output::line(finished);
+        if status == "failed" {
+            output::note(format!("{}\nhint: run the command again", eval.status_description));
+        }
+        return status != "failed";
+    }
+    output::line(format!("{finished} but failed to place all allocations:"));
+    for (group, metric) in &eval.failed_tg_allocs {
+        step(&placement_failure(group, metric, "      "));
+    }
+    for hint in alloc_failures::placement_hints(eval.failed_tg_allocs.values()) {
+        output::note(format!("hint: {hint}"));
+    }
+    if !eval.blocked_eval.is_empty() {
+        let blocked = format::id(&eval.blocked_eval, verbose);
+        step(&format!(
+            "Evaluation \"{blocked}\" waiting for additional capacity to place remainder"
         ));
-        for (group, metric) in groups {
-            let count = number(metric, "CoalescedFailures") + 1;
-            let noun = if count == 1 { "allocation" } else { "allocations" };
-            output::line(format!(
-                "    {}: Task Group \"{group}\" (failed to place {count} {noun}):\n{}",
-                now(),
-                self::metric(metric, "      ")
-            ));
-        }
-        for hint in alloc_failures::placement_hints(groups.values()) {
-            output::note(format!("hint: {hint}"));
-        }
-        let blocked = text(eval, "BlockedEval");
-        if !blocked.is_empty() {
-            step(&format!(
-                "Evaluation \"{}\" waiting for additional capacity to place remainder",
-                short(blocked)
-            ));
-        }
-        return false;
     }
-    output::line(format!(
-        "==> {}: Evaluation \"{}\" finished with status \"{status}\"",
-        now(),
-        short(id)
-    ));
-    if status == "failed" {
-        output::note(format!("{}\nhint: run the command again", text(eval, "StatusDescription")));
-    }
-    status != "failed"
+    false
 }
 
-async fn allocations(
+/// Prints the evaluation's new allocations, and those whose status differs from `statuses`.
+async fn report_allocations(
     client: &Client,
-    eval: &Value,
-    seen: &mut BTreeMap<String, String>,
+    eval: &Evaluation,
+    statuses: &mut BTreeMap<String, String>,
     verbose: bool,
 ) -> Result<(), Failure> {
-    let short = |id: &str| format::id(id, verbose);
-    let path = format!("/v1/evaluation/{}/allocations", escape(text(eval, "ID")));
-    let allocs: Vec<Value> = client
-        .get_json(&path, &[("namespace", "*")])
-        .await
-        .map_err(failed("Error reading allocations"))?;
+    let path = format!("/v1/evaluation/{}/allocations", escape(&eval.id));
+    let allocs: Vec<Allocation> =
+        get(client, &path, ALL_NAMESPACES, "Error reading allocations").await?;
     for alloc in &allocs {
-        let (id, status) = (text(alloc, "ID"), text(alloc, "ClientStatus"));
-        let (node, group) = (short(text(alloc, "NodeID")), text(alloc, "TaskGroup"));
-        match seen.insert(id.to_owned(), status.to_owned()) {
+        let (id, status) = (format::id(&alloc.id, verbose), &alloc.client_status);
+        match statuses.insert(alloc.id.clone(), status.clone()) {
             None => {
                 // An allocation older than the evaluation was updated in place.
-                let is_new = number(alloc, "CreateIndex") >= number(eval, "CreateIndex");
-                let context = if is_new { "created" } else { "modified" };
-                step(&format!(
-                    "Allocation \"{}\" {context}: node \"{node}\", group \"{group}\"",
-                    short(id)
-                ));
+                let change =
+                    if alloc.create_index >= eval.create_index { "created" } else { "modified" };
+                let (node, group) = (format::id(&alloc.node_id, verbose), &alloc.task_group);
+                step(&format!("Allocation \"{id}\" {change}: node \"{node}\", group \"{group}\""));
             }
-            Some(before) if before != status => {
-                step(&format!(
-                    "Allocation \"{}\" status changed: \"{before}\" -> \"{status}\"",
-                    short(id)
-                ));
+            Some(before) if before != *status => {
+                step(&format!("Allocation \"{id}\" status changed: \"{before}\" -> \"{status}\""));
             }
             Some(_) => {}
         }
@@ -221,39 +184,29 @@ async fn allocations(
 /// Monitors deployment `id` until it finishes, and then its rollback deployment if it has one.
 /// Returns 0 if `id` was successful.
 pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outcome {
-    let finished_deployment = follow(client, id, verbose).await?;
-    if text(&finished_deployment, "Status") == "successful" {
+    let finished = watch_deployment(client, id, verbose).await?;
+    if finished.status == "successful" {
         return Ok(0);
     }
-    if text(&finished_deployment, "StatusDescription").contains("rolling back")
-        && let Some(next) = successor(client, &finished_deployment).await?
+    if finished.status_description.contains("rolling back")
+        && let Some(next) = successor(client, &finished).await?
     {
-        follow(client, &next, verbose).await?;
+        watch_deployment(client, &next, verbose).await?;
     }
     Ok(NOT_DEPLOYED)
 }
 
 /// Returns the ID of the job's next deployment after `finished`. A rollback deployment is created
 /// immediately or not at all.
-async fn successor(
-    client: &Client,
-    finished_deployment: &Value,
-) -> Result<Option<String>, Failure> {
-    let context = "Error reading deployment";
-    let path = format!("/v1/job/{}/deployment", escape(text(finished_deployment, "JobID")));
+async fn successor(client: &Client, finished: &Deployment) -> Result<Option<String>, Failure> {
+    let path = format!("/v1/job/{}/deployment", escape(&finished.job_id));
+    let query = [("namespace", finished.namespace.as_str()), ("wait", "1s")];
     let mut index = 0;
     for _ in 0..MAX_ROLLBACK_POLLS {
-        let since = index.to_string();
-        let query = [
-            ("namespace", text(finished_deployment, "Namespace")),
-            ("index", since.as_str()),
-            ("wait", "1s"),
-        ];
-        let response = client.get(&path, &query).await.map_err(failed(context))?;
-        index = response.index;
-        let latest: Value = response.json().map_err(failed(context))?;
-        if number(&latest, "CreateIndex") > number(finished_deployment, "CreateIndex") {
-            return Ok(Some(text(&latest, "ID").to_owned()));
+        let latest: Deployment =
+            watch(client, &path, &query, &mut index, "Error reading deployment").await?;
+        if latest.create_index > finished.create_index {
+            return Ok(Some(latest.id));
         }
     }
     Ok(None)
@@ -263,56 +216,48 @@ async fn successor(
 const CHECK_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether the allocation is running but not yet healthy.
-fn is_awaited(alloc: &Value) -> bool {
-    text(alloc, "ClientStatus") == "running" && !is_true(&alloc["DeploymentStatus"], "Healthy")
+fn is_awaited(alloc: &Allocation) -> bool {
+    alloc.is_running() && alloc.deployment_status.healthy != Some(true)
 }
 
 /// Monitors deployment `id` until it finishes, and returns its final state.
-async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failure> {
+async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<Deployment, Failure> {
     let context = "Error reading deployment";
     output::line(format!("==> {}: Monitoring deployment \"{}\"", now(), format::id(id, verbose)));
     let path = format!("/v1/deployment/{}", escape(id));
     let allocs_path = format!("/v1/deployment/allocations/{}", escape(id));
     let (mut index, mut allocs_index) = (0, 0);
-    let mut shown = String::new();
+    let mut printed = String::new();
     let (mut reporter, mut awaited) = (FailureReporter::default(), Vec::<String>::new());
     loop {
-        let (since, allocs_since) = (index.to_string(), allocs_index.to_string());
-        let query = [("namespace", "*"), ("index", since.as_str())];
-        let allocs_query = [("namespace", "*"), ("index", allocs_since.as_str())];
+        let allocs = watch(client, &allocs_path, ALL_NAMESPACES, &mut allocs_index, context);
         // The blocking query that loses the race is dropped, and reissued with the same index.
-        let response = tokio::select! {
+        let current: Deployment = tokio::select! {
             biased;
-            allocs = client.get(&allocs_path, &allocs_query) => {
-                let allocs = allocs.map_err(failed(context))?;
-                allocs_index = allocs.index;
-                let allocs: Vec<Value> = allocs.json().map_err(failed(context))?;
+            allocs = allocs => {
+                let allocs: Vec<Allocation> = allocs?;
                 reporter.find(&allocs, verbose).iter().for_each(|line| step(line));
-                awaited = allocs.iter().filter(|alloc| is_awaited(alloc)).map(|alloc| text(alloc, "ID").to_owned()).collect();
+                awaited = allocs.into_iter().filter(is_awaited).map(|alloc| alloc.id).collect();
                 continue;
             }
             // Failing checks produce no event, so without polling the user would see nothing until
             // the deployment's deadline.
             () = tokio::time::sleep(CHECK_POLL_INTERVAL), if !awaited.is_empty() => {
                 for id in &awaited {
-                    let path = format!("/v1/client/allocation/{}/checks", escape(id));
                     // Best effort: the token may lack permission, or the node may be unreachable.
-                    let result = tokio::time::timeout(CHECK_POLL_INTERVAL, client.get_json(&path, &[])).await;
-                    let checks: Value = result.ok().and_then(Result::ok).unwrap_or_default();
+                    let checks = checks::fetch_within(client, id, CHECK_POLL_INTERVAL).await;
                     reporter.failing(id, &checks, verbose).iter().for_each(|line| step(line));
                 }
                 continue;
             }
-            response = client.get(&path, &query) => response.map_err(failed(context))?,
+            current = watch(client, &path, ALL_NAMESPACES, &mut index, context) => current?,
         };
-        index = response.index;
-        let current: Value = response.json().map_err(failed(context))?;
-        let text_now = deployment::detail(&current, verbose);
-        if text_now != shown {
-            output::line(format!("    \n{}\n{text_now}", now()));
-            shown = text_now;
+        let detail = deployment::detail(&current, verbose);
+        if detail != printed {
+            output::line(format!("    \n{}\n{detail}", now()));
+            printed = detail;
         }
-        match text(&current, "Status") {
+        match current.status.as_str() {
             "successful" => return Ok(current),
             "failed" | "cancelled" | "blocked" => {
                 reporter.hint().into_iter().for_each(output::note);
@@ -323,56 +268,39 @@ async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failu
     }
 }
 
-/// Formats the placement failures of each task group for `job plan`. Empty if there are none.
-pub(super) fn placement_failures(failed: &Value, indent: &str, _evals: &Value) -> String {
-    let mut lines = String::new();
-    for (group, metric) in failed.as_object().into_iter().flatten() {
-        let count = number(metric, "CoalescedFailures") + 1;
-        let noun = if count == 1 { "allocation" } else { "allocations" };
-        // Writing to a String cannot fail.
-        writeln!(lines, "{indent}Task Group \"{group}\" (failed to place {count} {noun}):")
-            .unwrap_or_default();
-        writeln!(lines, "{}", self::metric(metric, "    ")).unwrap_or_default();
-    }
-    lines
+/// Formats a task group's failed placements: a heading, and the reasons indented by `indent`.
+pub(super) fn placement_failure(group: &str, metric: &AllocMetric, indent: &str) -> String {
+    let count = metric.coalesced_failures.saturating_add(1);
+    let noun = if count == 1 { "allocation" } else { "allocations" };
+    format!(
+        "Task Group \"{group}\" (failed to place {count} {noun}):\n{}",
+        self::metric(metric, indent)
+    )
 }
 
 /// Formats the reasons for a failed placement, one per line.
-pub(super) fn metric(metric: &Value, indent: &str) -> String {
+pub(super) fn metric(metric: &AllocMetric, indent: &str) -> String {
     let mut lines = Vec::new();
-    if number(metric, "NodesEvaluated") == 0 {
+    if metric.nodes_evaluated == 0 {
         lines.push("No nodes were eligible for evaluation".to_owned());
     }
-    for (datacenter, count) in metric["NodesAvailable"].as_object().into_iter().flatten() {
-        if count == 0 {
-            lines.push(format!("No nodes are available in datacenter \"{datacenter}\""));
-        }
+    for (datacenter, _) in metric.nodes_available.iter().filter(|(_, count)| **count == 0) {
+        lines.push(format!("No nodes are available in datacenter \"{datacenter}\""));
     }
-    let counted = |field: &str| {
-        metric[field]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(|(k, v)| (k.clone(), v.as_i64().unwrap_or(0)))
-    };
-    lines.extend(
-        counted("ClassFiltered")
-            .map(|(c, n)| format!("Class \"{c}\": {n} nodes excluded by filter")),
-    );
-    lines.extend(
-        counted("ConstraintFiltered")
-            .map(|(c, n)| format!("Constraint \"{c}\": {n} nodes excluded by filter")),
-    );
-    let exhausted = number(metric, "NodesExhausted");
-    if exhausted > 0 {
-        lines.push(format!("Resources exhausted on {exhausted} nodes"));
+    for (class, count) in &metric.class_filtered {
+        lines.push(format!("Class \"{class}\": {count} nodes excluded by filter"));
     }
-    lines.extend(
-        counted("ClassExhausted").map(|(c, n)| format!("Class \"{c}\" exhausted on {n} nodes")),
-    );
-    lines.extend(
-        counted("DimensionExhausted")
-            .map(|(d, n)| format!("Dimension \"{d}\" exhausted on {n} nodes")),
-    );
+    for (constraint, count) in &metric.constraint_filtered {
+        lines.push(format!("Constraint \"{constraint}\": {count} nodes excluded by filter"));
+    }
+    if metric.nodes_exhausted > 0 {
+        lines.push(format!("Resources exhausted on {} nodes", metric.nodes_exhausted));
+    }
+    for (class, count) in &metric.class_exhausted {
+        lines.push(format!("Class \"{class}\" exhausted on {count} nodes"));
+    }
+    for (dimension, count) in &metric.dimension_exhausted {
+        lines.push(format!("Dimension \"{dimension}\" exhausted on {count} nodes"));
+    }
     lines.iter().map(|line| format!("{indent}* {line}")).collect::<Vec<_>>().join("\n")
 }

@@ -1,16 +1,20 @@
 //! The `namespace` commands: `apply`, `delete`, `inspect`, `list` and `status`.
 
+use std::collections::BTreeMap;
+
 use http::Method;
 use serde_json::{Value, json};
 use stead_sys::error::ErrorKind;
 
-use super::connection::{Connection, failed, put};
+use super::client::{Client, escape};
+use super::connection::Connection;
 use super::exit::{Failure, Outcome};
-use super::format::{self, or_none, text};
+use super::format::{self, or_none};
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
+use super::request::{decode, failed, get, put};
+use super::response::{Described, Namespace};
 use super::spec;
-use crate::cli::client::{Client, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -55,14 +59,14 @@ pub(super) struct InspectArgs {
     #[arg(value_name = "namespace")]
     name: String,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// List namespaces
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -77,41 +81,32 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
             Ok(0)
         }
         Command::Inspect(args) => {
-            let found = one(&client, &args.name).await?;
-            output::line(args.form.render(&found)?.unwrap_or_else(|| format::json(&found)));
-            Ok(0)
+            args.format.print(fetch(&client, &args.name).await?, |json: Value| format::json(&json))
         }
         Command::List(args) => {
-            let context = "Error retrieving namespaces";
-            let found: Value =
-                client.get_json("/v1/namespaces", &[]).await.map_err(failed(context))?;
-            output::line(args.form.render(&found)?.unwrap_or_else(|| described(&found)));
-            Ok(0)
+            let namespaces =
+                get(&client, "/v1/namespaces", &[], "Error retrieving namespaces").await?;
+            args.format.print(namespaces, descriptions_table)
         }
         Command::Status(args) => {
-            output::line(detail(&one(&client, &args.name).await?));
+            output::line(detail(&decode(fetch(&client, &args.name).await?)?));
             Ok(0)
         }
     }
 }
 
 /// Formats a table of names and descriptions, sorted by name.
-pub(super) fn described(found: &Value) -> String {
-    let mut rows: Vec<Vec<String>> = found
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|one| vec![text(one, "Name").to_owned(), text(one, "Description").to_owned()])
-        .collect();
-    if rows.is_empty() {
+pub(super) fn descriptions_table(mut items: Vec<Described>) -> String {
+    if items.is_empty() {
         return "No namespaces found".to_owned();
     }
-    rows.sort();
-    rows.insert(0, row(["Name", "Description"]));
+    items.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut rows = vec![row(["Name", "Description"])];
+    rows.extend(items.iter().map(|item| row([&item.name, &item.description])));
     table(&rows)
 }
 
-async fn one(client: &Client, name: &str) -> Result<Value, Failure> {
+async fn fetch(client: &Client, name: &str) -> Result<Value, Failure> {
     let found = client.get_json(&format!("/v1/namespace/{}", escape(name)), &[]).await;
     found.map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::new(format!(
@@ -137,38 +132,33 @@ async fn apply(client: &Client, args: ApplyArgs) -> Outcome {
         namespace["Description"] = description.into();
     }
     put(client, "/v1/namespaces", &[], &namespace, "Error applying namespace").await?;
-    let name = text(&namespace, "Name");
+    let name = decode::<Described>(namespace)?.name;
     output::line(format!("Successfully applied namespace \"{name}\"!"));
     Ok(0)
 }
 
-fn detail(namespace: &Value) -> String {
-    let names = |field: &str, none: &str| {
-        let names = namespace["Capabilities"][field].as_array().into_iter().flatten();
-        let names: Vec<&str> = names.filter_map(Value::as_str).collect();
-        if names.is_empty() { none.to_owned() } else { names.join(",") }
+fn detail(namespace: &Namespace) -> String {
+    let join = |names: &[String], empty: &str| {
+        if names.is_empty() { empty.to_owned() } else { names.join(",") }
     };
+    let capabilities = &namespace.capabilities;
     let summary = pairs(&[
-        ("Name", text(namespace, "Name").to_owned()),
-        ("Description", text(namespace, "Description").to_owned()),
-        ("Quota", or_none(text(namespace, "Quota"))),
-        ("Enabled Drivers", names("EnabledTaskDrivers", "*")),
-        ("Disabled Drivers", names("DisabledTaskDrivers", "<none>")),
-        ("Enabled Network Modes", names("EnabledNetworkModes", "*")),
-        ("Disabled Network Modes", names("DisabledNetworkModes", "<none>")),
+        ("Name", namespace.name.clone()),
+        ("Description", namespace.description.clone()),
+        ("Quota", or_none(&namespace.quota)),
+        ("Enabled Drivers", join(&capabilities.enabled_task_drivers, "*")),
+        ("Disabled Drivers", join(&capabilities.disabled_task_drivers, "<none>")),
+        ("Enabled Network Modes", join(&capabilities.enabled_network_modes, "*")),
+        ("Disabled Network Modes", join(&capabilities.disabled_network_modes, "<none>")),
     ]);
-    match metadata(&namespace["Meta"]) {
+    match metadata(&namespace.meta) {
         Some(meta) => format!("{summary}\n\nMetadata\n{meta}"),
         None => summary,
     }
 }
 
 /// Formats metadata as sorted key-value pairs. Returns `None` if it is empty.
-pub(super) fn metadata(meta: &Value) -> Option<String> {
-    let meta = meta.as_object().filter(|meta| !meta.is_empty())?;
-    let value = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let mut rows: Vec<(&str, String)> =
-        meta.iter().map(|(key, text)| (key.as_str(), value(text))).collect();
-    rows.sort();
-    Some(pairs(&rows))
+pub(super) fn metadata(meta: &BTreeMap<String, String>) -> Option<String> {
+    let rows: Vec<_> = meta.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
+    (!rows.is_empty()).then(|| pairs(&rows))
 }

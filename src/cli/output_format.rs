@@ -1,9 +1,11 @@
-//! The `-json` and `-t` flags: machine-readable output. Pure: no I/O, clock or randomness.
+//! The `-json` and `-t` flags: machine-readable output.
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::exit::Failure;
-use super::format;
+use super::exit::{Failure, Outcome};
+use super::request::decode;
+use super::{format, output};
 
 /// Output flags shared by commands that print an API response.
 #[derive(Debug, Default, clap::Args)]
@@ -29,6 +31,20 @@ impl OutputFormat {
     /// Whether `-json` or `-t` was given.
     pub(super) fn is_given(&self) -> bool {
         self.json || self.t.is_some()
+    }
+
+    /// Prints `response` unchanged for `-json` or `-t`. Otherwise decodes it and prints
+    /// `describe`'s text.
+    pub(super) fn print<T: DeserializeOwned>(
+        &self,
+        response: Value,
+        describe: impl FnOnce(T) -> String,
+    ) -> Outcome {
+        output::line(match self.render(&response)? {
+            Some(text) => text,
+            None => describe(decode(response)?),
+        });
+        Ok(0)
     }
 }
 

@@ -1,155 +1,210 @@
 //! Resolves an ID prefix to a single job, allocation, evaluation, deployment or node.
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::connection::failed;
+use super::client::{Client, escape};
 use super::exit::{Failure, Outcome};
-use super::format::{self, is_true, text};
+use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
-use crate::cli::client::{Client, escape};
+use super::request::{decode, get, put};
+use super::response::{Allocation, Deployment, JobStub, Node, PrefixMatch, WriteResult};
 
 /// Prints the list at `path` in the `-json` or `-t` format.
-pub(super) async fn all(client: &Client, path: &str, form: &OutputFormat) -> Outcome {
-    let found: Value =
-        client.get_json(path, &[]).await.map_err(failed("Error querying the list"))?;
-    output::line(form.render(&found)?.unwrap_or_default());
+pub(super) async fn all(client: &Client, path: &str, format: &OutputFormat) -> Outcome {
+    let list: Value = get(client, path, &[], "Error querying the list").await?;
+    output::line(format.render(&list)?.unwrap_or_default());
     Ok(0)
 }
 
-/// Resolves a job: an exact ID match wins, otherwise the prefix must be unique.
-pub(super) async fn job(client: &Client, prefix: &str) -> Result<(String, String), Failure> {
-    job_of(client, prefix, "").await
+/// A resolved job.
+#[derive(Debug)]
+pub(super) struct JobRef {
+    pub(super) namespace: String,
+    pub(super) id: String,
 }
 
-/// Like [`job`], but restricted to `periodic` or `parameterized` jobs.
-pub(super) async fn job_of(
+impl JobRef {
+    /// Returns the job's API path followed by `suffix`, such as `/allocations`.
+    pub(super) fn path(&self, suffix: &str) -> String {
+        format!("/v1/job/{}{suffix}", escape(&self.id))
+    }
+
+    /// Returns the query parameters that select the job's namespace.
+    pub(super) fn query(&self) -> [(&str, &str); 1] {
+        [("namespace", &self.namespace)]
+    }
+
+    /// Reads the job's sub-resource `suffix`.
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        client: &Client,
+        suffix: &str,
+        context: &str,
+    ) -> Result<T, Failure> {
+        get(client, &self.path(suffix), &self.query(), context).await
+    }
+
+    /// Writes to the job's sub-resource `suffix`.
+    pub(super) async fn put(
+        &self,
+        client: &Client,
+        suffix: &str,
+        body: &Value,
+        context: &str,
+    ) -> Result<WriteResult, Failure> {
+        decode(put(client, &self.path(suffix), &self.query(), body, context).await?)
+    }
+}
+
+/// The jobs that a prefix may match.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum JobKind {
+    Any,
+    Periodic,
+    Parameterized,
+}
+
+/// Resolves a job: an exact ID match wins, otherwise the prefix must be unique.
+pub(super) async fn job(client: &Client, prefix: &str) -> Result<JobRef, Failure> {
+    job_of_kind(client, prefix, JobKind::Any).await
+}
+
+/// Like [`job`], but only considers jobs of one kind.
+pub(super) async fn job_of_kind(
     client: &Client,
     prefix: &str,
-    kind: &str,
-) -> Result<(String, String), Failure> {
-    let mut found: Vec<Value> = client
-        .get_json("/v1/jobs", &[("prefix", prefix)])
-        .await
-        .map_err(failed("Error querying jobs"))?;
+    kind: JobKind,
+) -> Result<JobRef, Failure> {
+    let mut jobs: Vec<JobStub> =
+        get(client, "/v1/jobs", &[("prefix", prefix)], "Error querying jobs").await?;
     let kind = match kind {
-        "periodic" => {
-            found.retain(|job| is_true(job, "Periodic"));
+        JobKind::Any => "",
+        JobKind::Periodic => {
+            jobs.retain(|job| job.periodic);
             "periodic "
         }
-        "parameterized" => {
-            found.retain(|job| is_true(job, "ParameterizedJob"));
+        JobKind::Parameterized => {
+            jobs.retain(|job| job.parameterized_job);
             "parameterized "
         }
-        _ => "",
-    };
-    let key = |job: &Value| {
-        (text(&job["JobSummary"], "Namespace").to_owned(), text(job, "ID").to_owned())
     };
     // The same ID may exist in several namespaces.
-    let is_exact = |job: &Value| text(job, "ID") == prefix;
-    if found.iter().any(is_exact) {
-        found.retain(is_exact);
+    if jobs.iter().any(|job| job.id == prefix) {
+        jobs.retain(|job| job.id == prefix);
     }
-    match found.as_slice() {
+    match jobs.as_slice() {
         [] => Err(Failure::new(format!("No {kind}job(s) with prefix or ID \"{prefix}\" found"))),
-        [one] => Ok(key(one)),
-        many => Err(Failure::new(format!(
-            "Prefix \"{prefix}\" matched multiple jobs\n\n{}",
-            super::job::status::list_table(many)
-        ))),
+        [job] => Ok(JobRef { namespace: job.job_summary.namespace.clone(), id: job.id.clone() }),
+        several => {
+            let jobs = super::job::status::list_table(several);
+            Err(Failure::new(format!("Prefix \"{prefix}\" matched multiple jobs\n\n{jobs}")))
+        }
     }
 }
 
 /// Resolves an allocation by ID prefix and fetches it.
-pub(super) async fn alloc(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    let stub = one(client, "/v1/allocations", "allocation", prefix, |alloc| {
-        [
-            text(alloc, "ID"),
-            text(alloc, "JobID"),
-            text(alloc, "TaskGroup"),
-            text(alloc, "ClientStatus"),
-        ]
-        .map(str::to_owned)
-    })
-    .await?;
-    let path = format!("/v1/allocation/{}", escape(text(&stub, "ID")));
-    client.get_json(&path, &[]).await.map_err(failed("Error querying allocation"))
+pub(super) async fn alloc(client: &Client, prefix: &str) -> Result<Allocation, Failure> {
+    decode(alloc_json(client, prefix).await?)
 }
 
-/// Resolves an evaluation by ID prefix.
-pub(super) async fn eval(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    one(client, "/v1/evaluations", "evaluation", prefix, |eval| {
-        [text(eval, "ID"), text(eval, "JobID"), text(eval, "TriggeredBy"), text(eval, "Status")]
-            .map(str::to_owned)
+/// Like [`alloc`], but returns the server's JSON unchanged.
+pub(super) async fn alloc_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
+    let stub = unique_match(client, "/v1/allocations", "allocation", prefix, |alloc| {
+        [&alloc.job_id, &alloc.task_group, &alloc.client_status]
+    })
+    .await?;
+    let path = format!("/v1/allocation/{}", escape(&decode::<PrefixMatch>(stub)?.id));
+    get(client, &path, &[], "Error querying allocation").await
+}
+
+/// Resolves an evaluation by ID prefix, and returns the server's JSON unchanged.
+pub(super) async fn eval_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
+    unique_match(client, "/v1/evaluations", "evaluation", prefix, |eval| {
+        [&eval.job_id, &eval.triggered_by, &eval.status]
     })
     .await
 }
 
 /// Resolves a deployment by ID prefix.
-pub(super) async fn deployment(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    one(client, "/v1/deployments", "deployment", prefix, |deployment| {
-        [text(deployment, "ID"), text(deployment, "JobID"), text(deployment, "Status"), ""]
-            .map(str::to_owned)
+pub(super) async fn deployment(client: &Client, prefix: &str) -> Result<Deployment, Failure> {
+    decode(deployment_json(client, prefix).await?)
+}
+
+/// Like [`deployment`], but returns the server's JSON unchanged.
+pub(super) async fn deployment_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
+    unique_match(client, "/v1/deployments", "deployment", prefix, |deployment| {
+        [&deployment.job_id, &deployment.status, ""]
     })
     .await
 }
 
 /// Resolves a node by ID prefix and fetches it.
-pub(super) async fn node(client: &Client, prefix: &str) -> Result<Value, Failure> {
-    let stub = one(client, "/v1/nodes", "node", prefix, |node| {
-        [text(node, "ID"), text(node, "Name"), text(node, "Datacenter"), text(node, "Status")]
-            .map(str::to_owned)
+pub(super) async fn node(client: &Client, prefix: &str) -> Result<Node, Failure> {
+    decode(node_json(client, prefix).await?)
+}
+
+/// Like [`node`], but returns the server's JSON unchanged.
+pub(super) async fn node_json(client: &Client, prefix: &str) -> Result<Value, Failure> {
+    let stub = unique_match(client, "/v1/nodes", "node", prefix, |node| {
+        [&node.name, &node.datacenter, &node.status]
     })
     .await?;
-    let path = format!("/v1/node/{}", escape(text(&stub, "ID")));
-    client.get_json(&path, &[]).await.map_err(failed("Error querying node"))
+    let path = format!("/v1/node/{}", escape(&decode::<PrefixMatch>(stub)?.id));
+    get(client, &path, &[], "Error querying node").await
 }
 
 /// Length of a displayed short ID. A prefix at least this long is never taken for a job name.
 const SHORT_ID_LEN: usize = 8;
 
-async fn one(
+/// Returns the only element of the list at `path` whose ID starts with `prefix`. If there are
+/// several, the error lists their IDs and `columns`.
+async fn unique_match(
     client: &Client,
     path: &str,
     noun: &str,
     prefix: &str,
-    describe: impl Fn(&Value) -> [String; 4],
+    columns: fn(&PrefixMatch) -> [&str; 3],
 ) -> Result<Value, Failure> {
     if prefix.len() < 2 {
         let text = "Identifier must contain at least two characters.";
-        return Err(Failure { hint: no_id(client, noun, prefix).await.hint, ..Failure::new(text) });
+        let hint = not_found_with_hint(client, noun, prefix).await.hint;
+        return Err(Failure { hint, ..Failure::new(text) });
     }
     if !prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-') {
-        return Err(no_id(client, noun, prefix).await);
+        return Err(not_found_with_hint(client, noun, prefix).await);
     }
     // Nomad matches prefixes as bytes, so the query needs an even number of hex digits. The last
     // digit is compared below.
     let digits = prefix.chars().filter(|c| *c != '-').count();
-    let even = &prefix[..prefix.len() - digits % 2];
-    let context = format!("Error querying {noun}");
-    let mut query = vec![("prefix", even)];
+    let mut query = vec![("prefix", &prefix[..prefix.len() - digits % 2])];
     if client.config().namespace.is_empty() {
         query.push(("namespace", "*"));
     }
-    let found: Vec<Value> = client.get_json(path, &query).await.map_err(failed(&context))?;
-    let mut found: Vec<Value> =
-        found.into_iter().filter(|v| text(v, "ID").starts_with(prefix)).collect();
+    let listed: Vec<Value> = get(client, path, &query, &format!("Error querying {noun}")).await?;
+    let mut matches = Vec::new();
+    for json in listed {
+        let item: PrefixMatch = decode(json.clone())?;
+        if item.id.starts_with(prefix) {
+            matches.push((item, json));
+        }
+    }
     // A short job name such as `db` may also be the ID prefix of another job's object.
-    if prefix.len() < SHORT_ID_LEN && found.iter().any(|value| text(value, "JobID") != prefix) {
-        let failure = no_id(client, noun, prefix).await;
+    if prefix.len() < SHORT_ID_LEN && matches.iter().any(|(item, _)| item.job_id != prefix) {
+        let failure = not_found_with_hint(client, noun, prefix).await;
         if failure.hint.is_some() {
             return Err(failure);
         }
     }
-    match found.len() {
-        0 => Err(none(noun, prefix)),
-        1 => Ok(found.remove(0)),
+    match matches.len() {
+        0 => Err(not_found(noun, prefix)),
+        1 => Ok(matches.remove(0).1),
         _ => {
             let mut rows = vec![row(["ID", "", "", ""])];
-            rows.extend(found.iter().map(|value| {
-                let [full, a, b, c] = describe(value);
-                vec![format::id(&full, false), a, b, c]
+            rows.extend(matches.iter().map(|(item, _)| {
+                let [first, second, third] = columns(item);
+                row([&format::id(&item.id, false), first, second, third])
             }));
             Err(Failure::new(format!("Prefix matched multiple {noun}s\n\n{}", table(&rows))))
         }
@@ -157,7 +212,7 @@ async fn one(
 }
 
 /// Returns Nomad's not-found error, whose wording differs by object type.
-fn none(noun: &str, prefix: &str) -> Failure {
+fn not_found(noun: &str, prefix: &str) -> Failure {
     Failure::new(match noun {
         "node" => format!("No node(s) with prefix \"{prefix}\" found"),
         "deployment" => format!(
@@ -168,15 +223,15 @@ fn none(noun: &str, prefix: &str) -> Failure {
 }
 
 /// Returns the not-found error, with a hint if `word` names a job.
-async fn no_id(client: &Client, noun: &str, word: &str) -> Failure {
-    let failure = none(noun, word);
+async fn not_found_with_hint(client: &Client, noun: &str, word: &str) -> Failure {
+    let failure = not_found(noun, word);
     let list = match noun {
         "allocation" => "job allocs",
         "deployment" => "job deployments",
         _ => return failure,
     };
     match job(client, word).await {
-        Ok((_, id)) if id == word || !word.chars().all(|c| c.is_ascii_hexdigit()) => {
+        Ok(JobRef { id, .. }) if id == word || !word.chars().all(|c| c.is_ascii_hexdigit()) => {
             failure.hint(format!("`{id}` is a job; list its {noun}s with `stead {list} {id}`"))
         }
         Ok(_) | Err(_) => failure,

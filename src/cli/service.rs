@@ -4,14 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
+use stead_model::service::ServiceRegistration;
 
-use super::connection::{Connection, failed};
+use super::alloc::checks;
+use super::client::{Client, escape};
+use super::connection::Connection;
 use super::exit::{Failure, Outcome};
-use super::format::{self, list, number, text};
+use super::format;
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
-use crate::cli::client::escape;
+use super::request::{decode, failed, get};
+use super::response::{CheckResult, NamespaceServices};
 
 /// Timeout for fetching check results from a node.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +34,7 @@ pub(super) enum Command {
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// List the instances of a service
@@ -49,7 +53,7 @@ pub(super) struct InfoArgs {
     #[arg(long)]
     page_token: Option<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -84,36 +88,34 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 
 async fn names(args: &ListArgs, connection: &Connection) -> Outcome {
     let context = "Error listing service registrations";
-    let found: Value =
-        connection.client().get_json("/v1/services", &[]).await.map_err(failed(context))?;
-    if let Some(text) = args.form.render(&found)? {
-        output::line(text);
-        return Ok(0);
-    }
+    let services = get(&connection.client(), "/v1/services", &[], context).await?;
     let all_namespaces = connection.namespace().as_deref() == Some("*");
+    args.format
+        .print(services, |services: Vec<NamespaceServices>| names_table(&services, all_namespaces))
+}
+
+fn names_table(namespaces: &[NamespaceServices], all_namespaces: bool) -> String {
     let mut rows = Vec::new();
-    for namespace in found.as_array().into_iter().flatten() {
-        for service in list(namespace, "Services") {
-            let mut cells = vec![text(service, "ServiceName").to_owned(), tags(service)];
+    for NamespaceServices { namespace, services } in namespaces {
+        for service in services {
+            let mut cells = vec![service.service_name.clone(), tags(&service.tags)];
             if all_namespaces {
-                cells.insert(1, text(namespace, "Namespace").to_owned());
+                cells.insert(1, namespace.clone());
             }
             rows.push(cells);
         }
     }
     if rows.is_empty() {
-        output::line("No service registrations found");
-        return Ok(0);
+        return "No service registrations found".to_owned();
     }
     rows.sort();
-    let head = if all_namespaces {
+    let header = if all_namespaces {
         row(["Service Name", "Namespace", "Tags"])
     } else {
         row(["Service Name", "Tags"])
     };
-    rows.insert(0, head);
-    output::line(table(&rows));
-    Ok(0)
+    rows.insert(0, header);
+    table(&rows)
 }
 
 async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
@@ -124,92 +126,92 @@ async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
         query.extend(value.iter().map(|value| (key, value.as_str())));
     }
     let context = "Error listing service registrations";
-    let path = format!("/v1/service/{}", escape(&args.name));
-    let response = connection.client().get(&path, &query).await.map_err(failed(context))?;
-    let found: Vec<Value> = response.json().map_err(failed(context))?;
-    if found.is_empty() {
-        let none =
-            format!("{context}: No service registrations with prefix \"{}\" found", args.name);
-        return Err(Failure::new(none));
+    let (client, path) = (connection.client(), format!("/v1/service/{}", escape(&args.name)));
+    let response = client.get(&path, &query).await.map_err(failed(context))?;
+    let json: Value = response.json().map_err(failed(context))?;
+    let instances: Vec<ServiceRegistration> = decode(json.clone())?;
+    if instances.is_empty() {
+        let name = &args.name;
+        return Err(Failure::new(format!(
+            "{context}: No service registrations with prefix \"{name}\" found"
+        )));
     }
-    if let Some(text) = args.form.render(&json!(found))? {
+    if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
     if args.verbose {
-        for service in &found {
-            output::line(format!("{}\n", detail(service)));
+        for instance in &instances {
+            output::line(format!("{}\n", detail(instance)));
         }
     } else {
         let mut rows = vec![row(["Job ID", "Address", "Tags", "Node ID", "Alloc ID"])];
-        rows.extend(found.iter().map(|service| {
-            vec![
-                text(service, "JobID").to_owned(),
-                address(service),
-                tags(service),
-                format::id(text(service, "NodeID"), false),
-                format::id(text(service, "AllocID"), false),
-            ]
+        rows.extend(instances.iter().map(|instance| {
+            row([
+                &instance.job_id,
+                &address(instance),
+                &tags(&instance.tags),
+                instance.node_id.short(),
+                instance.alloc_id.short(),
+            ])
         }));
         output::line(table(&rows));
     }
-    for alloc in unhealthy(&args.name, &found, connection).await {
-        let alloc = format::id(&alloc, args.verbose);
+    for alloc in unhealthy(&client, &args.name, &instances).await {
+        let alloc = format::id(alloc, args.verbose);
         output::note(format!(
-            "warning: the instance in allocation {alloc} is failing its health checks\nhint: run `stead alloc checks {alloc}`"
+            "warning: the instance in allocation {alloc} is failing its health checks"
         ));
+        output::note(format!("hint: run `stead alloc checks {alloc}`"));
     }
     if !response.next_token.is_empty() {
+        let token = &response.next_token;
         output::note(format!(
-            "More results are available: repeat the command with -page-token {}",
-            response.next_token
+            "More results are available: repeat the command with -page-token {token}"
         ));
     }
     Ok(0)
 }
 
 /// Returns the IDs of the allocations in which a check of `service` is not passing.
-async fn unhealthy(service: &str, found: &[Value], connection: &Connection) -> BTreeSet<String> {
-    let allocs: BTreeSet<&str> = found.iter().map(|one| text(one, "AllocID")).collect();
-    let is_unhealthy = async |alloc: &str| {
-        let path = format!("/v1/client/allocation/{alloc}/checks");
-        // Unreachable nodes are skipped.
-        let client = connection.client();
-        let result = tokio::time::timeout(CHECKS_TIMEOUT, client.get_json::<Value>(&path, &[]));
-        let checks = result.await.ok()?.ok()?;
-        let mut checks = checks.as_object()?.values();
-        let unhealthy =
-            |check: &Value| text(check, "Service") == service && text(check, "Status") != "success";
-        checks.any(unhealthy).then(|| alloc.to_owned())
+async fn unhealthy<'a>(
+    client: &Client,
+    service: &str,
+    instances: &'a [ServiceRegistration],
+) -> Vec<&'a str> {
+    let allocs: BTreeSet<&str> =
+        instances.iter().map(|instance| instance.alloc_id.as_str()).collect();
+    let check = async |alloc: &'a str| {
+        let checks = checks::fetch_within(client, alloc, CHECKS_TIMEOUT).await;
+        let is_unhealthy =
+            |check: &CheckResult| check.service == service && check.status != "success";
+        checks.values().any(is_unhealthy).then_some(alloc)
     };
-    let result = allocs.into_iter().map(is_unhealthy);
-    futures::future::join_all(result).await.into_iter().flatten().collect()
+    futures::future::join_all(allocs.into_iter().map(check)).await.into_iter().flatten().collect()
 }
 
-fn detail(service: &Value) -> String {
-    let plain = |field: &str| text(service, field).to_owned();
+fn detail(instance: &ServiceRegistration) -> String {
     pairs(&[
-        ("ID", plain("ID")),
-        ("Service Name", plain("ServiceName")),
-        ("Namespace", plain("Namespace")),
-        ("Job ID", plain("JobID")),
-        ("Alloc ID", plain("AllocID")),
-        ("Node ID", plain("NodeID")),
-        ("Datacenter", plain("Datacenter")),
-        ("Address", address(service)),
-        ("Tags", tags(service)),
+        ("ID", instance.id.clone()),
+        ("Service Name", instance.service_name.clone()),
+        ("Namespace", instance.namespace.clone()),
+        ("Job ID", instance.job_id.clone()),
+        ("Alloc ID", instance.alloc_id.to_string()),
+        ("Node ID", instance.node_id.to_string()),
+        ("Datacenter", instance.datacenter.clone()),
+        ("Address", address(instance)),
+        ("Tags", tags(&instance.tags)),
     ])
 }
 
-fn tags(service: &Value) -> String {
-    let tags: Vec<&str> = list(service, "Tags").iter().filter_map(Value::as_str).collect();
+fn tags(tags: &[String]) -> String {
     format!("[{}]", tags.join(","))
 }
 
-fn address(service: &Value) -> String {
-    let host = text(service, "Address");
-    match number(service, "Port") {
-        0 => host.to_owned(),
+fn address(instance: &ServiceRegistration) -> String {
+    let host = &instance.address;
+    match instance.port {
+        0 => host.clone(),
         port if host.contains(':') => format!("[{host}]:{port}"),
         port => format!("{host}:{port}"),
     }

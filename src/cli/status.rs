@@ -1,13 +1,13 @@
 //! The top-level `status` command, which searches for an ID and delegates to the matching `status`
 //! subcommand.
 
-use bytes::Bytes;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::connection::{Connection, failed};
+use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::output_format::OutputFormat;
+use super::request::{decode, put};
+use super::response::SearchResult;
 use super::{alloc, eval, job, node};
 
 /// List jobs, or show any object by ID or ID prefix
@@ -28,21 +28,14 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         let jobs = job::status::Args::new(None, args.verbose);
         return job::status::run(jobs, connection).await;
     };
-    let body = Bytes::from(json!({ "Prefix": id, "Context": "all" }).to_string());
-    let what = "Error querying search";
-    let response = connection
-        .client()
-        .send(Method::PUT, "/v1/search", &[], Some(body))
-        .await
-        .map_err(failed(what))?;
-    let response: Value = response.json().map_err(failed(what))?;
-    let matches = |context: &str| response["Matches"][context].as_array().map_or(0, Vec::len);
-    let exact_job = response["Matches"]["jobs"]
-        .as_array()
-        .is_some_and(|jobs| jobs.iter().any(|job| job == id.as_str()));
+    let body = json!({ "Prefix": id, "Context": "all" });
+    let response =
+        put(&connection.client(), "/v1/search", &[], &body, "Error querying search").await?;
+    let SearchResult { matches } = decode(response)?;
+    let exact_job = matches.get("jobs").is_some_and(|jobs| jobs.contains(&id));
     let contexts: Vec<&str> = ["jobs", "allocs", "nodes", "evals", "deployment"]
         .into_iter()
-        .filter(|c| matches(c) > 0)
+        .filter(|context| matches.get(*context).is_some_and(|ids| !ids.is_empty()))
         .collect();
     let verbose = args.verbose;
     match contexts.as_slice() {
@@ -54,7 +47,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
                 alloc: Some(id),
                 short: false,
                 stats: false,
-                form: OutputFormat::default(),
+                format: OutputFormat::default(),
                 verbose,
             };
             alloc::status::run(args, connection).await
@@ -67,7 +60,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
             let args = eval::status::Args {
                 eval: id,
                 monitor: false,
-                form: OutputFormat::default(),
+                format: OutputFormat::default(),
                 verbose,
             };
             eval::status::run(args, connection).await
@@ -78,7 +71,8 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
             Ok(0)
         }
         several => Err(Failure::new(format!(
-            "Multiple matches found for id \"{id}\": {}\nhint: use a longer prefix, or a specific command such as `stead alloc status {id}`",
+            "Multiple matches found for id \"{id}\": {}\n\
+             hint: use a longer prefix, or a specific command such as `stead alloc status {id}`",
             several.join(", ")
         ))),
     }

@@ -2,8 +2,9 @@
 
 use http::Method;
 
-use super::connection::{Connection, failed};
+use super::connection::Connection;
 use super::exit::Outcome;
+use super::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

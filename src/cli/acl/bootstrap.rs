@@ -3,10 +3,11 @@
 use serde_json::json;
 
 use super::token;
-use crate::cli::connection::{Connection, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output_format::OutputFormat;
-use crate::cli::{output, spec};
+use crate::cli::request::put;
+use crate::cli::spec;
 
 /// Create the initial management token
 ///
@@ -19,7 +20,7 @@ pub(in crate::cli) struct Args {
     #[arg(value_name = "path")]
     file: Option<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -29,6 +30,5 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         None => json!({}),
     };
     let created = put(&connection.client(), "/v1/acl/bootstrap", &[], &request, context).await?;
-    output::line(token::shown(&created, &args.form)?);
-    Ok(0)
+    args.format.print(created, token::detail)
 }

@@ -2,13 +2,15 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_model::acl::JobAcl;
 
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{number, text};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{failed, get, put};
+use crate::cli::response::{AclPolicy, Described};
 use crate::cli::spec;
 
 #[derive(Debug, clap::Subcommand)]
@@ -61,7 +63,7 @@ pub(in crate::cli) struct NameArgs {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 fn path(name: &str) -> String {
@@ -79,25 +81,20 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             Ok(0)
         }
         Command::Info(NameArgs { name }) => {
-            let found = client.get_json(&path(&name), &[]).await;
-            output::line(detail(&found.map_err(failed("Error fetching info on ACL policy"))?));
+            let policy =
+                get(&client, &path(&name), &[], "Error fetching info on ACL policy").await?;
+            output::line(detail(policy));
             Ok(0)
         }
         Command::List(args) => {
-            let found = client.get_json("/v1/acl/policies", &[]).await;
-            let found: Value = found.map_err(failed("Error listing ACL policies"))?;
-            let rows = || listed(&found).unwrap_or_else(|| "No policies found".to_owned());
-            output::line(args.form.render(&found)?.unwrap_or_else(rows));
-            Ok(0)
+            let policies =
+                get(&client, "/v1/acl/policies", &[], "Error listing ACL policies").await?;
+            args.format.print(policies, list_table)
         }
         Command::Own(args) => {
-            let found = client.get_json("/v1/acl/policy/self", &[]).await;
-            let found: Value = found.map_err(failed("Error fetching WI policies"))?;
-            let none = || "No policies found for this identity.".to_owned();
-            output::line(
-                args.form.render(&found)?.unwrap_or_else(|| own(&found).unwrap_or_else(none)),
-            );
-            Ok(0)
+            let policies =
+                get(&client, "/v1/acl/policy/self", &[], "Error fetching WI policies").await?;
+            args.format.print(policies, workload_table)
         }
     }
 }
@@ -120,45 +117,41 @@ async fn apply(args: ApplyArgs, connection: &Connection) -> Outcome {
     Ok(0)
 }
 
-fn detail(policy: &Value) -> String {
-    let index = |field| number(policy, field).to_string();
+fn detail(policy: AclPolicy) -> String {
     let mut rows = vec![
-        ("Name", text(policy, "Name").to_owned()),
-        ("Description", text(policy, "Description").to_owned()),
-        ("CreateIndex", index("CreateIndex")),
-        ("ModifyIndex", index("ModifyIndex")),
+        ("Name", policy.name),
+        ("Description", policy.description),
+        ("CreateIndex", policy.create_index.to_string()),
+        ("ModifyIndex", policy.modify_index.to_string()),
     ];
-    let tasks = &policy["JobACL"];
-    for (name, field) in
-        [("Namespace", "Namespace"), ("JobID", "JobID"), ("Group", "Group"), ("Task", "Task")]
-    {
-        if !text(tasks, field).is_empty() {
-            rows.push((name, text(tasks, field).to_owned()));
-        }
+    let JobAcl { namespace, job_id, group, task } = policy.job_acl;
+    let scope = [("Namespace", namespace), ("JobID", job_id), ("Group", group), ("Task", task)];
+    rows.extend(scope.into_iter().filter(|(_, value)| !value.is_empty()));
+    format!("{}\n\nRules\n\n{}", pairs(&rows), policy.rules)
+}
+
+fn list_table(policies: Vec<Described>) -> String {
+    if policies.is_empty() {
+        return "No policies found".to_owned();
     }
-    format!("{}\n\nRules\n\n{}", pairs(&rows), text(policy, "Rules"))
+    let mut rows = vec![row(["Name", "Description"])];
+    rows.extend(policies.into_iter().map(|policy| vec![policy.name, policy.description]));
+    table(&rows)
 }
 
-fn rows(found: &Value, head: Vec<String>, row: fn(&Value) -> Vec<String>) -> Option<String> {
-    let found = found.as_array().filter(|list| !list.is_empty())?;
-    let rows: Vec<_> = std::iter::once(head).chain(found.iter().map(row)).collect();
-    Some(table(&rows))
-}
-
-fn listed(found: &Value) -> Option<String> {
-    rows(found, row(["Name", "Description"]), |policy| {
-        row([text(policy, "Name"), text(policy, "Description")])
-    })
-}
-
-fn own(found: &Value) -> Option<String> {
-    rows(found, row(["Name", "Job ID", "Group Name", "Task Name"]), |policy| {
-        let of = |field| match text(&policy["JobACL"], field) {
-            "" => "<unavailable>",
-            name => name,
-        };
-        row([text(policy, "Name"), of("JobID"), of("Group"), of("Task")])
-    })
+/// Formats policies with the workload that each applies to.
+fn workload_table(policies: Vec<AclPolicy>) -> String {
+    if policies.is_empty() {
+        return "No policies found for this identity.".to_owned();
+    }
+    let or_unavailable =
+        |name: String| if name.is_empty() { "<unavailable>".to_owned() } else { name };
+    let mut rows = vec![row(["Name", "Job ID", "Group Name", "Task Name"])];
+    rows.extend(policies.into_iter().map(|policy| {
+        let JobAcl { job_id, group, task, .. } = policy.job_acl;
+        vec![policy.name, or_unavailable(job_id), or_unavailable(group), or_unavailable(task)]
+    }));
+    table(&rows)
 }
 
 /// Converts policy names to the API's policy links. Fails if there are none.

@@ -2,14 +2,16 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_model::acl::AclRole;
 
 use super::policy::links;
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, list, number, text};
+use crate::cli::format::or_none;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -38,7 +40,7 @@ pub(in crate::cli) struct CreateArgs {
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// Update an ACL role
@@ -72,14 +74,14 @@ pub(in crate::cli) struct InfoArgs {
     #[arg(long)]
     by_name: bool,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// List ACL roles
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 fn path(id: &str) -> String {
@@ -94,41 +96,36 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
                 Failure::new("ACL role name must be specified using the -name flag")
             })?;
             let policies = links(&args.policy)?;
-            let role = json!({
-                "Name": name,
-                "Description": args.description.unwrap_or_default(),
-                "Policies": policies,
-            });
+            let description = args.description.unwrap_or_default();
+            let role = json!({ "Name": name, "Description": description, "Policies": policies });
             let created =
                 put(&client, "/v1/acl/role", &[], &role, "Error creating ACL role").await?;
-            output::line(shown(&created, &args.form)?);
+            args.format.print(created, detail)
         }
-        Command::Update(args) => return update(args, connection).await,
+        Command::Update(args) => update(args, connection).await,
         Command::Delete(IdArgs { id }) => {
             let deleted = client.send(Method::DELETE, &path(&id), &[], None).await;
             deleted.map_err(failed("Error deleting ACL role"))?;
             output::line(format!("ACL role {id} successfully deleted"));
+            Ok(0)
         }
         Command::Info(args) => {
-            let named = format!("/v1/acl/role/name/{}", escape(&args.id));
-            let path = if args.by_name { named } else { path(&args.id) };
-            let found = client.get_json(&path, &[]).await.map_err(failed("Error reading ACL role"));
-            output::line(shown(&found?, &args.form)?);
+            let by_name = format!("/v1/acl/role/name/{}", escape(&args.id));
+            let path = if args.by_name { by_name } else { path(&args.id) };
+            args.format.print(get(&client, &path, &[], "Error reading ACL role").await?, detail)
         }
         Command::List(args) => {
-            let found = client.get_json("/v1/acl/roles", &[]).await;
-            let found: Value = found.map_err(failed("Error listing ACL roles"))?;
-            output::line(args.form.render(&found)?.unwrap_or_else(|| listed(&found)));
+            let roles = get(&client, "/v1/acl/roles", &[], "Error listing ACL roles").await?;
+            args.format.print(roles, |roles: Vec<AclRole>| list_table(&roles))
         }
     }
-    Ok(0)
 }
 
 async fn update(args: UpdateArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let context = "Error updating ACL role";
     let mut role: Value = client.newest_json(&path(&args.id)).await.map_err(failed(context))?;
-    let CreateArgs { name, description, policy, form } = args.to;
+    let CreateArgs { name, description, policy, format } = args.to;
     if args.no_merge {
         role = json!({ "ID": args.id });
     }
@@ -142,38 +139,34 @@ async fn update(args: UpdateArgs, connection: &Connection) -> Outcome {
         role["Policies"] = links(&policy)?.into();
     }
     let updated = put(&client, &path(&args.id), &[], &role, context).await?;
-    output::line(shown(&updated, &form)?);
-    Ok(0)
+    format.print(updated, detail)
 }
 
-fn policies(role: &Value) -> String {
-    let names = list(role, "Policies").iter().map(|link| text(link, "Name"));
-    names.collect::<Vec<_>>().join(",")
+fn policies(role: &AclRole) -> String {
+    role.policies.iter().map(|link| link.name.as_str()).collect::<Vec<_>>().join(",")
 }
 
-fn shown(role: &Value, form: &OutputFormat) -> Result<String, Failure> {
-    Ok(form.render(role)?.unwrap_or_else(|| detail(role)))
-}
-
-fn detail(role: &Value) -> String {
+fn detail(role: AclRole) -> String {
+    let policies = policies(&role);
     pairs(&[
-        ("ID", text(role, "ID").to_owned()),
-        ("Name", text(role, "Name").to_owned()),
-        ("Description", format::or_none(text(role, "Description"))),
-        ("Policies", policies(role)),
-        ("Create Index", number(role, "CreateIndex").to_string()),
-        ("Modify Index", number(role, "ModifyIndex").to_string()),
+        ("ID", role.id),
+        ("Name", role.name),
+        ("Description", or_none(&role.description)),
+        ("Policies", policies),
+        ("Create Index", role.create_index.to_string()),
+        ("Modify Index", role.modify_index.to_string()),
     ])
 }
 
-fn listed(found: &Value) -> String {
-    let Some(found) = found.as_array().filter(|list| !list.is_empty()) else {
+fn list_table(roles: &[AclRole]) -> String {
+    if roles.is_empty() {
         return "No ACL roles found".to_owned();
-    };
+    }
     let mut rows = vec![row(["ID", "Name", "Description", "Policies"])];
-    rows.extend(found.iter().map(|role| {
-        let description = format::or_none(text(role, "Description"));
-        row([text(role, "ID"), text(role, "Name"), &description, &policies(role)])
-    }));
+    rows.extend(
+        roles
+            .iter()
+            .map(|role| row([&role.id, &role.name, &or_none(&role.description), &policies(role)])),
+    );
     table(&rows)
 }

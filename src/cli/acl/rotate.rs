@@ -2,15 +2,18 @@
 
 use serde_json::json;
 
-use crate::cli::connection::{Connection, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output;
+use crate::cli::request::put;
 
 pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {
     let context = "Error rotating the management token";
     put(&connection.client(), "/v1/acl/rotate", &[], &json!({}), context).await?;
     output::line(
-        "Management token rotated. Each server has the new token in `server/management.token` in its data directory.\nTokens created with the old one remain valid; review them with `stead acl token list`.",
+        "Management token rotated. Each server has the new token in `server/management.token` in \
+         its data directory.\n\
+         Tokens created with the old one remain valid; review them with `stead acl token list`.",
     );
     Ok(0)
 }

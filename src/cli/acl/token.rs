@@ -6,11 +6,12 @@ use stead_model::Timestamp;
 use stead_sys::clock;
 
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{is_true, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, failed, get, put, try_get};
+use crate::cli::response::{AclToken, Described};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -52,14 +53,14 @@ pub(in crate::cli) struct TokenArgs {
     #[arg(long)]
     global: bool,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// Create an ACL token
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct CreateArgs {
     #[command(flatten)]
-    rights: TokenArgs,
+    fields: TokenArgs,
     /// Time until the token expires, such as 8h [default: never]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
@@ -74,7 +75,7 @@ pub(in crate::cli) struct CreateArgs {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct UpdateArgs {
     #[command(flatten)]
-    rights: TokenArgs,
+    fields: TokenArgs,
     /// Accessor ID of the token
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
@@ -87,14 +88,14 @@ pub(in crate::cli) struct AccessorArgs {
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// Output flags of `list` and `self`
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 fn path(accessor: &str) -> String {
@@ -103,15 +104,20 @@ fn path(accessor: &str) -> String {
 
 /// Warns about each policy of the token that does not exist. As in Nomad, this is not an error,
 /// because the policy may be created later.
-async fn warn_about_missing_policies(client: &Client, token: &Value) {
-    let known: Value = client.get_json("/v1/acl/policies", &[]).await.unwrap_or_default();
-    let Some(known) = known.as_array() else { return };
-    let wanted = token["Policies"].as_array().into_iter().flatten();
-    for name in wanted.filter(|name| known.iter().all(|one| one["Name"] != **name)) {
-        output::note(format!(
-            "warning: policy {name} does not exist yet; create it with `stead acl policy apply`"
-        ));
+async fn warn_about_missing_policies(client: &Client, token: &Value) -> Result<(), Failure> {
+    let token: AclToken = decode(token.clone())?;
+    let Some(existing) = try_get::<Vec<Described>>(client, "/v1/acl/policies", &[]).await else {
+        return Ok(());
+    };
+    for name in &token.policies {
+        if existing.iter().all(|policy| policy.name != *name) {
+            output::note(format!(
+                "warning: policy \"{name}\" does not exist yet; create it with `stead acl policy \
+                 apply`"
+            ));
+        }
     }
+    Ok(())
 }
 
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -119,126 +125,120 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     match command {
         Command::Create(args) => {
             let mut token = json!({ "Type": "client" });
-            let form = apply(args.rights, &mut token);
+            let format = apply(args.fields, &mut token);
             token["ExpirationTTL"] = args.ttl.unwrap_or_default().into();
             token["AccessorID"] = args.accessor.unwrap_or_default().into();
-            let context = "Error creating token";
-            let created = put(&client, "/v1/acl/token", &[], &token, context).await?;
-            warn_about_missing_policies(&client, &created).await;
-            output::line(shown(&created, &form)?);
+            let created =
+                put(&client, "/v1/acl/token", &[], &token, "Error creating token").await?;
+            warn_about_missing_policies(&client, &created).await?;
+            format.print(created, detail)
         }
         Command::Update(args) => {
             let path = path(&args.accessor);
-            let found = client.get_json(&path, &[]).await;
-            let mut token: Value = found.map_err(failed("Error fetching token"))?;
-            let form = apply(args.rights, &mut token);
+            let mut token = get(&client, &path, &[], "Error fetching token").await?;
+            let format = apply(args.fields, &mut token);
             let updated = put(&client, &path, &[], &token, "Error updating token").await?;
-            warn_about_missing_policies(&client, &updated).await;
-            output::line(shown(&updated, &form)?);
+            warn_about_missing_policies(&client, &updated).await?;
+            format.print(updated, detail)
         }
         Command::Delete(args) => {
             let deleted = client.send(Method::DELETE, &path(&args.accessor), &[], None).await;
             deleted.map_err(failed("Error deleting token"))?;
             output::line(format!("Token {} successfully deleted", args.accessor));
+            Ok(0)
         }
         Command::Info(args) => {
-            let found = client.get_json(&path(&args.accessor), &[]).await;
-            output::line(shown(&found.map_err(failed("Error fetching token"))?, &args.form)?);
+            let token = get(&client, &path(&args.accessor), &[], "Error fetching token").await?;
+            args.format.print(token, detail)
         }
         Command::Own(args) => {
-            let found = client.get_json("/v1/acl/token/self", &[]).await;
-            output::line(shown(&found.map_err(failed("Error fetching self token"))?, &args.form)?);
+            let token =
+                get(&client, "/v1/acl/token/self", &[], "Error fetching self token").await?;
+            args.format.print(token, detail)
         }
         Command::List(args) => {
-            let found = client.get_json("/v1/acl/tokens", &[]).await;
-            let found: Value = found.map_err(failed("Error listing ACL tokens"))?;
-            output::line(args.form.render(&found)?.unwrap_or_else(|| listed(&found)));
+            let tokens = get(&client, "/v1/acl/tokens", &[], "Error listing ACL tokens").await?;
+            args.format.print(tokens, list_table)
         }
     }
-    Ok(0)
 }
 
 /// Sets the fields of `token` for which a flag was given, and returns the output format.
-fn apply(rights: TokenArgs, token: &mut Value) -> OutputFormat {
-    if let Some(name) = rights.name {
+fn apply(fields: TokenArgs, token: &mut Value) -> OutputFormat {
+    if let Some(name) = fields.name {
         token["Name"] = name.into();
     }
-    if let Some(kind) = rights.kind {
+    if let Some(kind) = fields.kind {
         token["Type"] = kind.into();
     }
-    if !rights.policy.is_empty() {
-        token["Policies"] = rights.policy.into();
+    if !fields.policy.is_empty() {
+        token["Policies"] = fields.policy.into();
     }
-    let by_id = rights.role_id.iter().map(|id| json!({ "ID": id }));
+    let by_id = fields.role_id.iter().map(|id| json!({ "ID": id }));
     let roles: Vec<Value> =
-        by_id.chain(rights.role_name.iter().map(|name| json!({ "Name": name }))).collect();
+        by_id.chain(fields.role_name.iter().map(|name| json!({ "Name": name }))).collect();
     if !roles.is_empty() {
         token["Roles"] = roles.into();
     }
-    if rights.global {
+    if fields.global {
         token["Global"] = true.into();
     }
-    rights.form
+    fields.format
 }
 
 /// Formats a time as Go's `Time.String` does.
-fn time(token: &Value, field: &str) -> String {
-    match text(token, field) {
+fn time(rfc3339: &str) -> String {
+    match rfc3339 {
         "" => "<none>".to_owned(),
         time => format!("{} +0000 UTC", time.trim_end_matches('Z').replace('T', " ")),
     }
 }
 
 /// Formats a token, including its secret.
-pub(in crate::cli) fn shown(token: &Value, form: &OutputFormat) -> Result<String, Failure> {
-    Ok(form.render(token)?.unwrap_or_else(|| detail(token)))
-}
-
-fn detail(token: &Value) -> String {
-    let policies = list(token, "Policies").iter().filter_map(Value::as_str);
-    let policies = policies.collect::<Vec<_>>().join(" ");
-    let is_management = text(token, "Type") == "management";
+pub(super) fn detail(token: AclToken) -> String {
+    let is_management = token.kind == "management";
+    let policies =
+        if is_management { "n/a".to_owned() } else { format!("[{}]", token.policies.join(" ")) };
     let mut rows = vec![
-        ("Accessor ID", text(token, "AccessorID").to_owned()),
-        ("Secret ID", text(token, "SecretID").to_owned()),
-        ("Name", text(token, "Name").to_owned()),
-        ("Type", text(token, "Type").to_owned()),
-        ("Global", is_true(token, "Global").to_string()),
-        ("Create Time", time(token, "CreateTime")),
-        ("Expiry Time", time(token, "ExpirationTime")),
-        ("Create Index", number(token, "CreateIndex").to_string()),
-        ("Modify Index", number(token, "ModifyIndex").to_string()),
-        ("Policies", if is_management { "n/a".to_owned() } else { format!("[{policies}]") }),
+        ("Accessor ID", token.accessor_id),
+        ("Secret ID", token.secret_id),
+        ("Name", token.name),
+        ("Type", token.kind),
+        ("Global", token.global.to_string()),
+        ("Create Time", time(&token.create_time)),
+        ("Expiry Time", time(&token.expiration_time)),
+        ("Create Index", token.create_index.to_string()),
+        ("Modify Index", token.modify_index.to_string()),
+        ("Policies", policies),
     ];
     if is_management {
         rows.push(("Roles", "n/a".to_owned()));
         return pairs(&rows);
     }
-    let roles = list(token, "Roles");
-    if roles.is_empty() {
+    if token.roles.is_empty() {
         return format!("{}\n\nRoles\n<none>", pairs(&rows));
     }
-    let roles = roles.iter().map(|role| row([text(role, "ID"), text(role, "Name")]));
-    let roles: Vec<_> = std::iter::once(row(["ID", "Name"])).chain(roles).collect();
+    let mut roles = vec![row(["ID", "Name"])];
+    roles.extend(token.roles.into_iter().map(|role| vec![role.id, role.name]));
     format!("{}\n\nRoles\n{}", pairs(&rows), table(&roles))
 }
 
-fn listed(found: &Value) -> String {
-    let now = Timestamp(clock::unix_nanos());
-    let Some(found) = found.as_array().filter(|list| !list.is_empty()) else {
+fn list_table(tokens: Vec<AclToken>) -> String {
+    if tokens.is_empty() {
         return "No tokens found".to_owned();
-    };
+    }
+    let now = Timestamp(clock::unix_nanos());
     let mut rows = vec![row(["Name", "Type", "Global", "Accessor ID", "Expired"])];
-    rows.extend(found.iter().map(|token| {
-        let end = Timestamp::parse_rfc3339(text(token, "ExpirationTime"));
-        let is_expired = end.is_some_and(|end| end <= now);
-        row([
-            text(token, "Name"),
-            text(token, "Type"),
-            &is_true(token, "Global").to_string(),
-            text(token, "AccessorID"),
-            &is_expired.to_string(),
-        ])
+    rows.extend(tokens.into_iter().map(|token| {
+        let is_expired =
+            Timestamp::parse_rfc3339(&token.expiration_time).is_some_and(|expiry| expiry <= now);
+        vec![
+            token.name,
+            token.kind,
+            token.global.to_string(),
+            token.accessor_id,
+            is_expired.to_string(),
+        ]
     }));
     table(&rows)
 }

@@ -1,14 +1,15 @@
 //! The `alloc checks` command.
 
-use serde_json::Value;
+use std::time::Duration;
 
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, number, text};
-use crate::cli::output::{self, row, table};
+use crate::cli::output::{row, table};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::resolve;
+use crate::cli::request::{get, try_get};
+use crate::cli::response::{CheckResult, CheckResults};
+use crate::cli::{format, resolve};
 
 /// Show the health check results of an allocation
 #[derive(Debug, clap::Args)]
@@ -16,7 +17,7 @@ pub(in crate::cli) struct Args {
     /// Allocation ID or ID prefix
     alloc: String,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Accepted for Nomad compatibility; all details are always shown
     #[arg(long)]
     verbose: bool,
@@ -25,64 +26,60 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
-    let path = path(&alloc);
-    let found: Value =
-        client.get_json(&path, &[]).await.map_err(failed("Error querying allocation checks"))?;
-    if let Some(text) = args.form.render(&found)? {
-        output::line(text);
-        return Ok(0);
-    }
-    let checks: Vec<&Value> = found.as_object().into_iter().flat_map(|map| map.values()).collect();
-    output::line(format!("Status of {} Nomad Service Checks\n", checks.len()));
-    for check in checks {
-        output::line(format!("{}\n", detail(check)));
-    }
-    Ok(0)
+    let checks = get(&client, &path(&alloc.id), &[], "Error querying allocation checks").await?;
+    args.format.print(checks, |checks: CheckResults| {
+        let mut sections = vec![format!("Status of {} Nomad Service Checks", checks.len())];
+        sections.extend(checks.values().map(detail));
+        sections.join("\n\n") + "\n"
+    })
 }
 
-fn path(alloc: &Value) -> String {
-    format!("/v1/client/allocation/{}/checks", escape(text(alloc, "ID")))
+/// Returns the API path of an allocation's check results.
+pub(in crate::cli) fn path(alloc_id: &str) -> String {
+    format!("/v1/client/allocation/{}/checks", escape(alloc_id))
 }
 
-fn detail(check: &Value) -> String {
+/// Fetches an allocation's check results. Returns no results on any error or after `timeout`.
+pub(in crate::cli) async fn fetch_within(
+    client: &Client,
+    alloc_id: &str,
+    timeout: Duration,
+) -> CheckResults {
+    let checks = tokio::time::timeout(timeout, try_get(client, &path(alloc_id), &[])).await;
+    checks.ok().flatten().unwrap_or_default()
+}
+
+fn detail(check: &CheckResult) -> String {
+    let field = |name: &str, value: &str| row([name, "=", value]);
     let mut rows = vec![
-        ("ID", text(check, "ID").to_owned()),
-        ("Name", text(check, "Check").to_owned()),
-        ("Group", text(check, "Group").to_owned()),
-        ("Task", task(check)),
-        ("Service", text(check, "Service").to_owned()),
-        ("Status", text(check, "Status").to_owned()),
+        field("ID", &check.id),
+        field("Name", &check.check),
+        field("Group", &check.group),
+        field("Task", task(check)),
+        field("Service", &check.service),
+        field("Status", &check.status),
     ];
-    if number(check, "StatusCode") != 0 {
-        rows.push(("StatusCode", number(check, "StatusCode").to_string()));
+    if check.status_code != 0 {
+        rows.push(field("StatusCode", &check.status_code.to_string()));
     }
-    rows.push(("Mode", text(check, "Mode").to_owned()));
-    rows.push(("Timestamp", format::time(number(check, "Timestamp") * 1_000_000_000)));
-    rows.push(("Output", text(check, "Output").to_owned()));
-    let rows: Vec<Vec<String>> =
-        rows.into_iter().map(|(key, value)| vec![key.to_owned(), "=".to_owned(), value]).collect();
+    rows.push(field("Mode", &check.mode));
+    rows.push(field("Timestamp", &format::time(check.timestamp.saturating_mul(1_000_000_000))));
+    rows.push(field("Output", &check.output));
     table(&rows)
 }
 
-fn task(check: &Value) -> String {
-    match text(check, "Task") {
-        "" => "(group)".to_owned(),
-        task => task.to_owned(),
-    }
+fn task(check: &CheckResult) -> &str {
+    if check.task.is_empty() { "(group)" } else { &check.task }
 }
 
 /// Formats a table of the allocation's checks for `alloc status`. Returns `None` if there are none
 /// or the request fails.
-pub(super) async fn summary(client: &Client, alloc: &Value) -> Option<String> {
-    let found: Value = client.get_json(&path(alloc), &[]).await.ok()?;
-    let mut rows: Vec<Vec<String>> = found
-        .as_object()?
-        .values()
-        .map(|check| {
-            let plain = |field: &str| text(check, field).to_owned();
-            vec![plain("Service"), task(check), plain("Check"), plain("Mode"), plain("Status")]
-        })
-        .collect();
+pub(super) async fn summary(client: &Client, alloc_id: &str) -> Option<String> {
+    let checks = try_get::<Option<CheckResults>>(client, &path(alloc_id), &[]).await??;
+    let cells = |check: &CheckResult| {
+        row([&check.service, task(check), &check.check, &check.mode, &check.status])
+    };
+    let mut rows: Vec<Vec<String>> = checks.values().map(cells).collect();
     rows.sort();
     rows.insert(0, row(["Service", "Task", "Name", "Mode", "Status"]));
     Some(format!("Nomad Service Checks:\n{}", table(&rows)))

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::select_task;
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::text;
+use crate::cli::request::{failed, send};
+use crate::cli::response::WriteResult;
 use crate::cli::{monitor, output, resolve};
 
 /// Send a signal to an allocation's tasks
@@ -33,7 +34,7 @@ pub(in crate::cli) async fn signal(args: SignalArgs, connection: &Connection) ->
         Some(name) => select_task(&alloc, Some(name))?,
         None => String::new(),
     };
-    let path = format!("/v1/client/allocation/{}/signal", escape(text(&alloc, "ID")));
+    let path = format!("/v1/client/allocation/{}/signal", escape(&alloc.id));
     let body = json!({ "Task": task, "Signal": args.signal });
     let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
     response.map_err(failed("Error signalling allocation"))?;
@@ -62,7 +63,7 @@ pub(in crate::cli) async fn restart(args: RestartArgs, connection: &Connection) 
         Some(name) => select_task(&alloc, Some(name))?,
         None => String::new(),
     };
-    let path = format!("/v1/client/allocation/{}/restart", escape(text(&alloc, "ID")));
+    let path = format!("/v1/client/allocation/{}/restart", escape(&alloc.id));
     let body = json!({ "TaskName": task, "AllTasks": args.all_tasks });
     let response = client.send(Method::PUT, &path, &[], Some(Bytes::from(body.to_string()))).await;
     response.map_err(failed("Failed to restart allocation"))?;
@@ -91,16 +92,14 @@ pub(in crate::cli) struct StopArgs {
 pub(in crate::cli) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
-    let path = format!("/v1/allocation/{}/stop", escape(text(&alloc, "ID")));
+    let path = format!("/v1/allocation/{}/stop", escape(&alloc.id));
     let query: &[(&str, &str)] =
         if args.no_shutdown_delay { &[("no_shutdown_delay", "true")] } else { &[] };
-    let context = "Error stopping allocation";
-    let response = client.send(Method::PUT, &path, query, None).await.map_err(failed(context))?;
-    let response: Value = response.json().map_err(failed(context))?;
-    let eval = text(&response, "EvalID");
+    let WriteResult { eval_id, .. } =
+        send(&client, Method::PUT, &path, query, "Error stopping allocation").await?;
     if args.detach {
-        output::line(eval);
+        output::line(eval_id);
         return Ok(0);
     }
-    monitor::evaluation(&client, eval, args.verbose).await
+    monitor::evaluation(&client, &eval_id, args.verbose).await
 }

@@ -2,9 +2,9 @@
 
 use super::{select_alloc, select_task, session};
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::text;
+use crate::cli::request::failed;
 
 /// Run a command in a running task
 ///
@@ -24,10 +24,10 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     group: Option<String>,
     /// Forward stdin to the command [default: true]
-    #[arg(short, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(short, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     interactive: Option<bool>,
     /// Allocate a pseudo-terminal [default: true if stdin and stdout are terminals]
-    #[arg(short, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(short, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     tty: Option<bool>,
     /// Escape character for terminal sessions; an empty string disables escapes
     #[arg(short = 'e', default_value = "~")]
@@ -50,7 +50,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     let command = serde_json::to_string(&args.command)
         .map_err(|error| Failure::with_context("failed to exec into task", &error))?;
-    let path = format!("/v1/client/allocation/{}/exec", escape(text(&alloc, "ID")));
+    let path = format!("/v1/client/allocation/{}/exec", escape(&alloc.id));
     let query = [
         ("task", task.as_str()),
         ("tty", if tty { "true" } else { "false" }),

@@ -1,14 +1,14 @@
 //! The `alloc fs` command.
 
-use serde_json::Value;
-
 use super::select_alloc;
 use super::tail::{Tail, TailOffset};
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, is_true, text};
+use crate::cli::format;
 use crate::cli::output::{self, row, table};
+use crate::cli::request::{failed, get};
+use crate::cli::response::FileInfo;
 
 /// List or print files in an allocation's directory
 #[derive(Debug, clap::Args)]
@@ -48,28 +48,23 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
-    let id = escape(text(&alloc, "ID"));
+    let id = escape(&alloc.id);
     let query = [("path", args.path.as_str())];
     let context = "Error reading file";
-    let info: Value = client
-        .get_json(&format!("/v1/client/fs/stat/{id}"), &query)
-        .await
-        .map_err(failed(context))?;
+    let info: FileInfo = get(&client, &format!("/v1/client/fs/stat/{id}"), &query, context).await?;
     if args.stat {
         let mut rows = vec![row(["Mode", "Size", "Modified Time", "Content Type", "Name"])];
         let mut cells = cells(&info, args.machine);
-        cells.insert(3, text(&info, "ContentType").to_owned());
+        cells.insert(3, info.content_type);
         rows.push(cells);
         output::line(table(&rows));
         return Ok(0);
     }
-    if is_true(&info, "IsDir") {
-        let found: Vec<Value> = client
-            .get_json(&format!("/v1/client/fs/ls/{id}"), &query)
-            .await
-            .map_err(failed(context))?;
+    if info.is_dir {
+        let entries: Vec<FileInfo> =
+            get(&client, &format!("/v1/client/fs/ls/{id}"), &query, context).await?;
         let mut rows = vec![row(["Mode", "Size", "Modified Time", "Name"])];
-        rows.extend(found.iter().map(|info| cells(info, args.machine)));
+        rows.extend(entries.iter().map(|info| cells(info, args.machine)));
         output::line(table(&rows));
         return Ok(0);
     }
@@ -88,13 +83,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-fn cells(info: &Value, in_bytes: bool) -> Vec<String> {
-    let size = info["Size"].as_u64().unwrap_or(0);
-    let slash = if is_true(info, "IsDir") { "/" } else { "" };
+fn cells(info: &FileInfo, in_bytes: bool) -> Vec<String> {
+    let slash = if info.is_dir { "/" } else { "" };
     vec![
-        text(info, "FileMode").to_owned(),
-        if in_bytes { size.to_string() } else { format::bytes(size) },
-        format::time_text(text(info, "ModTime")),
-        format!("{}{slash}", text(info, "Name")),
+        info.file_mode.clone(),
+        if in_bytes { info.size.to_string() } else { format::bytes(info.size) },
+        format::time_text(&info.mod_time),
+        format!("{}{slash}", info.name),
     ]
 }

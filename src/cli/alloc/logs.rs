@@ -3,10 +3,10 @@
 use super::tail::{Tail, TailOffset};
 use super::{select_alloc, select_task};
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::text;
 use crate::cli::output;
+use crate::cli::request::failed;
 
 /// Print a task's stdout and stderr
 ///
@@ -56,7 +56,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
     let task = select_task(&alloc, args.task_flag.as_deref().or(args.task.as_deref()))?;
-    let id = text(&alloc, "ID");
+    let id = &alloc.id;
     let both = args.stdout == args.stderr;
     if both && args.follow {
         let out = show(&client, &args, id, &task, "stdout");

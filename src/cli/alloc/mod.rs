@@ -1,6 +1,6 @@
 //! The `alloc` commands, and the allocation and task selection that they share.
 
-mod checks;
+pub(super) mod checks;
 mod control;
 pub(super) mod exec;
 pub(super) mod fs;
@@ -9,13 +9,11 @@ mod session;
 pub(super) mod status;
 mod tail;
 
-use serde_json::Value;
-
+use super::client::Client;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
-use super::format::{list, number, text};
-use super::{connection, resolve};
-use crate::cli::client::{Client, escape};
+use super::resolve;
+use super::response::Allocation;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -59,37 +57,28 @@ async fn select_alloc(
     name: &str,
     is_job: bool,
     group: Option<&str>,
-) -> Result<Value, Failure> {
+) -> Result<Allocation, Failure> {
     if !is_job {
         return resolve::alloc(client, name).await;
     }
-    let (namespace, id) = resolve::job(client, name).await?;
-    let path = format!("/v1/job/{}/allocations", escape(&id));
-    let context = "Error fetching allocations";
-    let allocs: Vec<Value> = client
-        .get_json(&path, &[("namespace", &namespace)])
-        .await
-        .map_err(connection::failed(context))?;
-    let of_group = |alloc: &&Value| group.is_none_or(|group| text(alloc, "TaskGroup") == group);
-    let newest = allocs
-        .iter()
-        .filter(of_group)
-        .max_by_key(|a| (text(a, "ClientStatus") == "running", number(a, "CreateIndex")));
+    let job = resolve::job(client, name).await?;
+    let allocs: Vec<Allocation> =
+        job.get(client, "/allocations", "Error fetching allocations").await?;
+    let in_group =
+        allocs.iter().filter(|alloc| group.is_none_or(|group| alloc.task_group == group));
+    let newest = in_group.max_by_key(|alloc| (alloc.is_running(), alloc.create_index));
     let newest = newest.ok_or_else(|| {
         let group = group.map(|group| format!(" in group \"{group}\"")).unwrap_or_default();
-        Failure::new(format!("No allocations found for job \"{id}\"{group}"))
+        Failure::new(format!("No allocations found for job \"{}\"{group}", job.id))
     })?;
-    resolve::alloc(client, text(newest, "ID")).await
+    resolve::alloc(client, &newest.id).await
 }
 
 /// Returns the task called `name`, or the allocation's only task if `name` is `None`.
-fn select_task(alloc: &Value, name: Option<&str>) -> Result<String, Failure> {
-    let group = list(&alloc["Job"], "TaskGroups")
-        .iter()
-        .find(|g| text(g, "Name") == text(alloc, "TaskGroup"));
-    let tasks: Vec<&str> = group
-        .map(|group| list(group, "Tasks").iter().map(|task| text(task, "Name")).collect())
-        .unwrap_or_default();
+fn select_task(alloc: &Allocation, name: Option<&str>) -> Result<String, Failure> {
+    let group = alloc.job.task_groups.iter().find(|group| group.name == alloc.task_group);
+    let tasks: Vec<&str> =
+        group.iter().flat_map(|group| &group.tasks).map(|task| task.name.as_str()).collect();
     match name {
         Some(name) if tasks.contains(&name) => Ok(name.to_owned()),
         Some(name) => Err(Failure::new(format!(
@@ -99,7 +88,7 @@ fn select_task(alloc: &Value, name: Option<&str>) -> Result<String, Failure> {
         None if tasks.len() == 1 => Ok(tasks[0].to_owned()),
         None => Err(Failure::new(format!(
             "Allocation \"{}\" is running the following tasks:\n{}\n\nPlease specify the task.",
-            super::format::id(text(alloc, "ID"), false),
+            super::format::id(&alloc.id, false),
             tasks.iter().map(|task| format!("  * {task}")).collect::<Vec<_>>().join("\n")
         ))),
     }

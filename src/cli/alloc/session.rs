@@ -16,6 +16,7 @@ use tokio_tungstenite::tungstenite::Message;
 use crate::cli::client::Socket;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
+use crate::cli::response::ExecFrame;
 
 /// Session settings.
 #[derive(Debug, Clone, Copy)]
@@ -188,20 +189,15 @@ impl EscapeFilter {
 
 /// Prints a frame's output. Returns the exit code if the command has exited.
 fn handle_frame(text: &str) -> Result<Option<u8>, Failure> {
-    let frame: Value = serde_json::from_str(text)
+    let frame: ExecFrame = stead_api::decode::from_slice(text.as_bytes())
         .map_err(|error| Failure::with_context("failed to exec into task", &error))?;
-    for (stream, print) in
-        [("stdout", output::raw as fn(&[u8])), ("stderr", output::raw_error as fn(&[u8]))]
-    {
-        if let Some(data) = frame[stream]["data"].as_str() {
-            print(&STANDARD.decode(data).unwrap_or_default());
-        }
+    if let Some(data) = frame.stdout.data {
+        output::raw(&STANDARD.decode(data).unwrap_or_default());
     }
-    if frame["exited"].as_bool() != Some(true) {
-        return Ok(None);
+    if let Some(data) = frame.stderr.data {
+        output::raw_error(&STANDARD.decode(data).unwrap_or_default());
     }
-    let code = frame["result"]["exit_code"].as_i64().unwrap_or(0);
-    Ok(Some(u8::try_from(code).unwrap_or(1)))
+    Ok(frame.exited.then(|| u8::try_from(frame.result.exit_code).unwrap_or(1)))
 }
 
 fn connection_lost(error: &tokio_tungstenite::tungstenite::Error) -> Failure {

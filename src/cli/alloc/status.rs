@@ -1,17 +1,22 @@
 //! The `alloc status` command.
 
-use serde_json::Value;
+use std::collections::BTreeSet;
+
 use stead_api::duration;
-use stead_model::Nanos;
+use stead_model::AllocMetric;
+use stead_model::resources::AllocatedPort;
+use stead_model::task::Lifecycle;
 use stead_sys::clock;
 
 use super::checks;
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, ago, is_true, list, number, or_none, text};
+use crate::cli::format::{self, ago, or_none};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, try_get};
+use crate::cli::response::{AllocStats, Allocation, ResourceUsage, TaskState};
 use crate::cli::{monitor, resolve};
 
 /// Show the status of an allocation
@@ -28,7 +33,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     pub(in crate::cli) stats: bool,
     #[command(flatten)]
-    pub(in crate::cli) form: OutputFormat,
+    pub(in crate::cli) format: OutputFormat,
     /// Show full IDs and placement metrics
     #[arg(long)]
     pub(in crate::cli) verbose: bool,
@@ -36,14 +41,15 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let Some(alloc) = &args.alloc else {
-        return resolve::all(&client, "/v1/allocations", &args.form).await;
+    let Some(prefix) = &args.alloc else {
+        return resolve::all(&client, "/v1/allocations", &args.format).await;
     };
-    let alloc = resolve::alloc(&client, alloc).await?;
-    if let Some(text) = args.form.render(&alloc)? {
+    let json = resolve::alloc_json(&client, prefix).await?;
+    if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
+    let alloc: Allocation = decode(json)?;
     if args.short {
         output::line(short(&alloc));
         return Ok(0);
@@ -52,238 +58,205 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if let Some(text) = addresses(&alloc) {
         output::line(format!("\n{text}"));
     }
-    // Usage comes from the node and exists only while the allocation runs. It is omitted if
-    // unavailable.
-    let path = format!("/v1/client/allocation/{}/stats", escape(text(&alloc, "ID")));
-    let stats = match text(&alloc, "ClientStatus") {
-        "running" => client.get_json::<Value>(&path, &[]).await.unwrap_or_default(),
-        _ => Value::Null,
-    };
-    if text(&alloc, "ClientStatus") == "running"
-        && let Some(checks) = checks::summary(&client, &alloc).await
-    {
-        output::line(format!("\n{checks}"));
+    // Usage and checks come from the node and exist only while the allocation runs. They are omitted
+    // if unavailable.
+    let mut stats = AllocStats::default();
+    if alloc.is_running() {
+        let path = format!("/v1/client/allocation/{}/stats", escape(&alloc.id));
+        stats = try_get(&client, &path, &[]).await.unwrap_or_default();
+        if let Some(checks) = checks::summary(&client, &alloc.id).await {
+            output::line(format!("\n{checks}"));
+        }
     }
-    for (name, state) in alloc["TaskStates"].as_object().into_iter().flatten() {
-        output::line(format!("\n{}", task(&alloc, name, state, &stats)));
+    for (name, state) in &alloc.task_states {
+        let used = stats.tasks.remove(name).unwrap_or_default().resource_usage;
+        output::line(format!("\n{}", task(&alloc, name, state, &used)));
         if args.stats {
-            output::line(format!("\n{}", usage(&stats["Tasks"][name]["ResourceUsage"])));
+            output::line(format!("\n{}", usage(&used)));
         }
     }
     if args.verbose {
-        output::line(format!("\nPlacement Metrics\n{}", placement(&alloc)));
+        output::line(format!("\nPlacement Metrics\n{}", placement(&alloc.metrics)));
     }
     Ok(0)
 }
 
-fn header(alloc: &Value, verbose: bool) -> String {
+fn header(alloc: &Allocation, verbose: bool) -> String {
     let now = clock::unix_nanos();
-    let when = |field: &str| {
-        let nanos = number(alloc, field);
-        if verbose { format::time(nanos) } else { ago(nanos, now) }
-    };
-    let id = |field: &str| format::id(text(alloc, field), verbose);
+    let id = |id: &str| format::id(id, verbose);
     let mut rows = vec![
-        ("ID", text(alloc, "ID").to_owned()),
-        ("Eval ID", id("EvalID")),
-        ("Name", text(alloc, "Name").to_owned()),
-        ("Node ID", id("NodeID")),
-        ("Node Name", text(alloc, "NodeName").to_owned()),
-        ("Job ID", text(alloc, "JobID").to_owned()),
-        ("Job Version", number(&alloc["Job"], "Version").to_string()),
-        ("Client Status", text(alloc, "ClientStatus").to_owned()),
-        ("Client Description", or_none(text(alloc, "ClientDescription"))),
-        ("Desired Status", text(alloc, "DesiredStatus").to_owned()),
-        ("Desired Description", or_none(text(alloc, "DesiredDescription"))),
-        ("Created", when("CreateTime")),
-        ("Modified", when("ModifyTime")),
+        ("ID", alloc.id.clone()),
+        ("Eval ID", id(&alloc.eval_id)),
+        ("Name", alloc.name.clone()),
+        ("Node ID", id(&alloc.node_id)),
+        ("Node Name", alloc.node_name.clone()),
+        ("Job ID", alloc.job_id.clone()),
+        ("Job Version", alloc.job.version.to_string()),
+        ("Client Status", alloc.client_status.clone()),
+        ("Client Description", or_none(&alloc.client_description)),
+        ("Desired Status", alloc.desired_status.clone()),
+        ("Desired Description", or_none(&alloc.desired_description)),
+        ("Created", format::time_or_age(alloc.create_time, now, verbose)),
+        ("Modified", format::time_or_age(alloc.modify_time, now, verbose)),
     ];
-    if !text(alloc, "DeploymentID").is_empty() {
-        rows.push(("Deployment ID", id("DeploymentID")));
-        let health = match alloc["DeploymentStatus"]["Healthy"].as_bool() {
+    if !alloc.deployment_id.is_empty() {
+        rows.push(("Deployment ID", id(&alloc.deployment_id)));
+        let health = match alloc.deployment_status.healthy {
             Some(true) => "healthy",
             Some(false) => "unhealthy",
             None => "unset",
         };
         rows.push(("Deployment Health", health.to_owned()));
-        if is_true(&alloc["DeploymentStatus"], "Canary") {
+        if alloc.deployment_status.canary {
             rows.push(("Canary", "true".to_owned()));
         }
     }
     if verbose {
-        let metrics = &alloc["Metrics"];
-        let count = |field: &str| number(metrics, field).to_string();
-        rows.push(("Evaluated Nodes", count("NodesEvaluated")));
-        rows.push(("Filtered Nodes", count("NodesFiltered")));
-        rows.push(("Exhausted Nodes", count("NodesExhausted")));
-        let took = duration::format(Nanos(number(metrics, "AllocationTime")));
-        rows.push(("Allocation Time", took));
-        rows.push(("Failures", count("CoalescedFailures")));
+        let metrics = &alloc.metrics;
+        rows.extend([
+            ("Evaluated Nodes", metrics.nodes_evaluated.to_string()),
+            ("Filtered Nodes", metrics.nodes_filtered.to_string()),
+            ("Exhausted Nodes", metrics.nodes_exhausted.to_string()),
+            ("Allocation Time", duration::format(metrics.allocation_time)),
+            ("Failures", metrics.coalesced_failures.to_string()),
+        ]);
     }
-    if !text(alloc, "NextAllocation").is_empty() {
-        rows.push(("Replacement Alloc ID", id("NextAllocation")));
+    if !alloc.next_allocation.is_empty() {
+        rows.push(("Replacement Alloc ID", id(&alloc.next_allocation)));
     }
-    if !text(alloc, "FollowupEvalID").is_empty() {
-        rows.push(("Reschedule Eval ID", id("FollowupEvalID")));
+    if !alloc.followup_eval_id.is_empty() {
+        rows.push(("Reschedule Eval ID", id(&alloc.followup_eval_id)));
     }
     pairs(&rows)
 }
 
-fn address(port: &Value) -> String {
-    let host = text(port, "HostIP");
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    let to = number(port, "To");
-    let to = if to > 0 { format!(" -> {to}") } else { String::new() };
-    format!("{host}:{}{to}", number(port, "Value"))
+fn address(port: &AllocatedPort) -> String {
+    let host = &port.host_ip;
+    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+    let to = if port.to > 0 { format!(" -> {}", port.to) } else { String::new() };
+    format!("{host}:{}{to}", port.value)
 }
 
 /// Formats the group's ports and their host addresses.
-fn addresses(alloc: &Value) -> Option<String> {
-    let shared = &alloc["AllocatedResources"]["Shared"];
-    let ports = list(shared, "Ports");
-    if ports.is_empty() {
+fn addresses(alloc: &Allocation) -> Option<String> {
+    let shared = &alloc.allocated_resources.shared;
+    if shared.ports.is_empty() {
         return None;
     }
-    let network = list(shared, "Networks").first();
+    let network = shared.networks.first();
     let is_dynamic = |label: &str| {
-        network.is_some_and(|n| {
-            list(n, "DynamicPorts").iter().any(|port| text(port, "Label") == label)
-        })
+        network.is_some_and(|network| network.dynamic_ports.iter().any(|port| port.label == label))
     };
     let mut rows = vec![row(["Label", "Dynamic", "Address"])];
-    rows.extend(ports.iter().map(|port| {
-        let label = text(port, "Label");
-        let dynamic = if is_dynamic(label) { "yes" } else { "no" };
-        vec![format!("*{label}"), dynamic.to_owned(), address(port)]
+    rows.extend(shared.ports.iter().map(|port| {
+        let dynamic = if is_dynamic(&port.label) { "yes" } else { "no" };
+        vec![format!("*{}", port.label), dynamic.to_owned(), address(port)]
     }));
-    let mode = network.map(|network| text(network, "Mode")).filter(|mode| !mode.is_empty());
+    let mode = network.map(|network| &network.mode).filter(|mode| !mode.is_empty());
     let mode = mode.map(|mode| format!(" (mode = \"{mode}\")")).unwrap_or_default();
     Some(format!("Allocation Addresses{mode}:\n{}", table(&rows)))
 }
 
-fn task(alloc: &Value, name: &str, state: &Value, stats: &Value) -> String {
-    let kind = match &alloc["AllocatedResources"]["TaskLifecycles"][name] {
-        Value::Null => String::new(),
-        lifecycle if is_true(lifecycle, "Sidecar") => {
-            format!(" ({} sidecar)", text(lifecycle, "Hook"))
-        }
-        lifecycle => format!(" ({})", text(lifecycle, "Hook")),
-    };
-    let given = &alloc["AllocatedResources"]["Tasks"][name];
-    let used = &stats["Tasks"][name]["ResourceUsage"];
-    let cpu = number(&given["Cpu"], "CpuShares");
-    let cpu = match used["CpuStats"]["TotalTicks"].as_f64() {
+/// Returns a task's `lifecycle` block. Main tasks have none.
+fn lifecycle<'a>(alloc: &'a Allocation, task: &str) -> Option<&'a Lifecycle> {
+    alloc.allocated_resources.task_lifecycles.get(task)?.as_ref()
+}
+
+/// Formats a task's allocated resources, preceded by its usage where that is known.
+fn resources(alloc: &Allocation, task: &str, used: &ResourceUsage) -> String {
+    let allocated = alloc.allocated_resources.tasks.get(task);
+    let cpu = allocated.map_or(0, |allocated| allocated.cpu.cpu_shares);
+    let cpu = match used.cpu_stats.total_ticks {
         Some(ticks) => format!("{ticks:.0}/{cpu} MHz"),
         None => format!("{cpu} MHz"),
     };
-    let memory = format::bytes(number(&given["Memory"], "MemoryMB").unsigned_abs() * 1024 * 1024);
-    let memory =
-        match used["MemoryStats"]["Usage"].as_u64().or_else(|| used["MemoryStats"]["RSS"].as_u64())
-        {
-            Some(bytes) => format!("{}/{memory}", format::bytes(bytes)),
-            None => memory,
-        };
-    let disk = format::bytes(
-        number(&alloc["AllocatedResources"]["Shared"], "DiskMB").unsigned_abs() * 1024 * 1024,
-    );
-    let resources =
-        [row(["CPU", "Memory", "Disk", "Addresses"]), vec![cpu, memory, disk, String::new()]];
-    let last_restart = format::time_text(text(state, "LastRestart"));
+    let memory = format::mebibytes(allocated.map_or(0, |allocated| allocated.memory.memory_mb));
+    let memory = match used.memory_stats.used() {
+        Some(bytes) => format!("{}/{memory}", format::bytes(bytes)),
+        None => memory,
+    };
+    let disk = format::mebibytes(alloc.allocated_resources.shared.disk_mb);
+    table(&[row(["CPU", "Memory", "Disk", "Addresses"]), row([&cpu, &memory, &disk, ""])])
+}
+
+fn task(alloc: &Allocation, name: &str, state: &TaskState, used: &ResourceUsage) -> String {
+    let kind = match lifecycle(alloc, name) {
+        None => String::new(),
+        Some(Lifecycle { hook, sidecar: true }) => format!(" ({hook} sidecar)"),
+        Some(Lifecycle { hook, sidecar: false }) => format!(" ({hook})"),
+    };
     let times = pairs(&[
-        ("Started At", format::time_text(text(state, "StartedAt"))),
-        ("Finished At", format::time_text(text(state, "FinishedAt"))),
-        ("Total Restarts", number(state, "Restarts").to_string()),
-        ("Last Restart", last_restart),
+        ("Started At", format::time_text(&state.started_at)),
+        ("Finished At", format::time_text(&state.finished_at)),
+        ("Total Restarts", state.restarts.to_string()),
+        ("Last Restart", format::time_text(&state.last_restart)),
     ]);
     let mut events = vec![row(["Time", "Type", "Description"])];
-    events.extend(list(state, "Events").iter().rev().map(|event| {
-        vec![
-            format::time(number(event, "Time")),
-            text(event, "Type").to_owned(),
-            text(event, "DisplayMessage").replace('\n', " "),
-        ]
-    }));
+    events.extend(
+        state
+            .events
+            .iter()
+            .rev()
+            .map(|event| row([&format::time(event.time), &event.kind, &event.display_message])),
+    );
     format!(
-        "Task \"{name}\"{kind} is \"{}\"\nTask Resources:\n{}\n\nTask Events:\n{times}\n\nRecent Events:\n{}",
-        text(state, "State"),
-        table(&resources),
+        "Task \"{name}\"{kind} is \"{}\"\nTask Resources:\n{}\n\n\
+         Task Events:\n{times}\n\nRecent Events:\n{}",
+        state.state,
+        resources(alloc, name, used),
         table(&events)
     )
 }
 
-fn usage(used: &Value) -> String {
-    let memory = &used["MemoryStats"];
-    let cpu = &used["CpuStats"];
-    let size = |field: &str| format::bytes(memory[field].as_u64().unwrap_or(0));
-    let rows = [
+fn usage(used: &ResourceUsage) -> String {
+    let (memory, cpu) = (&used.memory_stats, &used.cpu_stats);
+    table(&[
         row(["Memory RSS", "Cache", "Usage", "CPU Percent", "Throttled Periods"]),
         vec![
-            size("RSS"),
-            size("Cache"),
-            size("Usage"),
-            format!("{:.2}%", cpu["Percent"].as_f64().unwrap_or(0.0)),
-            number(cpu, "ThrottledPeriods").to_string(),
+            format::bytes(memory.rss.unwrap_or(0)),
+            format::bytes(memory.cache),
+            format::bytes(memory.usage.unwrap_or(0)),
+            format!("{:.2}%", cpu.percent),
+            cpu.throttled_periods.to_string(),
         ],
-    ];
-    table(&rows)
+    ])
 }
 
-fn short(alloc: &Value) -> String {
+fn short(alloc: &Allocation) -> String {
     let now = clock::unix_nanos();
     let header = pairs(&[
-        ("ID", text(alloc, "ID").to_owned()),
-        ("Name", text(alloc, "Name").to_owned()),
-        ("Created", ago(number(alloc, "CreateTime"), now)),
-        ("Modified", ago(number(alloc, "ModifyTime"), now)),
+        ("ID", alloc.id.clone()),
+        ("Name", alloc.name.clone()),
+        ("Created", ago(alloc.create_time, now)),
+        ("Modified", ago(alloc.modify_time, now)),
     ]);
     let mut rows = vec![row(["Name", "State", "Last Event", "Time", "Lifecycle"])];
-    for (name, state) in alloc["TaskStates"].as_object().into_iter().flatten() {
-        let last = list(state, "Events").last().cloned().unwrap_or_default();
-        let lifecycle = &alloc["AllocatedResources"]["TaskLifecycles"][name];
-        rows.push(vec![
-            name.clone(),
-            text(state, "State").to_owned(),
-            text(&last, "Type").to_owned(),
-            format::time(number(&last, "Time")),
-            if lifecycle.is_null() {
-                "main".to_owned()
-            } else {
-                text(lifecycle, "Hook").to_owned()
-            },
-        ]);
+    for (name, state) in &alloc.task_states {
+        let (event, time) = state.events.last().map_or(("", 0), |event| (&event.kind, event.time));
+        let hook = lifecycle(alloc, name).map_or("main", |lifecycle| &lifecycle.hook);
+        rows.push(row([name, &state.state, event, &format::time(time), hook]));
     }
     format!("{header}\n\nTasks\n{}", table(&rows))
 }
 
 /// Formats the scheduler's placement metrics and node scores.
-fn placement(alloc: &Value) -> String {
-    let metrics = &alloc["Metrics"];
-    let mut text = monitor::metric(metrics, "  ");
-    let nodes = list(metrics, "ScoreMetaData");
-    let mut parts: Vec<&String> = nodes
-        .iter()
-        .filter_map(|node| node["Scores"].as_object())
-        .flat_map(serde_json::Map::keys)
-        .collect();
-    parts.sort();
-    parts.dedup();
-    let mut header = vec!["Node".to_owned()];
-    header.extend(parts.iter().map(|part| (*part).clone()));
+fn placement(metrics: &AllocMetric) -> String {
+    let nodes = &metrics.score_meta_data;
+    let scorers: BTreeSet<&str> =
+        nodes.iter().flat_map(|node| node.scores.keys()).map(AsRef::as_ref).collect();
+    let mut header = row(["Node"]);
+    header.extend(scorers.iter().map(|scorer| (*scorer).to_owned()));
     header.push("final score".to_owned());
     let mut rows = vec![header];
     for node in nodes {
-        let mut cells = vec![format::text(node, "NodeID").to_owned()];
-        cells.extend(
-            parts
-                .iter()
-                .map(|part| format!("{:.3}", node["Scores"][*part].as_f64().unwrap_or(0.0))),
-        );
-        cells.push(format!("{:.3}", node["NormScore"].as_f64().unwrap_or(0.0)));
+        let scores = scorers.iter().map(|scorer| node.scores.get(*scorer).copied().unwrap_or(0.0));
+        let mut cells = vec![node.node_id.to_string()];
+        cells.extend(scores.chain([node.norm_score]).map(|score| format!("{score:.3}")));
         rows.push(cells);
     }
+    let mut text = monitor::metric(metrics, "  ");
     if !text.is_empty() {
         text.push('\n');
     }
-    text.push_str(&table(&rows));
-    text
+    text + &table(&rows)
 }

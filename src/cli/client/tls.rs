@@ -37,8 +37,8 @@ pub(super) async fn connect(
 ) -> Result<TlsStream<TcpStream>, BoxError> {
     let name = if config.server_name.is_empty() { host } else { &config.server_name };
     let name = ServerName::try_from(name.to_owned())?;
-    let rustls_config = rustls_config(config)?;
-    Ok(TlsConnector::from(Arc::new(rustls_config)).connect(name, stream).await?)
+    let config = rustls_config(config)?;
+    Ok(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, BoxError> {
@@ -48,13 +48,13 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, BoxError> {
 }
 
 fn rustls_config(config: &TlsConfig) -> Result<ClientConfig, BoxError> {
-    let builder_with_verifier = builder_with_verifier(config)?;
+    let builder = builder_with_verifier(config)?;
     let Some((cert, key)) = &config.client else {
-        return Ok(builder_with_verifier.with_no_client_auth());
+        return Ok(builder.with_no_client_auth());
     };
     let secret = PrivateKeyDer::from_pem_file(key)
         .map_err(|error| format!("failed to read private key {}: {error}", key.display()))?;
-    Ok(builder_with_verifier.with_client_auth_cert(certificates(cert)?, secret)?)
+    Ok(builder.with_client_auth_cert(certificates(cert)?, secret)?)
 }
 
 fn builder_with_verifier(

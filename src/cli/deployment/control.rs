@@ -1,13 +1,13 @@
 //! The `deployment promote`, `fail`, `pause`, `resume` and `unblock` commands.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::status;
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::text;
 use crate::cli::monitor::MonitorArgs;
+use crate::cli::request::{decode, put};
+use crate::cli::response::Deployment;
 use crate::cli::{output, resolve};
 
 /// Selects one deployment
@@ -16,7 +16,7 @@ pub(in crate::cli) struct Args {
     /// Deployment ID or ID prefix
     deployment: String,
     #[command(flatten)]
-    follow: MonitorArgs,
+    monitor: MonitorArgs,
 }
 
 /// Promote a deployment's canaries
@@ -32,20 +32,20 @@ pub(in crate::cli) struct PromoteArgs {
 pub(in crate::cli) async fn promote(args: PromoteArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let found = resolve::deployment(&client, &args.common.deployment).await?;
-    promote_one(&client, &found, &args.group, args.common.follow).await
+    promote_one(&client, &found, &args.group, args.common.monitor).await
 }
 
 /// Promotes the canaries of `groups`, or of all groups if it is empty.
 pub(in crate::cli) async fn promote_one(
     client: &Client,
-    deployment: &Value,
+    deployment: &Deployment,
     groups: &[String],
-    follow: MonitorArgs,
+    monitor: MonitorArgs,
 ) -> Outcome {
-    if status::canaries(deployment) == 0 {
+    if deployment.task_groups.values().all(|group| group.placed_canaries.is_empty()) {
         return Err(Failure::new("Error promoting deployment: no canaries to promote"));
     }
-    let id = text(deployment, "ID");
+    let id = &deployment.id;
     let body = if groups.is_empty() {
         json!({ "DeploymentID": id, "All": true })
     } else {
@@ -53,7 +53,7 @@ pub(in crate::cli) async fn promote_one(
     };
     let path = format!("/v1/deployment/promote/{}", escape(id));
     let response = put(client, &path, &[], &body, "Error promoting deployment").await?;
-    follow.monitor_response(client, &response).await
+    monitor.follow(client, &decode(response)?).await
 }
 
 /// A change of a deployment's status.
@@ -65,14 +65,13 @@ pub(in crate::cli) enum DeploymentAction {
     Unblock,
 }
 
-pub(in crate::cli) async fn action(
+pub(in crate::cli) async fn run(
     action: DeploymentAction,
     args: Args,
     connection: &Connection,
 ) -> Outcome {
     let client = connection.client();
-    let found = resolve::deployment(&client, &args.deployment).await?;
-    let id = text(&found, "ID");
+    let id = &resolve::deployment(&client, &args.deployment).await?.id;
     let (verb, done, context) = match action {
         DeploymentAction::Fail => ("fail", "failed", "Error failing deployment"),
         DeploymentAction::Pause => ("pause", "paused", "Error pausing deployment"),
@@ -83,5 +82,5 @@ pub(in crate::cli) async fn action(
     let body = json!({ "DeploymentID": id, "Pause": matches!(action, DeploymentAction::Pause) });
     let response = put(&client, &path, &[], &body, context).await?;
     output::line(format!("Deployment \"{id}\" {done}"));
-    args.follow.monitor_response(&client, &response).await
+    args.monitor.follow(&client, &decode(response)?).await
 }

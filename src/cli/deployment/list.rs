@@ -1,12 +1,12 @@
 //! The `deployment list` command.
 
-use serde_json::{Value, json};
-
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, number, text};
-use crate::cli::output::{self, row, table};
+use crate::cli::format;
+use crate::cli::output::{row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::get;
+use crate::cli::response::Deployment;
 
 /// List deployments
 #[derive(Debug, clap::Args)]
@@ -15,7 +15,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     filter: Option<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -24,34 +24,28 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query: Vec<(&str, &str)> =
         args.filter.iter().map(|filter| ("filter", filter.as_str())).collect();
-    let found: Vec<Value> = connection
-        .client()
-        .get_json("/v1/deployments", &query)
-        .await
-        .map_err(failed("Error retrieving deployments"))?;
-    if let Some(text) = args.form.render(&json!(found))? {
-        output::line(text);
-        return Ok(0);
-    }
-    if found.is_empty() {
-        output::line("No deployments found");
-        return Ok(0);
-    }
-    output::line(list_table(found, args.verbose));
-    Ok(0)
+    let deployments =
+        get(&connection.client(), "/v1/deployments", &query, "Error retrieving deployments")
+            .await?;
+    args.format.print(deployments, |deployments: Vec<Deployment>| {
+        if deployments.is_empty() {
+            return "No deployments found".to_owned();
+        }
+        list_table(deployments, args.verbose)
+    })
 }
 
 /// Formats a table of deployments, newest first.
-pub(in crate::cli) fn list_table(mut found: Vec<Value>, verbose: bool) -> String {
-    found.sort_by_key(|deployment| std::cmp::Reverse(number(deployment, "CreateIndex")));
+pub(in crate::cli) fn list_table(mut deployments: Vec<Deployment>, verbose: bool) -> String {
+    deployments.sort_by_key(|deployment| std::cmp::Reverse(deployment.create_index));
     let mut rows = vec![row(["ID", "Job ID", "Job Version", "Status", "Description"])];
-    rows.extend(found.iter().map(|deployment| {
+    rows.extend(deployments.into_iter().map(|deployment| {
         vec![
-            format::id(text(deployment, "ID"), verbose),
-            text(deployment, "JobID").to_owned(),
-            number(deployment, "JobVersion").to_string(),
-            text(deployment, "Status").to_owned(),
-            text(deployment, "StatusDescription").to_owned(),
+            format::id(&deployment.id, verbose),
+            deployment.job_id,
+            deployment.job_version.to_string(),
+            deployment.status,
+            deployment.status_description,
         ]
     }));
     table(&rows)

@@ -4,10 +4,9 @@ pub(super) mod control;
 pub(super) mod list;
 pub(super) mod status;
 
-use control::DeploymentAction;
-
 use super::connection::Connection;
 use super::exit::Outcome;
+use control::DeploymentAction;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -32,11 +31,9 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::List(args) => list::run(args, connection).await,
         Command::Status(args) => status::run(args, connection).await,
         Command::Promote(args) => control::promote(args, connection).await,
-        Command::Fail(args) => control::action(DeploymentAction::Fail, args, connection).await,
-        Command::Pause(args) => control::action(DeploymentAction::Pause, args, connection).await,
-        Command::Resume(args) => control::action(DeploymentAction::Resume, args, connection).await,
-        Command::Unblock(args) => {
-            control::action(DeploymentAction::Unblock, args, connection).await
-        }
+        Command::Fail(args) => control::run(DeploymentAction::Fail, args, connection).await,
+        Command::Pause(args) => control::run(DeploymentAction::Pause, args, connection).await,
+        Command::Resume(args) => control::run(DeploymentAction::Resume, args, connection).await,
+        Command::Unblock(args) => control::run(DeploymentAction::Unblock, args, connection).await,
     }
 }

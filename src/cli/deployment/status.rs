@@ -1,13 +1,12 @@
 //! The `deployment status` command.
 
-use serde_json::Value;
-
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, is_true, list, number, text};
-use crate::cli::output::{self, pairs, table};
+use crate::cli::output::{pairs, row, table};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::{monitor, resolve};
+use crate::cli::request::decode;
+use crate::cli::response::Deployment;
+use crate::cli::{format, monitor, resolve};
 
 /// Show the status of a deployment
 #[derive(Debug, clap::Args)]
@@ -19,7 +18,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     monitor: bool,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -27,91 +26,68 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let Some(deployment) = &args.deployment else {
-        return resolve::all(&client, "/v1/deployments", &args.form).await;
+    let Some(prefix) = &args.deployment else {
+        return resolve::all(&client, "/v1/deployments", &args.format).await;
     };
-    let found = resolve::deployment(&client, deployment).await?;
-    if let Some(text) = args.form.render(&found)? {
-        output::line(text);
-        return Ok(0);
+    let json = resolve::deployment_json(&client, prefix).await?;
+    if args.monitor && !args.format.is_given() {
+        return monitor::deployment(&client, &decode::<Deployment>(json)?.id, args.verbose).await;
     }
-    if args.monitor {
-        return monitor::deployment(&client, text(&found, "ID"), args.verbose).await;
-    }
-    output::line(detail(&found, args.verbose));
-    Ok(0)
+    args.format.print(json, |deployment| detail(&deployment, args.verbose))
 }
 
 /// Formats a deployment, including its job ID and version.
-pub(in crate::cli) fn detail(deployment: &Value, verbose: bool) -> String {
+pub(in crate::cli) fn detail(deployment: &Deployment, verbose: bool) -> String {
     let header = pairs(&[
-        ("ID", format::id(text(deployment, "ID"), verbose)),
-        ("Job ID", text(deployment, "JobID").to_owned()),
-        ("Job Version", number(deployment, "JobVersion").to_string()),
-        ("Status", text(deployment, "Status").to_owned()),
-        ("Description", text(deployment, "StatusDescription").to_owned()),
+        ("ID", format::id(&deployment.id, verbose)),
+        ("Job ID", deployment.job_id.clone()),
+        ("Job Version", deployment.job_version.to_string()),
+        ("Status", deployment.status.clone()),
+        ("Description", deployment.status_description.clone()),
     ]);
     format!("{header}\n\nDeployed\n{}", groups(deployment))
 }
 
 /// Formats a deployment for `job status`.
-pub(in crate::cli) fn latest(deployment: &Value, verbose: bool) -> String {
+pub(in crate::cli) fn latest(deployment: &Deployment, verbose: bool) -> String {
     let header = pairs(&[
-        ("ID", format::id(text(deployment, "ID"), verbose)),
-        ("Status", text(deployment, "Status").to_owned()),
-        ("Description", text(deployment, "StatusDescription").to_owned()),
+        ("ID", format::id(&deployment.id, verbose)),
+        ("Status", deployment.status.clone()),
+        ("Description", deployment.status_description.clone()),
     ]);
     format!("{header}\n\nDeployed\n{}", groups(deployment))
 }
 
-fn groups(deployment: &Value) -> String {
-    let Some(groups) = deployment["TaskGroups"].as_object() else { return String::new() };
-    let any = |test: &dyn Fn(&Value) -> bool| groups.values().any(test);
-    let reverts = any(&|group| is_true(group, "AutoRevert"));
-    let canaries = any(&|group| number(group, "DesiredCanaries") > 0);
-    let mut header = vec!["Task Group"];
-    if reverts {
-        header.push("Auto Revert");
+/// Formats the progress of each task group. Columns that apply to no group are omitted.
+fn groups(deployment: &Deployment) -> String {
+    let groups = &deployment.task_groups;
+    if groups.is_empty() {
+        return String::new();
     }
-    if canaries {
-        header.push("Promoted");
-    }
-    header.push("Desired");
-    if canaries {
-        header.push("Canaries");
-    }
-    header.extend(["Placed", "Healthy", "Unhealthy", "Progress Deadline"]);
-    let mut rows = vec![header.into_iter().map(str::to_owned).collect::<Vec<_>>()];
+    let reverts = groups.values().any(|group| group.auto_revert);
+    let canaries = groups.values().any(|group| group.desired_canaries > 0);
+    let mut header = row(["Task Group"]);
+    header.extend(reverts.then(|| "Auto Revert".to_owned()));
+    header.extend(canaries.then(|| "Promoted".to_owned()));
+    header.push("Desired".to_owned());
+    header.extend(canaries.then(|| "Canaries".to_owned()));
+    header.extend(row(["Placed", "Healthy", "Unhealthy", "Progress Deadline"]));
+    let mut rows = vec![header];
     for (name, group) in groups {
+        let if_canaries =
+            |text: String| if group.desired_canaries > 0 { text } else { "N/A".to_owned() };
         let mut cells = vec![name.clone()];
-        if reverts {
-            cells.push(is_true(group, "AutoRevert").to_string());
-        }
-        if canaries {
-            let wanted = number(group, "DesiredCanaries") > 0;
-            cells.push(if wanted {
-                is_true(group, "Promoted").to_string()
-            } else {
-                "N/A".to_owned()
-            });
-        }
-        cells.push(number(group, "DesiredTotal").to_string());
-        if canaries {
-            let wanted = number(group, "DesiredCanaries");
-            cells.push(if wanted > 0 { wanted.to_string() } else { "N/A".to_owned() });
-        }
-        for field in ["PlacedAllocs", "HealthyAllocs", "UnhealthyAllocs"] {
-            cells.push(number(group, field).to_string());
-        }
-        cells.push(format::time_text(text(group, "RequireProgressBy")));
+        cells.extend(reverts.then(|| group.auto_revert.to_string()));
+        cells.extend(canaries.then(|| if_canaries(group.promoted.to_string())));
+        cells.push(group.desired_total.to_string());
+        cells.extend(canaries.then(|| if_canaries(group.desired_canaries.to_string())));
+        cells.extend([
+            group.placed_allocs.to_string(),
+            group.healthy_allocs.to_string(),
+            group.unhealthy_allocs.to_string(),
+            format::time(group.require_progress_by.0),
+        ]);
         rows.push(cells);
     }
-    rows[1..].sort();
     table(&rows)
-}
-
-/// Returns the number of placed canaries.
-pub(in crate::cli) fn canaries(deployment: &Value) -> usize {
-    let groups = deployment["TaskGroups"].as_object().into_iter().flatten();
-    groups.map(|(_, group)| list(group, "PlacedCanaries").len()).sum()
 }

@@ -4,9 +4,10 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{is_true, number, text};
+use crate::cli::request::{decode, failed, get};
+use crate::cli::response::{DeletedEvals, Evaluation, SchedulerConfigResponse};
 use crate::cli::{output, resolve};
 
 /// Delete evaluations
@@ -28,29 +29,29 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let response: Value = client
-        .get_json("/v1/operator/scheduler/configuration", &[])
-        .await
-        .map_err(failed("Error querying scheduler configuration"))?;
-    if !is_true(&response["SchedulerConfig"], "PauseEvalBroker") {
+    let path = "/v1/operator/scheduler/configuration";
+    let SchedulerConfigResponse { scheduler_config } =
+        get(&client, path, &[], "Error querying scheduler configuration").await?;
+    if !scheduler_config.pause_eval_broker {
         for (when, value) in [
             ("To delete evaluations you must first pause", true),
             ("After the deletion is complete, unpause", false),
         ] {
             output::line(format!(
-                "{when} the eval broker by running \"stead operator scheduler set-config -pause-eval-broker={value}\""
+                "{when} the eval broker by running \"stead operator scheduler set-config \
+                 -pause-eval-broker={value}\""
             ));
         }
         return Err(Failure::new("Eval broker is not paused"));
     }
     let mut ids = Vec::new();
     for eval in &args.evals {
-        ids.push(text(&resolve::eval(&client, eval).await?, "ID").to_owned());
+        ids.push(decode::<Evaluation>(resolve::eval_json(&client, eval).await?)?.id);
     }
     let body = Bytes::from(json!({ "EvalIDs": ids, "Filter": args.filter }).to_string());
     let deleted = client.send(Method::DELETE, "/v1/evaluations", &[], Some(body)).await;
     let deleted = deleted.and_then(|response| response.json::<Value>());
-    let deleted = deleted.map_err(failed("Error deleting evaluations"))?;
-    output::line(format!("Successfully deleted {} evaluations", number(&deleted, "Count")));
+    let deleted: DeletedEvals = decode(deleted.map_err(failed("Error deleting evaluations"))?)?;
+    output::line(format!("Successfully deleted {} evaluations", deleted.count));
     Ok(0)
 }

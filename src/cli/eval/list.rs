@@ -1,12 +1,14 @@
 //! The `eval list` command.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, number, or_none, text};
+use crate::cli::format::{self, or_none};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, failed};
+use crate::cli::response::Evaluation;
 
 /// List evaluations, newest first
 #[derive(Debug, clap::Args)]
@@ -27,7 +29,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     page_token: Option<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -47,16 +49,17 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let context = "Error querying evaluations";
     let response =
         connection.client().get("/v1/evaluations", &query).await.map_err(failed(context))?;
-    let found: Vec<Value> = response.json().map_err(failed(context))?;
-    if let Some(text) = args.form.render(&json!(found))? {
+    let json: Value = response.json().map_err(failed(context))?;
+    if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
-    if found.is_empty() {
+    let evals: Vec<Evaluation> = decode(json)?;
+    if evals.is_empty() {
         output::line("No evals found");
         return Ok(0);
     }
-    output::line(eval_table(&found, args.verbose));
+    output::line(eval_table(&evals, args.verbose));
     if !response.next_token.is_empty() {
         let quoted = |word: String| {
             let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_=./:".contains(c));
@@ -72,7 +75,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-fn eval_table(evals: &[Value], verbose: bool) -> String {
+fn eval_table(evals: &[Evaluation], verbose: bool) -> String {
     let mut rows = vec![row([
         "ID",
         "Priority",
@@ -83,19 +86,17 @@ fn eval_table(evals: &[Value], verbose: bool) -> String {
         "Status",
         "Placement Failures",
     ])];
-    for eval in evals {
-        let failures = eval["FailedTGAllocs"].as_object().is_some_and(|map| !map.is_empty());
-        let blocked = text(eval, "Status") == "blocked";
-        rows.push(vec![
-            format::id(text(eval, "ID"), verbose),
-            number(eval, "Priority").to_string(),
-            text(eval, "TriggeredBy").to_owned(),
-            text(eval, "JobID").to_owned(),
-            text(eval, "Namespace").to_owned(),
-            or_none(&format::id(text(eval, "NodeID"), verbose)),
-            text(eval, "Status").to_owned(),
-            if blocked { "N/A - In Progress".to_owned() } else { failures.to_string() },
-        ]);
-    }
+    rows.extend(evals.iter().map(|eval| {
+        row([
+            &format::id(&eval.id, verbose),
+            &eval.priority.to_string(),
+            &eval.triggered_by,
+            &eval.job_id,
+            &eval.namespace,
+            &or_none(&format::id(&eval.node_id, verbose)),
+            &eval.status,
+            &eval.placement_failures(),
+        ])
+    }));
     table(&rows)
 }

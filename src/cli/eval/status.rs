@@ -1,15 +1,19 @@
 //! The `eval status` command.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
 
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, ago, number, or_none, text};
+use crate::cli::format::{self, or_none};
 use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, get};
+use crate::cli::response::{Allocation, Evaluation};
 use crate::cli::{monitor, resolve};
 
 /// Show the status of an evaluation
@@ -21,7 +25,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     pub(in crate::cli) monitor: bool,
     #[command(flatten)]
-    pub(in crate::cli) form: OutputFormat,
+    pub(in crate::cli) format: OutputFormat,
     /// Show full IDs
     #[arg(long)]
     pub(in crate::cli) verbose: bool,
@@ -29,86 +33,90 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let eval = resolve::eval(&client, &args.eval).await?;
-    if args.monitor {
-        return monitor::evaluation(&client, text(&eval, "ID"), args.verbose).await;
-    }
-    if let Some(text) = args.form.render(&eval)? {
+    let json = resolve::eval_json(&client, &args.eval).await?;
+    if !args.monitor
+        && let Some(text) = args.format.render(&json)?
+    {
         output::line(text);
         return Ok(0);
     }
-    output::line(header(&eval, args.verbose));
-    if let Some(groups) = eval["PlanAnnotations"]["DesiredTGUpdates"].as_object() {
-        let shown = if args.verbose { UPDATES } else { &UPDATES[..5] };
-        let mut header = row(["Task Group"]);
-        header.extend(shown.iter().map(|(title, _)| (*title).to_owned()));
-        let mut rows = vec![header];
-        for (name, group) in groups {
-            let mut cells = vec![name.clone()];
-            cells.extend(shown.iter().map(|(_, field)| number(group, field).to_string()));
-            rows.push(cells);
-        }
-        output::line(format!("\nPlan Annotations\n{}", table(&rows)));
+    let eval: Evaluation = decode(json)?;
+    if args.monitor {
+        return monitor::evaluation(&client, &eval.id, args.verbose).await;
     }
-    for (group, metric) in eval["FailedTGAllocs"].as_object().into_iter().flatten() {
-        let count = number(metric, "CoalescedFailures") + 1;
-        let noun = if count == 1 { "allocation" } else { "allocations" };
+    output::line(header(&eval, args.verbose));
+    let updates = &eval.plan_annotations.desired_tg_updates;
+    if !updates.is_empty() {
+        output::line(format!("\nPlan Annotations\n{}", updates_table(updates, args.verbose)));
+    }
+    for (group, metric) in &eval.failed_tg_allocs {
         output::line(format!(
-            "\nFailed Placements\nTask Group \"{group}\" (failed to place {count} {noun}):\n{}",
-            monitor::metric(metric, "  ")
+            "\nFailed Placements\n{}",
+            monitor::placement_failure(group, metric, "  ")
         ));
     }
-    let path = format!("/v1/evaluation/{}/allocations", escape(text(&eval, "ID")));
-    let allocs: Vec<Value> = client
-        .get_json(&path, &[("namespace", text(&eval, "Namespace"))])
-        .await
-        .map_err(failed("Error querying evaluation"))?;
+    let path = format!("/v1/evaluation/{}/allocations", escape(&eval.id));
+    let query = [("namespace", eval.namespace.as_str())];
+    let allocs: Vec<Allocation> = get(&client, &path, &query, "Error querying evaluation").await?;
     if !allocs.is_empty() {
         output::line(format!("\nPlaced Allocations\n{}", allocs_table(&allocs, args.verbose)));
     }
     Ok(0)
 }
 
-/// Column titles and fields of the plan annotations. The first five are shown without `-verbose`.
-const UPDATES: &[(&str, &str)] = &[
-    ("Ignore", "Ignore"),
-    ("Place", "Place"),
-    ("Stop", "Stop"),
-    ("InPlace", "InPlaceUpdate"),
-    ("Destructive", "DestructiveUpdate"),
-    ("Migrate", "Migrate"),
-    ("Canary", "Canary"),
-    ("Preemptions", "Preemptions"),
-    ("Reschedule Now", "RescheduleNow"),
-    ("Reschedule Later", "RescheduleLater"),
-    ("Disconnect", "Disconnect"),
-    ("Reconnect", "Reconnect"),
-];
-
-fn header(eval: &Value, verbose: bool) -> String {
-    let now = clock::unix_nanos();
-    let status = text(eval, "Status");
-    let described = text(eval, "StatusDescription");
-    let failures = eval["FailedTGAllocs"].as_object().is_some_and(|map| !map.is_empty());
-    let when = |field: &str| {
-        let nanos = number(eval, field);
-        if verbose { format::time(nanos) } else { ago(nanos, now) }
+/// Formats the planned changes of each task group.
+fn updates_table(groups: &BTreeMap<String, DesiredUpdates>, verbose: bool) -> String {
+    let columns = |updates: &DesiredUpdates| {
+        let mut columns = vec![
+            ("Ignore", updates.ignore),
+            ("Place", updates.place),
+            ("Stop", updates.stop),
+            ("InPlace", updates.in_place_update),
+            ("Destructive", updates.destructive_update),
+        ];
+        if verbose {
+            columns.extend([
+                ("Migrate", updates.migrate),
+                ("Canary", updates.canary),
+                ("Preemptions", updates.preemptions),
+                ("Reschedule Now", updates.reschedule_now),
+                ("Reschedule Later", updates.reschedule_later),
+                ("Disconnect", updates.disconnect),
+                ("Reconnect", updates.reconnect),
+            ]);
+        }
+        columns.into_iter()
     };
-    let related = |field: &str| or_none(&format::id(text(eval, field), verbose));
+    let mut header = row(["Task Group"]);
+    header.extend(columns(&DesiredUpdates::default()).map(|(title, _)| title.to_owned()));
+    let mut rows = vec![header];
+    for (name, updates) in groups {
+        let mut cells = vec![name.clone()];
+        cells.extend(columns(updates).map(|(_, count)| count.to_string()));
+        rows.push(cells);
+    }
+    table(&rows)
+}
+
+fn header(eval: &Evaluation, verbose: bool) -> String {
+    let now = clock::unix_nanos();
+    let description =
+        if eval.status_description.is_empty() { &eval.status } else { &eval.status_description };
+    let related = |id: &str| or_none(&format::id(id, verbose));
     pairs(&[
-        ("ID", format::id(text(eval, "ID"), verbose)),
-        ("Create Time", when("CreateTime")),
-        ("Modify Time", when("ModifyTime")),
-        ("Status", status.to_owned()),
-        ("Status Description", if described.is_empty() { status } else { described }.to_owned()),
-        ("Type", text(eval, "Type").to_owned()),
-        ("TriggeredBy", text(eval, "TriggeredBy").to_owned()),
-        ("Job ID", text(eval, "JobID").to_owned()),
-        ("Namespace", text(eval, "Namespace").to_owned()),
-        ("Priority", number(eval, "Priority").to_string()),
-        ("Placement Failures", failures.to_string()),
-        ("Previous Eval", related("PreviousEval")),
-        ("Next Eval", related("NextEval")),
-        ("Blocked Eval", related("BlockedEval")),
+        ("ID", format::id(&eval.id, verbose)),
+        ("Create Time", format::time_or_age(eval.create_time, now, verbose)),
+        ("Modify Time", format::time_or_age(eval.modify_time, now, verbose)),
+        ("Status", eval.status.clone()),
+        ("Status Description", description.clone()),
+        ("Type", eval.kind.clone()),
+        ("TriggeredBy", eval.triggered_by.clone()),
+        ("Job ID", eval.job_id.clone()),
+        ("Namespace", eval.namespace.clone()),
+        ("Priority", eval.priority.to_string()),
+        ("Placement Failures", (!eval.failed_tg_allocs.is_empty()).to_string()),
+        ("Previous Eval", related(&eval.previous_eval)),
+        ("Next Eval", related(&eval.next_eval)),
+        ("Blocked Eval", related(&eval.blocked_eval)),
     ])
 }

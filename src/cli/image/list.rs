@@ -2,11 +2,13 @@
 
 use serde_json::Value;
 
-use super::{failed, short};
+use super::short;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, is_true, list, number, or_none, text};
+use crate::cli::format;
 use crate::cli::output::{self, row, table};
+use crate::cli::request::{decode, get};
+use crate::cli::response::Image;
 
 /// List the node's images
 ///
@@ -29,16 +31,13 @@ pub(in crate::cli) struct Args {
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let response: Value = connection
-        .client()
-        .get_json("/v1/client/images", &[])
-        .await
-        .map_err(failed("Error listing images"))?;
+    let json: Value =
+        get(&connection.client(), "/v1/client/images", &[], "Error listing images").await?;
     if args.json {
-        output::line(format::json(&response));
+        output::line(format::json(&json));
         return Ok(0);
     }
-    let images = response.as_array().map(Vec::as_slice).unwrap_or_default();
+    let images: Vec<Image> = decode(json)?;
     if images.is_empty() {
         output::line("No images");
         return Ok(0);
@@ -52,29 +51,20 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 /// Returns one table row per name of the image.
-fn rows(image: &Value, verbose: bool) -> Vec<Vec<String>> {
-    let id = text(image, "ID");
-    let id = if verbose { id } else { short(id) };
-    let mut users: Vec<String> = list(image, "Users")
-        .iter()
-        .map(|user| format::id(text(user, "AllocID"), verbose))
-        .collect();
+fn rows(image: &Image, verbose: bool) -> Vec<Vec<String>> {
+    let id = if verbose { &image.id } else { short(&image.id) };
+    let mut users: Vec<String> =
+        image.users.iter().map(|user| format::id(&user.alloc_id, verbose)).collect();
     users.dedup();
     let users = match users.as_slice() {
-        [] if is_true(image, "InUse") => "pull in progress".to_owned(),
+        [] if image.in_use => "pull in progress".to_owned(),
         [] => "-".to_owned(),
         users => users.join(", "),
     };
-    let names: Vec<&str> = list(image, "References").iter().filter_map(Value::as_str).collect();
-    let names = if names.is_empty() { vec![""] } else { names };
-    let row = |name: &str| {
-        vec![
-            or_none(name),
-            id.to_owned(),
-            format::bytes(image["Size"].as_u64().unwrap_or(0)),
-            number(image, "Layers").to_string(),
-            users.clone(),
-        ]
-    };
-    names.into_iter().map(row).collect()
+    let (size, layers) = (format::bytes(image.size), image.layers.to_string());
+    let cells = |name: &str| row([name, id, &size, &layers, &users]);
+    if image.references.is_empty() {
+        return vec![cells("<none>")];
+    }
+    image.references.iter().map(|name| cells(name)).collect()
 }

@@ -10,10 +10,11 @@ use http::Method;
 use tokio_util::io::ReaderStream;
 
 use super::progress::Display;
-use super::{failed, follow, print_images};
+use super::{follow, print_images};
 use crate::cli::client::{RequestBody, buffered, streamed};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
+use crate::cli::request::failed;
 
 /// Read buffer size for uploading an archive.
 const CHUNK_BYTES: usize = 256 * 1024;

@@ -10,14 +10,13 @@ mod progress;
 mod pull;
 mod remove;
 
-use progress::Display;
-use serde_json::Value;
-
-use super::connection::{self, Connection};
+use super::client::BodyStream;
+use super::connection::Connection;
 use super::exit::{Failure, Outcome};
-use super::format::{self, text};
-use super::output;
-use crate::cli::client::{BodyStream, ClientError};
+use super::request::failed;
+use super::response::{Image, ImageEvent};
+use super::{format, output};
+use progress::Display;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -43,16 +42,6 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
-/// Like `connection::failed`, but prints the node's error message without the status code.
-fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
-    move |error| match error {
-        ClientError::Status { body, .. } if !body.is_empty() => {
-            Failure::new(format!("{context}: {body}"))
-        }
-        error => connection::failed(context)(error),
-    }
-}
-
 /// Shortens an image or layer digest to twelve hex digits.
 fn short(id: &str) -> &str {
     let hex = id.strip_prefix("sha256:").unwrap_or(id);
@@ -64,24 +53,24 @@ async fn follow(
     mut chunks: BodyStream,
     context: &str,
     display: &mut Display,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Image>, Failure> {
     let mut rest = Vec::new();
     while let Some(chunk) = chunks.next().await.map_err(failed(context))? {
         rest.extend_from_slice(&chunk);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
-            let Ok(event) = serde_json::from_slice::<Value>(&line) else {
+            let Ok(event) = stead_api::decode::from_slice::<ImageEvent>(&line) else {
                 return Err(Failure::new(format!(
                     "{context}: the agent sent an invalid progress event"
                 )));
             };
-            if let Some(error) = event["Error"].as_str() {
+            if let Some(error) = &event.error {
                 display.clear();
                 return Err(Failure::new(format!("{context}: {error}")));
             }
-            if let Some(images) = event["Images"].as_array() {
+            if let Some(images) = event.images {
                 display.clear();
-                return Ok(images.clone());
+                return Ok(images);
             }
             display.show(&event);
         }
@@ -91,19 +80,19 @@ async fn follow(
 }
 
 /// Prints one line per image, or only the IDs if `quiet`.
-fn print_images(images: &[Value], quiet: bool) {
+fn print_images(images: &[Image], quiet: bool) {
     for image in images {
-        let id = text(image, "ID");
         if quiet {
-            output::line(id);
+            output::line(&image.id);
             continue;
         }
-        let names = format::list(image, "References");
-        let names: Vec<&str> = names.iter().filter_map(Value::as_str).collect();
-        let named = if names.is_empty() { "<none>".to_owned() } else { names.join(", ") };
-        let layers = format::number(image, "Layers");
-        let layers = if layers == 1 { "1 layer".to_owned() } else { format!("{layers} layers") };
-        let size = format::bytes(image["Size"].as_u64().unwrap_or(0));
-        output::line(format!("{}  {named}  ({size} in {layers})", short(id)));
+        let names = format::or_none(&image.references.join(", "));
+        let (size, layers) = (format::bytes(image.size), counted(image.layers, "layer"));
+        output::line(format!("{}  {names}  ({size} in {layers})", short(&image.id)));
     }
+}
+
+/// Formats a count with its noun, as in `1 layer` or `2 layers`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use serde_json::Value;
 
 use super::short;
-use crate::cli::format::{self, text};
-use crate::cli::output;
+use crate::cli::response::{ImageEvent, LayerProgress};
+use crate::cli::{format, output};
 
 const BYTES_TEMPLATE: &str =
     "{prefix}  [{bar:30}]  {binary_bytes}/{binary_total_bytes}  {binary_bytes_per_sec}";
@@ -59,10 +58,10 @@ impl Display {
     }
 
     /// Displays a progress event.
-    pub(super) fn show(&mut self, event: &Value) {
+    pub(super) fn show(&mut self, event: &ImageEvent) {
         match self {
             Self::Bars(bars) => bars.show(event),
-            Self::Lines => line(&event["Layer"]),
+            Self::Lines => event.layer.iter().for_each(line),
             Self::Quiet => {}
         }
     }
@@ -88,8 +87,8 @@ impl Bars {
         bar
     }
 
-    fn show(&mut self, event: &Value) {
-        if let Some(count) = event["Layers"].as_u64() {
+    fn show(&mut self, event: &ImageEvent) {
+        if let Some(count) = event.layers {
             // The upload, if any, has finished.
             self.layers.clear();
             let all = self.screen.insert(0, ProgressBar::new(count)).with_prefix("image       ");
@@ -99,15 +98,15 @@ impl Bars {
                 before.finish_and_clear();
             }
         }
-        let layer = &event["Layer"];
-        let Some(id) = layer["ID"].as_str() else { return };
-        if text(layer, "Stage") == "pulling" {
+        let Some(layer) = &event.layer else { return };
+        let id = layer.id.as_str();
+        if layer.stage == "pulling" {
             if !self.layers.contains_key(id) {
-                let bar = self.bar(layer["Total"].as_u64()).with_prefix(short(id).to_owned());
+                let bar = self.bar(layer.total).with_prefix(short(id).to_owned());
                 self.layers.insert(id.to_owned(), bar);
             }
             if let Some(bar) = self.layers.get(id) {
-                bar.set_position(layer["Bytes"].as_u64().unwrap_or(0));
+                bar.set_position(layer.bytes);
             }
             return;
         }
@@ -121,14 +120,11 @@ impl Bars {
 }
 
 /// Prints a line for a layer that was downloaded or already present.
-fn line(layer: &Value) {
-    let id = short(text(layer, "ID"));
-    match text(layer, "Stage") {
+fn line(layer: &LayerProgress) {
+    let id = short(&layer.id);
+    match layer.stage.as_str() {
         "present" => output::note(format!("layer {id}: already present")),
-        "done" => {
-            let bytes = layer["Bytes"].as_u64().unwrap_or(0);
-            output::note(format!("layer {id}: {}", format::bytes(bytes)));
-        }
+        "done" => output::note(format!("layer {id}: {}", format::bytes(layer.bytes))),
         _ => {}
     }
 }

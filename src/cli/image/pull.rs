@@ -5,10 +5,11 @@ use http::Method;
 use serde_json::json;
 
 use super::progress::Display;
-use super::{failed, follow, login, print_images};
+use super::{follow, login, print_images};
 use crate::cli::client::buffered;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
+use crate::cli::request::failed;
 
 /// Pull an image from a registry, OCI layout or archive
 ///

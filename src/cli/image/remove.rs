@@ -1,14 +1,14 @@
 //! The `image remove` command.
 
 use http::Method;
-use serde_json::Value;
 
-use super::{failed, short};
+use super::short;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, list};
-use crate::cli::output;
+use crate::cli::request::{decode, failed};
+use crate::cli::response::RemovedImages;
+use crate::cli::{format, output};
 
 /// Remove images or image names
 ///
@@ -54,14 +54,15 @@ async fn remove(client: &Client, image: &str, platform: Option<&str>) -> Result<
     let mut query = vec![("image", image)];
     query.extend(platform.map(|platform| ("platform", platform)));
     let response = client.send(Method::DELETE, "/v1/client/images", &query, None).await;
-    let response: Value = response.and_then(|response| response.json()).map_err(|error| {
+    let json = response.and_then(|response| response.json()).map_err(|error| {
         let in_use = matches!(error, ClientError::Status { status: 409, .. });
         let failure = failed("Error removing image")(error);
         if in_use { failure.hint("stop the jobs that use the image first") } else { failure }
     })?;
-    match list(&response, "Images").first().and_then(Value::as_str) {
+    let removed: RemovedImages = decode(json)?;
+    match removed.images.first() {
         Some(id) => {
-            let size = format::bytes(response["Bytes"].as_u64().unwrap_or(0));
+            let size = format::bytes(removed.bytes);
             output::line(format!("Removed {image} ({}): {size} freed", short(id)));
         }
         None => output::line(format!("Removed the name {image}; the image still has other names")),

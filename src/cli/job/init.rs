@@ -3,13 +3,14 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use serde_json::Value;
+use stead_api::variable::Variable;
 
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::text;
 use crate::cli::output;
+use crate::cli::request::get;
+use crate::cli::response::VariableStub;
 
 /// Write an example job file
 #[derive(Debug, clap::Args)]
@@ -34,12 +35,11 @@ const TEMPLATE_PREFIX: &str = "nomad/job-templates/";
 pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if args.list_templates {
-        let found: Vec<Value> =
-            client
-                .get_json("/v1/vars", &[("prefix", TEMPLATE_PREFIX)])
-                .await
-                .map_err(failed("Error retrieving job templates from the server"))?;
-        let names = found.iter().map(|one| text(one, "Path").trim_start_matches(TEMPLATE_PREFIX));
+        let context = "Error retrieving job templates from the server";
+        let variables: Vec<VariableStub> =
+            get(&client, "/v1/vars", &[("prefix", TEMPLATE_PREFIX)], context).await?;
+        let names =
+            variables.iter().map(|variable| variable.path.trim_start_matches(TEMPLATE_PREFIX));
         output::line(names.collect::<Vec<_>>().join("\n"));
         return Ok(0);
     }
@@ -48,9 +48,9 @@ pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome
         Some(template) => {
             let path = format!("/v1/var/{TEMPLATE_PREFIX}{}", escape(template));
             let context = format!("Error retrieving job template `{template}`");
-            let found: Value = client.get_json(&path, &[]).await.map_err(failed(&context))?;
-            match found["Items"]["template"].as_str() {
-                Some(text) => text.to_owned(),
+            let variable: Variable = get(&client, &path, &[], &context).await?;
+            match variable.items.and_then(|mut items| items.0.remove("template")) {
+                Some(text) => text,
                 None => {
                     return Err(Failure::new(format!(
                         "{context}: the variable has no `template` item"

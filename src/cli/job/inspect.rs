@@ -1,12 +1,13 @@
 //! The `job inspect` command.
 
 use serde_json::{Value, json};
+use stead_model::job::JobSubmission;
 
-use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, list, number, text};
-use crate::cli::{output, output_format, resolve};
+use crate::cli::request::{decode, get};
+use crate::cli::response::{Job, JobVersions};
+use crate::cli::{format, output, output_format, resolve};
 
 /// Print a submitted job as JSON
 #[derive(Debug, clap::Args)]
@@ -33,47 +34,41 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let (namespace, id) = resolve::job(&client, &args.job).await?;
-    let query = [("namespace", namespace.as_str())];
+    let job = resolve::job(&client, &args.job).await?;
     let context = "Error inspecting job";
-    let mut job: Value = match args.version {
-        None => client
-            .get_json(&format!("/v1/job/{}", escape(&id)), &query)
-            .await
-            .map_err(failed(context))?,
+    let json: Value = match args.version {
+        None => job.get(&client, "", context).await?,
         Some(version) => {
-            let path = format!("/v1/job/{}/versions", escape(&id));
-            let versions: Value = client.get_json(&path, &query).await.map_err(failed(context))?;
-            let found =
-                list(&versions, "Versions").iter().find(|job| number(job, "Version") == version);
-            found.cloned().ok_or_else(|| {
-                Failure::new(format!("{context}: job {id} with version {version} not found"))
+            let history: JobVersions = job.get(&client, "/versions", context).await?;
+            let position = history.jobs()?.iter().position(|job| job.version == version);
+            let json = position.and_then(|position| history.versions.into_iter().nth(position));
+            json.ok_or_else(|| {
+                Failure::new(format!("{context}: job {} with version {version} not found", job.id))
             })?
         }
     };
     if args.hcl {
-        let path = format!("/v1/job/{}/submission", escape(&id));
-        let version = number(&job, "Version").to_string();
-        let query = [("namespace", namespace.as_str()), ("version", version.as_str())];
-        let submission: Value = client.get_json(&path, &query).await.map_err(failed(context))?;
-        output::line(text(&submission, "Source").trim_end());
+        let version = decode::<Job>(json)?.version.to_string();
+        let query = [("namespace", job.namespace.as_str()), ("version", version.as_str())];
+        let submission: JobSubmission =
+            get(&client, &job.path("/submission"), &query, context).await?;
+        output::line(submission.source.trim_end());
         if args.with_vars {
             output::line(format!("\n# Variables\n{}", variables(&submission)));
         }
         return Ok(0);
     }
     output::line(match &args.t {
-        Some(template) => output_format::render_template(Some(template), &job)?,
-        None => format::json(&json!({ "Job": job.take() })),
+        Some(template) => output_format::render_template(Some(template), &json)?,
+        None => format::json(&json!({ "Job": json })),
     });
     Ok(0)
 }
 
 /// Formats a submission's variables in `-var-file` syntax.
-fn variables(submission: &Value) -> String {
-    let flags = submission["VariableFlags"].as_object().into_iter().flatten();
-    let flags = flags.map(|(name, value)| format!("{name} = {value}"));
-    let file = text(submission, "Variables").trim_end().to_owned();
-    let file = Some(file).filter(|file| !file.is_empty());
+fn variables(submission: &JobSubmission) -> String {
+    let flags =
+        submission.variable_flags.iter().map(|(name, value)| format!("{name} = {}", json!(value)));
+    let file = Some(submission.variables.trim_end().to_owned()).filter(|file| !file.is_empty());
     flags.chain(file).collect::<Vec<_>>().join("\n")
 }

@@ -1,10 +1,14 @@
 //! The `job` commands.
 
-mod act;
-mod children;
+mod allocs;
+mod deployments;
+mod dispatch;
+mod eval;
 pub(super) mod init;
 pub(super) mod inspect;
+mod periodic;
 pub(super) mod plan;
+mod promote;
 mod restart;
 pub(super) mod run;
 mod scale;
@@ -49,18 +53,18 @@ pub(super) enum Command {
     #[command(subcommand)]
     Tag(versions::Tag),
     /// Dispatch an instance of a parameterized job
-    Dispatch(children::DispatchArgs),
+    Dispatch(dispatch::Args),
     /// Control periodic jobs
     #[command(subcommand)]
-    Periodic(children::Periodic),
+    Periodic(periodic::Command),
     /// List the allocations of a job
-    Allocs(act::AllocsArgs),
+    Allocs(allocs::Args),
     /// List the deployments of a job
-    Deployments(act::DeploymentsArgs),
+    Deployments(deployments::Args),
     /// Promote the canaries of a job's latest deployment
-    Promote(act::PromoteArgs),
+    Promote(promote::Args),
     /// Create a new evaluation for a job
-    Eval(act::EvalArgs),
+    Eval(eval::Args),
 }
 
 pub(super) async fn perform(command: Command, connection: &Connection) -> Outcome {
@@ -79,13 +83,11 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::History(args) => versions::history(args, connection).await,
         Command::Revert(args) => versions::revert(args, connection).await,
         Command::Tag(command) => versions::tag(command, connection).await,
-        Command::Dispatch(args) => children::dispatch(args, connection).await,
-        Command::Periodic(children::Periodic::Force(args)) => {
-            children::force(args, connection).await
-        }
-        Command::Allocs(args) => act::allocs(args, connection).await,
-        Command::Deployments(args) => act::deployments(args, connection).await,
-        Command::Promote(args) => act::promote(args, connection).await,
-        Command::Eval(args) => act::eval(args, connection).await,
+        Command::Dispatch(args) => dispatch::run(args, connection).await,
+        Command::Periodic(command) => periodic::run(command, connection).await,
+        Command::Allocs(args) => allocs::run(args, connection).await,
+        Command::Deployments(args) => deployments::run(args, connection).await,
+        Command::Promote(args) => promote::run(args, connection).await,
+        Command::Eval(args) => eval::run(args, connection).await,
     }
 }

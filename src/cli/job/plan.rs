@@ -1,20 +1,20 @@
 //! The `job plan` command.
 
-use bytes::Bytes;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
 use stead_model::Timestamp;
+use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
 
 use super::source::{self, SourceArgs};
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, list, number, text};
-use crate::cli::output::{row, table};
-use crate::cli::{alloc_failures, monitor, output};
+use crate::cli::output::{self, row, table};
+use crate::cli::request::{decode, put};
+use crate::cli::response::{Allocation, DiffHeader, JobPlan};
+use crate::cli::{alloc_failures, format, monitor};
 
 /// Preview the changes that submitting a job would make
 ///
@@ -25,7 +25,7 @@ pub(in crate::cli) struct Args {
     #[command(flatten)]
     source: SourceArgs,
     /// Show the diff against the current version of the job [default: true]
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     diff: Option<bool>,
     /// Include unchanged fields in the diff
     #[arg(long)]
@@ -42,47 +42,39 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 async fn plan(args: &Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     let client = connection.client();
-    let id = text(&parsed.job, "ID");
     let wants_diff = args.diff.unwrap_or(true);
     let request = json!({ "Job": parsed.job, "Diff": wants_diff });
-    let path = format!("/v1/job/{}/plan", escape(id));
-    let response = client
-        .send(Method::PUT, &path, &parsed.namespace_query(), Some(Bytes::from(request.to_string())))
-        .await
-        .map_err(failed("Error during plan"))?;
-    let response: Value = response.json().map_err(failed("Error during plan"))?;
+    let path = format!("/v1/job/{}/plan", escape(&parsed.header.id));
+    let json =
+        put(&client, &path, &parsed.namespace_query(), &request, "Error during plan").await?;
+    let plan: JobPlan = decode(json.clone())?;
+    // A diff that cannot be decoded is omitted, because the agent may run a different version.
+    let diff: JobDiff = serde_json::from_value(plan.diff.clone()).unwrap_or_default();
     if args.json_output {
-        output::line(format::json(&response));
-        return Ok(exit_code(&response));
+        output::line(format::json(&json));
+        return Ok(exit_code(&plan));
     }
     if wants_diff {
-        // A diff that cannot be decoded is omitted, because the agent may run a different version.
-        let diff: JobDiff = serde_json::from_value(response["Diff"].clone()).unwrap_or_default();
         let color = if connection.colors() { Color::On } else { Color::Off };
         output::line(format!("{}\n", diff::text::job(&diff, color, args.verbose)));
     }
     output::line("Scheduler dry-run:");
-    output::line(dry_run(&response));
-    let failed = response["FailedTGAllocs"].as_object().into_iter().flatten();
-    let hints = alloc_failures::placement_hints(failed.map(|(_, metric)| metric));
-    for hint in hints {
+    output::line(dry_run(&plan));
+    for hint in alloc_failures::placement_hints(plan.failed_tg_allocs.values()) {
         output::note(format!("hint: {hint}"));
     }
-    let preempted = list(&response["Annotations"], "PreemptedAllocs");
-    if !preempted.is_empty() {
+    if !plan.annotations.preempted_allocs.is_empty() {
+        let preempted: Vec<Allocation> = decode(plan.annotations.preempted_allocs.clone().into())?;
         let mut rows = vec![row(["Alloc ID", "Job ID", "Task Group"])];
         rows.extend(
-            preempted
-                .iter()
-                .map(|one| row([text(one, "ID"), text(one, "JobID"), text(one, "TaskGroup")])),
+            preempted.into_iter().map(|alloc| vec![alloc.id, alloc.job_id, alloc.task_group]),
         );
         output::line(format!("Preemptions:\n\n{}\n", table(&rows)));
     }
-    let warnings = text(&response, "Warnings");
-    if !warnings.is_empty() {
-        output::line(format!("Job Warnings:\n{warnings}\n"));
+    if !plan.warnings.is_empty() {
+        output::line(format!("Job Warnings:\n{}\n", plan.warnings));
     }
-    let index = number(&response, "JobModifyIndex");
+    let index = plan.job_modify_index;
     output::line(format!(
         "Job Modify Index: {index}\nTo submit the job with version verification run:\n\n\
          stead job run -check-index {index} {}{}\n\n\
@@ -93,18 +85,21 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         args.source.flags(),
         args.source.path
     ));
-    Ok(exit_code(&response))
+    Ok(exit_code(&plan))
 }
 
-fn dry_run(response: &Value) -> String {
-    let failures =
-        monitor::placement_failures(&response["FailedTGAllocs"], "  ", &response["CreatedEvals"]);
-    let placed = if failures.is_empty() {
+fn dry_run(plan: &JobPlan) -> String {
+    let placed = if plan.failed_tg_allocs.is_empty() {
         "- All tasks successfully allocated.\n".to_owned()
     } else {
-        format!("- WARNING: Failed to place all allocations.\n{failures}\n")
+        let failures: Vec<String> = plan
+            .failed_tg_allocs
+            .iter()
+            .map(|(group, metric)| monitor::placement_failure(group, metric, "    "))
+            .collect();
+        format!("- WARNING: Failed to place all allocations.\n  {}\n\n", failures.join("\n  "))
     };
-    let Some(next) = Timestamp::parse_rfc3339(text(response, "NextPeriodicLaunch")) else {
+    let Some(next) = Timestamp::parse_rfc3339(&plan.next_periodic_launch) else {
         return placed;
     };
     let next = format::launch(next, clock::unix_nanos());
@@ -113,11 +108,12 @@ fn dry_run(response: &Value) -> String {
 
 /// Returns 1 if the job changed and any allocation would be placed, stopped, migrated or replaced,
 /// as Nomad does.
-fn exit_code(response: &Value) -> u8 {
-    if text(&response["Diff"], "Type") == "None" {
+fn exit_code(plan: &JobPlan) -> u8 {
+    if decode::<DiffHeader>(plan.diff.clone()).is_ok_and(|diff| diff.kind == "None") {
         return 0;
     }
-    let Some(groups) = response["Annotations"]["DesiredTGUpdates"].as_object() else { return 0 };
-    let moves = ["Place", "Stop", "Migrate", "DestructiveUpdate", "Canary"];
-    u8::from(groups.values().any(|group| moves.iter().any(|field| number(group, field) > 0)))
+    let changes_allocs = |group: &DesiredUpdates| {
+        [group.place, group.stop, group.migrate, group.destructive_update, group.canary] != [0; 5]
+    };
+    u8::from(plan.annotations.desired_tg_updates.values().any(changes_allocs))
 }

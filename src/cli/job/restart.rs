@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use stead_api::duration;
 use stead_model::{Nanos, Timestamp};
 use stead_sys::clock;
 
-use super::act::of_job;
+use crate::cli::alloc::checks;
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, number, text};
-use crate::cli::{output, resolve};
+use crate::cli::request::{failed, get, put, watch};
+use crate::cli::response::{Allocation, CheckResult, CheckResults, TaskState};
+use crate::cli::{format, output, resolve};
 
 /// Maximum time for one allocation to become healthy again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(10);
@@ -87,11 +88,10 @@ impl Args {
     }
 
     /// Waits until the allocation, or its replacement, is healthy.
-    async fn recovered(&self, client: &Client, mut alloc: Value) -> Result<(), Failure> {
-        if self.reschedule {
-            alloc["ID"] = successor(client, text(&alloc, "ID")).await?.into();
-        }
-        wait_until_healthy(client, &alloc, self.task.as_deref().unwrap_or_default()).await
+    async fn recovered(&self, client: &Client, alloc: &Allocation) -> Result<(), Failure> {
+        let id =
+            if self.reschedule { successor(client, &alloc.id).await? } else { alloc.id.clone() };
+        wait_until_healthy(client, &id, alloc, self.task.as_deref().unwrap_or_default()).await
     }
 
     fn pause(&self) -> Result<Duration, Failure> {
@@ -104,26 +104,27 @@ impl Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
-    let mut allocs: Vec<Value> = of_job(&client, &job, "allocations").await?;
-    let task = args.task.clone().unwrap_or_default();
+    let mut allocs: Vec<Allocation> =
+        job.get(&client, "/allocations", "Error retrieving allocations").await?;
+    let task = args.task.as_deref().unwrap_or_default();
     allocs.retain(|alloc| {
-        text(alloc, "ClientStatus") == "running"
-            && text(alloc, "DesiredStatus") == "run"
-            && (args.group.is_empty() || args.group.iter().any(|g| g == text(alloc, "TaskGroup")))
-            && (task.is_empty() || !alloc["TaskStates"][&task].is_null())
+        alloc.is_running()
+            && alloc.desired_status == "run"
+            && (args.group.is_empty() || args.group.contains(&alloc.task_group))
+            && (task.is_empty() || alloc.task_states.contains_key(task))
     });
     if allocs.is_empty() {
         output::line("No allocations to restart");
         return Ok(0);
     }
-    if args.reschedule && allocs.iter().any(|alloc| text(alloc, "JobType") == "sysbatch") {
+    if args.reschedule && allocs.iter().any(|alloc| alloc.job_type == "sysbatch") {
         let failure = Failure::new("Allocations of a sysbatch job cannot be rescheduled");
         return Err(failure.hint("restart them without -reschedule"));
     }
     let (batch_len, pause) = (args.batch_len(allocs.len())?, args.pause()?);
     let now = || format::time(clock::unix_nanos());
     let noun = if allocs.len() == 1 { "allocation" } else { "allocations" };
-    let context = match (args.reschedule, args.all_tasks) {
+    let action = match (args.reschedule, args.all_tasks) {
         (true, _) => "Rescheduling",
         (false, true) => "Restarting all tasks in",
         (false, false) => "Restarting running tasks in",
@@ -134,19 +135,19 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
             tokio::time::sleep(pause).await;
         }
         for alloc in batch {
-            let id = text(alloc, "ID");
-            let (shown, group) = (format::id(id, args.verbose), text(alloc, "TaskGroup"));
+            let id = &alloc.id;
+            let (short_id, group) = (format::id(id, args.verbose), &alloc.task_group);
             output::line(format!(
-                "    {}: {context} allocation \"{shown}\" for group \"{group}\"",
+                "    {}: {action} allocation \"{short_id}\" for group \"{group}\"",
                 now()
             ));
             args.restart(&client, id).await?;
         }
         for alloc in batch {
-            let recovered = args.recovered(&client, alloc.clone());
-            let back = tokio::time::timeout(RECOVERY_TIMEOUT, recovered).await;
-            back.unwrap_or_else(|_| {
-                Err(aborted(alloc, "did not become healthy within 10 minutes"))
+            let recovered = args.recovered(&client, alloc);
+            let result = tokio::time::timeout(RECOVERY_TIMEOUT, recovered).await;
+            result.unwrap_or_else(|_| {
+                Err(aborted(&alloc.id, "did not become healthy within 10 minutes"))
             })?;
         }
     }
@@ -154,66 +155,64 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-fn aborted(alloc: &Value, context: &str) -> Failure {
-    let id = format::id(text(alloc, "ID"), false);
-    Failure::new(format!(
-        "Allocation \"{id}\" {context}; the remaining allocations were not restarted"
-    ))
-    .hint(format!("run `stead alloc status {id}`"))
+fn aborted(alloc_id: &str, problem: &str) -> Failure {
+    let id = format::id(alloc_id, false);
+    let text =
+        format!("Allocation \"{id}\" {problem}; the remaining allocations were not restarted");
+    Failure::new(text).hint(format!("run `stead alloc status {id}`"))
 }
 
 /// Blocks until the allocation changes after `index`, and updates `index`.
-async fn watch_alloc(client: &Client, id: &str, index: &mut u64) -> Result<Value, Failure> {
-    let (path, wait) = (format!("/v1/allocation/{}", escape(id)), index.to_string());
-    let query = [("index", wait.as_str()), ("namespace", "*")];
-    let response = client.get(&path, &query).await.map_err(failed("Error reading allocation"))?;
-    *index = response.index;
-    response.json().map_err(failed("Error reading allocation"))
+async fn watch_alloc(client: &Client, id: &str, index: &mut u64) -> Result<Allocation, Failure> {
+    let path = format!("/v1/allocation/{}", escape(id));
+    watch(client, &path, &[("namespace", "*")], index, "Error reading allocation").await
 }
 
 /// Waits for the allocation's replacement, and returns its ID.
 async fn successor(client: &Client, id: &str) -> Result<String, Failure> {
     let mut index = 0;
     loop {
-        let alloc = watch_alloc(client, id, &mut index).await?;
-        let next = text(&alloc, "NextAllocation");
+        let next = watch_alloc(client, id, &mut index).await?.next_allocation;
         if !next.is_empty() {
-            return Ok(next.to_owned());
+            return Ok(next);
         }
     }
 }
 
-/// Waits until the previously running tasks have restarted, and all checks have passed since then.
-async fn wait_until_healthy(client: &Client, before: &Value, task: &str) -> Result<(), Failure> {
-    let id = text(before, "ID");
+/// Waits until the tasks that were running in `before` have started again in allocation `id`, and
+/// all its checks have passed since then. An empty `task` means all tasks.
+async fn wait_until_healthy(
+    client: &Client,
+    id: &str,
+    before: &Allocation,
+    task: &str,
+) -> Result<(), Failure> {
+    let mut restarted: Vec<(&String, &TaskState)> = before.task_states.iter().collect();
+    restarted.retain(|(name, old)| old.state == "running" && (task.is_empty() || *name == task));
     let mut index = 0;
-    let ran = before["TaskStates"].as_object().into_iter().flatten();
-    let ran: Vec<(&String, &Value)> = ran
-        .filter(|(name, was)| text(was, "State") == "running" && (task.is_empty() || *name == task))
-        .collect();
     let since = loop {
         let alloc = watch_alloc(client, id, &mut index).await?;
-        if !["running", "pending"].contains(&text(&alloc, "ClientStatus")) {
-            return Err(aborted(before, &format!("is {}", text(&alloc, "ClientStatus"))));
+        if !matches!(alloc.client_status.as_str(), "running" | "pending") {
+            return Err(aborted(id, &format!("is {}", alloc.client_status)));
         }
-        let begun = |(name, was): &(&String, &Value)| {
-            let now = &alloc["TaskStates"][name.as_str()];
-            let is_new = text(now, "State") == "running" && now["StartedAt"] != was["StartedAt"];
-            is_new.then(|| Timestamp::parse_rfc3339(text(now, "StartedAt")))?
-        };
-        if let Some(begun) = ran.iter().map(begun).collect::<Option<Vec<Timestamp>>>() {
-            break begun.into_iter().max().unwrap_or_default();
+        let starts = restarted.iter().map(|(name, old)| {
+            let new = alloc.task_states.get(*name)?;
+            let has_restarted = new.state == "running" && new.started_at != old.started_at;
+            Timestamp::parse_rfc3339(&new.started_at).filter(|_| has_restarted)
+        });
+        if let Some(starts) = starts.collect::<Option<Vec<Timestamp>>>() {
+            break starts.into_iter().max().unwrap_or_default();
         }
     };
-    let path = format!("/v1/client/allocation/{}/checks", escape(id));
+    // Check timestamps are whole seconds, so round them up.
+    let has_passed = |check: &CheckResult| {
+        check.status == "success"
+            && check.timestamp.saturating_add(1).saturating_mul(1_000_000_000) >= since.0
+    };
     loop {
-        let checks: Value =
-            client.get_json(&path, &[]).await.map_err(failed("Error reading checks"))?;
-        let passes = |check: &Value| {
-            let seen = number(check, "Timestamp").saturating_mul(1_000_000_000);
-            text(check, "Status") == "success" && seen.saturating_add(1_000_000_000) >= since.0
-        };
-        if checks.as_object().into_iter().flatten().all(|(_, check)| passes(check)) {
+        let results: CheckResults =
+            get(client, &checks::path(id), &[], "Error reading checks").await?;
+        if results.values().all(has_passed) {
             return Ok(());
         }
         tokio::time::sleep(CHECK_POLL_INTERVAL).await;

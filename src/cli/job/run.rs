@@ -7,10 +7,11 @@ use stead_sys::clock;
 
 use super::source::{self, SourceArgs};
 use crate::cli::client::{ClientError, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, text};
-use crate::cli::{monitor, output};
+use crate::cli::request::{decode, failed, try_get};
+use crate::cli::response::{Job, WriteResult};
+use crate::cli::{format, monitor, output};
 
 /// Submit a new job or update an existing one
 ///
@@ -68,36 +69,36 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         .send(Method::PUT, "/v1/jobs", &parsed.namespace_query(), Some(body))
         .await
         .map_err(submit_failure)?;
-    let response: Value = response.json().map_err(failed("Error submitting job"))?;
-    let warnings = text(&response, "Warnings");
+    let WriteResult { eval_id, warnings, .. } =
+        decode(response.json().map_err(failed("Error submitting job"))?)?;
     if !warnings.is_empty() {
         output::note(format!("Job Warnings:\n{warnings}\n"));
     }
-    let eval = text(&response, "EvalID");
-    if args.detach || eval.is_empty() {
-        output::line("Job registration successful");
-        if !eval.is_empty() {
-            output::line(format!("Evaluation ID: {eval}"));
-        } else if parsed.job["Periodic"].is_object() {
-            // Read the job back to get the defaults that the server filled in.
-            let path = format!("/v1/job/{}", escape(text(&parsed.job, "ID")));
-            let job: Value =
-                client.get_json(&path, &parsed.namespace_query()).await.unwrap_or_default();
-            if let Some(next) = format::next_launch(&job["Periodic"], clock::unix_nanos()) {
-                output::line(format!("Approximate next launch time: {next}"));
-            }
-        }
-        return Ok(0);
+    if !args.detach && !eval_id.is_empty() {
+        return monitor::evaluation(&client, &eval_id, args.verbose).await;
     }
-    monitor::evaluation(&client, eval, args.verbose).await
+    output::line("Job registration successful");
+    if !eval_id.is_empty() {
+        output::line(format!("Evaluation ID: {eval_id}"));
+    } else if parsed.header.periodic.is_some() {
+        // Read the job back to get the defaults that the server filled in.
+        let path = format!("/v1/job/{}", escape(&parsed.header.id));
+        let job: Job = try_get(&client, &path, &parsed.namespace_query()).await.unwrap_or_default();
+        if let Some(next) =
+            job.periodic.and_then(|periodic| format::next_launch(&periodic, clock::unix_nanos()))
+        {
+            output::line(format!("Approximate next launch time: {next}"));
+        }
+    }
+    Ok(0)
 }
 
 /// Converts a submission error, using Nomad's wording for a `-check-index` mismatch.
 fn submit_failure(error: ClientError) -> Failure {
-    let chain = stead_sys::error::chain(&error);
-    if let Some(at) = chain.find("Enforcing job modify index") {
-        let message = chain[at..].trim_end_matches(')');
-        return Failure::new(format!("{message}\nJob not updated"));
+    if let ClientError::Status { body, .. } = &error
+        && let Some(start) = body.find("Enforcing job modify index")
+    {
+        return Failure::new(format!("{}\nJob not updated", &body[start..]));
     }
     failed("Error submitting job")(error)
 }

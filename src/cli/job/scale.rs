@@ -1,22 +1,24 @@
 //! The `job scale` and `job scaling-events` commands.
 
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed, put};
+use serde_json::json;
+
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, is_true, list, number, text};
+use crate::cli::format;
 use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, row, table};
-use crate::cli::resolve;
+use crate::cli::resolve::{self, JobRef};
+use crate::cli::response::{GroupScaleStatus, ScaleStatus};
 
-async fn groups(client: &Client, namespace: &str, id: &str) -> Result<Value, Failure> {
-    let path = format!("/v1/job/{}/scale", escape(id));
-    let status: Value = client
-        .get_json(&path, &[("namespace", namespace)])
-        .await
-        .map_err(failed("Error querying job scale status"))?;
-    Ok(status["TaskGroups"].clone())
+async fn groups(
+    client: &Client,
+    job: &JobRef,
+) -> Result<BTreeMap<String, GroupScaleStatus>, Failure> {
+    let status: ScaleStatus = job.get(client, "/scale", "Error querying job scale status").await?;
+    Ok(status.task_groups)
 }
 
 /// Change the count of a task group
@@ -31,7 +33,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
     #[command(flatten)]
-    follow: MonitorArgs,
+    monitor: MonitorArgs,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -44,38 +46,35 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let count: u32 = count.parse().map_err(|_| {
         // Nomad's error text, which comes from Go's `strconv`.
         Failure::new(format!(
-            "Failed to convert count string to int: strconv.Atoi: parsing \"{count}\": invalid syntax"
+            "Failed to convert count string to int: strconv.Atoi: parsing \"{count}\": invalid \
+             syntax"
         ))
     })?;
-    let (namespace, id) = resolve::job(&client, &args.job).await?;
+    let job = resolve::job(&client, &args.job).await?;
     let group = match group {
         Some(group) => group,
-        None => only_group(&client, &namespace, &id).await?,
+        None => only_group(&client, &job).await?,
     };
     let body = json!({
         "Count": count,
-        "Target": { "Job": id, "Namespace": namespace, "Group": group },
+        "Target": { "Job": job.id, "Namespace": job.namespace, "Group": group },
         "Message": "submitted using the stead CLI",
         "JobModifyIndex": args.check_index.unwrap_or_default(),
     });
-    let path = format!("/v1/job/{}/scale", escape(&id));
-    let query = [("namespace", namespace.as_str())];
-    let response = put(&client, &path, &query, &body, "Error scaling job").await?;
-    if args.follow.detach {
+    let result = job.put(&client, "/scale", &body, "Error scaling job").await?;
+    if args.monitor.detach {
         output::line("Job scale successful");
     }
-    args.follow.monitor_response(&client, &response).await
+    args.monitor.follow(&client, &result).await
 }
 
 /// Returns the job's only task group, or fails if it has several.
-async fn only_group(client: &Client, namespace: &str, id: &str) -> Result<String, Failure> {
-    let groups = groups(client, namespace, id).await?;
-    let names: Vec<&str> =
-        groups.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-    if let [only] = names.as_slice() {
-        return Ok((*only).to_owned());
+async fn only_group(client: &Client, job: &JobRef) -> Result<String, Failure> {
+    let mut names: Vec<String> = groups(client, job).await?.into_keys().collect();
+    if names.len() == 1 {
+        return Ok(names.remove(0));
     }
-    let names = names.join(", ");
+    let (id, names) = (&job.id, names.join(", "));
     Err(Failure::new(format!("Job \"{id}\" has several task groups; specify one of: {names}")))
 }
 
@@ -91,26 +90,22 @@ pub(in crate::cli) struct EventsArgs {
 
 pub(in crate::cli) async fn events(args: EventsArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let (namespace, id) = resolve::job(&client, &args.job).await?;
-    let groups = groups(&client, &namespace, &id).await?;
+    let job = resolve::job(&client, &args.job).await?;
+    let groups = groups(&client, &job).await?;
     let mut header = row(["Task Group", "Count", "PrevCount"]);
     if args.verbose {
         header.extend(row(["Error", "Message", "Eval ID"]));
     }
     header.extend(row(["Date"]));
     let mut rows = vec![header];
-    for (name, group) in groups.as_object().into_iter().flatten() {
-        for event in list(group, "Events") {
-            let count = event["Count"].as_i64().map_or_else(String::new, |count| count.to_string());
-            let mut cells = vec![name.clone(), count, number(event, "PreviousCount").to_string()];
+    for (name, group) in groups {
+        for event in group.events {
+            let count = event.count.map_or_else(String::new, |count| count.to_string());
+            let mut cells = vec![name.clone(), count, event.previous_count.to_string()];
             if args.verbose {
-                cells.extend([
-                    is_true(event, "Error").to_string(),
-                    text(event, "Message").to_owned(),
-                    text(event, "EvalID").to_owned(),
-                ]);
+                cells.extend([event.error.to_string(), event.message, event.eval_id]);
             }
-            cells.push(format::time(number(event, "Time")));
+            cells.push(format::time(event.time));
             rows.push(cells);
         }
     }

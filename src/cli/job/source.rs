@@ -1,10 +1,13 @@
 //! Reads and parses the job file and its variables for `job run`, `job plan` and `job validate`.
 
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use stead_sys::http_client::HttpClientConfig;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
+use crate::cli::response::JobValidation;
 
 /// Job file and variable flags
 #[derive(Debug, clap::Args)]
@@ -16,7 +19,7 @@ pub(in crate::cli) struct SourceArgs {
     #[arg(long)]
     pub(in crate::cli) json: bool,
     /// Reject variables that the job does not declare [default: true]
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     pub(in crate::cli) hcl2_strict: Option<bool>,
     /// Value of an HCL variable; repeatable
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
@@ -57,15 +60,27 @@ impl SourceArgs {
 pub(in crate::cli) struct Parsed {
     /// The job as API JSON.
     pub(in crate::cli) job: Value,
+    /// The fields of `job` that commands read.
+    pub(in crate::cli) header: JobHeader,
     /// The original source and variables, which the servers store.
     pub(in crate::cli) submission: Value,
+}
+
+/// The identity and kind of a parsed job.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct JobHeader {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub namespace: Option<String>,
+    pub periodic: Option<IgnoredAny>,
 }
 
 impl Parsed {
     /// Returns the `namespace` query parameter. The job file's namespace takes precedence over
     /// `-namespace`.
     pub(in crate::cli) fn namespace_query(&self) -> [(&str, &str); 1] {
-        [("namespace", self.job["Namespace"].as_str().unwrap_or("default"))]
+        [("namespace", self.header.namespace.as_deref().unwrap_or("default"))]
     }
 }
 
@@ -81,7 +96,10 @@ pub(in crate::cli) async fn read(
             stead_jobspec::format_error(&error)
         ));
         if [".yml", ".yaml"].iter().any(|end| args.path.ends_with(end)) {
-            return failure.hint("jobs are written in HCL, not Docker Compose YAML; `stead job init` writes an example");
+            return failure.hint(
+                "jobs are written in HCL, not Docker Compose YAML; `stead job \
+                init` writes an example",
+            );
         }
         failure
     };
@@ -120,7 +138,9 @@ pub(in crate::cli) async fn read(
         }
     }
     let submission = submission(args, &source, &inputs);
-    Ok(Parsed { job, submission })
+    let header = stead_api::decode::from_value(job.clone())
+        .map_err(|error| Failure::with_context("Error getting job struct", &error))?;
+    Ok(Parsed { job, header, submission })
 }
 
 /// Builds the job submission: the source text and the variable values as given.
@@ -148,8 +168,8 @@ fn submission(
     })
 }
 
-/// Validates a job without an agent. Returns the number of errors, their text and the warnings.
-pub(in crate::cli) fn validate_locally(job: Value) -> Result<(usize, String, String), Failure> {
+/// Validates a job without an agent.
+pub(in crate::cli) fn validate_locally(job: Value) -> Result<JobValidation, Failure> {
     let (job, dropped) = stead_api::job::Job::decode(job)
         .map_err(|error| Failure::with_context("Error validating job", &error))?;
     Ok(
@@ -158,8 +178,12 @@ pub(in crate::cli) fn validate_locally(job: Value) -> Result<(usize, String, Str
             &dropped,
             &stead_api::admission::AdmissionContext::default(),
         ) {
-            Ok((_, warnings)) => (0, String::new(), warnings.text()),
-            Err(invalid) => (invalid.list().len(), invalid.to_string(), String::new()),
+            Ok((_, warnings)) => {
+                JobValidation { warnings: warnings.text(), ..JobValidation::default() }
+            }
+            Err(invalid) => {
+                JobValidation { error: invalid.to_string(), ..JobValidation::default() }
+            }
         },
     )
 }

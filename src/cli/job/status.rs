@@ -4,18 +4,22 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use stead_model::Timestamp;
+use stead_model::job::{ChildrenSummary, JobSummary};
+use stead_model::policy::ParameterizedJobConfig;
 use stead_sys::clock;
 
-use super::act::{actions_table, names};
 use crate::cli::alloc_failures::FailureReporter;
-use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
 use crate::cli::deployment::status as deployment;
-use crate::cli::exit::Outcome;
-use crate::cli::format::{self, ago, is_true, list, number, text};
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::format::{self, or_none};
+use crate::cli::monitor;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::{monitor, resolve};
+use crate::cli::request::{get, try_get};
+use crate::cli::resolve::{self, JobRef};
+use crate::cli::response::{Allocation, Deployment, Evaluation, Job, JobAction, JobStub};
 
 /// List jobs, or show the status of one job
 #[derive(Debug, Default, clap::Args)]
@@ -33,7 +37,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     all_allocs: bool,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Show full IDs and additional columns
     #[arg(long)]
     verbose: bool,
@@ -49,35 +53,29 @@ impl Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let Some(prefix) = &args.job else { return list_jobs(&client, &args, connection).await };
-    let (namespace, id) = resolve::job(&client, prefix).await?;
-    let base = format!("/v1/job/{}", escape(&id));
-    let query = [("namespace", namespace.as_str())];
+    let target = resolve::job(&client, prefix).await?;
     let context = "Error querying job";
-    if args.form.is_given() {
-        let whole = json!([whole(&client, &id, &query).await?]);
-        output::line(args.form.render(&whole)?.unwrap_or_default());
+    if args.format.is_given() {
+        let json = json!([status_json(&client, &target).await?]);
+        output::line(args.format.render(&json)?.unwrap_or_default());
         return Ok(0);
     }
-    let job: Value = client.get_json(&base, &query).await.map_err(failed(context))?;
+    let job: Job = target.get(&client, "", context).await?;
     output::line(header(&job));
     if args.short {
         return Ok(0);
     }
-    let summary: Value =
-        client.get_json(&format!("{base}/summary"), &query).await.map_err(failed(context))?;
-    if is_parent(&job) {
-        children(&client, &job, &summary["Children"], &query).await?;
+    let summary: JobSummary = target.get(&client, "/summary", context).await?;
+    if job.periodic.is_some() || parameters(&job).is_some() {
+        print_children(&client, &job, &summary.children.unwrap_or_default()).await?;
         return Ok(0);
     }
     let all = if args.all_allocs { "true" } else { "false" };
-    let allocs: Vec<Value> = client
-        .get_json(&format!("{base}/allocations"), &[query[0], ("all", all)])
-        .await
-        .map_err(failed(context))?;
-    let evals: Vec<Value> =
-        client.get_json(&format!("{base}/evaluations"), &query).await.map_err(failed(context))?;
-    let latest: Value =
-        client.get_json(&format!("{base}/deployment"), &query).await.map_err(failed(context))?;
+    let query = [("namespace", target.namespace.as_str()), ("all", all)];
+    let allocs: Vec<Allocation> =
+        get(&client, &target.path("/allocations"), &query, context).await?;
+    let evals: Vec<Evaluation> = target.get(&client, "/evaluations", context).await?;
+    let latest: Option<Deployment> = target.get(&client, "/deployment", context).await?;
     output::line(format!("\nSummary\n{}", summary_table(&summary)));
     if args.evals || args.verbose {
         output::line(format!("\nEvaluations\n{}", evals_table(&evals, args.verbose)));
@@ -89,180 +87,165 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(format!("\nFuture Rescheduling Attempts\n{text}"));
     }
     // The latest deployment may belong to a purged job with the same ID.
-    if latest["JobCreateIndex"] == job["CreateIndex"] {
+    if let Some(latest) = latest.filter(|latest| latest.job_create_index == job.create_index) {
         output::line(format!("\nLatest Deployment\n{}", deployment::latest(&latest, args.verbose)));
     }
     // Older Nomad servers lack the actions endpoint.
-    let actions: Value =
-        client.get_json(&format!("{base}/actions"), &query).await.unwrap_or_default();
-    if let Some(actions) = actions_table(&actions) {
-        output::line(format!("\nActions\n{actions}"));
+    let actions: Vec<JobAction> =
+        try_get(&client, &target.path("/actions"), &target.query()).await.unwrap_or_default();
+    if !actions.is_empty() {
+        output::line(format!("\nActions\n{}", actions_table(actions)));
     }
     output::line(format!("\nAllocations\n{}", allocs_table(&allocs, args.verbose)));
     report_failures(&job, &allocs, args.verbose);
     Ok(0)
 }
 
+fn actions_table(actions: Vec<JobAction>) -> String {
+    let mut rows = vec![row(["Action Name", "Task Group", "Task"])];
+    rows.extend(
+        actions
+            .into_iter()
+            .map(|action| vec![action.name, action.task_group_name, action.task_name]),
+    );
+    table(&rows)
+}
+
 /// Prints why the newest failed or pending allocations of the current job version are not running.
-fn report_failures(job: &Value, allocs: &[Value], verbose: bool) {
+fn report_failures(job: &Job, allocs: &[Allocation], verbose: bool) {
     const MAX_REPORTED: usize = 3;
-    let is_stuck = |alloc: &&Value| {
-        ["failed", "pending"].contains(&text(alloc, "ClientStatus"))
-            && version(alloc) == number(job, "Version")
-            && text(alloc, "NextAllocation").is_empty()
+    if job.stop {
+        return;
+    }
+    let is_stuck = |alloc: &&Allocation| {
+        matches!(alloc.client_status.as_str(), "failed" | "pending")
+            && alloc.version() == job.version
+            && alloc.next_allocation.is_empty()
     };
-    let mut stuck: Vec<&Value> = allocs.iter().filter(is_stuck).collect();
-    stuck.sort_by_key(|alloc| std::cmp::Reverse(number(alloc, "CreateIndex")));
+    let mut stuck: Vec<&Allocation> = allocs.iter().filter(is_stuck).collect();
+    stuck.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
     let mut reporter = FailureReporter::default();
-    for alloc in stuck.into_iter().take(MAX_REPORTED).filter(|_| !is_true(job, "Stop")) {
+    for alloc in stuck.into_iter().take(MAX_REPORTED) {
         reporter.latest(alloc, verbose).into_iter().for_each(output::note);
     }
     reporter.hint().into_iter().for_each(output::note);
 }
 
 /// Formats the next reschedule attempt of each task group.
-fn rescheduled(allocs: &[Value], evals: &[Value], verbose: bool) -> Option<String> {
+fn rescheduled(allocs: &[Allocation], evals: &[Evaluation], verbose: bool) -> Option<String> {
     let now = clock::unix_nanos();
     let mut groups = BTreeMap::new();
     for alloc in allocs {
-        let follow_up = text(alloc, "FollowupEvalID");
-        let eval = evals.iter().find(|eval| text(eval, "ID") == follow_up);
-        let at = eval.and_then(|eval| Timestamp::parse_rfc3339(text(eval, "WaitUntil")));
+        let eval = evals.iter().find(|eval| eval.id == alloc.followup_eval_id);
+        let at = eval.and_then(|eval| Timestamp::parse_rfc3339(&eval.wait_until));
         if let Some(at) = at.filter(|at| at.0 > now) {
-            groups.insert(text(alloc, "TaskGroup"), (follow_up, at));
+            groups.insert(&alloc.task_group, (&alloc.followup_eval_id, at));
         }
     }
     let mut rows = vec![row(["Task Group", "Eval ID", "Eval Time"])];
-    rows.extend(groups.iter().map(|(group, (eval, at))| {
-        vec![(*group).to_owned(), format::id(eval, verbose), format::from_now(*at, now)]
+    rows.extend(groups.into_iter().map(|(group, (eval, at))| {
+        vec![group.clone(), format::id(eval, verbose), format::from_now(at, now)]
     }));
     (rows.len() > 1).then(|| table(&rows))
 }
 
 /// Fetches the object that Nomad prints for a job with `-json` or `-t`.
-async fn whole(
-    client: &Client,
-    id: &str,
-    query: &[(&str, &str)],
-) -> Result<Value, crate::cli::exit::Failure> {
-    let mut whole = json!({});
-    for (field, context) in [
-        ("Summary", "summary"),
-        ("Allocations", "allocations"),
-        ("LatestDeployment", "deployment"),
-        ("Evaluations", "evaluations"),
+async fn status_json(client: &Client, job: &JobRef) -> Result<Value, Failure> {
+    let mut status = json!({});
+    for (field, suffix) in [
+        ("Summary", "/summary"),
+        ("Allocations", "/allocations"),
+        ("LatestDeployment", "/deployment"),
+        ("Evaluations", "/evaluations"),
     ] {
-        let path = format!("/v1/job/{}/{context}", escape(id));
-        whole[field] = client.get_json(&path, query).await.map_err(failed("Error querying job"))?;
+        status[field] = job.get(client, suffix, "Error querying job").await?;
     }
-    Ok(whole)
+    Ok(status)
 }
 
 async fn list_jobs(client: &Client, args: &Args, connection: &Connection) -> Outcome {
-    let mut jobs: Vec<Value> =
-        client.get_json("/v1/jobs", &[]).await.map_err(failed("Error querying jobs"))?;
-    if args.form.is_given() {
+    let mut jobs: Vec<JobStub> = get(client, "/v1/jobs", &[], "Error querying jobs").await?;
+    if args.format.is_given() {
         let mut all = Vec::new();
-        for job in &jobs {
-            let query = [("namespace", text(&job["JobSummary"], "Namespace"))];
-            all.push(whole(client, text(job, "ID"), &query).await?);
+        for job in jobs {
+            let job = JobRef { namespace: job.job_summary.namespace, id: job.id };
+            all.push(status_json(client, &job).await?);
         }
-        output::line(args.form.render(&all.into())?.unwrap_or_default());
+        output::line(args.format.render(&all.into())?.unwrap_or_default());
         return Ok(0);
     }
-    jobs.sort_by(|a, b| text(a, "ID").cmp(text(b, "ID")));
+    jobs.sort_by(|a, b| a.id.cmp(&b.id));
     if jobs.is_empty() {
         output::line("No running jobs");
-    } else if connection.namespace().as_deref() == Some("*") {
-        output::line(namespaced_table(&jobs));
     } else {
-        output::line(list_table(&jobs));
+        output::line(jobs_table(&jobs, connection.namespace().as_deref() == Some("*")));
     }
     Ok(0)
 }
 
-fn status_of(job: &Value) -> String {
-    let status = text(job, "Status");
-    if is_true(job, "Stop") { format!("{status} (stopped)") } else { status.to_owned() }
+fn status_text(status: &str, is_stopped: bool) -> String {
+    if is_stopped { format!("{status} (stopped)") } else { status.to_owned() }
 }
 
-fn type_of(job: &Value) -> String {
-    let kind = text(job, "Type");
-    let is = |field: &str| is_true(job, field) || job[field].is_object();
-    let mut text = kind.to_owned();
-    if is("Periodic") {
-        text.push_str("/periodic");
-    }
-    if is("ParameterizedJob") {
-        text.push_str("/parameterized");
-    }
-    text
+fn type_text(job: &JobStub) -> String {
+    let periodic = if job.periodic { "/periodic" } else { "" };
+    let parameterized = if job.parameterized_job { "/parameterized" } else { "" };
+    format!("{}{periodic}{parameterized}", job.kind)
 }
 
 /// Formats a table of jobs.
-pub(in crate::cli) fn list_table(jobs: &[Value]) -> String {
-    let mut rows = vec![row(["ID", "Type", "Priority", "Status", "Submit Date"])];
-    rows.extend(jobs.iter().map(|job| {
-        vec![
-            text(job, "ID").to_owned(),
-            type_of(job),
-            number(job, "Priority").to_string(),
-            status_of(job),
-            format::time(number(job, "SubmitTime")),
-        ]
-    }));
-    table(&rows)
+pub(in crate::cli) fn list_table(jobs: &[JobStub]) -> String {
+    jobs_table(jobs, false)
 }
 
-fn namespaced_table(jobs: &[Value]) -> String {
+fn jobs_table(jobs: &[JobStub], with_namespace: bool) -> String {
     let mut rows = vec![row(["ID", "Namespace", "Type", "Priority", "Status", "Submit Date"])];
     rows.extend(jobs.iter().map(|job| {
         vec![
-            text(job, "ID").to_owned(),
-            text(&job["JobSummary"], "Namespace").to_owned(),
-            type_of(job),
-            number(job, "Priority").to_string(),
-            status_of(job),
-            format::time(number(job, "SubmitTime")),
+            job.id.clone(),
+            job.job_summary.namespace.clone(),
+            type_text(job),
+            job.priority.to_string(),
+            status_text(&job.status, job.stop),
+            format::time(job.submit_time),
         ]
     }));
+    if !with_namespace {
+        for cells in &mut rows {
+            cells.remove(1);
+        }
+    }
     table(&rows)
 }
 
-fn is_parameterized(job: &Value) -> bool {
-    job["ParameterizedJob"].is_object() && !is_true(job, "Dispatched")
+/// Returns the job's `parameterized` block, unless the job is a dispatched instance.
+fn parameters(job: &Job) -> Option<&ParameterizedJobConfig> {
+    job.parameterized_job.as_ref().filter(|_| !job.dispatched)
 }
 
-fn is_parent(job: &Value) -> bool {
-    job["Periodic"].is_object() || is_parameterized(job)
-}
-
-fn header(job: &Value) -> String {
-    let datacenters: Vec<&str> =
-        list(job, "Datacenters").iter().filter_map(Value::as_str).collect();
+fn header(job: &Job) -> String {
+    let is_parameterized = parameters(job).is_some();
     let mut rows = vec![
-        ("ID", text(job, "ID").to_owned()),
-        ("Name", text(job, "Name").to_owned()),
-        ("Submit Date", format::time(number(job, "SubmitTime"))),
-        ("Type", text(job, "Type").to_owned()),
-        ("Priority", number(job, "Priority").to_string()),
-        ("Datacenters", datacenters.join(",")),
-        ("Namespace", text(job, "Namespace").to_owned()),
-        ("Node Pool", text(job, "NodePool").to_owned()),
-        ("Status", status_of(job)),
-        ("Periodic", job["Periodic"].is_object().to_string()),
-        ("Parameterized", is_parameterized(job).to_string()),
+        ("ID", job.id.clone()),
+        ("Name", job.name.clone()),
+        ("Submit Date", format::time(job.submit_time)),
+        ("Type", job.kind.clone()),
+        ("Priority", job.priority.to_string()),
+        ("Datacenters", job.datacenters.join(",")),
+        ("Namespace", job.namespace.clone()),
+        ("Node Pool", job.node_pool.clone()),
+        ("Status", status_text(&job.status, job.stop)),
+        ("Periodic", job.periodic.is_some().to_string()),
+        ("Parameterized", is_parameterized.to_string()),
     ];
-    if job["Periodic"].is_object() && !is_parameterized(job) {
-        let next = format::next_launch(&job["Periodic"], clock::unix_nanos());
-        let next = next.filter(|_| !is_true(job, "Stop"));
+    if let Some(periodic) = job.periodic.as_ref().filter(|_| !is_parameterized) {
+        let next = format::next_launch(periodic, clock::unix_nanos()).filter(|_| !job.stop);
         rows.push(("Next Periodic Launch", next.unwrap_or_else(|| "none".to_owned())));
     }
     pairs(&rows)
 }
 
-fn summary_table(summary: &Value) -> String {
-    let fields = ["Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown"];
+fn summary_table(summary: &JobSummary) -> String {
     let mut rows = vec![row([
         "Task Group",
         "Queued",
@@ -273,48 +256,55 @@ fn summary_table(summary: &Value) -> String {
         "Lost",
         "Unknown",
     ])];
-    for (group, counts) in summary["Summary"].as_object().into_iter().flatten() {
-        let mut cells = vec![group.clone()];
-        cells.extend(fields.iter().map(|field| number(counts, field).to_string()));
+    for (name, group) in &summary.summary {
+        let counts = [
+            group.queued,
+            group.starting,
+            group.running,
+            group.failed,
+            group.complete,
+            group.lost,
+            group.unknown,
+        ];
+        let mut cells = vec![name.clone()];
+        cells.extend(counts.map(|count| count.to_string()));
         rows.push(cells);
     }
-    rows[1..].sort();
     table(&rows)
 }
 
 /// Prints the details and child jobs of a periodic or parameterized job.
-async fn children(
+async fn print_children(
     client: &Client,
-    job: &Value,
-    counts: &Value,
-    query: &[(&str, &str)],
-) -> Result<(), crate::cli::exit::Failure> {
-    let (summary, title, none) = if is_parameterized(job) {
-        let form = &job["ParameterizedJob"];
-        let form = pairs(&[
-            ("Payload", text(form, "Payload").to_owned()),
-            ("Required Metadata", names(form, "MetaRequired")),
-            ("Optional Metadata", names(form, "MetaOptional")),
+    job: &Job,
+    counts: &ChildrenSummary,
+) -> Result<(), Failure> {
+    let (summary, title, none) = if let Some(parameters) = parameters(job) {
+        let parameters = pairs(&[
+            ("Payload", parameters.payload.clone()),
+            ("Required Metadata", or_none(&parameters.meta_required.join(", "))),
+            ("Optional Metadata", or_none(&parameters.meta_optional.join(", "))),
         ]);
-        output::line(format!("\nParameterized Job\n{form}"));
+        output::line(format!("\nParameterized Job\n{parameters}"));
         let none = "No dispatched instances of parameterized job found";
         ("Parameterized Job Summary", "Dispatched Jobs", none)
     } else {
         let none = "No instances of periodic job found";
         ("Children Job Summary", "Previously Launched Jobs", none)
     };
-    let columns = ["Pending", "Running", "Dead"];
-    let rows = [row(columns), columns.map(|field| number(counts, field).to_string()).to_vec()];
-    output::line(format!("\n{summary}\n{}", table(&rows)));
-    let id = text(job, "ID");
-    let prefix = format!("{id}/");
-    let found: Vec<Value> = client
-        .get_json("/v1/jobs", &[query[0], ("prefix", &prefix)])
-        .await
-        .map_err(failed("Error querying jobs"))?;
+    let counts = [counts.pending, counts.running, counts.dead].map(|count| count.to_string());
+    output::line(format!(
+        "\n{summary}\n{}",
+        table(&[row(["Pending", "Running", "Dead"]), counts.to_vec()])
+    ));
+    let prefix = format!("{}/", job.id);
+    let query = [("namespace", job.namespace.as_str()), ("prefix", &prefix)];
+    let jobs: Vec<JobStub> = get(client, "/v1/jobs", &query, "Error querying jobs").await?;
+    let children = jobs.iter().filter(|child| child.parent_id == job.id);
     let mut rows = vec![row(["ID", "Status"])];
-    let own = found.iter().filter(|job| text(job, "ParentID") == id);
-    rows.extend(own.map(|job| vec![text(job, "ID").to_owned(), status_of(job)]));
+    rows.extend(
+        children.map(|child| vec![child.id.clone(), status_text(&child.status, child.stop)]),
+    );
     if rows.len() == 1 {
         output::line(format!("\n{none}"));
     } else {
@@ -323,102 +313,71 @@ async fn children(
     Ok(())
 }
 
-/// Returns an allocation's job version. List stubs have `JobVersion`, and full allocations embed
-/// the job.
-fn version(alloc: &Value) -> i64 {
-    let new =
-        if alloc["JobVersion"].is_null() { &alloc["Job"]["Version"] } else { &alloc["JobVersion"] };
-    new.as_i64().unwrap_or_default()
-}
-
-fn evals_table(evals: &[Value], verbose: bool) -> String {
+fn evals_table(evals: &[Evaluation], verbose: bool) -> String {
+    let mut evals: Vec<&Evaluation> = evals.iter().collect();
+    evals.sort_by_key(|eval| std::cmp::Reverse(eval.create_index));
     let mut rows = vec![row(["ID", "Priority", "Triggered By", "Status", "Placement Failures"])];
-    let mut newest: Vec<&Value> = evals.iter().collect();
-    newest.sort_by_key(|eval| std::cmp::Reverse(number(eval, "CreateIndex")));
-    for eval in newest {
-        let failures = eval["FailedTGAllocs"].as_object().is_some_and(|map| !map.is_empty());
-        let blocked = text(eval, "Status") == "blocked";
-        rows.push(vec![
-            format::id(text(eval, "ID"), verbose),
-            number(eval, "Priority").to_string(),
-            text(eval, "TriggeredBy").to_owned(),
-            text(eval, "Status").to_owned(),
-            if blocked { "N/A - In Progress".to_owned() } else { failures.to_string() },
-        ]);
-    }
+    rows.extend(evals.into_iter().map(|eval| {
+        vec![
+            format::id(&eval.id, verbose),
+            eval.priority.to_string(),
+            eval.triggered_by.clone(),
+            eval.status.clone(),
+            eval.placement_failures(),
+        ]
+    }));
     table(&rows)
 }
 
 /// Formats the most recent placement failure, if an evaluation is still blocked.
-fn placement_failure(evals: &[Value]) -> Option<String> {
-    let blocked = evals.iter().any(|eval| text(eval, "Status") == "blocked");
-    let failed =
-        |eval: &&Value| eval["FailedTGAllocs"].as_object().is_some_and(|map| !map.is_empty());
+fn placement_failure(evals: &[Evaluation]) -> Option<String> {
+    let is_blocked = evals.iter().any(|eval| eval.status == "blocked");
     let latest = evals
         .iter()
-        .filter(failed)
-        .filter(|eval| ["complete", "blocked"].contains(&text(eval, "Status")))
-        .max_by_key(|eval| number(eval, "ModifyIndex"))
-        .filter(|_| blocked)?;
-    let groups = latest["FailedTGAllocs"].as_object()?;
-    let text: Vec<String> = groups
+        .filter(|eval| !eval.failed_tg_allocs.is_empty())
+        .filter(|eval| matches!(eval.status.as_str(), "complete" | "blocked"))
+        .max_by_key(|eval| eval.modify_index)
+        .filter(|_| is_blocked)?;
+    let groups: Vec<String> = latest
+        .failed_tg_allocs
         .iter()
         .map(|(group, metric)| {
             format!("Task Group \"{group}\":\n{}", monitor::metric(metric, "  "))
         })
         .collect();
-    Some(text.join("\n"))
+    Some(groups.join("\n"))
 }
 
 /// Formats a table of allocations, newest first.
-pub(in crate::cli) fn allocs_table(allocs: &[Value], verbose: bool) -> String {
+pub(in crate::cli) fn allocs_table(allocs: &[Allocation], verbose: bool) -> String {
     if allocs.is_empty() {
         return "No allocations placed".to_owned();
     }
     let now = clock::unix_nanos();
-    let mut sorted: Vec<&Value> = allocs.iter().collect();
-    sorted.sort_by_key(|alloc| std::cmp::Reverse(number(alloc, "CreateIndex")));
-    let mut rows = if verbose {
-        let header =
-            ["ID", "Eval ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status"];
-        let mut header = row(header);
-        header.extend(row(["Created", "Modified"]));
-        vec![header]
+    let mut allocs: Vec<&Allocation> = allocs.iter().collect();
+    allocs.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    let mut header = if verbose {
+        row(["ID", "Eval ID", "Node ID", "Node Name"])
     } else {
-        vec![row([
-            "ID",
-            "Node ID",
-            "Task Group",
-            "Version",
-            "Desired",
-            "Status",
-            "Created",
-            "Modified",
-        ])]
+        row(["ID", "Node ID"])
     };
-    for alloc in sorted {
-        let mut cells = vec![format::id(text(alloc, "ID"), verbose)];
-        if verbose {
-            cells.push(text(alloc, "EvalID").to_owned());
-        }
-        cells.push(format::id(text(alloc, "NodeID"), verbose));
-        if verbose {
-            cells.push(text(alloc, "NodeName").to_owned());
-        }
+    header.extend(row(["Task Group", "Version", "Desired", "Status", "Created", "Modified"]));
+    let mut rows = vec![header];
+    for alloc in allocs {
+        let mut cells = if verbose {
+            row([&alloc.id, &alloc.eval_id, &alloc.node_id, &alloc.node_name])
+        } else {
+            vec![format::id(&alloc.id, false), format::id(&alloc.node_id, false)]
+        };
         cells.extend([
-            text(alloc, "TaskGroup").to_owned(),
-            version(alloc).to_string(),
-            text(alloc, "DesiredStatus").to_owned(),
-            text(alloc, "ClientStatus").to_owned(),
-            when(alloc, "CreateTime", now, verbose),
-            when(alloc, "ModifyTime", now, verbose),
+            alloc.task_group.clone(),
+            alloc.version().to_string(),
+            alloc.desired_status.clone(),
+            alloc.client_status.clone(),
+            format::time_or_age(alloc.create_time, now, verbose),
+            format::time_or_age(alloc.modify_time, now, verbose),
         ]);
         rows.push(cells);
     }
     table(&rows)
-}
-
-fn when(alloc: &Value, field: &str, now: i64, verbose: bool) -> String {
-    let nanos = number(alloc, field);
-    if verbose { format::time(nanos) } else { ago(nanos, now) }
 }

@@ -1,13 +1,14 @@
 //! The `job stop` command.
 
 use http::Method;
-use serde_json::Value;
 
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::text;
-use crate::cli::{monitor, output, resolve};
+use crate::cli::request::send;
+use crate::cli::resolve::{self, JobRef};
+use crate::cli::response::WriteResult;
+use crate::cli::{monitor, output};
 
 /// Stop jobs
 ///
@@ -59,7 +60,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
-    let (namespace, id) = resolve::job(client, prefix).await?;
+    let JobRef { namespace, id } = resolve::job(client, prefix).await?;
     if args.jobs.len() == 1 && id != prefix && !args.yes {
         let prompt = format!("Are you sure you want to stop job \"{id}\"? [y/N]");
         if !output::confirm(&prompt)? {
@@ -83,18 +84,15 @@ async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
     }
     let context = "Error deregistering job";
     let path = format!("/v1/job/{}", escape(&id));
-    let response =
-        client.send(Method::DELETE, &path, &query, None).await.map_err(failed(context))?;
-    let response: Value = response.json().map_err(failed(context))?;
-    let eval = text(&response, "EvalID");
-    if eval.is_empty() {
+    let WriteResult { eval_id, .. } = send(client, Method::DELETE, &path, &query, context).await?;
+    if eval_id.is_empty() {
         return Ok(0);
     }
     if args.detach {
-        output::line(eval);
+        output::line(eval_id);
         return Ok(0);
     }
-    let followed = monitor::evaluation(client, eval, args.verbose).await?;
+    let followed = monitor::evaluation(client, &eval_id, args.verbose).await?;
     // Stopping a job cancels its running deployment, which is not an error.
     Ok(if followed == monitor::NOT_DEPLOYED { 0 } else { followed })
 }

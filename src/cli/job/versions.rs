@@ -6,13 +6,15 @@ use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
 
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, is_true, list, number, text};
+use crate::cli::format;
 use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, pairs};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::resolve;
+use crate::cli::request::{failed, get};
+use crate::cli::resolve::{self, JobRef};
+use crate::cli::response::{Job, JobVersions};
 
 /// The base that each job version is diffed against.
 #[derive(Clone, Copy)]
@@ -25,19 +27,14 @@ enum Diffs<'a> {
 }
 
 /// Fetches a job's versions, newest first, and the requested diffs.
-async fn versions(
-    client: &Client,
-    (namespace, id): (&str, &str),
-    diffs: Diffs<'_>,
-) -> Result<Value, Failure> {
-    let path = format!("/v1/job/{}/versions", escape(id));
+async fn versions(client: &Client, job: &JobRef, diffs: Diffs<'_>) -> Result<JobVersions, Failure> {
     let (diffs, base) = match diffs {
         Diffs::None => ("false", ("diff_tag", "")),
         Diffs::ToPrevious => ("true", ("diff_tag", "")),
-        Diffs::To(parameter, wanted) => ("true", (parameter, wanted)),
+        Diffs::To(parameter, value) => ("true", (parameter, value)),
     };
-    let query = [("namespace", namespace), ("diffs", diffs), base];
-    client.get_json(&path, &query).await.map_err(failed("Error retrieving job versions"))
+    let query = [("namespace", job.namespace.as_str()), ("diffs", diffs), base];
+    get(client, &job.path("/versions"), &query, "Error retrieving job versions").await
 }
 
 /// List the versions of a job
@@ -61,44 +58,43 @@ pub(in crate::cli) struct HistoryArgs {
     #[arg(long, value_name = "VERSION")]
     version: Option<i64>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let (namespace, id) = resolve::job(&client, &args.job).await?;
+    let job = resolve::job(&client, &args.job).await?;
     let diffs = match (&args.diff_version, &args.diff_tag) {
         (Some(version), _) => Diffs::To("diff_version", version),
         (None, Some(tag)) => Diffs::To("diff_tag", tag),
         (None, None) if args.diffs => Diffs::ToPrevious,
         (None, None) => Diffs::None,
     };
-    let found = versions(&client, (&namespace, &id), diffs).await?;
-    let wanted =
-        |job: &&Value| args.version.is_none_or(|version| number(job, "Version") == version);
-    if !list(&found, "Versions").iter().any(|job| wanted(&job)) {
-        let text = "Error printing job history for non-existing job or job version";
-        return Err(Failure::new(text));
+    let history = versions(&client, &job, diffs).await?;
+    let mut selected: Vec<(usize, Job)> = history.jobs()?.into_iter().enumerate().collect();
+    selected.retain(|(_, job)| args.version.is_none_or(|version| job.version == version));
+    if selected.is_empty() {
+        return Err(Failure::new("Error printing job history for non-existing job or job version"));
     }
-    let jobs: Vec<&Value> = list(&found, "Versions").iter().filter(wanted).collect();
-    if let Some(text) = args.form.render(&json!(jobs))? {
+    let json: Value =
+        selected.iter().map(|(position, _)| history.versions[*position].clone()).collect();
+    if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
     let color = if connection.colors() { Color::On } else { Color::Off };
     let mut sections = Vec::new();
-    for (at, job) in list(&found, "Versions").iter().enumerate().filter(|(_, job)| wanted(job)) {
+    for (position, job) in selected {
         let mut rows = vec![
-            ("Version", number(job, "Version").to_string()),
-            ("Stable", is_true(job, "Stable").to_string()),
-            ("Submit Date", format::time(number(job, "SubmitTime"))),
+            ("Version", job.version.to_string()),
+            ("Stable", job.stable.to_string()),
+            ("Submit Date", format::time(job.submit_time)),
         ];
-        let (tag, mut blocks) = (&job["VersionTag"], Vec::new());
-        if !tag.is_null() {
-            rows.push(("Tag Name", text(tag, "Name").to_owned()));
-            rows.push(("Tag Description", text(tag, "Description").to_owned()));
+        if let Some(tag) = job.version_tag {
+            rows.extend([("Tag Name", tag.name), ("Tag Description", tag.description)]);
         }
-        if let Some(diff) = list(&found, "Diffs").get(at) {
+        let mut blocks = Vec::new();
+        if let Some(diff) = history.diffs.get(position) {
             // A diff that cannot be decoded is omitted, because the agent may run a different
             // version.
             let diff: JobDiff = serde_json::from_value(diff.clone()).unwrap_or_default();
@@ -107,7 +103,7 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
         }
         if args.full {
             rows.push(("Job", String::new()));
-            blocks.push(format::json(job));
+            blocks.push(format::json(&history.versions[position]));
         }
         sections.push(with_blocks(&pairs(&rows), &blocks));
     }
@@ -132,36 +128,31 @@ pub(in crate::cli) struct RevertArgs {
     #[arg(value_name = "version|tag")]
     version: String,
     #[command(flatten)]
-    follow: MonitorArgs,
+    monitor: MonitorArgs,
 }
 
 pub(in crate::cli) async fn revert(args: RevertArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let (namespace, id) = resolve::job(&client, &args.job).await?;
+    let job = resolve::job(&client, &args.job).await?;
     let version = if let Ok(version) = args.version.parse() {
         version
     } else {
-        let found = versions(&client, (&namespace, &id), Diffs::None).await?;
-        let tagged = |job: &&Value| text(&job["VersionTag"], "Name") == args.version;
-        let version = list(&found, "Versions").iter().find(tagged);
-        version.map(|job| number(job, "Version")).ok_or_else(|| {
-            Failure::new(format!("No version of job \"{id}\" has the tag \"{}\"", args.version))
-        })?
+        let name = &args.version;
+        let history = versions(&client, &job, Diffs::None).await?.jobs()?;
+        let tagged = history
+            .iter()
+            .find(|job| job.version_tag.as_ref().is_some_and(|tag| tag.name == *name));
+        let missing =
+            || Failure::new(format!("No version of job \"{}\" has the tag \"{name}\"", job.id));
+        tagged.ok_or_else(missing)?.version
     };
-    revert_to(&client, (&namespace, &id), version, args.follow).await
+    revert_to(&client, &job, version, args.monitor).await
 }
 
-async fn revert_to(
-    client: &Client,
-    (namespace, id): (&str, &str),
-    version: i64,
-    follow: MonitorArgs,
-) -> Outcome {
-    let path = format!("/v1/job/{}/revert", escape(id));
-    let body = json!({ "JobID": id, "JobVersion": version });
-    let query = [("namespace", namespace)];
-    let response = put(client, &path, &query, &body, "Error reverting job").await?;
-    follow.monitor_response(client, &response).await
+async fn revert_to(client: &Client, job: &JobRef, version: i64, monitor: MonitorArgs) -> Outcome {
+    let body = json!({ "JobID": job.id, "JobVersion": version });
+    let result = job.put(client, "/revert", &body, "Error reverting job").await?;
+    monitor.follow(client, &result).await
 }
 
 /// Start stopped jobs
@@ -173,27 +164,26 @@ pub(in crate::cli) struct StartArgs {
     #[arg(required = true)]
     jobs: Vec<String>,
     #[command(flatten)]
-    follow: MonitorArgs,
+    monitor: MonitorArgs,
 }
 
 pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let mut code = 0;
-    for job in &args.jobs {
-        let (namespace, id) = resolve::job(&client, job).await?;
-        let found = versions(&client, (&namespace, &id), Diffs::None).await?;
-        let versions = list(&found, "Versions");
-        if !versions.first().is_some_and(|job| is_true(job, "Stop")) {
-            return Err(Failure::new(format!("Job \"{id}\" is not stopped")));
+    for prefix in &args.jobs {
+        let job = resolve::job(&client, prefix).await?;
+        let history = versions(&client, &job, Diffs::None).await?.jobs()?;
+        if !history.first().is_some_and(|latest| latest.stop) {
+            return Err(Failure::new(format!("Job \"{}\" is not stopped", job.id)));
         }
-        let last = versions.iter().find(|job| !is_true(job, "Stop")).ok_or_else(|| {
-            Failure::new(format!("Job \"{id}\" has no running version left in its history\nhint: submit it again with `stead job run`"))
+        let last = history.iter().find(|version| !version.stop).ok_or_else(|| {
+            Failure::new(format!("Job \"{}\" has no running version left in its history", job.id))
+                .hint("submit it again with `stead job run`")
         })?;
-        if args.follow.detach {
+        if args.monitor.detach {
             output::line("Job start successful");
         }
-        let version = number(last, "Version");
-        code = code.max(revert_to(&client, (&namespace, &id), version, args.follow).await?);
+        code = code.max(revert_to(&client, &job, last.version, args.monitor).await?);
     }
     Ok(code)
 }
@@ -238,29 +228,26 @@ const TAG_ERROR: &str = "Error tagging job version";
 
 pub(in crate::cli) async fn tag(command: Tag, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let path =
-        |id: &str, name: &str| format!("/v1/job/{}/versions/{}/tag", escape(id), escape(name));
+    let suffix = |name: &str| format!("/versions/{}/tag", escape(name));
     match command {
         Tag::Apply(args) => {
-            let (namespace, id) = resolve::job(&client, &args.job).await?;
-            let query = [("namespace", namespace.as_str())];
-            let version = if let Some(version) = args.version {
-                version
-            } else {
-                let job = format!("/v1/job/{}", escape(&id));
-                let job: Value = client.get_json(&job, &query).await.map_err(failed(TAG_ERROR))?;
-                number(&job, "Version")
+            let job = resolve::job(&client, &args.job).await?;
+            let version = match args.version {
+                Some(version) => version,
+                None => job.get::<Job>(&client, "", TAG_ERROR).await?.version,
             };
             let body = json!({ "Version": version, "Description": args.description });
-            put(&client, &path(&id, &args.name), &query, &body, TAG_ERROR).await?;
+            job.put(&client, &suffix(&args.name), &body, TAG_ERROR).await?;
             output::line(format!("Job version {version} tagged with name \"{}\"", args.name));
         }
         Tag::Unset(args) => {
-            let (namespace, id) = resolve::job(&client, &args.job).await?;
-            let query = [("namespace", namespace.as_str())];
-            let sent = client.send(Method::DELETE, &path(&id, &args.name), &query, None).await;
-            sent.map_err(failed(TAG_ERROR))?;
-            output::line(format!("Tag \"{}\" removed from job \"{id}\"", args.name));
+            let job = resolve::job(&client, &args.job).await?;
+            let path = job.path(&suffix(&args.name));
+            client
+                .send(Method::DELETE, &path, &job.query(), None)
+                .await
+                .map_err(failed(TAG_ERROR))?;
+            output::line(format!("Tag \"{}\" removed from job \"{}\"", args.name, job.id));
         }
     }
     Ok(0)

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::namespace::metadata;
 use crate::cli::output_format::OutputFormat;
-use crate::cli::{format, output, resolve};
+use crate::cli::request::{failed, get, put};
+use crate::cli::response::NodeMeta;
+use crate::cli::{output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -42,20 +45,25 @@ pub(in crate::cli) struct ReadArgs {
     #[arg(long, value_name = "NODE")]
     node_id: Option<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
-async fn full_node_id(
-    client: &crate::cli::client::Client,
-    prefix: Option<&str>,
-) -> Result<String, Failure> {
+/// Resolves a node ID prefix. Without one, returns an empty ID, which selects the agent's own node.
+async fn full_node_id(client: &Client, prefix: Option<&str>) -> Result<String, Failure> {
     match prefix {
         None => Ok(String::new()),
-        Some(prefix) => {
-            let node = resolve::node(client, prefix).await?;
-            Ok(format::text(&node, "ID").to_owned())
-        }
+        Some(prefix) => Ok(resolve::node(client, prefix).await?.id),
     }
+}
+
+fn sections(meta: NodeMeta) -> String {
+    let sections =
+        [("All Meta", meta.meta), ("Dynamic Meta", meta.dynamic), ("Static Meta", meta.configured)];
+    let sections = sections.map(|(title, values)| {
+        let values = metadata(&values).unwrap_or_else(|| "No metadata".to_owned());
+        format!("{title}\n{values}")
+    });
+    sections.join("\n\n")
 }
 
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -81,31 +89,15 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let body = json!({ "NodeID": node, "Meta": meta });
             let context = "Error applying dynamic node metadata";
             put(&client, "/v1/client/metadata", &[], &body, context).await?;
+            Ok(0)
         }
         Command::Read(args) => {
             let node = full_node_id(&client, args.node_id.as_deref()).await?;
             let query: &[(&str, &str)] = if node.is_empty() { &[] } else { &[("node_id", &node)] };
-            let found: Value = client
-                .get_json("/v1/client/metadata", query)
-                .await
-                .map_err(failed("Error reading dynamic node metadata"))?;
-            if let Some(text) = args.form.render(&found)? {
-                output::line(text);
-                return Ok(0);
-            }
-            let part = |title: &str, field: &str| {
-                let rendered = metadata(&found[field]).unwrap_or_else(|| "No metadata".to_owned());
-                format!("{title}\n{rendered}")
-            };
-            let parts = [
-                part("All Meta", "Meta"),
-                part("Dynamic Meta", "Dynamic"),
-                part("Static Meta", "Static"),
-            ];
-            output::line(parts.join("\n\n"));
+            let context = "Error reading dynamic node metadata";
+            args.format.print(get(&client, "/v1/client/metadata", query, context).await?, sections)
         }
     }
-    Ok(0)
 }
 
 /// Show or update a client's server list
@@ -130,8 +122,7 @@ pub(in crate::cli) async fn config(args: ConfigArgs, connection: &Connection) ->
         return Ok(0);
     }
     let context = "Error querying server list";
-    let servers: Vec<String> =
-        connection.client().get_json("/v1/agent/servers", &[]).await.map_err(failed(context))?;
+    let servers: Vec<String> = get(&connection.client(), "/v1/agent/servers", &[], context).await?;
     for server in servers {
         output::line(server);
     }

@@ -1,21 +1,26 @@
 //! The `node` commands.
 
-mod act;
+mod drain;
+mod eligibility;
 mod meta;
 mod pool;
 pub(super) mod status;
 
+use super::client::Client;
 use super::connection::Connection;
-use super::exit::Outcome;
+use super::exit::{Failure, Outcome};
+use super::request::decode;
+use super::resolve;
+use super::response::Node;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// List nodes, or show the status of one node
     Status(status::Args),
     /// Enable or disable scheduling on a node
-    Eligibility(act::EligibilityArgs),
+    Eligibility(eligibility::Args),
     /// Start or cancel migrating all allocations off a node
-    Drain(act::DrainArgs),
+    Drain(drain::Args),
     /// Read or change a node's metadata
     #[command(subcommand)]
     Meta(meta::Command),
@@ -29,10 +34,31 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Status(args) => status::run(args, connection).await,
-        Command::Eligibility(args) => act::eligibility(args, connection).await,
-        Command::Drain(args) => act::drain(args, connection).await,
+        Command::Eligibility(args) => eligibility::run(args, connection).await,
+        Command::Drain(args) => drain::run(args, connection).await,
         Command::Meta(command) => meta::run(command, connection).await,
         Command::Pool(command) => pool::run(command, connection).await,
         Command::Config(args) => meta::config(args, connection).await,
+    }
+}
+
+/// Selects one node
+#[derive(Debug, clap::Args)]
+struct Target {
+    /// Node ID or ID prefix; required unless -self is given
+    node: Option<String>,
+    /// Select the local agent's node
+    #[arg(long = "self")]
+    own: bool,
+}
+
+impl Target {
+    async fn node_id(&self, client: &Client) -> Result<String, Failure> {
+        let node = match (&self.node, self.own) {
+            (Some(prefix), false) => resolve::node_json(client, prefix).await?,
+            (None, true) => status::own_node_json(client).await?,
+            _ => return Err(Failure::new("Node ID must be specified if -self isn't being used")),
+        };
+        Ok(decode::<Node>(node)?.id)
     }
 }

@@ -1,16 +1,16 @@
 //! The `node pool` commands: `apply`, `delete`, `info`, `jobs`, `list` and `nodes`.
 
 use http::Method;
-use serde_json::Value;
 use stead_api::duration;
-use stead_model::Nanos;
 
 use crate::cli::client::escape;
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, is_true, number, or_none, text};
+use crate::cli::format::{self, or_none};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, failed, get, put};
+use crate::cli::response::{Described, JobStub, NodePool, NodeStub};
 use crate::cli::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
@@ -52,7 +52,7 @@ pub(in crate::cli) struct NameArgs {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -62,7 +62,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::Apply(args) => {
             let pool = spec::read(&args.file, args.json, spec::node_pool)?;
             put(&client, "/v1/node/pools", &[], &pool, "Error applying node pool").await?;
-            format!("Successfully applied node pool \"{}\"!", text(&pool, "Name"))
+            format!("Successfully applied node pool \"{}\"!", decode::<Described>(pool)?.name)
         }
         Command::Delete(args) => {
             let deleted = client.send(Method::DELETE, &path(&args.name), &[], None).await;
@@ -71,61 +71,57 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         }
         Command::Info(args) => {
             let found = client.get_json(&path(&args.name), &[]).await;
-            detail(&found.map_err(|error| match error.kind() {
+            let json = found.map_err(|error| match error.kind() {
                 stead_sys::error::ErrorKind::NotFound => Failure::new(format!(
                     "Error retrieving node pool: No node pool with prefix \"{}\" found",
                     args.name
                 )),
                 _ => failed("Error retrieving node pool")(error),
-            })?)
+            })?;
+            detail(decode(json)?)
         }
         Command::Jobs(args) => {
             let path = format!("{}/jobs", path(&args.name));
-            let found: Vec<Value> =
-                client.get_json(&path, &[]).await.map_err(failed("Error querying jobs"))?;
-            if found.is_empty() { "No jobs".to_owned() } else { job::status::list_table(&found) }
+            let jobs: Vec<JobStub> = get(&client, &path, &[], "Error querying jobs").await?;
+            if jobs.is_empty() { "No jobs".to_owned() } else { job::status::list_table(&jobs) }
         }
         Command::List(args) => {
-            let found: Value = client
-                .get_json("/v1/node/pools", &[])
-                .await
-                .map_err(failed("Error querying node pools"))?;
-            args.form.render(&found)?.unwrap_or_else(|| namespace::described(&found))
+            let pools = get(&client, "/v1/node/pools", &[], "Error querying node pools").await?;
+            return args.format.print(pools, namespace::descriptions_table);
         }
         Command::Nodes(args) => {
             let path = format!("{}/nodes", path(&args.name));
-            let found: Vec<Value> =
-                client.get_json(&path, &[]).await.map_err(failed("Error querying nodes"))?;
-            if found.is_empty() { "No nodes".to_owned() } else { nodes_table(&found) }
+            let nodes: Vec<NodeStub> = get(&client, &path, &[], "Error querying nodes").await?;
+            if nodes.is_empty() { "No nodes".to_owned() } else { nodes_table(&nodes) }
         }
     };
     output::line(rendered);
     Ok(0)
 }
 
-fn nodes_table(nodes: &[Value]) -> String {
+fn nodes_table(nodes: &[NodeStub]) -> String {
     let mut rows = vec![row(["ID", "DC", "Name", "Class", "Drain", "Eligibility", "Status"])];
     rows.extend(nodes.iter().map(|node| {
-        vec![
-            format::id(text(node, "ID"), false),
-            text(node, "Datacenter").to_owned(),
-            text(node, "Name").to_owned(),
-            or_none(text(node, "NodeClass")),
-            is_true(node, "Drain").to_string(),
-            text(node, "SchedulingEligibility").to_owned(),
-            text(node, "Status").to_owned(),
-        ]
+        row([
+            &format::id(&node.id, false),
+            &node.datacenter,
+            &node.name,
+            &or_none(&node.node_class),
+            &node.drain.to_string(),
+            &node.scheduling_eligibility,
+            &node.status,
+        ])
     }));
     table(&rows)
 }
 
-fn detail(pool: &Value) -> String {
-    let rendered = pairs(&[
-        ("Name", text(pool, "Name").to_owned()),
-        ("Description", text(pool, "Description").to_owned()),
-        ("Node Identity TTL", duration::format(Nanos(number(pool, "NodeIdentityTTL")))),
+fn detail(pool: NodePool) -> String {
+    let summary = pairs(&[
+        ("Name", pool.name),
+        ("Description", pool.description),
+        ("Node Identity TTL", duration::format(pool.node_identity_ttl)),
     ]);
-    let meta = namespace::metadata(&pool["Meta"]).unwrap_or_else(|| "No metadata".to_owned());
+    let meta = namespace::metadata(&pool.meta).unwrap_or_else(|| "No metadata".to_owned());
     let scheduler = "Scheduler Configuration\nNo scheduler configuration";
-    format!("{rendered}\n\nMetadata\n{meta}\n\n{scheduler}")
+    format!("{summary}\n\nMetadata\n{meta}\n\n{scheduler}")
 }

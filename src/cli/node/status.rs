@@ -1,17 +1,19 @@
 //! The `node status` command.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use stead_api::duration;
 use stead_model::Nanos;
 
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, is_true, list, number, or_none, text};
+use crate::cli::format::{self, or_none};
 use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::resolve;
+use crate::cli::request::{decode, failed, get, try_get};
+use crate::cli::response::{AgentSelf, AllocStats, Allocation, HostStats, Node, NodeStub};
+use crate::cli::{namespace, resolve};
 
 /// List nodes, or show the status of one node
 #[derive(Debug, Default, clap::Args)]
@@ -44,7 +46,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "TOKEN")]
     page_token: Option<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Show full IDs, driver details, attributes and metadata
     #[arg(long)]
     verbose: bool,
@@ -62,21 +64,20 @@ impl Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let node = match (&args.node, args.own) {
-        (Some(prefix), _) => resolve::node(&client, prefix).await?,
-        (None, true) => own_node(&client).await?,
+    let json = match (&args.node, args.own) {
+        (Some(prefix), _) => resolve::node_json(&client, prefix).await?,
+        (None, true) => own_node_json(&client).await?,
         (None, false) => return list_nodes(&client, &args).await,
     };
-    if let Some(text) = args.form.render(&node)? {
+    if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
-    let id = text(&node, "ID");
-    let stats = client.get_json::<Value>("/v1/client/stats", &[("node_id", id)]).await.ok();
+    let node: Node = decode(json)?;
+    let stats: Option<HostStats> =
+        try_get(&client, "/v1/client/stats", &[("node_id", &node.id)]).await;
     output::line(detail(&node, stats.as_ref(), &args));
-    let path = format!("/v1/node/{}/allocations", escape(id));
-    let allocs: Vec<Value> =
-        client.get_json(&path, &[]).await.map_err(failed("Error querying node allocations"))?;
+    let allocs = allocations(&client, &node.id).await?;
     if !args.short {
         output::line(format!("\n{}", events(&node, args.verbose)));
         output::line(format!("\nAllocated Resources\n{}", allocated(&node, &allocs)));
@@ -84,30 +85,30 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         if let Some(stats) = stats {
             let used_by_allocs = used_by_allocs(&client, &node, &allocs).await;
             output::line(format!("\nAllocation Resource Utilization\n{used_by_allocs}"));
-            output::line(format!("\nHost Resource Utilization\n{}", used(&node, &stats)));
+            output::line(format!("\nHost Resource Utilization\n{}", used_on_host(&node, &stats)));
         }
     }
     output::line(format!("\nAllocations\n{}", allocs_table(&allocs, args.verbose)));
     if args.verbose {
-        for (title, field) in [("Attributes", "Attributes"), ("Meta", "Meta")] {
-            output::line(format!("\n{title}\n{}", map(&node[field])));
+        for (title, values) in [("Attributes", &node.attributes), ("Meta", &node.meta)] {
+            output::line(format!("\n{title}\n{}", namespace::metadata(values).unwrap_or_default()));
         }
     }
     Ok(0)
 }
 
+async fn allocations(client: &Client, node_id: &str) -> Result<Vec<Allocation>, Failure> {
+    let path = format!("/v1/node/{}/allocations", escape(node_id));
+    get(client, &path, &[], "Error querying node allocations").await
+}
+
 /// Fetches the node of the agent that the client is connected to.
-pub(in crate::cli) async fn own_node(client: &Client) -> Result<Value, Failure> {
-    let agent: Value = client
-        .get_json("/v1/agent/self", &[])
-        .await
-        .map_err(failed("Error querying agent info"))?;
-    match text(&agent["stats"]["client"], "node_id") {
-        "" => Err(Failure::new(
-            "The agent is not running as a client, so -self does not select a node",
-        )),
-        id => resolve::node(client, id).await,
-    }
+pub(super) async fn own_node_json(client: &Client) -> Result<Value, Failure> {
+    let agent: AgentSelf = get(client, "/v1/agent/self", &[], "Error querying agent info").await?;
+    let id = agent.node_id().ok_or_else(|| {
+        Failure::new("The agent is not running as a client, so -self does not select a node")
+    })?;
+    resolve::node_json(client, id).await
 }
 
 async fn list_nodes(client: &Client, args: &Args) -> Outcome {
@@ -124,17 +125,18 @@ async fn list_nodes(client: &Client, args: &Args) -> Outcome {
     if !response.next_token.is_empty() {
         output::note(format!("Next page token: {}", response.next_token));
     }
-    let nodes: Vec<Value> = response.json().map_err(failed(context))?;
-    if let Some(text) = args.form.render(&json!(nodes))? {
+    let json: Value = response.json().map_err(failed(context))?;
+    if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
+    let nodes: Vec<NodeStub> = decode(json)?;
     if nodes.is_empty() {
         return Ok(0);
     }
     if args.quiet {
         for node in &nodes {
-            output::line(format::id(text(node, "ID"), args.verbose));
+            output::line(format::id(&node.id, args.verbose));
         }
         return Ok(0);
     }
@@ -157,99 +159,78 @@ async fn list_nodes(client: &Client, args: &Args) -> Outcome {
     Ok(0)
 }
 
-async fn list_row(client: &Client, node: &Value, args: &Args) -> Result<Vec<String>, Failure> {
-    let mut cells = vec![
-        format::id(text(node, "ID"), args.verbose),
-        text(node, "NodePool").to_owned(),
-        text(node, "Datacenter").to_owned(),
-        text(node, "Name").to_owned(),
-        or_none(text(node, "NodeClass")),
-    ];
+async fn list_row(client: &Client, node: &NodeStub, args: &Args) -> Result<Vec<String>, Failure> {
+    let id = format::id(&node.id, args.verbose);
+    let mut cells =
+        row([&id, &node.node_pool, &node.datacenter, &node.name, &or_none(&node.node_class)]);
     if args.verbose {
-        cells.extend([text(node, "Address").to_owned(), text(node, "Version").to_owned()]);
+        cells.extend(row([&node.address, &node.version]));
     }
     if args.os {
-        cells.push(text(&node["Attributes"], "os.name").to_owned());
+        cells.push(node.attributes.get("os.name").cloned().unwrap_or_default());
     }
-    cells.extend([
-        is_true(node, "Drain").to_string(),
-        text(node, "SchedulingEligibility").to_owned(),
-        text(node, "Status").to_owned(),
-    ]);
+    cells.extend(row([&node.drain.to_string(), &node.scheduling_eligibility, &node.status]));
     if args.allocs {
-        let path = format!("/v1/node/{}/allocations", escape(text(node, "ID")));
-        let allocs: Vec<Value> =
-            client.get_json(&path, &[]).await.map_err(failed("Error querying node allocations"))?;
-        cells.push(
-            allocs.iter().filter(|a| text(a, "ClientStatus") == "running").count().to_string(),
-        );
+        let allocs = allocations(client, &node.id).await?;
+        cells.push(allocs.iter().filter(|alloc| alloc.is_running()).count().to_string());
     }
     Ok(cells)
 }
 
-fn detail(node: &Value, stats: Option<&Value>, args: &Args) -> String {
-    let names = |field: &str| {
-        let names: Vec<&str> =
-            node[field].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-        or_none(&names.join(","))
-    };
-    let drivers = || node["Drivers"].as_object().into_iter().flatten();
-    let healthy: Vec<&str> = drivers()
-        .filter(|(_, driver)| is_true(driver, "Detected") && is_true(driver, "Healthy"))
-        .map(|(name, _)| name.as_str())
-        .collect();
+fn detail(node: &Node, stats: Option<&HostStats>, args: &Args) -> String {
+    let names =
+        |items: &Map<String, Value>| or_none(&items.keys().cloned().collect::<Vec<_>>().join(","));
     let mut rows = vec![
-        ("ID", text(node, "ID").to_owned()),
-        ("Name", text(node, "Name").to_owned()),
-        ("Node Pool", text(node, "NodePool").to_owned()),
-        ("Class", or_none(text(node, "NodeClass"))),
-        ("DC", text(node, "Datacenter").to_owned()),
-        ("Drain", (!node["DrainStrategy"].is_null()).to_string()),
-        ("Eligibility", text(node, "SchedulingEligibility").to_owned()),
-        ("Status", text(node, "Status").to_owned()),
-        ("CSI Controllers", names("CSIControllerPlugins")),
-        ("CSI Drivers", names("CSINodePlugins")),
+        ("ID", node.id.clone()),
+        ("Name", node.name.clone()),
+        ("Node Pool", node.node_pool.clone()),
+        ("Class", or_none(&node.node_class)),
+        ("DC", node.datacenter.clone()),
+        ("Drain", node.drain_strategy.is_some().to_string()),
+        ("Eligibility", node.scheduling_eligibility.clone()),
+        ("Status", node.status.clone()),
+        ("CSI Controllers", names(&node.csi_controller_plugins)),
+        ("CSI Drivers", names(&node.csi_node_plugins)),
     ];
     if let Some(stats) = stats.filter(|_| !args.short) {
-        let uptime = Nanos::from_secs(number(stats, "Uptime"));
-        rows.push(("Uptime", duration::format(uptime)));
+        rows.push(("Uptime", duration::format(Nanos(stats.uptime.saturating_mul(1_000_000_000)))));
     }
     if args.verbose {
-        let mut found = vec![row(["Driver", "Detected", "Healthy", "Message", "Time"])];
-        found.extend(drivers().map(|(name, driver)| {
+        let mut drivers = vec![row(["Driver", "Detected", "Healthy", "Message", "Time"])];
+        drivers.extend(node.drivers.iter().map(|(name, driver)| {
             vec![
                 name.clone(),
-                is_true(driver, "Detected").to_string(),
-                is_true(driver, "Healthy").to_string(),
-                text(driver, "HealthDescription").to_owned(),
-                format::time_text(text(driver, "UpdateTime")),
+                driver.detected.to_string(),
+                driver.healthy.to_string(),
+                driver.health_description.clone(),
+                format::time(driver.update_time.0),
             ]
         }));
-        found[1..].sort();
-        return format!("{}\n\nDrivers\n{}", pairs(&rows), table(&found));
+        return format!("{}\n\nDrivers\n{}", pairs(&rows), table(&drivers));
     }
-    rows.push(("Host Volumes", names("HostVolumes")));
-    rows.push(("Host Networks", names("HostNetworks")));
+    let healthy: Vec<&str> = node
+        .drivers
+        .iter()
+        .filter(|(_, driver)| driver.detected && driver.healthy)
+        .map(|(name, _)| name.as_str())
+        .collect();
+    rows.push(("Host Volumes", names(&node.host_volumes)));
+    rows.push(("Host Networks", names(&node.host_networks)));
     rows.push((if args.short { "Drivers" } else { "Driver Status" }, healthy.join(",")));
     pairs(&rows)
 }
 
-fn events(node: &Value, verbose: bool) -> String {
+fn events(node: &Node, verbose: bool) -> String {
     let mut header = row(["Time", "Subsystem", "Message"]);
     if verbose {
         header.push("Details".to_owned());
     }
     let mut rows = vec![header];
-    rows.extend(list(node, "Events").iter().rev().map(|event| {
-        let mut cells = vec![
-            format::time_text(text(event, "Timestamp")),
-            text(event, "Subsystem").to_owned(),
-            text(event, "Message").to_owned(),
-        ];
+    rows.extend(node.events.iter().rev().map(|event| {
+        let mut cells = row([&format::time(event.timestamp.0), &event.subsystem, &event.message]);
         if verbose {
-            let details = event["Details"].as_object().into_iter().flatten();
             let details: Vec<String> =
-                details.map(|(k, v)| format!("{k} : {}", v.as_str().unwrap_or_default())).collect();
+                event.details.iter().map(|(key, value)| format!("{key} : {value}")).collect();
             cells.push(or_none(&details.join(", ")));
         }
         cells
@@ -258,88 +239,78 @@ fn events(node: &Value, verbose: bool) -> String {
 }
 
 /// Formats the current usage of the node's allocations against its allocatable capacity.
-async fn used_by_allocs(client: &Client, node: &Value, allocs: &[Value]) -> String {
+async fn used_by_allocs(client: &Client, node: &Node, allocs: &[Allocation]) -> String {
     let (mut ticks, mut memory) = (0.0, 0);
-    for alloc in allocs.iter().filter(|alloc| text(alloc, "ClientStatus") == "running") {
-        let path = format!("/v1/client/allocation/{}/stats", escape(text(alloc, "ID")));
+    for alloc in allocs.iter().filter(|alloc| alloc.is_running()) {
+        let path = format!("/v1/client/allocation/{}/stats", escape(&alloc.id));
         // An allocation that has just stopped counts as zero.
-        let stats: Value = client.get_json(&path, &[]).await.unwrap_or_default();
-        let used = &stats["ResourceUsage"];
-        ticks += used["CpuStats"]["TotalTicks"].as_f64().unwrap_or(0.0);
-        let usage = &used["MemoryStats"]["Usage"];
-        memory += usage.as_u64().or_else(|| used["MemoryStats"]["RSS"].as_u64()).unwrap_or(0);
+        let stats: AllocStats = try_get(client, &path, &[]).await.unwrap_or_default();
+        ticks += stats.resource_usage.cpu_stats.total_ticks.unwrap_or(0.0);
+        memory += stats.resource_usage.memory_stats.used().unwrap_or(0);
     }
-    let [mhz, capacity, _] = capacity(node);
-    let rows = [
+    let capacity = capacity(node);
+    table(&[
         row(["CPU", "Memory"]),
         vec![
-            format!("{ticks:.0}/{mhz} MHz"),
-            format!("{}/{}", format::bytes(memory), size(capacity)),
+            format!("{ticks:.0}/{} MHz", capacity.cpu_mhz),
+            format!("{}/{}", format::bytes(memory), format::mebibytes(capacity.memory_mib)),
         ],
-    ];
-    table(&rows)
+    ])
 }
 
-/// Returns the node's allocatable CPU (MHz), memory (MiB) and disk (MiB).
-fn capacity(node: &Value) -> [i64; 3] {
-    let (total, reserved) = (&node["NodeResources"], &node["ReservedResources"]);
-    [("Cpu", "CpuShares"), ("Memory", "MemoryMB"), ("Disk", "DiskMB")]
-        .map(|(noun, field)| number(&total[noun], field) - number(&reserved[noun], field))
+/// An amount of each schedulable resource.
+#[derive(Default)]
+struct Resources {
+    cpu_mhz: i64,
+    memory_mib: i64,
+    disk_mib: i64,
 }
 
-fn size(mib: i64) -> String {
-    format::bytes(mib.unsigned_abs() * MIB)
+/// Returns the node's resources minus those reserved for the host.
+fn capacity(node: &Node) -> Resources {
+    let (total, reserved) = (&node.node_resources, &node.reserved_resources);
+    Resources {
+        cpu_mhz: total.cpu.cpu_shares - reserved.cpu.cpu_shares,
+        memory_mib: total.memory.memory_mb - reserved.memory.memory_mb,
+        disk_mib: total.disk.disk_mb - reserved.disk.disk_mb,
+    }
 }
 
-const MIB: u64 = 1024 * 1024;
-
-fn allocated(node: &Value, allocs: &[Value]) -> String {
-    let active = |alloc: &&Value| matches!(text(alloc, "ClientStatus"), "pending" | "running");
-    let (mut cpu, mut memory, mut disk, mut count) = (0, 0, 0, 0);
-    for alloc in allocs.iter().filter(active) {
+fn allocated(node: &Node, allocs: &[Allocation]) -> String {
+    let is_active =
+        |alloc: &&Allocation| matches!(alloc.client_status.as_str(), "pending" | "running");
+    let (mut used, mut count) = (Resources::default(), 0);
+    for alloc in allocs.iter().filter(is_active) {
         count += 1;
-        let given = &alloc["AllocatedResources"];
-        disk += number(&given["Shared"], "DiskMB");
-        for (_, task) in given["Tasks"].as_object().into_iter().flatten() {
-            cpu += number(&task["Cpu"], "CpuShares");
-            memory += number(&task["Memory"], "MemoryMB");
+        used.disk_mib += alloc.allocated_resources.shared.disk_mb;
+        for task in alloc.allocated_resources.tasks.values() {
+            used.cpu_mhz += task.cpu.cpu_shares;
+            used.memory_mib += task.memory.memory_mb;
         }
     }
-    let [mhz, memory_capacity, disk_capacity] = capacity(node);
-    let rows = [
+    let capacity = capacity(node);
+    let sizes = |used, total| format!("{}/{}", format::mebibytes(used), format::mebibytes(total));
+    table(&[
         row(["CPU", "Memory", "Disk", "Alloc Count"]),
         vec![
-            format!("{cpu}/{mhz} MHz"),
-            format!("{}/{}", size(memory), size(memory_capacity)),
-            format!("{}/{}", size(disk), size(disk_capacity)),
+            format!("{}/{} MHz", used.cpu_mhz, capacity.cpu_mhz),
+            sizes(used.memory_mib, capacity.memory_mib),
+            sizes(used.disk_mib, capacity.disk_mib),
             count.to_string(),
         ],
-    ];
-    table(&rows)
+    ])
 }
 
-fn used(node: &Value, stats: &Value) -> String {
-    let cpu = stats["CPUTicksConsumed"].as_f64().unwrap_or(0.0);
-    let memory = &stats["Memory"];
-    let disk = list(stats, "DiskStats").first().cloned().unwrap_or_default();
-    let size = |value: &Value, field: &str| format::bytes(value[field].as_u64().unwrap_or(0));
-    let rows = [
+fn used_on_host(node: &Node, stats: &HostStats) -> String {
+    let sizes = |used, total| format!("{}/{}", format::bytes(used), format::bytes(total));
+    let (disk_used, disk_size) =
+        stats.disk_stats.first().map_or((0, 0), |disk| (disk.used, disk.size));
+    table(&[
         row(["CPU", "Memory", "Disk"]),
         vec![
-            format!("{cpu:.0}/{} MHz", number(&node["NodeResources"]["Cpu"], "CpuShares")),
-            format!("{}/{}", size(memory, "Used"), size(memory, "Total")),
-            format!("{}/{}", size(&disk, "Used"), size(&disk, "Size")),
+            format!("{:.0}/{} MHz", stats.cpu_ticks_consumed, node.node_resources.cpu.cpu_shares),
+            sizes(stats.memory.used, stats.memory.total),
+            sizes(disk_used, disk_size),
         ],
-    ];
-    table(&rows)
-}
-
-fn map(values: &Value) -> String {
-    let rows: Vec<(&str, String)> = values
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default().to_owned()))
-        .collect();
-    pairs(&rows)
+    ])
 }

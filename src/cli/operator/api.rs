@@ -7,10 +7,11 @@ use bytes::Bytes;
 use http::Method;
 use nix::sys::stat::{SFlag, fstat};
 
-use crate::cli::client::{Client, ClientConfig};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::client::{Client, ClientConfig, ClientError};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
+use crate::cli::request::failed;
 
 /// Send a raw request to the HTTP API
 ///
@@ -76,7 +77,14 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         client = client.with_header(name.trim(), value.trim().to_owned());
     }
     let response = client.send(method, &path, &query, body.map(Bytes::from)).await;
-    let response = response.map_err(failed("Error performing request"))?;
+    let response = response.map_err(|error| match &error {
+        // The status code is part of the result of a raw request.
+        ClientError::Status { status, .. } => {
+            let context = format!("Error performing request (HTTP {status})");
+            failed(&context)(error)
+        }
+        _ => failed("Error performing request")(error),
+    })?;
     output::raw(&response.body);
     Ok(0)
 }

@@ -2,26 +2,27 @@
 
 use bytes::Bytes;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::cli::client::{BodyStream, ClientError, buffered};
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::client::{BodyStream, Client, ClientError, buffered};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, is_true, list, text};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, failed, get, put};
+use crate::cli::response::{AutopilotConfig, ClusterHealth};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
     /// Show the autopilot configuration
     GetConfig {
         #[command(flatten)]
-        form: OutputFormat,
+        format: OutputFormat,
     },
     /// Show the health of each server
     Health {
         #[command(flatten)]
-        form: OutputFormat,
+        format: OutputFormat,
     },
     /// Change the autopilot configuration
     SetConfig(SetConfig),
@@ -52,72 +53,57 @@ pub(in crate::cli) struct SetConfig {
 
 const CONFIG: &str = "/v1/operator/autopilot/configuration";
 
-const SETTINGS: [&str; 8] = [
-    "CleanupDeadServers",
-    "LastContactThreshold",
-    "MaxTrailingLogs",
-    "MinQuorum",
-    "ServerStabilizationTime",
-    "EnableRedundancyZones",
-    "DisableUpgradeMigration",
-    "EnableCustomUpgrades",
-];
-
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let config = async || {
-        let context = "Error querying Autopilot configuration";
-        client.get_json::<Value>(CONFIG, &[]).await.map_err(failed(context))
-    };
+    let config =
+        async || get::<Value>(&client, CONFIG, &[], "Error querying Autopilot configuration").await;
     match command {
-        Command::GetConfig { form } => {
-            let config = config().await?;
-            if let Some(text) = form.render(&config)? {
-                output::line(text);
-                return Ok(0);
-            }
-            for name in SETTINGS {
-                output::line(format!("{name} = {}", bare(&config[name])));
-            }
-        }
-        Command::SetConfig(args) => {
-            let mut wanted = config().await?;
-            let changes = [
-                ("CleanupDeadServers", args.cleanup_dead_servers.map(Value::from)),
-                ("LastContactThreshold", args.last_contact_threshold.map(Value::from)),
-                ("MaxTrailingLogs", args.max_trailing_logs.map(Value::from)),
-                ("MinQuorum", args.min_quorum.map(Value::from)),
-                ("ServerStabilizationTime", args.server_stabilization_time.map(Value::from)),
-            ];
-            for (name, value) in changes {
-                if let Some(value) = value {
-                    wanted[name] = value;
-                }
-            }
-            let index = wanted["ModifyIndex"].as_u64().filter(|index| *index > 1).unwrap_or(0);
-            let query = [("cas", index.to_string())];
-            let query: Vec<(&str, &str)> = query.iter().map(|(k, v)| (*k, v.as_str())).collect();
-            let context = "Error setting Autopilot configuration";
-            if put(&client, CONFIG, &query, &wanted, context).await? != json!(true) {
-                return Err(Failure::new(
-                    "Configuration could not be atomically updated, please try again",
-                ));
-            }
-            output::line("Configuration updated!");
-        }
-        Command::Health { form } => {
-            let health = health(connection).await?;
-            match form.render(&health)? {
-                Some(text) => output::line(text),
-                None => show(&health),
-            }
+        Command::GetConfig { format } => format.print(config().await?, |config| settings(&config)),
+        Command::SetConfig(args) => set_config(&client, config().await?, args).await,
+        Command::Health { format } => format.print(health(connection).await?, health_report),
+    }
+}
+
+/// Applies the flags to `config`, the server's JSON, so that unknown settings are preserved.
+async fn set_config(client: &Client, mut config: Value, args: SetConfig) -> Outcome {
+    // The default configuration is reported at index 1, but must be written with index 0.
+    let index = decode::<AutopilotConfig>(config.clone())?.modify_index;
+    let index = if index > 1 { index } else { 0 };
+    for (name, value) in [
+        ("CleanupDeadServers", args.cleanup_dead_servers.map(Value::from)),
+        ("LastContactThreshold", args.last_contact_threshold.map(Value::from)),
+        ("MaxTrailingLogs", args.max_trailing_logs.map(Value::from)),
+        ("MinQuorum", args.min_quorum.map(Value::from)),
+        ("ServerStabilizationTime", args.server_stabilization_time.map(Value::from)),
+    ] {
+        if let Some(value) = value {
+            config[name] = value;
         }
     }
+    let context = "Error setting Autopilot configuration";
+    let is_updated: bool =
+        decode(put(client, CONFIG, &[("cas", &index.to_string())], &config, context).await?)?;
+    if !is_updated {
+        return Err(Failure::new(
+            "Configuration could not be atomically updated, please try again",
+        ));
+    }
+    output::line("Configuration updated!");
     Ok(0)
 }
 
-fn bare(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+fn settings(config: &AutopilotConfig) -> String {
+    let settings: [(&str, &dyn std::fmt::Display); 8] = [
+        ("CleanupDeadServers", &config.cleanup_dead_servers),
+        ("LastContactThreshold", &config.last_contact_threshold),
+        ("MaxTrailingLogs", &config.max_trailing_logs),
+        ("MinQuorum", &config.min_quorum),
+        ("ServerStabilizationTime", &config.server_stabilization_time),
+        ("EnableRedundancyZones", &config.enable_redundancy_zones),
+        ("DisableUpgradeMigration", &config.disable_upgrade_migration),
+        ("EnableCustomUpgrades", &config.enable_custom_upgrades),
+    ];
+    settings.map(|(name, value)| format!("{name} = {value}")).join("\n")
 }
 
 /// Fetches the health report. As in Nomad, an unhealthy cluster returns it with status 429.
@@ -128,12 +114,12 @@ async fn health(connection: &Connection) -> Result<Value, Failure> {
     let response = match client.exchange(Method::GET, path, &[], buffered(Bytes::new())).await {
         Err(ClientError::Status { status: 429, body, .. }) => body.into_bytes(),
         Err(error) => return Err(failed(context)(error)),
-        Ok(chunks) => all(chunks).await.map_err(failed(context))?,
+        Ok(chunks) => read_to_end(chunks).await.map_err(failed(context))?,
     };
     serde_json::from_slice(&response).map_err(|error| Failure::with_context(context, &error))
 }
 
-async fn all(mut chunks: BodyStream) -> Result<Vec<u8>, ClientError> {
+async fn read_to_end(mut chunks: BodyStream) -> Result<Vec<u8>, ClientError> {
     let mut response = Vec::new();
     while let Some(chunk) = chunks.next().await? {
         response.extend_from_slice(&chunk);
@@ -141,37 +127,47 @@ async fn all(mut chunks: BodyStream) -> Result<Vec<u8>, ClientError> {
     Ok(response)
 }
 
-/// Columns of the server table.
-const COLUMNS: [&str; 12] = [
-    "ID",
-    "Name",
-    "Address",
-    "SerfStatus",
-    "Version",
-    "Leader",
-    "Voter",
-    "Healthy",
-    "LastContact",
-    "LastTerm",
-    "LastIndex",
-    "StableSince",
-];
-
-fn show(health: &Value) {
-    output::line(format!("Healthy: {}", is_true(health, "Healthy")));
-    output::line(format!("FailureTolerance: {}", format::number(health, "FailureTolerance")));
-    output::line(format!("Leader: {}", text(health, "Leader")));
-    output::line("Voters:  ");
-    for voter in list(health, "Voters") {
-        output::line(format!("\t{}", bare(voter)));
+fn health_report(health: ClusterHealth) -> String {
+    let mut lines = vec![
+        format!("Healthy: {}", health.healthy),
+        format!("FailureTolerance: {}", health.failure_tolerance),
+        format!("Leader: {}", health.leader),
+        "Voters:  ".to_owned(),
+    ];
+    lines.extend(health.voters.iter().map(|voter| format!("\t{voter}")));
+    let mut rows = vec![row([
+        "ID",
+        "Name",
+        "Address",
+        "SerfStatus",
+        "Version",
+        "Leader",
+        "Voter",
+        "Healthy",
+        "LastContact",
+        "LastTerm",
+        "LastIndex",
+        "StableSince",
+    ])];
+    let mut problems = Vec::new();
+    for server in health.servers {
+        problems.extend(server.trouble.map(|problem| format!("{}: {problem}", server.name)));
+        rows.push(vec![
+            server.id,
+            server.name,
+            server.address,
+            server.serf_status,
+            server.version,
+            server.leader.to_string(),
+            server.voter.to_string(),
+            server.healthy.to_string(),
+            server.last_contact,
+            server.last_term.to_string(),
+            server.last_index.to_string(),
+            server.stable_since,
+        ]);
     }
-    output::line("Servers: ");
-    let mut rows = vec![row(COLUMNS)];
-    rows.extend(
-        list(health, "Servers").iter().map(|one| COLUMNS.map(|name| bare(&one[name])).to_vec()),
-    );
-    output::line(table(&rows));
-    for one in list(health, "Servers").iter().filter(|one| one["Trouble"].is_string()) {
-        output::line(format!("{}: {}", text(one, "Name"), text(one, "Trouble")));
-    }
+    lines.extend(["Servers: ".to_owned(), table(&rows)]);
+    lines.extend(problems);
+    lines.join("\n")
 }

@@ -6,10 +6,11 @@ use serde_json::Value;
 use stead_sys::error::chain;
 
 use crate::cli::client::buffered;
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::text;
 use crate::cli::output;
+use crate::cli::request::{failed, get};
+use crate::cli::response::{RaftConfiguration, ResizeEvent};
 
 /// Promote joined servers to voters
 ///
@@ -46,13 +47,13 @@ pub(in crate::cli) async fn grow(args: Grow, connection: &Connection) -> Outcome
 
 pub(in crate::cli) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
     let context = "Error shrinking the cluster";
-    let found = connection.client().get_json("/v1/operator/raft/configuration", &[]).await;
-    let found: Value = found.map_err(failed(context))?;
-    let servers = found["Servers"].as_array().into_iter().flatten();
-    let voters = servers.filter(|server| server["Voter"] == true).count();
+    let raft: RaftConfiguration =
+        get(&connection.client(), "/v1/operator/raft/configuration", &[], context).await?;
+    let voters = raft.voters();
     if u64::try_from(voters).is_ok_and(|voters| args.to > voters) {
         let text = format!(
-            "{context}: -to exceeds the current number of voters ({voters})\nhint: add voters with `stead operator grow`"
+            "{context}: -to exceeds the current number of voters ({voters})\n\
+             hint: add voters with `stead operator grow`"
         );
         return Err(Failure::new(text));
     }
@@ -85,15 +86,15 @@ async fn run(to: u64, context: &str, connection: &Connection) -> Outcome {
         rest.extend_from_slice(&chunk);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
-            let event: Value = serde_json::from_slice(&line).unwrap_or_default();
-            if let Some(error) = event["Error"].as_str() {
+            let event: ResizeEvent = stead_api::decode::from_slice(&line).unwrap_or_default();
+            if let Some(error) = event.error {
                 return Err(Failure::new(format!("{context}: {error}")));
             }
-            if let Some(done) = event["Done"].as_str() {
+            if let Some(done) = event.done {
                 output::line(done);
                 return Ok(0);
             }
-            output::note(format!("waiting: {}", text(&event, "Waiting")));
+            output::note(format!("waiting: {}", event.waiting));
         }
     }
     Err(Failure::new(format!(

@@ -1,12 +1,12 @@
 //! The `operator join-token` command.
 
 use http::Method;
-use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::text;
 use crate::cli::output;
+use crate::cli::request::send;
+use crate::cli::response::JoinToken;
 
 /// Create a token that lets another host join the cluster
 ///
@@ -26,11 +26,10 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let role = if args.client { "client" } else { "server" };
     let query = [("role", role), ("ttl", args.ttl.as_str())];
     let client = connection.client();
-    let response = client.send(Method::PUT, "/v1/operator/join-token", &query, None).await;
-    let response = response.and_then(|response| response.json());
-    let created: Value = response.map_err(failed("Error creating join token"))?;
-    output::line(text(&created, "Token"));
-    let (expires, address) = (text(&created, "Expires"), text(&created, "Address"));
+    let path = "/v1/operator/join-token";
+    let JoinToken { token, expires, address } =
+        send(&client, Method::PUT, path, &query, "Error creating join token").await?;
+    output::line(token);
     output::note(format!(
         "The token expires at {expires}. On the new host, run: stead setup -{role} -join \
          {address} -token <token>"

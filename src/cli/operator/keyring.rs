@@ -1,15 +1,16 @@
 //! The `operator root keyring` commands: `list`, `remove` and `rotate`.
 
 use http::Method;
-use serde_json::Value;
 use stead_api::duration;
 use stead_sys::clock;
 
 use crate::cli::client::{Client, escape};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{self, number, text, time};
+use crate::cli::format::{self, time};
 use crate::cli::output::{self, row, table};
+use crate::cli::request::{failed, get, send};
+use crate::cli::response::{RootKey, RotatedKey};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Root {
@@ -76,13 +77,13 @@ pub(in crate::cli) async fn run(Root::Keyring(command): Root, connection: &Conne
     Ok(0)
 }
 
-async fn keys(client: &Client) -> Result<Vec<Value>, Failure> {
-    client.get_json(&format!("{PATH}/keys"), &[]).await.map_err(failed("error"))
+async fn keys(client: &Client) -> Result<Vec<RootKey>, Failure> {
+    get(client, &format!("{PATH}/keys"), &[], "error").await
 }
 
 /// Resolves a key ID prefix. An unknown prefix is returned unchanged, for the server to reject.
-fn resolve(keys: &[Value], prefix: String) -> Result<String, Failure> {
-    let ids = keys.iter().map(|key| text(key, "KeyID"));
+fn resolve(keys: &[RootKey], prefix: String) -> Result<String, Failure> {
+    let ids = keys.iter().map(|key| key.key_id.as_str());
     let found: Vec<&str> = ids.filter(|id| id.starts_with(&prefix)).collect();
     match found.as_slice() {
         [] => Ok(prefix),
@@ -94,7 +95,7 @@ fn resolve(keys: &[Value], prefix: String) -> Result<String, Failure> {
     }
 }
 
-async fn rotate(client: &Client, args: &RotateArgs) -> Result<Value, Failure> {
+async fn rotate(client: &Client, args: &RotateArgs) -> Result<RootKey, Failure> {
     let publish_time = match &args.prepublish {
         Some(text) => {
             let wait = duration::parse(text)
@@ -117,20 +118,19 @@ async fn rotate(client: &Client, args: &RotateArgs) -> Result<Value, Failure> {
         query.push(("full", "true"));
     }
     let path = format!("{PATH}/rotate");
-    let response = client.send(Method::PUT, &path, &query, None).await;
-    let created: Value = response.and_then(|response| response.json()).map_err(failed("error"))?;
-    Ok(created["Key"].clone())
+    let rotated: RotatedKey = send(client, Method::PUT, &path, &query, "error").await?;
+    Ok(rotated.key)
 }
 
-fn keys_table(keys: &[Value], verbose: bool) -> String {
+fn keys_table(keys: &[RootKey], verbose: bool) -> String {
     let mut rows = vec![row(["Key", "State", "Create Time", "Publish Time"])];
     rows.extend(keys.iter().map(|key| {
-        let published = match number(key, "PublishTime") {
+        let published = match key.publish_time {
             0 => "<none>".to_owned(),
             at => time(at),
         };
-        let id = format::id(text(key, "KeyID"), verbose);
-        row([&id, text(key, "State"), &time(number(key, "CreateTime")), &published])
+        let id = format::id(&key.key_id, verbose);
+        row([&id, &key.state, &time(key.create_time), &published])
     }));
     table(&rows)
 }

@@ -3,10 +3,11 @@
 use http::Method;
 use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::failed;
 
 /// Print an agent's metrics
 #[derive(Debug, clap::Args)]
@@ -18,7 +19,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, default_value = "json")]
     format: String,
     #[command(flatten)]
-    form: OutputFormat,
+    output: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -37,7 +38,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let response = connection.client().send(Method::GET, "/v1/metrics", &query, None).await;
     let response = response.map_err(failed("Error getting metrics"))?;
     let metrics = serde_json::from_slice::<Value>(&response.body).ok();
-    match metrics.and_then(|metrics| args.form.render(&metrics).transpose()).transpose()? {
+    match metrics.and_then(|metrics| args.output.render(&metrics).transpose()).transpose()? {
         Some(text) => output::line(text),
         None => output::raw(&response.body),
     }

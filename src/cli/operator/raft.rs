@@ -6,10 +6,11 @@ use std::time::Duration;
 use http::Method;
 use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{is_true, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
+use crate::cli::request::{failed, get, try_get};
+use crate::cli::response::{AgentSelf, RaftConfiguration, RaftInfo};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -55,19 +56,16 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     let client = connection.client();
     match command {
         Command::Info => {
-            let info: Value = client
-                .get_json("/v1/operator/raft/info", &[])
-                .await
-                .map_err(failed("Error reading Raft log info"))?;
-            let (first, last) = (number(&info, "FirstIndex"), number(&info, "LastIndex"));
+            let info: RaftInfo =
+                get(&client, "/v1/operator/raft/info", &[], "Error reading Raft log info").await?;
             output::line(pairs(&[
-                ("path", text(&info, "Path").to_owned()),
-                ("length", (last - first + 1).to_string()),
-                ("first index", first.to_string()),
-                ("last index", last.to_string()),
-                ("applied index", number(&info, "AppliedIndex").to_string()),
-                ("snapshot index", number(&info, "SnapshotIndex").to_string()),
-                ("term", number(&info, "Term").to_string()),
+                ("path", info.path),
+                ("length", (info.last_index - info.first_index + 1).to_string()),
+                ("first index", info.first_index.to_string()),
+                ("last index", info.last_index.to_string()),
+                ("applied index", info.applied_index.to_string()),
+                ("snapshot index", info.snapshot_index.to_string()),
+                ("term", info.term.to_string()),
             ]));
             Ok(0)
         }
@@ -107,9 +105,9 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
     // If this read is denied, the recovery request reports the error.
-    let result: Value =
-        connection.client().get_json("/v1/agent/self", &[]).await.unwrap_or_default();
-    if result["config"]["Server"]["Enabled"] == false {
+    let agent: AgentSelf =
+        try_get(&connection.client(), "/v1/agent/self", &[]).await.unwrap_or_default();
+    if agent.config.server.enabled == Some(false) {
         return Err(Failure::new(
             "the agent is not a server\nhint: run this command on a surviving server",
         ));
@@ -117,7 +115,10 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
     if !is_confirmed {
         list_peers(true, connection).await?;
         output::note(
-            "Recovery makes this server a single-server cluster and permanently removes the other peers. They can rejoin only with an empty data directory.\nAn unreachable peer may still be running: if the other servers have quorum, every write they have accepted since would be lost. Check or stop them first.",
+            "Recovery makes this server a single-server cluster and permanently removes the \
+             other peers. They can rejoin only with an empty data directory.\n\
+             An unreachable peer may still be running: if the other servers have quorum, every \
+             write they have accepted since would be lost. Check or stop them first.",
         );
         return Err(Failure::new("nothing was changed")
             .hint("to proceed, run `stead operator raft recover -yes`"));
@@ -139,9 +140,9 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
     };
     let has_leader = tokio::time::timeout(RESTART_TIMEOUT, wait_for_leader).await.is_ok();
     let path = "/v1/operator/raft/configuration";
-    let servers: Result<Value, _> = client.get_json(path, &[("stale", "true")]).await;
-    let servers = servers.unwrap_or_default();
-    match list(&servers, "Servers").iter().filter(|one| is_true(one, "Voter")).count() {
+    let raft: RaftConfiguration =
+        try_get(&client, path, &[("stale", "true")]).await.unwrap_or_default();
+    match raft.voters() {
         2.. => {
             let hint = "check `stead operator raft list-peers`; to recover anyway, stop the other \
              servers first";
@@ -161,22 +162,20 @@ async fn recover(is_confirmed: bool, connection: &Connection) -> Outcome {
 
 async fn list_peers(stale: bool, connection: &Connection) -> Outcome {
     let query: &[(&str, &str)] = if stale { &[("stale", "true")] } else { &[] };
-    let response: Value = connection
-        .client()
-        .get_json("/v1/operator/raft/configuration", query)
-        .await
-        .map_err(failed("Failed to retrieve raft configuration"))?;
+    let (path, context) =
+        ("/v1/operator/raft/configuration", "Failed to retrieve raft configuration");
+    let raft: RaftConfiguration = get(&connection.client(), path, query, context).await?;
     let mut rows = vec![row(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"])];
-    rows.extend(list(&response, "Servers").iter().map(|server| {
-        let state = if is_true(server, "Leader") { "leader" } else { "follower" };
-        vec![
-            text(server, "Node").to_owned(),
-            text(server, "ID").to_owned(),
-            text(server, "Address").to_owned(),
-            state.to_owned(),
-            is_true(server, "Voter").to_string(),
-            text(server, "RaftProtocol").to_owned(),
-        ]
+    rows.extend(raft.servers.iter().map(|peer| {
+        let state = if peer.leader { "leader" } else { "follower" };
+        row([
+            &peer.node,
+            &peer.id,
+            &peer.address,
+            state,
+            &peer.voter.to_string(),
+            &peer.raft_protocol,
+        ])
     }));
     output::line(table(&rows));
     Ok(0)

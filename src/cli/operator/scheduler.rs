@@ -2,11 +2,12 @@
 
 use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed, put};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::format::{is_true, number, text};
 use crate::cli::output::{self, pairs};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, failed, put};
+use crate::cli::response::{SchedulerConfig, SchedulerConfigResponse, SchedulerConfigUpdate};
 
 const PATH: &str = "/v1/operator/scheduler/configuration";
 
@@ -22,7 +23,7 @@ pub(in crate::cli) enum Command {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct GetArgs {
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 /// Change the scheduler configuration
@@ -39,7 +40,7 @@ pub(in crate::cli) struct SetArgs {
     /// Allow tasks to exceed their reserved memory, up to `memory_max`
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     memory_oversubscription: Option<bool>,
-    /// Reject job submissions, except with a management token
+    /// Reject job submission, dispatch and scaling, except with a management token
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     reject_job_registration: Option<bool>,
     /// Pause the eval broker, which stops all scheduling
@@ -69,10 +70,12 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     let response = response.map_err(failed(context))?;
     match command {
         Command::GetConfig(args) => {
-            let form = args.form.render(&response)?;
-            output::line(form.unwrap_or_else(|| detail(&response["SchedulerConfig"])));
+            args.format.print(response, |response: SchedulerConfigResponse| {
+                detail(&response.scheduler_config)
+            })
         }
         Command::SetConfig(args) => {
+            // Edit the server's JSON, so that settings unknown to this version are preserved.
             let mut config = response["SchedulerConfig"].clone();
             if let Some(algorithm) = &args.scheduler_algorithm {
                 config["SchedulerAlgorithm"] = algorithm.as_str().into();
@@ -99,34 +102,31 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let index = args.check_index.map(|index| index.to_string());
             let query: Vec<(&str, &str)> = index.iter().map(|i| ("cas", i.as_str())).collect();
             let context = "Error setting scheduler configuration";
-            let done = put(&client, PATH, &query, &config, context).await?;
-            if !is_true(&done, "Updated") {
+            let result: SchedulerConfigUpdate =
+                decode(put(&client, PATH, &query, &config, context).await?)?;
+            if !result.updated {
                 let text =
                     "Scheduler configuration could not be atomically updated, please try again";
                 return Err(Failure::new(text));
             }
             output::line("Scheduler configuration updated!");
+            Ok(0)
         }
     }
-    Ok(0)
 }
 
-fn detail(config: &Value) -> String {
-    let preempts = |field: &str| is_true(&config["PreemptionConfig"], field).to_string();
-    let flag = |field: &str| is_true(config, field).to_string();
+fn detail(config: &SchedulerConfig) -> String {
+    let preemption = &config.preemption_config;
     pairs(&[
-        ("Scheduler Algorithm", text(config, "SchedulerAlgorithm").to_owned()),
-        ("Memory Oversubscription", flag("MemoryOversubscriptionEnabled")),
-        ("Reject Job Registration", flag("RejectJobRegistration")),
-        ("Pause Eval Broker", flag("PauseEvalBroker")),
-        ("Preemption System Scheduler", preempts("SystemSchedulerEnabled")),
-        ("Preemption Service Scheduler", preempts("ServiceSchedulerEnabled")),
-        ("Preemption Batch Scheduler", preempts("BatchSchedulerEnabled")),
-        ("Preemption SysBatch Scheduler", preempts("SysBatchSchedulerEnabled")),
-        (
-            "Node Limit For Feasibility Checks",
-            number(config, "NodeLimitForFeasibilityChecks").to_string(),
-        ),
-        ("Modify Index", number(config, "ModifyIndex").to_string()),
+        ("Scheduler Algorithm", config.scheduler_algorithm.clone()),
+        ("Memory Oversubscription", config.memory_oversubscription_enabled.to_string()),
+        ("Reject Job Registration", config.reject_job_registration.to_string()),
+        ("Pause Eval Broker", config.pause_eval_broker.to_string()),
+        ("Preemption System Scheduler", preemption.system_scheduler_enabled.to_string()),
+        ("Preemption Service Scheduler", preemption.service_scheduler_enabled.to_string()),
+        ("Preemption Batch Scheduler", preemption.batch_scheduler_enabled.to_string()),
+        ("Preemption SysBatch Scheduler", preemption.sys_batch_scheduler_enabled.to_string()),
+        ("Node Limit For Feasibility Checks", config.node_limit_for_feasibility_checks.to_string()),
+        ("Modify Index", config.modify_index.to_string()),
     ])
 }

@@ -1,11 +1,12 @@
 //! The `server join` and `server force-leave` commands.
 
 use http::Method;
-use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
+use crate::cli::request::{failed, send, try_get};
+use crate::cli::response::{JoinResult, Member, Members};
 
 /// Join the local server to an existing cluster
 #[derive(Debug, clap::Args)]
@@ -29,19 +30,13 @@ pub(in crate::cli) async fn join(args: Join, connection: &Connection) -> Outcome
     let query: Vec<(&str, &str)> =
         args.addresses.iter().map(|address| ("address", address.as_str())).collect();
     let client = connection.client();
-    let response = client.send(Method::PUT, "/v1/agent/join", &query, None).await;
-    let response: Value =
-        response.and_then(|response| response.json()).map_err(failed("Error joining"))?;
-    match response["error"].as_str() {
-        Some(error) if !error.is_empty() => {
-            Err(Failure::new(format!("Error joining: failed joining: {error}")))
-        }
-        Some(_) | None => {
-            let count = response["num_joined"].as_u64().unwrap_or_default();
-            output::line(format!("Joined {count} servers successfully"));
-            Ok(0)
-        }
+    let JoinResult { num_joined, error } =
+        send(&client, Method::PUT, "/v1/agent/join", &query, "Error joining").await?;
+    if !error.is_empty() {
+        return Err(Failure::new(format!("Error joining: failed joining: {error}")));
     }
+    output::line(format!("Joined {num_joined} servers successfully"));
+    Ok(0)
 }
 
 pub(in crate::cli) async fn force_leave(args: ForceLeave, connection: &Connection) -> Outcome {
@@ -49,14 +44,12 @@ pub(in crate::cli) async fn force_leave(args: ForceLeave, connection: &Connectio
     let query = [("node", args.node.as_str()), ("prune", prune)];
     let client = connection.client();
     // If the member list cannot be read, skip the unknown-server warning.
-    let members = client.get_json::<Value>("/v1/agent/members", &[]).await.unwrap_or_default();
-    let names =
-        members["Members"].as_array().map(|all| all.iter().filter_map(|one| one["Name"].as_str()));
-    let is_known = names.is_none_or(|mut names| {
-        names.any(|name| {
-            name == args.node || name.rsplit_once('.').is_some_and(|(name, _)| name == args.node)
-        })
-    });
+    let members: Option<Members> = try_get(&client, "/v1/agent/members", &[]).await;
+    let is_target = |member: &Member| {
+        member.name == args.node
+            || member.name.rsplit_once('.').is_some_and(|(name, _region)| name == args.node)
+    };
+    let is_known = members.is_none_or(|list| list.members.iter().any(is_target));
     let left = client.send(Method::PUT, "/v1/agent/force-leave", &query, None).await;
     left.map_err(failed("Error force-leaving server"))?;
     if !is_known {

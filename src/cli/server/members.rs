@@ -2,11 +2,12 @@
 
 use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{list, number, text};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{decode, get, try_get};
+use crate::cli::response::{Member, Members};
 
 /// List the servers and their status
 #[derive(Debug, clap::Args)]
@@ -15,19 +16,18 @@ pub(in crate::cli) struct Args {
     #[arg(long, alias = "detailed")]
     verbose: bool,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let context = "Error querying servers";
-    let response: Value =
-        client.get_json("/v1/agent/members", &[]).await.map_err(failed(context))?;
-    if let Some(text) = args.form.render(&response["Members"])? {
+    let Members::<Value> { members } =
+        get(&client, "/v1/agent/members", &[], "Error querying servers").await?;
+    if let Some(text) = args.format.render(&members)? {
         output::line(text);
         return Ok(0);
     }
-    let leader: String = client.get_json("/v1/status/leader", &[]).await.unwrap_or_default();
+    let leader: String = try_get(&client, "/v1/status/leader", &[]).await.unwrap_or_default();
     let mut header = row(["Name", "Address", "Port", "Status", "Leader"]);
     if args.verbose {
         header.extend(row(["Protocol"]));
@@ -37,27 +37,23 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         header.extend(row(["Tags"]));
     }
     let mut rows = vec![header];
-    for member in list(&response, "Members") {
-        let tags = &member["Tags"];
-        let rpc = format!("{}:{}", text(tags, "rpc_addr"), text(tags, "port"));
+    for member in decode::<Vec<Member>>(members)? {
+        let tag = |name: &str| member.tags.get(name).cloned().unwrap_or_default();
+        let is_leader = format!("{}:{}", tag("rpc_addr"), tag("port")) == leader;
         let mut cells = vec![
-            text(member, "Name").to_owned(),
-            text(member, "Addr").to_owned(),
-            number(member, "Port").to_string(),
-            text(member, "Status").to_owned(),
-            (rpc == leader).to_string(),
+            member.name,
+            member.addr,
+            member.port.to_string(),
+            member.status,
+            is_leader.to_string(),
         ];
         if args.verbose {
-            cells.push(number(member, "ProtocolCur").to_string());
+            cells.push(member.protocol_cur.to_string());
         }
-        for tag in ["raft_vsn", "build", "dc", "region"] {
-            cells.push(text(tags, tag).to_owned());
-        }
+        cells.extend(["raft_vsn", "build", "dc", "region"].map(tag));
         if args.verbose {
-            let tags = tags.as_object().into_iter().flatten();
-            let tags: Vec<String> = tags
-                .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
-                .collect();
+            let tags: Vec<String> =
+                member.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
             cells.push(tags.join(","));
         }
         rows.push(cells);

@@ -4,9 +4,10 @@ use stead_api::variable::Variable;
 use stead_sys::error::ErrorKind;
 
 use super::{route, show};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
+use crate::cli::request::failed;
 
 /// Print a variable
 #[derive(Debug, clap::Args)]
@@ -37,7 +38,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(0);
     }
     let default_format = if output::is_terminal() { "table" } else { "json" };
-    let form = args.out.as_deref().unwrap_or(default_format);
-    output::line(show::text(&variable, form, args.template.as_deref())?);
+    let format = args.out.as_deref().unwrap_or(default_format);
+    output::line(show::text(&variable, format, args.template.as_deref())?);
     Ok(0)
 }

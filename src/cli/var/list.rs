@@ -2,11 +2,12 @@
 
 use serde_json::Value;
 
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
-use crate::cli::output_format;
+use crate::cli::request::{decode, failed};
+use crate::cli::response::VariableStub;
+use crate::cli::{format, output_format};
 
 /// List variables
 #[derive(Debug, clap::Args)]
@@ -43,14 +44,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
     let context = "Error retrieving vars";
     let response = connection.client().get("/v1/vars", &query).await.map_err(failed(context))?;
-    let found: Vec<Value> = response.json().map_err(failed(context))?;
+    let json: Value = response.json().map_err(failed(context))?;
     let default_format = if output::is_terminal() { "table" } else { "json" };
     output::line(match args.out.as_deref().unwrap_or(default_format) {
-        "go-template" => output_format::render_template(args.template.as_deref(), &found.into())?,
-        "json" => format::json(&found.into()),
-        _ if found.is_empty() => "No matching variables found".to_owned(),
-        "terse" => found.iter().map(|one| text(one, "Path")).collect::<Vec<_>>().join("\n"),
-        _ => listed(&found),
+        "go-template" => output_format::render_template(args.template.as_deref(), &json)?,
+        "json" => format::json(&json),
+        format => list_text(decode(json)?, format == "terse"),
     });
     if !response.next_token.is_empty() {
         output::note(format!("Next page token: {}", response.next_token));
@@ -58,11 +57,17 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-fn listed(found: &[Value]) -> String {
+/// Formats variables as a table, or only their paths if `terse`.
+fn list_text(variables: Vec<VariableStub>, terse: bool) -> String {
+    if variables.is_empty() {
+        return "No matching variables found".to_owned();
+    }
+    if terse {
+        return variables.into_iter().map(|variable| variable.path).collect::<Vec<_>>().join("\n");
+    }
     let mut rows = vec![row(["Namespace", "Path", "Last Updated"])];
-    rows.extend(found.iter().map(|one| {
-        let updated = format::time(number(one, "ModifyTime"));
-        row([text(one, "Namespace"), text(one, "Path"), &updated])
+    rows.extend(variables.into_iter().map(|variable| {
+        vec![variable.namespace, variable.path, format::time(variable.modify_time)]
     }));
     table(&rows)
 }

@@ -15,8 +15,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::put::read_spec;
 use super::route;
 use crate::cli::client::{Client, ClientError};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
+use crate::cli::output;
+use crate::cli::request::failed;
 
 /// Run a command while holding a variable's lock
 ///
@@ -38,7 +40,7 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     early_return: bool,
     /// Run the command with $SHELL, or /bin/sh if that is unset [default: true]
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     shell: Option<bool>,
     /// Command to run, and its arguments; may be preceded by @FILE with a variable specification
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
@@ -85,7 +87,7 @@ pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outc
     };
     if let Err(error) = holder.change("lock-release").await {
         // The lock expires after its TTL.
-        crate::cli::output::note(format!("warning: failed to release the lock: {error}"));
+        output::note(failed("warning: failed to release the lock")(error).text);
     }
     outcome
 }

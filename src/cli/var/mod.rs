@@ -11,10 +11,11 @@ mod show;
 use stead_api::decode;
 use stead_api::variable::Variable;
 
-use super::connection::{Connection, failed};
+use super::client::{ClientError, escape};
+use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format::time;
-use crate::cli::client::{ClientError, escape};
+use super::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

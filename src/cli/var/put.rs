@@ -33,7 +33,7 @@ pub(in crate::cli) struct Args {
     force: bool,
     /// Format of the specification, if its file extension is not .hcl or .json [default: json]
     #[arg(long = "in", value_parser = ["hcl", "json"])]
-    form: Option<String>,
+    format: Option<String>,
     /// Output format [default: none on a terminal, otherwise json]
     #[arg(long, value_parser = ["go-template", "hcl", "json", "none", "table"])]
     out: Option<String>,
@@ -68,11 +68,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let default_format = if output::is_terminal() { "none" } else { "json" };
     match args.out.as_deref().unwrap_or(default_format) {
         "none" => output::line(message),
-        form => {
+        format => {
             if args.verbose {
                 output::note(message);
             }
-            output::line(show::text(&stored, form, args.template.as_deref())?);
+            output::line(show::text(&stored, format, args.template.as_deref())?);
         }
     }
     Ok(0)
@@ -95,7 +95,7 @@ fn build_variable(args: &Args, connection: &Connection) -> Result<Variable, Fail
         return Err(Failure::new("Must supply data"));
     }
     let mut variable = match file {
-        Some(word) => read_spec(word, args.form.as_deref())?,
+        Some(word) => read_spec(word, args.format.as_deref())?,
         None => Variable::default(),
     };
     let namespace = connection.namespace().unwrap_or_else(|| variable.namespace.clone());
@@ -128,14 +128,14 @@ fn build_variable(args: &Args, connection: &Connection) -> Result<Variable, Fail
 }
 
 /// Reads a variable specification from `@file`, or from stdin for `-`.
-pub(super) fn read_spec(word: &str, form: Option<&str>) -> Result<Variable, Failure> {
+pub(super) fn read_spec(word: &str, format: Option<&str>) -> Result<Variable, Failure> {
     let path = word.strip_prefix('@').unwrap_or(word);
     let extension = std::path::Path::new(path).extension().and_then(|extension| extension.to_str());
-    let form = extension
+    let format = extension
         .filter(|extension| ["hcl", "json"].contains(extension))
-        .or(form)
+        .or(format)
         .unwrap_or("json");
-    let document = spec::read(path, form == "json", spec::variable)?;
+    let document = spec::read(path, format == "json", spec::variable)?;
     decode::from_value(document)
         .map_err(|error| Failure::with_context(&format!("Error parsing {path}"), &error))
 }

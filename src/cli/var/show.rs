@@ -12,10 +12,10 @@ use crate::cli::output_format;
 /// Formats the variable in the named output format. An unknown name gives a table.
 pub(super) fn text(
     variable: &Variable,
-    form: &str,
+    format: &str,
     template: Option<&str>,
 ) -> Result<String, Failure> {
-    Ok(match form {
+    Ok(match format {
         "go-template" => output_format::render_template(template, &json!(variable))?,
         // Serializing a `Variable` cannot fail.
         "json" => serde_json::to_string_pretty(variable).unwrap_or_default(),

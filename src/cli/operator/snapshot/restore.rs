@@ -6,10 +6,11 @@ use http::Method;
 use tokio_util::io::ReaderStream;
 
 use super::{client, open, passphrase, read_failure};
-use crate::cli::client::{ClientError, streamed};
-use crate::cli::connection::{self, Connection};
-use crate::cli::exit::{Failure, Outcome};
+use crate::cli::client::streamed;
+use crate::cli::connection::Connection;
+use crate::cli::exit::Outcome;
 use crate::cli::output;
+use crate::cli::request::failed;
 
 /// Read buffer size for uploading the snapshot.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -48,12 +49,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         while chunks.next().await?.is_some() {}
         Ok(())
     };
-    restored.await.map_err(|error| match error {
-        ClientError::Status { body, .. } if !body.is_empty() => {
-            Failure::new(format!("{context}: {body}"))
-        }
-        error => connection::failed(context)(error),
-    })?;
+    restored.await.map_err(failed(context))?;
     output::line("Snapshot Restored");
     output::note(
         "Jobs that are newer than the snapshot are being stopped. Tasks started by a \

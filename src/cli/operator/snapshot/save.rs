@@ -10,9 +10,10 @@ use stead_sys::clock;
 
 use super::{client, open, passphrase, read_failure};
 use crate::cli::client::{Client, buffered};
-use crate::cli::connection::{Connection, failed};
+use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
+use crate::cli::request::failed;
 
 /// Save a snapshot of the cluster state
 ///
@@ -45,7 +46,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     output::line(format!("State file written to {}", path.display()));
     if !has_passphrase {
         output::note(
-            "note: without a passphrase, restoring this snapshot requires `server/key-encryption.key` from the server's data directory\nhint: back up that file too, or save with -passphrase-file",
+            "note: without a passphrase, restoring this snapshot requires \
+             `server/key-encryption.key` from the server's data directory\n\
+             hint: back up that file too, or save with -passphrase-file",
         );
     }
     Ok(0)

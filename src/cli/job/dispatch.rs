@@ -1,0 +1,122 @@
+//! The `job dispatch` command.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use base64::Engine as _;
+use serde_json::json;
+
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::format;
+use crate::cli::monitor::{self, MonitorArgs};
+use crate::cli::output::{self, pairs};
+use crate::cli::request::{decode, put, watch};
+use crate::cli::resolve::{self, JobKind, JobRef};
+use crate::cli::response::{Allocation, Job, WriteResult};
+
+/// Dispatch an instance of a parameterized job
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// ID or ID prefix of the parameterized job
+    #[arg(value_name = "parameterized job")]
+    job: String,
+    /// File to send as the payload (`-` for stdin)
+    #[arg(value_name = "input source")]
+    payload: Option<String>,
+    /// Metadata for the dispatched job; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    meta: Vec<String>,
+    /// Idempotency token; dispatching again with the same token returns the existing job
+    #[arg(long, value_name = "TOKEN")]
+    idempotency_token: Option<String>,
+    /// Text to include in the dispatched job's ID
+    #[arg(long, value_name = "TEXT")]
+    id_prefix_template: Option<String>,
+    /// Priority of the dispatched job [default: that of the parameterized job]
+    #[arg(long, value_name = "1-100")]
+    priority: Option<u64>,
+    /// Wait for the job to finish, and exit with 2 if any allocation failed
+    #[arg(long, conflicts_with = "detach")]
+    wait: bool,
+    #[command(flatten)]
+    monitor: MonitorArgs,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    let client = connection.client();
+    let mut meta = BTreeMap::new();
+    for pair in &args.meta {
+        let (key, value) = pair.split_once('=').ok_or_else(|| {
+            Failure::new(format!(
+                "Error parsing meta value: \"{pair}\" is not of the form key=value"
+            ))
+        })?;
+        meta.insert(key, value);
+    }
+    let payload = match &args.payload {
+        None => Vec::new(),
+        Some(path) => read(path).map_err(|error| {
+            Failure::with_context(&format!("Error reading input data: {path}"), &error)
+        })?,
+    };
+    let job = resolve::job_of_kind(&client, &args.job, JobKind::Parameterized).await?;
+    let mut query = job.query().to_vec();
+    query.extend(args.idempotency_token.as_deref().map(|token| ("idempotency_token", token)));
+    let body = json!({
+        "JobID": job.id,
+        "Meta": meta,
+        "Payload": base64::engine::general_purpose::STANDARD.encode(payload),
+        "IdPrefixTemplate": args.id_prefix_template.unwrap_or_default(),
+        "Priority": args.priority.unwrap_or_default(),
+    });
+    let response =
+        put(&client, &job.path("/dispatch"), &query, &body, "Failed to dispatch job").await?;
+    let WriteResult { eval_id, dispatched_job_id, .. } = decode(response)?;
+    let mut rows = vec![("Dispatched Job ID", dispatched_job_id.clone())];
+    if !eval_id.is_empty() {
+        rows.push(("Evaluation ID", format::id(&eval_id, args.monitor.verbose)));
+    }
+    output::line(pairs(&rows));
+    if eval_id.is_empty() || args.monitor.detach {
+        return Ok(0);
+    }
+    output::line("");
+    let code = monitor::evaluation(&client, &eval_id, args.monitor.verbose).await?;
+    if !args.wait {
+        return Ok(code);
+    }
+    // Wait even if the placement failed: the job runs once there is capacity.
+    wait_until_dead(&client, &JobRef { id: dispatched_job_id, ..job }).await
+}
+
+/// Waits until the job is dead. Returns 2 if any allocation failed or was lost.
+async fn wait_until_dead(client: &Client, job: &JobRef) -> Outcome {
+    let (path, mut index) = (job.path(""), 0);
+    loop {
+        let current: Job =
+            watch(client, &path, &job.query(), &mut index, "Error reading job").await?;
+        if current.status == "dead" {
+            break;
+        }
+    }
+    let allocs: Vec<Allocation> =
+        job.get(client, "/allocations", "Error reading allocations").await?;
+    let has_failed =
+        |alloc: &&Allocation| matches!(alloc.client_status.as_str(), "failed" | "lost");
+    let (id, count) = (&job.id, allocs.iter().filter(has_failed).count());
+    output::line(match count {
+        0 => format!("Job \"{id}\" finished"),
+        _ => format!("Job \"{id}\" finished; {count} of its allocations failed"),
+    });
+    Ok(if count == 0 { 0 } else { 2 })
+}
+
+fn read(path: &str) -> std::io::Result<Vec<u8>> {
+    if path != "-" {
+        return std::fs::read(path);
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+}

@@ -1,0 +1,38 @@
+//! The `job eval` command.
+
+use serde_json::json;
+
+use crate::cli::connection::Connection;
+use crate::cli::exit::Outcome;
+use crate::cli::monitor::{self, MonitorArgs};
+use crate::cli::response::WriteResult;
+use crate::cli::{format, output, resolve};
+
+/// Create a new evaluation for a job
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Job ID or ID prefix
+    job: String,
+    /// Reschedule failed allocations even if their reschedule policy is exhausted
+    #[arg(long)]
+    force_reschedule: bool,
+    #[command(flatten)]
+    monitor: MonitorArgs,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    let client = connection.client();
+    let job = resolve::job(&client, &args.job).await?;
+    let body =
+        json!({ "JobID": job.id, "EvalOptions": { "ForceReschedule": args.force_reschedule } });
+    let WriteResult { eval_id, .. } =
+        job.put(&client, "/evaluate", &body, "Error evaluating job").await?;
+    if args.monitor.detach {
+        output::line(format!(
+            "Created eval ID: \"{}\"",
+            format::id(&eval_id, args.monitor.verbose)
+        ));
+        return Ok(0);
+    }
+    monitor::evaluation(&client, &eval_id, args.monitor.verbose).await
+}

@@ -1,0 +1,29 @@
+//! The `job promote` command.
+
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::monitor::MonitorArgs;
+use crate::cli::response::Deployment;
+use crate::cli::{deployment, resolve};
+
+/// Promote the canaries of a job's latest deployment
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Job ID or ID prefix
+    job: String,
+    /// Task group to promote; repeatable [default: all groups]
+    #[arg(long)]
+    group: Vec<String>,
+    #[command(flatten)]
+    monitor: MonitorArgs,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    let client = connection.client();
+    let job = resolve::job(&client, &args.job).await?;
+    let latest: Option<Deployment> =
+        job.get(&client, "/deployment", "Error retrieving deployment").await?;
+    let latest = latest
+        .ok_or_else(|| Failure::new(format!("Job \"{}\" has no deployment to promote", job.id)))?;
+    deployment::control::promote_one(&client, &latest, &args.group, args.monitor).await
+}

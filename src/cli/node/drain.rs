@@ -1,0 +1,151 @@
+//! The `node drain` command.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use stead_sys::clock;
+
+use super::Target;
+use crate::cli::client::{Client, escape};
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::request::{get, put, watch};
+use crate::cli::response::{Allocation, Node};
+use crate::cli::{format, output};
+
+/// Start or cancel migrating all allocations off a node
+///
+/// A draining node is ineligible for new allocations. The command monitors the drain unless -detach
+/// is given; interrupting it does not cancel the drain.
+#[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
+pub(in crate::cli) struct Args {
+    #[command(flatten)]
+    target: Target,
+    /// Start draining the node
+    #[arg(long)]
+    enable: bool,
+    /// Cancel the drain
+    #[arg(long)]
+    disable: bool,
+    /// Time after which remaining allocations are stopped, such as 30m [default: 1h]
+    #[arg(long)]
+    deadline: Option<String>,
+    /// Wait for migrations without a deadline
+    #[arg(long)]
+    no_deadline: bool,
+    /// Stop all allocations now, without waiting for migration
+    #[arg(long)]
+    force: bool,
+    /// Leave the allocations of system jobs running
+    #[arg(long)]
+    ignore_system: bool,
+    /// With -disable, keep the node ineligible for scheduling
+    #[arg(long)]
+    keep_ineligible: bool,
+    /// Exit without monitoring the drain
+    #[arg(long)]
+    detach: bool,
+    /// Monitor a drain in progress without changing it
+    #[arg(long)]
+    monitor: bool,
+    /// Accepted for Nomad compatibility; this command never prompts
+    #[arg(long, short = 'y')]
+    yes: bool,
+    /// Message to record with the drain
+    #[arg(short = 'm', value_name = "MESSAGE")]
+    message: Option<String>,
+    /// Metadata to record with the drain; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    meta: Vec<String>,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    if !args.monitor && args.enable == args.disable {
+        return Err(Failure::new(
+            "Either the '-enable' or '-disable' flag must be set, unless using '-monitor'",
+        ));
+    }
+    let client = connection.client();
+    let id = args.target.node_id(&client).await?;
+    if args.monitor {
+        return follow(&client, &id).await;
+    }
+    let spec = if args.disable { Value::Null } else { spec(&args)? };
+    let body = json!({
+        "NodeID": id,
+        "DrainSpec": spec,
+        "MarkEligible": args.disable && !args.keep_ineligible,
+        "Meta": drain_meta(&args)?,
+    });
+    let path = format!("/v1/node/{}/drain", escape(&id));
+    put(&client, &path, &[], &body, "Error updating drain specification").await?;
+    if args.disable || args.detach {
+        let change = if args.enable { "set" } else { "unset" };
+        output::line(format!("Node \"{id}\" drain strategy {change}"));
+        return Ok(0);
+    }
+    print_event("Ctrl-C to stop monitoring: will not cancel the node drain");
+    print_event(&format!("Node \"{id}\" drain strategy set"));
+    follow(&client, &id).await
+}
+
+fn spec(args: &Args) -> Result<Value, Failure> {
+    let deadline = match (args.force, args.no_deadline, &args.deadline) {
+        (true, _, _) => -1,
+        (false, true, _) => 0,
+        (false, false, None) => 3_600_000_000_000,
+        (false, false, Some(text)) => {
+            stead_api::duration::parse(text)
+                .map_err(|error| {
+                    Failure::with_context(&format!("Failed to parse deadline {text}"), &error)
+                })?
+                .0
+        }
+    };
+    Ok(json!({ "Deadline": deadline, "IgnoreSystemJobs": args.ignore_system }))
+}
+
+/// Collects the drain's metadata from `-m` and `-meta`.
+fn drain_meta(args: &Args) -> Result<BTreeMap<&str, &str>, Failure> {
+    let message = args.message.as_deref().map(|message| Ok(("message", message)));
+    let pairs = args.meta.iter().map(|pair| {
+        let text = || format!("Error parsing meta value: \"{pair}\" is not of the form key=value");
+        pair.split_once('=').ok_or_else(|| Failure::new(text()))
+    });
+    message.into_iter().chain(pairs).collect()
+}
+
+fn print_event(message: &str) {
+    output::line(format!("{}: {message}", format::time(clock::unix_nanos())));
+}
+
+/// Prints allocation status changes until the node's drain completes.
+async fn follow(client: &Client, id: &str) -> Outcome {
+    let context = "Error monitoring node drain";
+    let node_path = format!("/v1/node/{}", escape(id));
+    let allocs_path = format!("{node_path}/allocations");
+    let mut statuses: BTreeMap<String, String> = BTreeMap::new();
+    let mut index = 0;
+    loop {
+        // The wait is short because the drain can complete without an allocation change, when
+        // system jobs remain.
+        let allocs: Vec<Allocation> =
+            watch(client, &allocs_path, &[("wait", "1s")], &mut index, context).await?;
+        for Allocation { id, client_status: status, .. } in allocs {
+            let before = statuses.insert(id.clone(), status.clone());
+            if let Some(before) = before.filter(|before| *before != status) {
+                print_event(&format!("Alloc \"{id}\" status {before} -> {status}"));
+            }
+        }
+        let node: Node = get(client, &node_path, &[], context).await?;
+        if node.drain_strategy.is_none() {
+            let is_active = |status: &String| matches!(status.as_str(), "running" | "pending");
+            if !statuses.values().any(is_active) {
+                print_event(&format!("All allocations on node \"{id}\" have stopped"));
+            }
+            print_event(&format!("Drain complete for node {id}"));
+            return Ok(0);
+        }
+    }
+}

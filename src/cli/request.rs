@@ -1,0 +1,182 @@
+//! Sends API requests for commands, decodes the responses, and turns errors into failures.
+//!
+//! `context` is always the prefix of the error message, such as `Error querying jobs`.
+
+use bytes::Bytes;
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use stead_sys::error::chain;
+
+use super::client::{Client, ClientError, Query};
+use super::compat;
+use super::exit::Failure;
+
+/// Decodes a response with Go's rules: `null` and missing fields are zero values, and unknown
+/// fields are ignored.
+pub(super) fn decode<T: DeserializeOwned>(json: Value) -> Result<T, Failure> {
+    stead_api::decode::from_value(json).map_err(|error| {
+        Failure::with_context("failed to decode the agent's response", &error)
+            .hint("check that the agent and this binary have compatible versions")
+    })
+}
+
+/// Sends a GET request and decodes the response. With `T = Value` the JSON is unchanged.
+pub(super) async fn get<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    query: &Query<'_>,
+    context: &str,
+) -> Result<T, Failure> {
+    decode(client.get_json(path, query).await.map_err(failed(context))?)
+}
+
+/// Like [`get`], for optional information: any error gives `None`.
+pub(super) async fn try_get<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    query: &Query<'_>,
+) -> Option<T> {
+    decode(client.get_json(path, query).await.ok()?).ok()
+}
+
+/// Sends a blocking query that returns once the result is newer than `index`, and updates `index`.
+///
+/// Cancel-safe: `index` only changes when a response has arrived.
+pub(super) async fn watch<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    query: &Query<'_>,
+    index: &mut u64,
+    context: &str,
+) -> Result<T, Failure> {
+    let after = index.to_string();
+    let query = [query, &[("index", after.as_str())]].concat();
+    let response = client.get(path, &query).await.map_err(failed(context))?;
+    *index = response.index;
+    decode(response.json().map_err(failed(context))?)
+}
+
+/// Sends a request without a body and decodes the response.
+pub(super) async fn send<T: DeserializeOwned>(
+    client: &Client,
+    method: Method,
+    path: &str,
+    query: &Query<'_>,
+    context: &str,
+) -> Result<T, Failure> {
+    let response = client.send(method, path, query, None).await;
+    decode(response.and_then(|response| response.json()).map_err(failed(context))?)
+}
+
+/// Sends `body` with PUT and returns the response's JSON, which is null if the response is empty.
+pub(super) async fn put(
+    client: &Client,
+    path: &str,
+    query: &Query<'_>,
+    body: &Value,
+    context: &str,
+) -> Result<Value, Failure> {
+    let body = Bytes::from(body.to_string());
+    let response =
+        client.send(Method::PUT, path, query, Some(body)).await.map_err(failed(context))?;
+    if response.body.is_empty() {
+        Ok(Value::Null)
+    } else {
+        response.json().map_err(failed(context))
+    }
+}
+
+/// Returns a function that converts a request error to a failure, with a hint where one applies.
+pub(super) fn failed(context: &str) -> impl Fn(ClientError) -> Failure + '_ {
+    move |error| {
+        let failure = Failure::with_context(context, &error);
+        match error {
+            ClientError::Status { status, body, reason } => {
+                let is_plain =
+                    is_rejection(status, &body) && !compat::prints_status_code(context, status);
+                let text = if is_plain { format!("{context}: {body}") } else { failure.text };
+                Failure { text, hint: reason, ..failure }
+            }
+            ClientError::Connect { source, .. } => failure.hint(connect_hint(&chain(&*source))),
+            ClientError::Read { .. } => {
+                failure.hint("the agent closed the connection, or the token expired or was revoked")
+            }
+            ClientError::Address { .. } => failure,
+        }
+    }
+}
+
+/// Whether an error response is the agent's own explanation of why it rejected a request.
+///
+/// Like Nomad, the agent uses status 500 for many ordinary rejections. Redirects, gateway errors,
+/// HTML pages and empty bodies come from something else, such as a proxy, so their status matters.
+fn is_rejection(status: u16, body: &str) -> bool {
+    status >= 400
+        && !matches!(status, 502 | 504)
+        && !body.is_empty()
+        && !body.trim_start().starts_with('<')
+}
+
+/// Returns the hint for a connection error, chosen by its message.
+fn connect_hint(message: &str) -> &'static str {
+    if message.contains("Permission denied") {
+        "only the agent's user can open its Unix socket; use sudo, or pass -address \
+         http://127.0.0.1:4646 -token <token>"
+    } else if message.contains("certificate expired") {
+        "the agent's certificate has expired; replace it (`stead tls cert create`) and the \
+         agent reloads it without a restart"
+    } else if message.contains("UnknownIssuer") {
+        "pass the CA that signed the agent's certificate with -ca-cert"
+    } else if message.contains("invalid HTTP version")
+        || message.contains("connection closed before")
+    {
+        "if the agent serves HTTPS, use an https:// address with -address"
+    } else if message.contains("403 Forbidden") {
+        "the token is not authorized: exec requires the `alloc-exec` capability in the \
+         namespace, and `alloc-node-exec` for tasks without filesystem isolation"
+    } else {
+        "check that the agent is running; start one with `stead agent`, or select another \
+         with -address"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failure(context: &str, status: u16, body: &str) -> Failure {
+        let reason = Some("a reason".to_owned());
+        failed(context)(ClientError::Status { status, body: body.to_owned(), reason })
+    }
+
+    #[test]
+    fn a_rejection_is_printed_without_its_status_code() {
+        for status in [400, 403, 404, 409, 500, 501, 503] {
+            let failure = failure("Error scaling job", status, "group not found");
+            assert_eq!(failure.text, "Error scaling job: group not found");
+            assert_eq!(failure.hint.as_deref(), Some("a reason"));
+        }
+    }
+
+    #[test]
+    fn recorded_nomad_cases_keep_nomads_wording() {
+        assert_eq!(
+            failure("Error querying jobs", 403, "Permission denied").text,
+            "Error querying jobs: Unexpected response code: 403 (Permission denied)"
+        );
+        assert_eq!(
+            failure("Error querying jobs", 400, "bad filter").text,
+            "Error querying jobs: bad filter"
+        );
+    }
+
+    #[test]
+    fn responses_from_a_proxy_keep_their_status_code() {
+        for (status, body) in [(301, "moved"), (502, "Bad Gateway"), (404, "<html>"), (500, "")] {
+            let expected =
+                format!("Error scaling job: Unexpected response code: {status} ({body})");
+            assert_eq!(failure("Error scaling job", status, body).text, expected);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Allocations, their tasks, checks, files and resource usage.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use stead_model::{AllocMetric, AllocatedResources};
+
+use super::Job;
+
+/// An allocation, either in full or as a list stub.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
+pub(in crate::cli) struct Allocation {
+    #[serde(rename = "ID")]
+    pub id: String,
+    #[serde(rename = "EvalID")]
+    pub eval_id: String,
+    pub name: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub node_name: String,
+    #[serde(rename = "JobID")]
+    pub job_id: String,
+    pub job_type: String,
+    pub task_group: String,
+    /// Only in list stubs. Use [`Allocation::version`].
+    pub job_version: Option<i64>,
+    /// Only in full allocations.
+    pub job: Job,
+    pub allocated_resources: AllocatedResources,
+    pub metrics: AllocMetric,
+    pub desired_status: String,
+    pub desired_description: String,
+    pub client_status: String,
+    pub client_description: String,
+    pub task_states: BTreeMap<String, TaskState>,
+    #[serde(rename = "DeploymentID")]
+    pub deployment_id: String,
+    pub deployment_status: AllocHealth,
+    pub next_allocation: String,
+    #[serde(rename = "FollowupEvalID")]
+    pub followup_eval_id: String,
+    pub create_index: u64,
+    pub create_time: i64,
+    pub modify_time: i64,
+}
+
+impl Allocation {
+    /// Returns the version of the job that the allocation runs.
+    pub(in crate::cli) fn version(&self) -> i64 {
+        self.job_version.unwrap_or(self.job.version)
+    }
+
+    pub(in crate::cli) fn is_running(&self) -> bool {
+        self.client_status == "running"
+    }
+}
+
+/// An allocation's status within its deployment.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct AllocHealth {
+    /// `None` until the client has decided.
+    pub healthy: Option<bool>,
+    pub canary: bool,
+}
+
+/// The state and history of one task.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct TaskState {
+    pub state: String,
+    pub restarts: u64,
+    pub last_restart: String,
+    pub started_at: String,
+    pub finished_at: String,
+    pub events: Vec<TaskEvent>,
+}
+
+/// One entry in a task's history.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct TaskEvent {
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub time: i64,
+    pub display_message: String,
+    pub exit_code: i64,
+}
+
+/// The latest result of a health check.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct CheckResult {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub check: String,
+    pub group: String,
+    pub task: String,
+    pub service: String,
+    pub status: String,
+    pub status_code: i64,
+    pub mode: String,
+    pub output: String,
+    /// Unix seconds.
+    pub timestamp: i64,
+}
+
+/// An allocation's check results, by check ID.
+pub(in crate::cli) type CheckResults = BTreeMap<String, CheckResult>;
+
+/// Resource usage of an allocation and of each of its tasks.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct AllocStats {
+    pub resource_usage: ResourceUsage,
+    pub tasks: BTreeMap<String, TaskStats>,
+}
+
+/// Resource usage of one task.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct TaskStats {
+    pub resource_usage: ResourceUsage,
+}
+
+/// A sample of CPU and memory usage.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct ResourceUsage {
+    pub cpu_stats: CpuStats,
+    pub memory_stats: MemoryStats,
+}
+
+/// CPU usage.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct CpuStats {
+    /// MHz. `None` if it was not measured.
+    pub total_ticks: Option<f64>,
+    pub percent: f64,
+    pub throttled_periods: u64,
+}
+
+/// Memory usage in bytes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct MemoryStats {
+    #[serde(rename = "RSS")]
+    pub rss: Option<u64>,
+    pub cache: u64,
+    pub usage: Option<u64>,
+}
+
+impl MemoryStats {
+    /// Returns the total usage, or the RSS if the driver reports only that.
+    pub(in crate::cli) fn used(&self) -> Option<u64> {
+        self.usage.or(self.rss)
+    }
+}
+
+/// A file in an allocation's directory.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct FileInfo {
+    pub name: String,
+    pub is_dir: bool,
+    pub size: u64,
+    pub file_mode: String,
+    pub mod_time: String,
+    pub content_type: String,
+}
+
+/// One frame of a log or file stream.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct StreamFrame {
+    /// Base64. `None` in a heartbeat.
+    pub data: Option<String>,
+}
+
+/// One message from the agent in an exec session.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::cli) struct ExecFrame {
+    pub stdout: ExecOutput,
+    pub stderr: ExecOutput,
+    pub exited: bool,
+    pub result: ExecResult,
+}
+
+/// A chunk of an exec command's output.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::cli) struct ExecOutput {
+    /// Base64.
+    pub data: Option<String>,
+}
+
+/// The result of an exec command.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::cli) struct ExecResult {
+    pub exit_code: i64,
+}

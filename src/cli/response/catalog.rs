@@ -1,0 +1,117 @@
+//! Namespaces, services, variables, ACL objects and search results.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use stead_model::acl::{JobAcl, RoleLink};
+
+/// A namespace.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct Namespace {
+    pub name: String,
+    pub description: String,
+    pub quota: String,
+    pub capabilities: NamespaceCapabilities,
+    pub meta: BTreeMap<String, String>,
+}
+
+/// The drivers and network modes that a namespace allows.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct NamespaceCapabilities {
+    pub enabled_task_drivers: Vec<String>,
+    pub disabled_task_drivers: Vec<String>,
+    pub enabled_network_modes: Vec<String>,
+    pub disabled_network_modes: Vec<String>,
+}
+
+/// The name and description of a namespace, node pool or policy.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct Described {
+    pub name: String,
+    pub description: String,
+}
+
+/// The services in one namespace.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct NamespaceServices {
+    pub namespace: String,
+    pub services: Vec<ServiceStub>,
+}
+
+/// A service in a list.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct ServiceStub {
+    pub service_name: String,
+    pub tags: Vec<String>,
+}
+
+/// A variable in a list, without its items.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct VariableStub {
+    pub namespace: String,
+    pub path: String,
+    pub modify_time: i64,
+}
+
+/// An ACL policy. List stubs have no rules.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct AclPolicy {
+    pub name: String,
+    pub description: String,
+    pub rules: String,
+    #[serde(rename = "JobACL")]
+    pub job_acl: JobAcl,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// An ACL token. List stubs have no secret.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct AclToken {
+    #[serde(rename = "AccessorID")]
+    pub accessor_id: String,
+    #[serde(rename = "SecretID")]
+    pub secret_id: String,
+    pub name: String,
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub global: bool,
+    pub policies: Vec<String>,
+    pub roles: Vec<RoleLink>,
+    pub create_time: String,
+    pub expiration_time: String,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// The result of a prefix search.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct SearchResult {
+    /// Matching IDs by object type, such as `jobs` or `allocs`.
+    pub matches: BTreeMap<String, Vec<String>>,
+}
+
+/// The fields of any listed object that prefix resolution needs.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct PrefixMatch {
+    #[serde(rename = "ID")]
+    pub id: String,
+    #[serde(rename = "JobID")]
+    pub job_id: String,
+    pub name: String,
+    pub task_group: String,
+    pub datacenter: String,
+    pub triggered_by: String,
+    pub status: String,
+    pub client_status: String,
+}

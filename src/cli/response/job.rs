@@ -1,0 +1,174 @@
+//! Jobs, and the responses to job operations.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+use stead_model::AllocMetric;
+use stead_model::job::{JobSummary, JobVersionTag};
+use stead_model::plan::PlanAnnotations;
+use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig};
+
+use crate::cli::exit::Failure;
+use crate::cli::request::decode;
+
+/// A full job.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
+#[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
+pub(in crate::cli) struct Job {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    pub namespace: String,
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub priority: i64,
+    pub datacenters: Vec<String>,
+    pub node_pool: String,
+    pub status: String,
+    pub stop: bool,
+    pub stable: bool,
+    pub dispatched: bool,
+    pub version: i64,
+    pub version_tag: Option<JobVersionTag>,
+    pub periodic: Option<PeriodicConfig>,
+    pub parameterized_job: Option<ParameterizedJobConfig>,
+    pub task_groups: Vec<TaskGroup>,
+    pub submit_time: i64,
+    pub create_index: u64,
+}
+
+/// A group in a job.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct TaskGroup {
+    pub name: String,
+    pub tasks: Vec<Task>,
+}
+
+/// A task in a group.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct Task {
+    pub name: String,
+}
+
+/// A job in a list.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
+pub(in crate::cli) struct JobStub {
+    #[serde(rename = "ID")]
+    pub id: String,
+    #[serde(rename = "ParentID")]
+    pub parent_id: String,
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub priority: i64,
+    pub status: String,
+    pub stop: bool,
+    pub periodic: bool,
+    pub parameterized_job: bool,
+    pub job_summary: JobSummary,
+    pub submit_time: i64,
+}
+
+/// A job's versions, newest first.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct JobVersions {
+    /// Undecoded, because `job history` and `job inspect` print them unchanged.
+    pub versions: Vec<Value>,
+    /// The diff of each version, if requested.
+    pub diffs: Vec<Value>,
+}
+
+impl JobVersions {
+    /// Decodes the versions, in order.
+    pub(in crate::cli) fn jobs(&self) -> Result<Vec<Job>, Failure> {
+        self.versions.iter().cloned().map(decode).collect()
+    }
+}
+
+/// The top level of a job diff.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct DiffHeader {
+    /// `None`, `Added`, `Deleted` or `Edited`.
+    #[serde(rename = "Type")]
+    pub kind: String,
+}
+
+/// A named command that can be run in a task.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct JobAction {
+    pub name: String,
+    pub task_group_name: String,
+    pub task_name: String,
+}
+
+/// The response to a write that may create an evaluation.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct WriteResult {
+    /// Empty if no evaluation was created.
+    #[serde(rename = "EvalID")]
+    pub eval_id: String,
+    pub warnings: String,
+    /// Only set by a dispatch.
+    #[serde(rename = "DispatchedJobID")]
+    pub dispatched_job_id: String,
+}
+
+/// The result of a scheduler dry run.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct JobPlan {
+    /// Undecoded, so that a diff in an unknown format does not fail the whole plan.
+    pub diff: Value,
+    pub annotations: PlanAnnotations,
+    #[serde(rename = "FailedTGAllocs")]
+    pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
+    pub job_modify_index: u64,
+    pub next_periodic_launch: String,
+    pub warnings: String,
+}
+
+/// The result of validating a job.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct JobValidation {
+    pub validation_errors: Vec<String>,
+    pub error: String,
+    pub warnings: String,
+}
+
+/// The scaling status of a job's groups.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct ScaleStatus {
+    pub task_groups: BTreeMap<String, GroupScaleStatus>,
+}
+
+/// The scaling status of one group.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct GroupScaleStatus {
+    pub events: Vec<ScalingEvent>,
+}
+
+/// One change, or attempted change, of a group's count.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(in crate::cli) struct ScalingEvent {
+    pub count: Option<i64>,
+    pub previous_count: i64,
+    pub error: bool,
+    pub message: String,
+    #[serde(rename = "EvalID")]
+    pub eval_id: String,
+    pub time: i64,
+}

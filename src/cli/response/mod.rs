@@ -1,0 +1,206 @@
+//! Typed views of API responses, with only the fields that commands read.
+//!
+//! The agent may be older or newer than the CLI, so decoding is lenient. `request::decode` treats
+//! `null` and missing fields as zero values and ignores unknown fields. Statuses are strings rather
+//! than `model`'s enums, so that an unknown status is printed instead of rejected. Nested objects
+//! without enums reuse `model`'s types.
+//!
+//! These types are never serialized: `-json` and `-t` print the server's JSON, not a copy of it.
+
+mod alloc;
+mod catalog;
+mod cluster;
+mod job;
+mod node;
+mod scheduling;
+
+pub(super) use alloc::{
+    AllocStats, Allocation, CheckResult, CheckResults, ExecFrame, FileInfo, ResourceUsage,
+    StreamFrame, TaskEvent, TaskState,
+};
+pub(super) use catalog::{
+    AclPolicy, AclToken, Described, Namespace, NamespaceServices, PrefixMatch, SearchResult,
+    VariableStub,
+};
+pub(super) use cluster::{
+    AgentSelf, AutopilotConfig, ClusterHealth, JoinResult, JoinToken, Member, Members,
+    RaftConfiguration, RaftInfo, ResizeEvent, RootKey, RotatedKey,
+};
+pub(super) use job::{
+    DiffHeader, GroupScaleStatus, Job, JobAction, JobPlan, JobStub, JobValidation, JobVersions,
+    ScaleStatus, WriteResult,
+};
+pub(super) use node::{
+    HostStats, Image, ImageEvent, LayerProgress, Node, NodeMeta, NodePool, NodeStub, RemovedImages,
+};
+pub(super) use scheduling::{
+    DeletedEvals, Deployment, Evaluation, SchedulerConfig, SchedulerConfigResponse,
+    SchedulerConfigUpdate,
+};
+
+#[cfg(test)]
+mod tests {
+    use serde::de::value::Error;
+    use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cli::request::decode;
+
+    /// A deserializer that only records the field names of the struct that it is used for.
+    struct FieldNames<'a>(&'a mut &'static [&'static str]);
+
+    impl<'de> Deserializer<'de> for FieldNames<'_> {
+        type Error = Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+            Err(Error::custom("not a struct"))
+        }
+
+        fn deserialize_struct<V: Visitor<'de>>(
+            self,
+            _: &'static str,
+            fields: &'static [&'static str],
+            _: V,
+        ) -> Result<V::Value, Error> {
+            *self.0 = fields;
+            Err(Error::custom("recorded"))
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit
+            unit_struct newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+        }
+    }
+
+    /// Asserts that `T` decodes with all fields missing, with all fields null, and with an extra
+    /// one.
+    fn check<T: DeserializeOwned>() {
+        let name = std::any::type_name::<T>();
+        let mut fields: &[&str] = &[];
+        assert!(T::deserialize(FieldNames(&mut fields)).is_err() && !fields.is_empty(), "{name}");
+        let nulls = fields.iter().map(|field| (*field, Value::Null)).collect();
+        for json in [Value::Null, json!({}), nulls, json!({ "AddedLater": [{ "A": 1 }] })] {
+            if let Err(failure) = decode::<T>(json.clone()) {
+                panic!("{name} from {json}: {}", failure.text);
+            }
+        }
+    }
+
+    #[test]
+    fn response_types_tolerate_null_missing_and_unknown_fields() {
+        check::<Allocation>();
+        check::<alloc::AllocHealth>();
+        check::<TaskState>();
+        check::<TaskEvent>();
+        check::<CheckResult>();
+        check::<AllocStats>();
+        check::<alloc::TaskStats>();
+        check::<ResourceUsage>();
+        check::<alloc::CpuStats>();
+        check::<alloc::MemoryStats>();
+        check::<FileInfo>();
+        check::<StreamFrame>();
+        check::<ExecFrame>();
+        check::<alloc::ExecOutput>();
+        check::<alloc::ExecResult>();
+        check::<Job>();
+        check::<job::TaskGroup>();
+        check::<job::Task>();
+        check::<JobStub>();
+        check::<JobVersions>();
+        check::<DiffHeader>();
+        check::<JobAction>();
+        check::<WriteResult>();
+        check::<JobPlan>();
+        check::<JobValidation>();
+        check::<ScaleStatus>();
+        check::<GroupScaleStatus>();
+        check::<job::ScalingEvent>();
+        check::<Evaluation>();
+        check::<DeletedEvals>();
+        check::<Deployment>();
+        check::<SchedulerConfigResponse>();
+        check::<SchedulerConfig>();
+        check::<scheduling::PreemptionConfig>();
+        check::<SchedulerConfigUpdate>();
+        check::<Node>();
+        check::<NodeStub>();
+        check::<NodeMeta>();
+        check::<HostStats>();
+        check::<node::HostMemory>();
+        check::<node::HostDisk>();
+        check::<NodePool>();
+        check::<Image>();
+        check::<node::ImageUser>();
+        check::<ImageEvent>();
+        check::<LayerProgress>();
+        check::<RemovedImages>();
+        check::<Namespace>();
+        check::<catalog::NamespaceCapabilities>();
+        check::<Described>();
+        check::<NamespaceServices>();
+        check::<catalog::ServiceStub>();
+        check::<VariableStub>();
+        check::<AclPolicy>();
+        check::<AclToken>();
+        check::<SearchResult>();
+        check::<PrefixMatch>();
+        check::<AgentSelf>();
+        check::<cluster::AgentConfig>();
+        check::<cluster::ServerConfig>();
+        check::<Members>();
+        check::<Member>();
+        check::<JoinResult>();
+        check::<JoinToken>();
+        check::<RaftConfiguration>();
+        check::<cluster::RaftPeer>();
+        check::<RaftInfo>();
+        check::<ResizeEvent>();
+        check::<AutopilotConfig>();
+        check::<ClusterHealth>();
+        check::<cluster::ServerHealth>();
+        check::<RootKey>();
+        check::<RotatedKey>();
+    }
+
+    #[test]
+    fn reused_model_types_tolerate_null_missing_and_unknown_fields() {
+        check::<stead_model::AllocMetric>();
+        check::<stead_model::AllocatedResources>();
+        check::<stead_model::NetworkResource>();
+        check::<stead_model::acl::AclRole>();
+        check::<stead_model::acl::JobAcl>();
+        check::<stead_model::deployment::DeploymentState>();
+        check::<stead_model::job::JobSubmission>();
+        check::<stead_model::job::JobSummary>();
+        check::<stead_model::job::JobVersionTag>();
+        check::<stead_model::metric::NodeScore>();
+        check::<stead_model::node::DrainStrategy>();
+        check::<stead_model::node::DriverInfo>();
+        check::<stead_model::node::NodeEvent>();
+        check::<stead_model::node::NodeReservedResources>();
+        check::<stead_model::node::NodeResources>();
+        check::<stead_model::plan::DesiredUpdates>();
+        check::<stead_model::plan::PlanAnnotations>();
+        check::<stead_model::policy::ParameterizedJobConfig>();
+        check::<stead_model::policy::PeriodicConfig>();
+        check::<stead_model::resources::AllocatedPort>();
+        check::<stead_model::resources::AllocatedTaskResources>();
+        check::<stead_model::service::ServiceRegistration>();
+    }
+
+    #[test]
+    fn unknown_statuses_are_kept() {
+        let eval = json!({ "Status": "deferred", "TriggeredBy": "new-trigger" });
+        let eval: Evaluation = decode(eval).unwrap();
+        assert_eq!([eval.status, eval.triggered_by], ["deferred", "new-trigger"]);
+    }
+
+    #[test]
+    fn a_field_of_the_wrong_type_is_named_in_the_error() {
+        let alloc = json!({ "TaskStates": { "web": { "Restarts": "many" } } });
+        let failure = decode::<Allocation>(alloc).unwrap_err();
+        assert!(failure.text.contains("TaskStates.web.Restarts: "), "{}", failure.text);
+    }
+}
