@@ -26,12 +26,14 @@ pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {
     ensure!(
         // sd_booted(3)
         Path::new("/run/systemd/system").is_dir(),
-        "setup requires systemd, which is not running on this host\nhint: start the agent directly with `stead agent`"
+        "setup requires systemd, which is not running on this host\n\
+         hint: start the agent directly with `stead agent`"
     );
     let own = own_binary()?;
     if Path::new(&own) == Path::new(PACKAGED) {
         bail!(
-            "{PACKAGED} is managed by the Debian package, which installs its own service\nhint: run `systemctl status stead`"
+            "{PACKAGED} is managed by the Debian package, which installs its own service\n\
+             hint: run `systemctl status stead`"
         );
     }
     let installed = fs::read(BINARY).ok();

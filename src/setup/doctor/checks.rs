@@ -95,7 +95,7 @@ pub fn evaluate(facts: &Facts) -> Vec<Finding> {
     }
     findings.push(kernel(&facts.kernel));
     findings.push(if facts.overlayfs {
-        good("overlayfs", "there".to_owned())
+        good("overlayfs", "available".to_owned())
     } else {
         bad(
             "overlayfs",
@@ -105,7 +105,7 @@ pub fn evaluate(facts: &Facts) -> Vec<Finding> {
     });
     findings.push(network(facts));
     findings.push(cgroups(&facts.controllers));
-    findings.extend(facts.ports.iter().map(port));
+    findings.extend(facts.ports.iter().map(|(number, used)| port(*number, used)));
     findings.extend(facts.short_of_files.map(|(count, limit)| {
         let found = format!("the agent has {count} of {limit} file descriptors open, so new tasks and connections \
          may fail");
@@ -115,7 +115,7 @@ pub fn evaluate(facts: &Facts) -> Vec<Finding> {
     }));
     findings.push(clock(facts.synchronized));
     findings.extend(facts.sync_ms.as_ref().map(disk));
-    findings.extend(facts.space.map(space));
+    findings.extend(facts.space.map(|(free, total)| space(free, total)));
     findings.push(dns(&facts.resolvers));
     if !facts.firewalls.is_empty() {
         let found =
@@ -180,11 +180,12 @@ fn cgroups(controllers: &[String]) -> Finding {
         "missing controllers: {}; the corresponding task limits are not enforced",
         missing.join(", ")
     );
-    let hint = "add `cgroup_enable=memory` to the kernel command line and reboot (Raspberry Pi OS omits it)";
+    let hint = "add `cgroup_enable=memory` to the kernel command line and reboot (Raspberry Pi \
+        OS omits it)";
     warning("cgroups", found, hint)
 }
 
-fn port((number, used): &(u16, PortUse)) -> Finding {
+fn port(number: u16, used: &PortUse) -> Finding {
     match used {
         PortUse::Free => good("port", format!("{number} is free")),
         PortUse::Own => good("port", format!("{number} is in use by the stead agent")),
@@ -273,10 +274,10 @@ fn disk(write: &Result<f64, String>) -> Finding {
     warning("disk", found, "move `data_dir` to an SSD; a slow disk affects speed, not correctness")
 }
 
-fn space((free, all): (u64, u64)) -> Finding {
+fn space(free: u64, total: u64) -> Finding {
     #[expect(clippy::cast_precision_loss, reason = "only one decimal is displayed")]
     let gib = |bytes: u64| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30));
-    let found = format!("{} of {} free", gib(free), gib(all));
+    let found = format!("{} of {} free", gib(free), gib(total));
     if free >= MIN_FREE_BYTES {
         return good("space", found);
     }
@@ -379,7 +380,9 @@ mod tests {
     fn tables_with_a_forward_drop_policy_are_reported() {
         let chain = |name: &str, policy: &str| {
             format!(
-                "\tchain {name} {{\n\t\ttype filter hook forward priority filter; policy {policy};\n\t}}\n"
+                "\tchain {name} {{\n\
+                 \t\ttype filter hook forward priority filter; policy {policy};\n\
+                 \t}}\n"
             )
         };
         let table = |name: &str, chains: &str| format!("table {name} {{\n{chains}}}\n");

@@ -159,7 +159,7 @@ fn dns_responds(server: &str) -> bool {
         // Retry once, because UDP packets can be lost.
         (0..2)
             .find_map(|_| socket.send(&QUERY).and_then(|_| socket.recv(&mut [0; 512])).ok())
-            .ok_or_else(|| std::io::Error::other("silence"))
+            .ok_or_else(|| std::io::Error::other("no response"))
     };
     query().is_ok()
 }

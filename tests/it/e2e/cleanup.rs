@@ -121,7 +121,7 @@ job "deaf" {
 }
 
 /// Starts a `-dev` agent with its temporary files in `dir`.
-fn dev_agent(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
+fn dev_agent(dir: &Path, agent: &Agent, http: u16, rpc: u16) -> Child {
     let config = dir.join("trial.hcl");
     let text = format!(
         "ports {{\n  http = {http}\n  rpc = {rpc}\n}}\nplugin \"raw_exec\" {{\n  config {{\n    enabled = true\n  }}\n}}\n"
@@ -139,8 +139,8 @@ fn a_dev_agent_cleans_up_after_a_killed_one() {
         return;
     }
     let agent = Agent::start();
-    let ports = [free_port(), free_port()];
-    let address = format!("http://127.0.0.1:{}", ports[0]);
+    let (http, rpc) = (free_port(), free_port());
+    let address = format!("http://127.0.0.1:{http}");
     let dir = agent.dir().join("tmp");
     std::fs::create_dir(&dir).unwrap();
     let job = r#"
@@ -161,7 +161,7 @@ job "left" {
         let entries = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
         entries.filter(|path| path.is_dir()).collect::<Vec<_>>()
     };
-    let mut first = dev_agent(&dir, &agent, ports);
+    let mut first = dev_agent(&dir, &agent, http, rpc);
     eventually("the job is accepted", || {
         let run = agent.cli(&["job", "run", "-detach", "-address", &address, &job]);
         run.status.success().then_some(())
@@ -176,7 +176,7 @@ job "left" {
     first.wait().unwrap();
     assert!(pid.exists() && dev_dirs().len() == 1);
 
-    let mut second = dev_agent(&dir, &agent, ports);
+    let mut second = dev_agent(&dir, &agent, http, rpc);
     eventually("the second dev agent is ready", || {
         agent.cli(&["node", "status", "-address", &address]).status.success().then_some(())
     });

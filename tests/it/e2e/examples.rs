@@ -84,13 +84,13 @@ fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
             });
         }
     });
-    let (asked, failed) = (seen.requests, &seen.failed);
-    println!("{} of {asked} requests to {front} failed", failed.len());
+    let (requests, failed) = (seen.requests, &seen.failed);
+    println!("{} of {requests} requests to {front} failed", failed.len());
     let late = late.iter().map(|(body, healthy)| seen.first[body].duration_since(*healthy));
     let mut late: Vec<_> = late.map(|late| late.as_millis()).collect();
     late.sort_unstable();
     println!("ms from a new instance becoming healthy to its first response: {late:?}");
-    assert!(failed.is_empty(), "of {asked}: {failed:#?}\n{}", agent.log());
+    assert!(failed.is_empty(), "of {requests}: {failed:#?}\n{}", agent.log());
 }
 
 fn body(version: u32) -> String {

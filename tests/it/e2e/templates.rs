@@ -141,9 +141,12 @@ fn rollout_behind_nginx_drops_no_requests() {
             eventually("the new version responds", || get(&address).and_then(is_new));
         }
     });
-    let (asked, failed) = (seen.requests, &seen.failed);
-    println!("{} of {asked} requests failed while the service was replaced 4 times", failed.len());
-    assert!(failed.is_empty(), "of {asked}: {failed:#?}\n{}", agent.log());
+    let (requests, failed) = (seen.requests, &seen.failed);
+    println!(
+        "{} of {requests} requests failed while the service was replaced 4 times",
+        failed.len()
+    );
+    assert!(failed.is_empty(), "of {requests}: {failed:#?}\n{}", agent.log());
 }
 
 /// Template `a` has a change script that blocks until the test creates the file `go`.
