@@ -24,6 +24,13 @@ install -D -m 644 -t "$tree/usr/lib/udev/rules.d" systemd/99-zz-stead.rules
 install -D -m 644 systemd/modules.conf "$tree/usr/lib/modules-load.d/stead.conf"
 install -D -m 640 systemd/stead.hcl "$tree/etc/stead/stead.hcl"
 install -D -m 644 LICENSE "$tree/usr/share/doc/stead/copyright"
+"$binary" completion bash | install -D -m 644 /dev/stdin "$tree/usr/share/bash-completion/completions/stead"
+"$binary" completion zsh | install -D -m 644 /dev/stdin "$tree/usr/share/zsh/vendor-completions/_stead"
+"$binary" completion fish | install -D -m 644 /dev/stdin "$tree/usr/share/fish/vendor_completions.d/stead.fish"
+install -d "$tree/usr/share/man/man1"
+"$binary" man-pages "$tree/usr/share/man/man1"
+gzip -9n "$tree"/usr/share/man/man1/*.1
+chmod 644 "$tree"/usr/share/man/man1/*.1.gz
 
 install -d "$tree/DEBIAN"
 echo /etc/stead/stead.hcl >"$tree/DEBIAN/conffiles"

@@ -16,7 +16,7 @@ pub(super) struct Args {
     /// Configuration file or directory; repeatable, and later files override earlier ones
     #[arg(long, value_name = "PATH")]
     config: Vec<PathBuf>,
-    /// Run in development mode: temporary state and debug logging
+    /// Run in development mode: temporary state, debug logging and no ACLs
     #[arg(long)]
     dev: bool,
     /// Enable the server role
@@ -67,13 +67,13 @@ pub(super) struct Args {
     /// Number of servers to wait for before bootstrapping the cluster
     #[arg(long, value_name = "COUNT")]
     bootstrap_expect: Option<u64>,
-    /// Enforce ACLs: reject requests without a valid token
+    /// Enforce ACLs: reject requests without a valid token [default: on, except with -dev]
     #[arg(long)]
     acl_enabled: bool,
     /// Stop all tasks on this node and exit; jobs run again when the agent next starts
     #[arg(long)]
     end_tasks: bool,
-    /// Log level: trace, debug, info, warn or error [default: info]
+    /// Log level: trace, debug, info, warn, error or off [default: info, or debug with -dev]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
     /// Write logs as JSON

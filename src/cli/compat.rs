@@ -137,7 +137,7 @@ pub(super) fn expand_legacy_command(args: impl IntoIterator<Item = String>) -> V
 }
 
 /// Returns the ignored flags of the command at `path`, and whether each takes a value.
-fn flags(path: &str) -> impl Iterator<Item = (&'static str, bool)> {
+pub(super) fn flags(path: &str) -> impl Iterator<Item = (&'static str, bool)> {
     let of_command = IGNORED_FLAGS.iter().filter(move |flags| flags.commands.contains(&path));
     of_command.flat_map(|flags| {
         let switches = flags.switches.iter().map(|name| (*name, false));
@@ -159,7 +159,13 @@ pub(super) fn with_ignored_flags(command: Command, path: &str) -> Command {
     });
     flags(path).fold(command, |command, (name, is_valued)| {
         let action = if is_valued { ArgAction::Append } else { ArgAction::SetTrue };
-        command.arg(Arg::new(name).long(name).hide(true).action(action))
+        command.arg(
+            Arg::new(name)
+                .long(name)
+                .hide(true)
+                .action(action)
+                .help("Accepted for Nomad compatibility; has no effect"),
+        )
     })
 }
 

@@ -8,7 +8,6 @@ use crate::agent;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Check agent configuration files without starting an agent
     Validate(ValidateArgs),
 }
 

@@ -64,7 +64,8 @@ fn dashed(key: &str) -> String {
     if key.chars().count() == 1 { format!("-{key}") } else { format!("--{key}") }
 }
 
-fn is_named(flag: &Arg, key: &str) -> bool {
+/// Whether `key` is the flag's long name, short name or an alias.
+pub(super) fn is_named(flag: &Arg, key: &str) -> bool {
     let aliases = flag.get_all_aliases().unwrap_or_default();
     flag.get_long() == Some(key)
         || aliases.contains(&key)

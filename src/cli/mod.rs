@@ -13,6 +13,7 @@ mod alloc;
 mod alloc_failures;
 pub mod client;
 mod compat;
+mod completion;
 mod config;
 mod connection;
 mod deployment;
@@ -25,12 +26,15 @@ mod format;
 mod frames;
 mod image;
 mod job;
+mod man;
 mod monitor;
 mod namespace;
 mod node;
 mod operator;
 mod output;
 mod output_format;
+#[cfg(test)]
+mod reference;
 mod request;
 mod resolve;
 mod response;
@@ -74,20 +78,18 @@ enum Command {
     /// Manage ACL policies, roles and tokens
     #[command(subcommand)]
     Acl(acl::Command),
-    /// Run an agent (server and client by default)
     Agent(Box<agent::Args>),
-    /// Show status information about an agent
     AgentInfo(agent_info::Args),
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
+    Completion(completion::Args),
     /// Validate agent configuration
     #[command(subcommand)]
     Config(config::Command),
     /// Inspect and control deployments
     #[command(subcommand)]
     Deployment(deployment::Command),
-    /// Check this host for problems that affect stead
     Doctor(doctor::Args),
     /// Inspect and delete evaluations
     #[command(subcommand)]
@@ -98,9 +100,8 @@ enum Command {
     /// Run, inspect and stop jobs
     #[command(subcommand)]
     Job(job::Command),
-    /// Format HCL files
     Fmt(fmt::Args),
-    /// Stream an agent's logs
+    ManPages(man::Args),
     Monitor(agent_monitor::Args),
     /// Manage namespaces
     #[command(subcommand)]
@@ -117,12 +118,10 @@ enum Command {
     /// Inspect the service catalog
     #[command(subcommand)]
     Service(service::Command),
-    /// Install, upgrade or remove stead as a systemd service
     Setup(setup::Args),
     /// Run cluster maintenance
     #[command(subcommand)]
     System(system::Command),
-    /// List jobs, or show any object by ID or ID prefix
     Status(status::Args),
     /// Create and inspect TLS certificates
     #[command(subcommand)]
@@ -163,9 +162,21 @@ enum Command {
     Fs(alloc::fs::Args),
 }
 
+/// Returns the command tree, with Nomad's usage lines and ignored flags.
+fn program() -> clap::Command {
+    compat::with_ignored_flags(usage::with_nomad_usage(Cli::command(), ""), "")
+}
+
 /// Runs the command line `args` (program name first) and returns its exit code.
 pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
-    let command = compat::with_ignored_flags(usage::with_nomad_usage(Cli::command(), ""), "");
+    let args: Vec<String> = args.into_iter().collect();
+    let command = program();
+    if let [_, first, words @ ..] = args.as_slice()
+        && first == completion::CALLBACK
+    {
+        completion::print_candidates(command, words);
+        return ExitCode::SUCCESS;
+    }
     let args = flags::rewrite(compat::expand_legacy_command(args), &command);
     if matches!(args.get(1).map(String::as_str), Some("--version" | "-v")) {
         print_version();
@@ -213,12 +224,12 @@ fn usage_exit_code(args: &[String], command: &clap::Command) -> u8 {
 fn report_usage_error(error: &clap::Error, usage_exit_code: u8) -> ExitCode {
     use clap::error::ErrorKind;
     if error.kind() == ErrorKind::DisplayHelp {
-        output::line(error.render().to_string().trim_end());
+        output::line(usage::with_single_dashes(&error.render().to_string()));
         return ExitCode::SUCCESS;
     }
     match compat::unimplemented_command(error) {
         Some(name) => output::note(format!("Nomad's `{name}` command is not implemented in stead")),
-        None => output::note(error.render().to_string().trim_end()),
+        None => output::note(usage::with_single_dashes(&error.render().to_string())),
     }
     if let Some(equivalent) = compat::docker_equivalent(error) {
         output::note(format!("hint: the stead equivalent is `{equivalent}`"));
@@ -241,6 +252,8 @@ fn dispatch(cli: Cli) -> Outcome {
     let Cli { connection, command } = cli;
     let command = match command {
         Command::Agent(args) => return agent::run(*args, &connection),
+        Command::Completion(args) => return completion::run(&args),
+        Command::ManPages(args) => return man::run(&args),
         Command::Config(command) => return config::run(command),
         Command::Doctor(args) => return doctor::run(&args),
         Command::Fmt(args) => return fmt::run(&args),
@@ -263,9 +276,11 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
     match command {
         // Handled by `dispatch`, before the runtime starts.
         Command::Agent(_)
+        | Command::Completion(_)
         | Command::Config(_)
         | Command::Doctor(_)
         | Command::Fmt(_)
+        | Command::ManPages(_)
         | Command::Setup(_)
         | Command::Tls(_)
         | Command::Version => Ok(0),

@@ -18,13 +18,10 @@ use super::spec;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Create or update a namespace
     Apply(ApplyArgs),
     /// Delete a namespace
     Delete(NameArgs),
-    /// Print a namespace as JSON
     Inspect(InspectArgs),
-    /// List namespaces
     List(ListArgs),
     /// Show the details of a namespace
     Status(NameArgs),

@@ -22,11 +22,8 @@ const CHECKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// List registered services
     List(ListArgs),
-    /// List the instances of a service
     Info(InfoArgs),
-    /// Deregister a service instance
     Delete(DeleteArgs),
 }
 

@@ -1,7 +1,8 @@
-//! Generates the `Usage:` line of each command's help, in Nomad's format.
+//! Adapts clap's help to Nomad's conventions: the `Usage:` line, and flags with a single dash.
+//!
 //! Pure: no I/O, clock or randomness.
 
-use clap::Command;
+use clap::{Arg, Command};
 
 const TEMPLATE: &str = "{usage-heading} {usage}\n\n{about-with-newline}\n{all-args}{after-help}";
 
@@ -24,11 +25,30 @@ pub(super) fn with_nomad_usage(command: Command, path: &str) -> Command {
 }
 
 fn positionals(command: &Command) -> String {
-    let names = command.get_positionals().flat_map(|arg| {
-        let names = arg.get_value_names().unwrap_or_default();
-        names.iter().map(|name| format!(" <{}>", name.to_lowercase())).collect::<Vec<_>>()
-    });
-    names.collect()
+    let names = command.get_positionals().map(positional);
+    names.flat_map(|name| [" ".to_owned(), name]).collect()
+}
+
+/// Returns a positional argument as it appears in the usage line, such as `<job>`.
+pub(super) fn positional(arg: &Arg) -> String {
+    let names = arg.get_value_names().unwrap_or_default().iter();
+    names.map(|name| format!("<{}>", name.to_lowercase())).collect::<Vec<_>>().join(" ")
+}
+
+/// Rewrites `--flag` to `-flag` in the flag lists of rendered help, keeping the columns aligned.
+pub(super) fn with_single_dashes(help: &str) -> String {
+    let rewrite = |line: &str| {
+        let is_flag_list = |indent: &str| {
+            matches!(indent.as_bytes(), b"      " | [b' ', b' ', b'-', _, b',', b' '])
+        };
+        match line.split_once("--") {
+            Some((indent, flag)) if is_flag_list(indent) => {
+                format!("{indent}-{}", flag.replacen("  ", "   ", 1))
+            }
+            _ => line.to_owned(),
+        }
+    };
+    help.trim_end().lines().map(rewrite).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -47,5 +67,22 @@ mod tests {
         );
         let mut stop = job.find_subcommand("stop").unwrap().clone();
         assert_eq!(stop.render_usage().to_string(), "Usage: stead job stop [options] <job>");
+    }
+
+    #[test]
+    fn flag_lists_use_one_dash_and_stay_aligned() {
+        let help = [
+            "  -y, --yes     Skip",
+            "      --dc <DC>  Use --dc",
+            "  -t <T>        Text",
+            "ls --all",
+        ];
+        let expected = [
+            "  -y, -yes      Skip",
+            "      -dc <DC>   Use --dc",
+            "  -t <T>        Text",
+            "ls --all",
+        ];
+        assert_eq!(super::with_single_dashes(&help.join("\n")), expected.join("\n"));
     }
 }

@@ -11,7 +11,6 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Create the initial management token
     Bootstrap(bootstrap::Args),
     /// Manage ACL policies
     #[command(subcommand)]

@@ -15,7 +15,6 @@ use crate::cli::spec;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Create or update an ACL policy
     Apply(ApplyArgs),
     /// Delete an ACL policy
     Delete(NameArgs),

@@ -15,15 +15,10 @@ use crate::cli::request::{failed, get, put};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Create an ACL role
     Create(CreateArgs),
-    /// Delete an ACL role
     Delete(IdArgs),
-    /// Show an ACL role
     Info(InfoArgs),
-    /// List ACL roles
     List(ListArgs),
-    /// Update an ACL role
     Update(UpdateArgs),
 }
 

@@ -15,7 +15,6 @@ use crate::cli::response::{AclToken, Described};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Create an ACL token
     Create(CreateArgs),
     /// Delete an ACL token
     Delete(AccessorArgs),
@@ -26,7 +25,6 @@ pub(in crate::cli) enum Command {
     /// Show the current token
     #[command(name = "self")]
     Own(ListArgs),
-    /// Update an ACL token
     Update(UpdateArgs),
 }
 

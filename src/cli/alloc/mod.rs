@@ -17,21 +17,13 @@ use super::response::Allocation;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show the status of an allocation
     Status(status::Args),
-    /// Show the health check results of an allocation
     Checks(checks::Args),
-    /// Print a task's stdout and stderr
     Logs(logs::Args),
-    /// Run a command in a running task
     Exec(exec::Args),
-    /// List or print files in an allocation's directory
     Fs(fs::Args),
-    /// Send a signal to an allocation's tasks
     Signal(control::SignalArgs),
-    /// Restart an allocation's tasks in place
     Restart(control::RestartArgs),
-    /// Stop an allocation and reschedule it
     Stop(control::StopArgs),
 }
 

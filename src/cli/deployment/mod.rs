@@ -10,11 +10,8 @@ use control::DeploymentAction;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// List deployments
     List(list::Args),
-    /// Show the status of a deployment
     Status(status::Args),
-    /// Promote a deployment's canaries
     Promote(control::PromoteArgs),
     /// Mark a deployment as failed, and revert the job if it sets `auto_revert`
     Fail(control::Args),

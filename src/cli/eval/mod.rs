@@ -9,11 +9,8 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Delete evaluations
     Delete(delete::Args),
-    /// List evaluations, newest first
     List(list::Args),
-    /// Show the status of an evaluation
     Status(status::Args),
 }
 

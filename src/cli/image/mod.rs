@@ -20,13 +20,9 @@ use progress::Display;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Pull an image from a registry, OCI layout or archive
     Pull(pull::Args),
-    /// List the node's images
     List(list::Args),
-    /// Import images from an archive or OCI layout directory
     Load(load::Args),
-    /// Remove images or image names
     Remove(remove::Args),
     /// Remove all unused images
     Gc,

@@ -23,47 +23,29 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Submit a new job or update an existing one
     Run(run::Args),
-    /// Preview the changes that submitting a job would make
     Plan(plan::Args),
-    /// Check a job file without submitting it
     Validate(validate::Args),
-    /// Print a submitted job as JSON
     Inspect(inspect::Args),
-    /// Write an example job file
     Init(init::Args),
-    /// List jobs, or show the status of one job
     Status(status::Args),
-    /// Stop jobs
     Stop(stop::Args),
-    /// Start stopped jobs
     Start(versions::StartArgs),
-    /// Restart or reschedule a job's allocations in batches
     Restart(restart::Args),
-    /// Change the count of a task group
     Scale(scale::Args),
-    /// List the scaling events of a job
     ScalingEvents(scale::EventsArgs),
-    /// List the versions of a job
     History(versions::HistoryArgs),
-    /// Revert a job to an earlier version
     Revert(versions::RevertArgs),
     /// Manage job version tags
     #[command(subcommand)]
     Tag(versions::Tag),
-    /// Dispatch an instance of a parameterized job
     Dispatch(dispatch::Args),
     /// Control periodic jobs
     #[command(subcommand)]
     Periodic(periodic::Command),
-    /// List the allocations of a job
     Allocs(allocs::Args),
-    /// List the deployments of a job
     Deployments(deployments::Args),
-    /// Promote the canaries of a job's latest deployment
     Promote(promote::Args),
-    /// Create a new evaluation for a job
     Eval(eval::Args),
 }
 

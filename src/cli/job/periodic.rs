@@ -10,7 +10,6 @@ use crate::cli::resolve::{self, JobKind};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Launch a periodic job now, outside its schedule
     Force(ForceArgs),
 }
 

@@ -190,9 +190,7 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Tag {
-    /// Tag a job version
     Apply(TagArgs),
-    /// Remove a tag from a job version
     Unset(UntagArgs),
 }
 

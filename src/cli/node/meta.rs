@@ -16,9 +16,7 @@ use crate::cli::{output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Set or unset a node's dynamic metadata
     Apply(ApplyArgs),
-    /// Show a node's static and dynamic metadata
     Read(ReadArgs),
 }
 

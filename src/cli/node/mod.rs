@@ -15,11 +15,8 @@ use super::response::Node;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// List nodes, or show the status of one node
     Status(status::Args),
-    /// Enable or disable scheduling on a node
     Eligibility(eligibility::Args),
-    /// Start or cancel migrating all allocations off a node
     Drain(drain::Args),
     /// Read or change a node's metadata
     #[command(subcommand)]
@@ -27,7 +24,6 @@ pub(super) enum Command {
     /// Manage node pools
     #[command(subcommand)]
     Pool(pool::Command),
-    /// Show or update a client's server list
     Config(meta::ConfigArgs),
 }
 

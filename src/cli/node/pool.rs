@@ -15,7 +15,6 @@ use crate::cli::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Create or update a node pool
     Apply(ApplyArgs),
     /// Delete a node pool
     Delete(NameArgs),
@@ -23,7 +22,6 @@ pub(in crate::cli) enum Command {
     Info(NameArgs),
     /// List the jobs in a node pool
     Jobs(NameArgs),
-    /// List node pools
     List(ListArgs),
     /// List the nodes in a node pool
     Nodes(NameArgs),

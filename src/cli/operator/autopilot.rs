@@ -24,7 +24,6 @@ pub(in crate::cli) enum Command {
         #[command(flatten)]
         format: OutputFormat,
     },
-    /// Change the autopilot configuration
     SetConfig(SetConfig),
 }
 

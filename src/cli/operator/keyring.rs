@@ -33,7 +33,6 @@ pub(in crate::cli) enum Command {
         #[arg(value_name = "key-id")]
         id: String,
     },
-    /// Generate a new root key
     Rotate(RotateArgs),
 }
 

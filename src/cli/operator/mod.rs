@@ -15,16 +15,12 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Send a raw request to the HTTP API
     Api(api::Args),
     /// Show server health and manage its thresholds
     #[command(subcommand)]
     Autopilot(autopilot::Command),
-    /// Promote joined servers to voters
     Grow(grow::Grow),
-    /// Create a token that lets another host join the cluster
     JoinToken(join_token::Args),
-    /// Print an agent's metrics
     Metrics(metrics::Args),
     /// Inspect and repair the Raft cluster
     #[command(subcommand)]
@@ -35,7 +31,6 @@ pub(super) enum Command {
     /// Show or change the scheduler configuration
     #[command(subcommand)]
     Scheduler(scheduler::Command),
-    /// Demote voters to non-voters
     Shrink(grow::Shrink),
     /// Save, restore and inspect snapshots of the cluster state
     #[command(subcommand)]

@@ -13,9 +13,7 @@ const PATH: &str = "/v1/operator/scheduler/configuration";
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show the scheduler configuration
     GetConfig(GetArgs),
-    /// Change the scheduler configuration
     SetConfig(SetArgs),
 }
 

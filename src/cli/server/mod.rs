@@ -8,11 +8,8 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Remove a non-voting server from the cluster
     ForceLeave(join::ForceLeave),
-    /// Join the local server to an existing cluster
     Join(join::Join),
-    /// List the servers and their status
     Members(members::Args),
 }
 

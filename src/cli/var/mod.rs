@@ -19,17 +19,11 @@ use super::request::failed;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Print a variable
     Get(get::Args),
-    /// Write an example variable specification
     Init(init::Args),
-    /// List variables
     List(list::Args),
-    /// Run a command while holding a variable's lock
     Lock(lock::Args),
-    /// Delete a variable
     Purge(purge::Args),
-    /// Create or update a variable
     Put(put::Args),
 }
 

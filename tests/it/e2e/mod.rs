@@ -7,6 +7,7 @@ mod admission;
 mod artifacts;
 mod cleanup;
 mod clients;
+mod completion;
 mod conformance;
 mod error_messages;
 mod examples;

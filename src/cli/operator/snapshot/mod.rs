@@ -17,13 +17,9 @@ use crate::cli::exit::{Failure, Outcome};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show a summary of a snapshot file
     Inspect(inspect::Args),
-    /// Replace the cluster state with a snapshot
     Restore(restore::Args),
-    /// Save a snapshot of the cluster state
     Save(save::Args),
-    /// Print the contents of a snapshot file as JSON
     State(state::Args),
 }
 
