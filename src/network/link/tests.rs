@@ -10,10 +10,8 @@ use crate::netns;
 const MAC: [u8; 6] = [2, 0, 0, 0, 0, 1];
 
 fn in_new_namespace(test: fn(RouteSocket)) {
-    if nix::unistd::geteuid().is_root() {
+    if stead_testkit::require_root() {
         netns::in_new_namespace(move || RouteSocket::open().map(test)).unwrap();
-    } else {
-        eprintln!("skipped: {} needs root", std::thread::current().name().unwrap_or_default());
     }
 }
 

@@ -20,7 +20,8 @@ variable "rack" {
 
 job "api" {
   group "api" {
-    count = var.count
+    count          = var.count
+    shutdown_delay = "1ms"
 
     constraint {
       attribute = "${meta.rack}"
