@@ -1,14 +1,19 @@
 //! Replays the recorded Nomad API and CLI scenarios against a real agent and compares each step.
+//!
+//! `compare.py` from the recordings finds the differences, and `allow_list.rs` checks them against
+//! the known ones.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use serde::Deserialize;
 use serde_json::Value;
 use stead_testkit::require_root;
 
 use super::Agent;
+use super::allow_list::{AllowList, Difference};
 
 /// API sections that are compared. The others cover unimplemented resources or operations on
 /// several servers.
@@ -27,6 +32,7 @@ const SECTIONS: &[&str] = &[
     "nodes",
     "node_pools",
     "services",
+    "search",
     "events",
     "variables",
     "acl_off",
@@ -69,27 +75,36 @@ fn copy(steps: &[PathBuf], dir: &Path) {
     }
 }
 
-/// Compares two recordings. `allowed` lists stead's own differences, in addition to the
-/// host-specific ones.
-fn compare(api: &Path, agent: &Agent, allowed: &str, what: &str) {
-    let (old, new) = (agent.dir().join("old"), agent.dir().join("new"));
-    let mut rules: Vec<Value> = serde_json::from_str(allowed).unwrap();
-    let machine = fs::read_to_string(api.join("allow.json")).unwrap();
-    rules.extend(serde_json::from_str::<Vec<Value>>(&machine).unwrap());
-    let allow = agent.dir().join("allow.json");
-    fs::write(&allow, Value::from(rules).to_string()).unwrap();
-    let compared = Command::new("python3")
+/// The output of `compare.py --json`.
+#[derive(Deserialize)]
+struct Comparison {
+    totals: Value,
+    differences: Vec<Difference>,
+}
+
+/// Asserts that the recordings in `old` and `new` differ exactly as `allowed` says. The
+/// recordings' own `allow.json` covers the parts that describe the recording host.
+fn compare(api: &Path, agent: &Agent, allowed: &str, label: &str) {
+    let allowed = AllowList::parse(allowed).unwrap();
+    let output = Command::new("python3")
         .arg(api.join("compare.py"))
-        .args(["--errors-only", "--allow"])
-        .args([&allow, &old, &new])
+        .args(["--json", "--errors-only", "--allow"])
+        .args([api.join("allow.json"), agent.dir().join("old"), agent.dir().join("new")])
         .output()
         .unwrap();
-    let text = text(&compared);
-    let totals = text.lines().find(|line| line.starts_with("steps: "));
-    println!("{what}: {}", totals.unwrap_or_default());
-    let different: Vec<&str> =
-        text.lines().filter(|line| !line.trim_end().ends_with(" equal")).collect();
-    assert!(compared.status.success(), "{}", different.join("\n"));
+    // compare.py exits with 1 whenever there is a difference, so only its output shows a failure.
+    let Comparison { totals, differences } = serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|error| panic!("compare.py failed: {error}\n{}", text(&output)));
+    println!("{label}: {} steps, {} differences", totals["steps"], differences.len());
+    let violations = allowed.violations(&differences);
+    assert!(violations.is_empty(), "{label}:\n{}", violations.join("\n"));
+}
+
+#[test]
+fn allow_lists_are_valid() {
+    for list in [ALLOWED, ACL_ALLOWED, CLI.allowed, ACL_CLI.allowed] {
+        AllowList::parse(list).unwrap();
+    }
 }
 
 /// Client configuration under which Nomad was recorded.
@@ -102,7 +117,7 @@ client {
 "#;
 
 #[test]
-fn the_api_answers_as_nomad_did() {
+fn api_matches_nomad() {
     if !require_root() {
         return;
     }
@@ -118,7 +133,7 @@ fn the_api_answers_as_nomad_did() {
     let driven = drive.output().unwrap();
     assert!(driven.status.success(), "{}\n-- agent --\n{}", text(&driven), agent.log());
     copy(&steps(&agent.dir().join("all"), SECTIONS, PARTS), &agent.dir().join("new"));
-    compare(&api, &agent, ALLOWED, "the API");
+    compare(&api, &agent, ALLOWED, "API");
 }
 
 /// Sections of the ACL scenario, in dependency order. Login with external identities is not
@@ -137,7 +152,7 @@ const ACL_SECTIONS: &[&str] = &[
 const ACL_ALLOWED: &str = include_str!("conformance.acl.allow.json");
 
 #[test]
-fn the_api_guards_what_nomads_does() {
+fn acl_api_matches_nomad() {
     if !require_root() {
         return;
     }
@@ -154,7 +169,7 @@ fn the_api_guards_what_nomads_does() {
     }
     let driven = drive.output().unwrap();
     assert!(driven.status.success(), "{}\n-- agent --\n{}", text(&driven), agent.log());
-    compare(&api, &agent, ACL_ALLOWED, "access control");
+    compare(&api, &agent, ACL_ALLOWED, "API with ACLs");
 }
 
 /// CLI sections that are compared. The others cover unimplemented features.
@@ -172,12 +187,11 @@ const CLI_SECTIONS: &[&str] = &[
     "nodes",
 ];
 
-/// Prefixes of unimplemented and Nomad Enterprise commands.
-const LATER: &[&str] = &[
+/// Prefixes of unimplemented and Nomad Enterprise commands. `acl` has its own recording.
+const UNIMPLEMENTED: &[&str] = &[
     "acl",
     "alloc pause",
     "check",
-    "fmt",
     "job action",
     "license",
     "node identity",
@@ -189,27 +203,37 @@ const LATER: &[&str] = &[
     "recommendation",
     "scaling",
     "sentinel",
-    "tls",
     "ui",
-    "var lock",
     "volume",
 ];
 
-/// Number of commands that are compared.
-const COMMANDS: usize = 319;
+/// A recording of Nomad's CLI.
+struct CliRecording {
+    /// Directory below the scenario.
+    dir: &'static str,
+    /// Prefixes of the commands that are not compared.
+    unimplemented: &'static [&'static str],
+    /// Number of commands that are compared.
+    commands: usize,
+    allowed: &'static str,
+}
 
-const CLI_ALLOWED: &str = include_str!("conformance.cli.allow.json");
+const CLI: CliRecording = CliRecording {
+    dir: "cli/plain",
+    unimplemented: UNIMPLEMENTED,
+    commands: 326,
+    allowed: include_str!("conformance.cli.allow.json"),
+};
 
-/// Prefixes of unimplemented ACL commands.
-const ACL_LATER: &[&str] = &["acl auth-method", "acl binding-rule", "login", "node intro", "ui"];
-
-/// Number of ACL commands that are compared.
-const ACL_COMMANDS: usize = 44;
-
-const CLI_ACL_ALLOWED: &str = include_str!("conformance.cli.acl.allow.json");
+const ACL_CLI: CliRecording = CliRecording {
+    dir: "cli/acl",
+    unimplemented: &["acl auth-method", "acl binding-rule", "login", "node intro", "ui"],
+    commands: 44,
+    allowed: include_str!("conformance.cli.acl.allow.json"),
+};
 
 /// Removes the unimplemented commands from a recording, and returns the names of the rest.
-fn without_later(dir: &Path, later: &[&str]) -> BTreeSet<String> {
+fn remove_unimplemented(dir: &Path, prefixes: &[&str]) -> BTreeSet<String> {
     let mut kept = BTreeSet::new();
     let files: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|f| f.unwrap().path()).collect();
     for args in files.iter().filter(|path| path.extension().is_some_and(|e| e == "args")) {
@@ -220,7 +244,7 @@ fn without_later(dir: &Path, later: &[&str]) -> BTreeSet<String> {
                 .strip_prefix(**words)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
         };
-        if later.iter().find(is).is_some() {
+        if prefixes.iter().find(is).is_some() {
             for end in ["args", "stdout", "stderr", "rc"] {
                 fs::remove_file(args.with_extension(end)).unwrap();
             }
@@ -233,7 +257,7 @@ fn without_later(dir: &Path, later: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_command_line_answers_as_nomads_did() {
+fn cli_matches_nomad() {
     if !require_root() {
         return;
     }
@@ -248,11 +272,11 @@ fn the_command_line_answers_as_nomads_did() {
     }
     let driven = drive.output().unwrap();
     assert!(driven.status.success(), "{}\n-- agent --\n{}", text(&driven), agent.log());
-    compare_commands(&api, &agent, ("cli/plain", LATER, COMMANDS), CLI_ALLOWED, &text(&driven));
+    compare_commands(&api, &agent, &CLI, &text(&driven));
 }
 
 #[test]
-fn the_command_line_guards_what_nomads_does() {
+fn acl_cli_matches_nomad() {
     if !require_root() {
         return;
     }
@@ -263,24 +287,17 @@ fn the_command_line_guards_what_nomads_does() {
     drive.args(["--addr", agent.address(), "--out"]).arg(agent.dir().join("new"));
     let driven = drive.output().unwrap();
     assert!(driven.status.success(), "{}\n-- agent --\n{}", text(&driven), agent.log());
-    let recorded = ("cli/acl", ACL_LATER, ACL_COMMANDS);
-    compare_commands(&api, &agent, recorded, CLI_ACL_ALLOWED, &text(&driven));
+    compare_commands(&api, &agent, &ACL_CLI, &text(&driven));
 }
 
 /// Compares the output of each implemented command with Nomad's.
-fn compare_commands(
-    api: &Path,
-    agent: &Agent,
-    (recorded, later, count): (&str, &[&str], usize),
-    allowed: &str,
-    driven: &str,
-) {
+fn compare_commands(api: &Path, agent: &Agent, recording: &CliRecording, driven: &str) {
     let (old, new) = (agent.dir().join("old"), agent.dir().join("new"));
-    let kept = without_later(&new, later);
-    assert_eq!(kept.len(), count, "{driven}");
+    let kept = remove_unimplemented(&new, recording.unimplemented);
+    assert_eq!(kept.len(), recording.commands, "{driven}");
 
     fs::create_dir(&old).unwrap();
-    for entry in fs::read_dir(api.join(recorded)).unwrap() {
+    for entry in fs::read_dir(api.join(recording.dir)).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap().split_once('-').unwrap().1;
         if kept.contains(name) {
@@ -289,5 +306,5 @@ fn compare_commands(
             fs::write(old.join(path.file_name().unwrap()), text).unwrap();
         }
     }
-    compare(api, agent, allowed, recorded);
+    compare(api, agent, recording.allowed, recording.dir);
 }

@@ -4,6 +4,7 @@
 
 mod acl;
 mod admission;
+mod allow_list;
 mod artifacts;
 mod cleanup;
 mod clients;
