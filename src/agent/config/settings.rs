@@ -29,7 +29,7 @@ const APPENDED: [&str; 2] = ["client.servers", "server.retry_join"];
 impl Settings {
     /// Merges the settings of one file. Fails on an unknown setting or a wrong type.
     pub(super) fn merge(&mut self, settings: Vec<Setting>) -> Result<(), ConfigError> {
-        for Setting { path, value, place: location } in settings {
+        for Setting { path, value, location } in settings {
             let name = path.join(".");
             let Some((kind, support)) = schema::find(&path) else {
                 return Err(ConfigError::Unknown {

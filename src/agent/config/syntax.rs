@@ -18,7 +18,7 @@ pub(super) struct Setting {
     /// Enclosing block names and labels, then the setting's name.
     pub(super) path: Vec<String>,
     pub(super) value: Value,
-    pub(super) place: SourceLocation,
+    pub(super) location: SourceLocation,
 }
 
 /// Location in a configuration file.
@@ -82,10 +82,10 @@ impl Reader<'_> {
     fn syntax_error(&self, error: &parser::Error) -> ConfigError {
         let at = error.location().offset();
         let reason = error.message().to_owned();
-        ConfigError::Syntax { place: self.place(Some(at..at)), reason }
+        ConfigError::Syntax { place: self.location(Some(at..at)), reason }
     }
 
-    fn place(&self, span: Option<std::ops::Range<usize>>) -> SourceLocation {
+    fn location(&self, span: Option<std::ops::Range<usize>>) -> SourceLocation {
         let at = span.map_or(0, |span| span.start.wrapping_sub(self.prefix)).min(self.text.len());
         let before = self.text.get(..at).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
@@ -118,8 +118,8 @@ impl Reader<'_> {
                     {
                         // An unknown empty block has no setting to reject, so record the block
                         // itself.
-                        let place = self.place(block.span());
-                        self.found.push(Setting { path, value: Value::Null, place });
+                        let location = self.location(block.span());
+                        self.found.push(Setting { path, value: Value::Null, location });
                     }
                 }
             }
@@ -136,9 +136,9 @@ impl Reader<'_> {
         if matches!(value, Expression::Object(_)) && schema::has_children(&path) {
             return self.expression(value, path);
         }
-        let place = self.place(span);
-        let value = self.value(value, &place)?;
-        self.found.push(Setting { path, value, place });
+        let location = self.location(span);
+        let value = self.value(value, &location)?;
+        self.found.push(Setting { path, value, location });
         Ok(())
     }
 
@@ -166,9 +166,9 @@ impl Reader<'_> {
                 list.iter().try_for_each(|item| self.expression(item, path.clone()))
             }
             other => {
-                let place = self.place(other.span());
-                let value = self.value(other, &place)?;
-                self.found.push(Setting { path, value, place });
+                let location = self.location(other.span());
+                let value = self.value(other, &location)?;
+                self.found.push(Setting { path, value, location });
                 Ok(())
             }
         }
@@ -178,11 +178,11 @@ impl Reader<'_> {
         match key {
             ObjectKey::Ident(name) => Ok(name.to_string()),
             ObjectKey::Expression(expression) => {
-                let place = self.place(expression.span());
-                match self.value(expression, &place)? {
+                let location = self.location(expression.span());
+                match self.value(expression, &location)? {
                     Value::String(name) => Ok(name),
                     _ => Err(ConfigError::Syntax {
-                        place,
+                        place: location,
                         reason: "an object key must be a string".to_owned(),
                     }),
                 }
@@ -191,9 +191,15 @@ impl Reader<'_> {
     }
 
     /// Converts a literal. Expressions are not evaluated in a configuration.
-    fn value(&self, expression: &Expression, place: &SourceLocation) -> Result<Value, ConfigError> {
-        let invalid =
-            |reason: &str| ConfigError::Syntax { place: place.clone(), reason: reason.to_owned() };
+    fn value(
+        &self,
+        expression: &Expression,
+        location: &SourceLocation,
+    ) -> Result<Value, ConfigError> {
+        let invalid = |reason: &str| ConfigError::Syntax {
+            place: location.clone(),
+            reason: reason.to_owned(),
+        };
         Ok(match expression {
             Expression::Null(_) => Value::Null,
             Expression::Bool(value) => Value::Bool(*value.value()),
@@ -204,17 +210,17 @@ impl Reader<'_> {
             },
             Expression::String(text) => Value::String(text.as_str().to_owned()),
             Expression::Array(list) => Value::Array(
-                list.iter().map(|item| self.value(item, place)).collect::<Result<_, _>>()?,
+                list.iter().map(|item| self.value(item, location)).collect::<Result<_, _>>()?,
             ),
             Expression::Object(object) => {
                 let mut map = serde_json::Map::new();
                 for (key, entry) in object {
-                    map.insert(self.key(key)?, self.value(entry.expr(), place)?);
+                    map.insert(self.key(key)?, self.value(entry.expr(), location)?);
                 }
                 Value::Object(map)
             }
             Expression::HeredocTemplate(heredoc) => Value::String(heredoc.template.to_string()),
-            Expression::UnaryOp(operation) => match self.value(&operation.expr, place)? {
+            Expression::UnaryOp(operation) => match self.value(&operation.expr, location)? {
                 Value::Number(number) => match number.as_i64().and_then(i64::checked_neg) {
                     Some(whole) => Value::from(whole),
                     None => return Err(invalid("the number is too large")),

@@ -183,9 +183,9 @@ fn telemetry_block_selects_metrics() {
     let config = resolved(text).unwrap();
     assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     let named = |prefix: &str, configured| (prefix.to_owned(), configured);
-    let wanted =
+    let expected =
         [named("nomad.client.host", false), named("nomad.raft", true), named("nomad", false)];
-    assert_eq!(config.telemetry.filters, wanted);
+    assert_eq!(config.telemetry.filters, expected);
     assert_eq!(config.telemetry.host.as_deref(), Some("box"));
     assert!(config.telemetry.has_prometheus);
     let error = resolved("telemetry {\n  prefix_filter = [\"nomad\"]\n}").unwrap_err().to_string();
