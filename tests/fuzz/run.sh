@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|template|unpack [SECONDS]
-# What it learns is kept in $STEAD_FUZZ_DIR (target/fuzz): the corpus, and below found/ whatever broke something.
+# The corpus is stored in $STEAD_FUZZ_DIR (default target/fuzz), and failing inputs below its found/.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=$1 seconds=${2:-600}
@@ -9,7 +9,7 @@ conformance=${STEAD_CONFORMANCE:-../shared/conformance}
 corpus=$dir/corpus/$target found=$dir/found/$target words=$dir/$target.dict
 mkdir -p "$corpus" "$found"
 
-# Layers as tar makes them, with one of everything that an unpacker treats in its own way.
+# Seed layers in each tar format, with every entry type that the unpacker treats specially.
 layers() {
   local tree; tree=$(mktemp -d)
   (
@@ -27,7 +27,7 @@ layers() {
   rm -r "$tree"
 }
 
-# Questions about names of ours and of others, with and without EDNS.
+# Seed DNS queries for local and foreign names, with and without EDNS.
 questions() {
   local name label kind labels
   for name in web.default.service.stead web.service.stead c0000207.addr.stead stead example.com; do
@@ -55,19 +55,19 @@ END
 }
 
 case $target in
-  jobspec) find examples tests "$conformance/jobspec" -name '*.hcl' -exec cp -t "$corpus" {} + || true ;;
+  jobspec) find examples src/jobspec tests "$conformance/jobspec" -name '*.hcl' -exec cp -t "$corpus" {} + || true ;;
   api) find "$conformance/jobspec" "$conformance/plan" -name '*.json' -size -64k -exec cp --backup=numbered -t "$corpus" {} + || true ;;
   dns) questions ;;
   template) templates ;;
   unpack) layers ;;
 esac
-# The words of the seeds, so that a mutation may bring one where it was not.
+# Build a dictionary of the most frequent words in the seeds.
 cat "$corpus"/* | grep -aoE '[A-Za-z_]{3,24}' | sort | uniq -c | sort -rn | awk 'NR <= 800 { print "\"" $2 "\"" }' >"$words"
 
-# The versions are those that everything else is tested with.
+# Use the same dependency versions as the workspace.
 cp Cargo.lock tests/fuzz/
 RUSTC_WRAPPER=$PWD/tests/fuzz/rustc.sh CARGO_TARGET_DIR=$dir/build cargo build --manifest-path tests/fuzz/Cargo.toml --bin "$target"
-# What the unpacker writes is small and short-lived: in memory it is many times faster.
+# Unpacked files are small and short-lived, so tmpfs is many times faster than a disk.
 memory=$(mktemp -d /dev/shm/stead-fuzz-XXXXXX)
 trap 'rm -rf "$memory"' EXIT
 TMPDIR=$memory "$dir/build/debug/$target" -max_total_time="$seconds" -timeout=10 -report_slow_units=2 -rss_limit_mb=2048 \
