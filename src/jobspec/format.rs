@@ -7,13 +7,12 @@
 //! Pure: no I/O, clock or randomness.
 
 use super::syntax::Input;
-use super::syntax::token::{Kind, Token};
+use super::syntax::lexeme::{Kind, Lexeme};
 
-/// A token or comment, with the number of spaces before it.
+/// A lexeme, with the number of spaces before it.
 #[derive(Debug, Clone, Copy)]
 struct Piece<'a> {
-    /// `None` for a comment.
-    kind: Option<Kind>,
+    kind: Kind,
     text: &'a str,
     spaces: usize,
 }
@@ -32,8 +31,8 @@ struct Line<'a> {
 }
 
 /// Returns the formatted text.
-pub(crate) fn format(input: Input<'_>, tokens: &[Token]) -> String {
-    let mut lines = lines(input, tokens);
+pub(crate) fn format(input: Input<'_>, lexemes: &[Lexeme]) -> String {
+    let mut lines = lines(input, lexemes);
     indent(&mut lines);
     for line in &mut lines {
         space(&mut line.lead);
@@ -97,24 +96,13 @@ fn align(lines: &mut [Line<'_>], cell: Cell) {
     }
 }
 
-fn lines<'a>(input: Input<'a>, tokens: &[Token]) -> Vec<Line<'a>> {
-    let (mut lines, mut line, mut at) = (Vec::new(), Line::default(), 0);
-    let place = |offset: u32| offset.saturating_sub(input.base) as usize;
-    for token in tokens {
-        let (start, end) = (place(token.span.start), place(token.span.end));
-        let gap = input.text.get(at..start).unwrap_or_default();
-        at = end;
-        if token.kind == Kind::CloseHeredoc {
-            // Keep the indentation of a heredoc's closing marker.
-            line.lead.push(Piece { kind: None, text: gap, spaces: 0 });
-        } else {
-            line.lead.extend(comments(gap));
-        }
-        let text = input.text.get(start..end).unwrap_or_default();
-        match token.kind {
+fn lines<'a>(input: Input<'a>, lexemes: &[Lexeme]) -> Vec<Line<'a>> {
+    let (mut lines, mut line) = (Vec::new(), Line::default());
+    for lexeme in lexemes {
+        let text = input.slice(lexeme.span);
+        match lexeme.kind {
             Kind::Newline => lines.push(Line { end: text, ..std::mem::take(&mut line) }),
-            Kind::End => {}
-            kind => line.lead.push(Piece { kind: Some(kind), text, spaces: 0 }),
+            kind => line.lead.push(Piece { kind, text, spaces: 0 }),
         }
     }
     lines.push(line);
@@ -122,31 +110,14 @@ fn lines<'a>(input: Input<'a>, tokens: &[Token]) -> Vec<Line<'a>> {
     lines
 }
 
-/// Returns the comments in the gap between two tokens.
-fn comments(gap: &str) -> impl Iterator<Item = Piece<'_>> {
-    let mut rest = gap;
-    std::iter::from_fn(move || {
-        rest = rest.trim_start_matches([' ', '\t']);
-        let length = if rest.starts_with("/*") {
-            rest.find("*/").map_or(rest.len(), |end| end + 2)
-        } else {
-            rest.len()
-        };
-        let (text, after) = rest.split_at(length);
-        rest = after;
-        (!text.is_empty()).then_some(Piece { kind: None, text, spaces: 0 })
-    })
-}
-
 /// Splits a line into its cells.
 fn split(line: &mut Line<'_>) {
-    let is_last = |piece: &mut Piece<'_>| {
-        piece.kind.is_none() && ["#", "//"].iter().any(|sign| piece.text.starts_with(sign))
-    };
+    let is_line_comment =
+        |piece: &mut Piece<'_>| piece.kind == Kind::Comment && !piece.text.starts_with("/*");
     if line.lead.len() > 1 {
-        line.comment = line.lead.pop_if(is_last);
+        line.comment = line.lead.pop_if(is_line_comment);
     }
-    let is_equal = |piece: &Piece<'_>| piece.kind == Some(Kind::Sign("="));
+    let is_equal = |piece: &Piece<'_>| piece.kind == Kind::Sign("=");
     if let Some(at) = line.lead.iter().position(is_equal).filter(|at| *at > 0)
         && line.lead.iter().skip(at).map(depth).sum::<isize>() == 0
     {
@@ -154,11 +125,11 @@ fn split(line: &mut Line<'_>) {
     }
 }
 
-/// Returns the change in bracket depth caused by a token.
+/// Returns the change in bracket depth caused by a lexeme.
 fn depth(piece: &Piece<'_>) -> isize {
     match piece.kind {
-        Some(Kind::Sign("{" | "[" | "(") | Kind::OpenValue | Kind::OpenControl) => 1,
-        Some(Kind::Sign("}" | "]" | ")") | Kind::CloseTemplate) => -1,
+        Kind::Sign("{" | "[" | "(") | Kind::OpenSequence => 1,
+        Kind::Sign("}" | "]" | ")") | Kind::CloseSequence => -1,
         _ => 0,
     }
 }
@@ -200,27 +171,23 @@ fn space(pieces: &mut [Piece<'_>]) {
 
 /// Returns whether a space separates `subject` from `after`.
 fn needs_space(before: Option<Piece<'_>>, subject: Piece<'_>, after: Piece<'_>) -> bool {
-    use Kind::{
-        CloseHeredoc, CloseQuote, CloseTemplate, HeredocText, Identifier, Number, OpenHeredoc,
-        OpenQuote, QuotedText, Sign,
-    };
-    let before = before.and_then(|before| before.kind);
+    use Kind::{CloseSequence, CloseString, Number, OpenString, Sign, Text, Word};
+    let before = before.map(|before| before.kind);
     match (subject.kind, after.kind) {
-        (Some(Identifier), Some(Sign("("))) => false,
-        (Some(Sign(".")), _) | (_, Some(Sign("." | "," | "..."))) => false,
-        (Some(Sign(",")), _) => true,
-        (Some(QuotedText | HeredocText | OpenQuote | OpenHeredoc | CloseTemplate), _) => false,
-        (_, Some(QuotedText | HeredocText | CloseQuote | CloseHeredoc)) => false,
-        (Some(Identifier), _) if subject.text == "in" && before == Some(Identifier) => true,
-        (Some(Identifier | Number), Some(Sign("["))) => false,
-        (_, Some(Sign("["))) if depth(&subject) < 0 => false,
+        (Word, Sign("(")) => false,
+        (Sign("."), _) | (_, Sign("." | "," | "...")) => false,
+        (Sign(","), _) => true,
+        (Text | OpenString | CloseSequence, _) | (_, Text | CloseString) => false,
+        (Word, _) if subject.text == "in" && before == Some(Word) => true,
+        (Word | Number, Sign("[")) => false,
+        (_, Sign("[")) if depth(&subject) < 0 => false,
         // A unary minus is attached to its operand; a binary minus is not.
-        (Some(Sign("-")), _) => {
-            matches!(before, Some(Identifier | Number | CloseQuote | Sign(")" | "]" | "}")))
+        (Sign("-"), _) => {
+            matches!(before, Some(Word | Number | CloseString | Sign(")" | "]" | "}")))
         }
-        (Some(Sign("!")), _) => false,
-        (Some(Sign("{")), Some(Sign("}"))) => false,
-        (Some(Sign("{")), _) | (_, Some(Sign("}"))) => true,
+        (Sign("!"), _) => false,
+        (Sign("{"), Sign("}")) => false,
+        (Sign("{"), _) | (_, Sign("}")) => true,
         _ => depth(&subject) <= 0 && depth(&after) >= 0,
     }
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - `source` and `error`: source locations and diagnostics.
-//! - `syntax`: HCL's native syntax. `json`: HCL's JSON syntax.
+//! - `syntax`: HCL's native syntax, parsed by `hcl-rs`. `json`: HCL's JSON syntax.
 //! - `value`: 512-bit numbers, strings, collections, and type conversions.
 //! - `eval`: expressions. An undeclared name such as `${node.class}` stays as text for the client
 //!   to interpolate.
@@ -130,8 +130,8 @@ pub fn formatted(source: &Source) -> Result<String, ParseError> {
         return Ok(all.into_owned());
     }
     let input = Input { text, file: sources.add(&source.name, text), base: 0 };
-    match syntax::scan::code(input, &mut diagnostics) {
-        Some(tokens) if is_parsed && diagnostics.is_empty() => Ok(format::format(input, &tokens)),
+    match syntax::lexemes(input, &mut diagnostics) {
+        Some(lexemes) if is_parsed && diagnostics.is_empty() => Ok(format::format(input, &lexemes)),
         _ => Err(diagnostics.into_error(&sources)),
     }
 }

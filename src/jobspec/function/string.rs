@@ -34,13 +34,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
         string_result(call.text(0).trim_matches(cutset.as_slice()).to_owned())
     }),
     fixed("trimprefix", &[text("str"), text("prefix")], |call| {
-        let whole = call.text(0);
-        string_result(whole.strip_prefix(call.text(1)).unwrap_or(whole).to_owned())
+        let input = call.text(0);
+        string_result(input.strip_prefix(call.text(1)).unwrap_or(input).to_owned())
     }),
     fixed("trimspace", &[text("str")], |call| string_result(call.text(0).trim().to_owned())),
     fixed("trimsuffix", &[text("str"), text("suffix")], |call| {
-        let whole = call.text(0);
-        string_result(whole.strip_suffix(call.text(1)).unwrap_or(whole).to_owned())
+        let input = call.text(0);
+        string_result(input.strip_suffix(call.text(1)).unwrap_or(input).to_owned())
     }),
     fixed("upper", &[text("str")], |call| {
         string_result(map_chars(call.text(0), |c| single(c.to_uppercase(), c)))

@@ -23,17 +23,17 @@ pub(super) static CONSTRAINT: BlockSchema = BlockSchema {
         field("distinct_hosts", "@distinct_hosts", LooseBool),
         field("distinct_property", "@distinct_property", LooseText),
         // As in Nomad, these are accepted and ignored.
-        field("set_contains_all", "@forgotten_all", LooseText),
-        field("set_contains_any", "@forgotten_any", LooseText),
-        field("is_set", "@forgotten_set", LooseText),
-        field("is_not_set", "@forgotten_not_set", LooseText),
+        field("set_contains_all", "@ignored_all", LooseText),
+        field("set_contains_any", "@ignored_any", LooseText),
+        field("is_set", "@ignored_set", LooseText),
+        field("is_not_set", "@ignored_not_set", LooseText),
     ],
     finish: Some(|constraint| {
         shorthands(constraint, &["version", "semver", "regexp", "set_contains"]);
-        if let Some(Value::Bool(wanted)) = constraint.shift_remove("@distinct_hosts") {
+        if let Some(Value::Bool(enabled)) = constraint.shift_remove("@distinct_hosts") {
             // As in Nomad, `false` still yields a constraint, with that value.
             set(constraint, "Operand", "distinct_hosts");
-            set(constraint, "RTarget", if wanted { "true" } else { "false" });
+            set(constraint, "RTarget", if enabled { "true" } else { "false" });
         }
         let property = take(constraint, "@distinct_property");
         if !property.is_empty() {

@@ -192,6 +192,54 @@ pub(crate) enum Part {
     For { key: Option<Name>, value: Name, collection: Expression, body: Vec<Part> },
 }
 
+impl Node {
+    /// Returns the height of the tallest operand, or 0 for a leaf.
+    pub(super) fn child_height(&self) -> u16 {
+        fn parts(list: &[Part]) -> u16 {
+            list.iter()
+                .map(|part| match part {
+                    Part::Text(..) => 0,
+                    Part::Value(value, _) => value.height,
+                    Part::If { condition, yes, no } => {
+                        1 + condition.height.max(parts(yes)).max(parts(no))
+                    }
+                    Part::For { collection, body, .. } => 1 + collection.height.max(parts(body)),
+                })
+                .max()
+                .unwrap_or(0)
+        }
+        let tallest = |list: &[&Expression]| list.iter().map(|e| e.height).max().unwrap_or(0);
+        match self {
+            Self::Literal(_) | Self::Traversal { .. } | Self::Element => 0,
+            Self::Template(list) => parts(list),
+            Self::Wrapped(inner) | Self::Parenthesis(inner) => inner.height,
+            Self::Negate(inner, _) | Self::Not(inner, _) => inner.height,
+            Self::Relative { source, .. } => source.height,
+            Self::Index { collection, key, .. } => tallest(&[collection, key]),
+            Self::Splat { source, each, .. } => tallest(&[source, each]),
+            Self::Call { arguments, .. } | Self::Tuple(arguments) => {
+                arguments.iter().map(|e| e.height).max().unwrap_or(0)
+            }
+            Self::Binary(left, _, right) => tallest(&[left, right]),
+            Self::Conditional(condition, yes, no) => tallest(&[condition, yes, no]),
+            Self::Object(items) => items
+                .iter()
+                .map(|(key, value)| match key {
+                    ObjectKey::Expression(key) => key.height.max(value.height),
+                    ObjectKey::Name(_) | ObjectKey::Ambiguous(_) => value.height,
+                })
+                .max()
+                .unwrap_or(0),
+            Self::For(parts) => {
+                let mut all = vec![&parts.collection, &parts.result];
+                all.extend(&parts.result_key);
+                all.extend(&parts.condition);
+                tallest(&all)
+            }
+        }
+    }
+}
+
 impl Expression {
     /// Returns the span of the leading token, where errors about the whole value are reported.
     pub(crate) fn start(&self) -> Span {

@@ -8,3 +8,4 @@ mod language;
 mod layout;
 mod refused;
 mod support;
+mod syntax;
