@@ -90,9 +90,9 @@ impl Default for TokenTtlBounds {
 
 /// Returns `value` if there are no errors. Nomad validates batches, so its error text includes the
 /// index 0.
-fn validated<T>(kind: &str, made: T, errors: &[String]) -> Result<T, String> {
+fn validated<T>(kind: &str, value: T, errors: &[String]) -> Result<T, String> {
     if errors.is_empty() {
-        return Ok(made);
+        return Ok(value);
     }
     Err(format!("{kind} 0 invalid: {}", error::multierror(errors)))
 }
@@ -182,16 +182,16 @@ pub fn token(
         errors.push(reason.to_owned());
         TokenType::Client
     });
-    let parsed = duration::format(ttl);
+    let ttl_text = duration::format(ttl);
     if ttl.0 != 0 && ttl < lifetime.min {
         let min = duration::format(lifetime.min);
         errors.push(format!(
-            "expiration time cannot be less than {min} in the future (was {parsed})"
+            "expiration time cannot be less than {min} in the future (was {ttl_text})"
         ));
     } else if ttl > lifetime.max {
         let max = duration::format(lifetime.max);
         errors.push(format!(
-            "expiration time cannot be more than {max} in the future (was {parsed})"
+            "expiration time cannot be more than {max} in the future (was {ttl_text})"
         ));
     }
     let (accessor_id, secret_id) = new;
@@ -206,7 +206,7 @@ pub fn token(
         global: request.global,
         create_time: now,
         expiration_time: if ttl.0 == 0 { Timestamp::NEVER } else { now.plus(ttl) },
-        expiration_ttl: if ttl.0 == 0 { String::new() } else { parsed },
+        expiration_ttl: if ttl.0 == 0 { String::new() } else { ttl_text },
         ..AclToken::default()
     };
     validated("token", token, &errors)
@@ -218,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    fn made(request: Value) -> Result<AclToken, String> {
+    fn make_token(request: Value) -> Result<AclToken, String> {
         let request = serde_json::from_value(request).unwrap();
         let new = ("a".to_owned(), "s".to_owned());
         token(request, new, TokenTtlBounds::default(), Timestamp(1_000))
@@ -228,10 +228,10 @@ mod tests {
     fn validates_token_type_and_ttl() {
         let brief =
             json!({ "Type": "client", "Policies": ["read"], "Roles": null, "ExpirationTTL": "2m" });
-        let token = made(brief).unwrap();
+        let token = make_token(brief).unwrap();
         assert_eq!((token.accessor_id.as_str(), token.expiration_ttl.as_str()), ("a", "2m0s"));
         assert_eq!(token.expiration_time, Timestamp(1_000).plus(Nanos::from_secs(120)));
-        assert!(made(json!({ "Type": "management" })).unwrap().expiration_time.is_never());
+        assert!(make_token(json!({ "Type": "management" })).unwrap().expiration_time.is_never());
         for (request, reason) in [
             (json!({ "Type": "king" }), "token type must be client or management"),
             (json!({ "Type": "client" }), "client token missing policies or roles"),
@@ -243,8 +243,8 @@ mod tests {
             (json!({ "Type": "management", "ExpirationTTL": "100h" }), "more than 24h0m0s"),
             (json!({ "Type": "management", "ExpirationTTL": "soon" }), "invalid duration"),
         ] {
-            let validated = made(request.clone()).unwrap_err();
-            assert!(validated.contains(reason), "{request}: {validated}");
+            let error = make_token(request.clone()).unwrap_err();
+            assert!(error.contains(reason), "{request}: {error}");
         }
     }
 
@@ -257,9 +257,9 @@ mod tests {
             ..JobAcl::default()
         });
         let request = PolicyRequest { name: "a b".into(), job_acl, ..PolicyRequest::default() };
-        let validated = policy(request, Err("no HCL".to_owned())).unwrap_err();
+        let error = policy(request, Err("no HCL".to_owned())).unwrap_err();
         let expected = "policy 0 invalid: 3 errors occurred:\n\t* invalid name 'a b'\n\t* failed to parse rules: no HCL\n\t\
                       * group must be set to set task\n\n";
-        assert_eq!(validated, expected);
+        assert_eq!(error, expected);
     }
 }

@@ -101,47 +101,51 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
             ));
         }
         for task in &group.tasks {
-            for label in unknown_ports(group, task) {
-                // The label looks like a Docker or Compose port mapping.
-                let hint = if label.contains(':') || label.parse::<u16>().is_ok() {
-                    "; `ports` takes port labels: declare `port \"http\" { static = 8080 }` \
-                     in the group's `network` (add `to` for a different container port) and \
-                     set `ports = [\"http\"]`"
-                } else {
-                    ""
-                };
-                warnings.push(format!(
-                    "task \"{}\" will not start: port \"{label}\" not found, check network block{hint}",
-                    task.name
-                ));
-            }
-            for volume in named_volumes(task) {
-                warnings.push(format!(
-                    "task \"{}\": volume \"{volume}\" is inside the allocation directory, so \
-                     its data is lost when the allocation is replaced; use a host volume for \
-                     persistent data (`volume` in the group, `volume_mount` in the task)",
-                    task.name
-                ));
-            }
-            for (name, value) in uninterpolated_env(task) {
-                warnings.push(format!(
-                    "task \"{}\": env \"{name}\" stays \"{value}\": it is not interpolated at \
-                     run time; use ${{var.name}} for job inputs, or a `template` with `env = \
-                     true` for secrets stored in a variable",
-                    task.name
-                ));
-            }
-            let used = unsupported_in_task(task);
-            if !used.is_empty() {
-                warnings.push(format!(
-                    "task \"{}\": no effect in this version: {}",
-                    task.name,
-                    used.join(", ")
-                ));
-            }
+            task_warnings(group, task, &mut warnings);
         }
     }
     warnings
+}
+
+fn task_warnings(group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
+    for label in unknown_ports(group, task) {
+        // The label looks like a Docker or Compose port mapping.
+        let hint = if label.contains(':') || label.parse::<u16>().is_ok() {
+            "; `ports` takes port labels: declare `port \"http\" { static = 8080 }` \
+             in the group's `network` (add `to` for a different container port) and \
+             set `ports = [\"http\"]`"
+        } else {
+            ""
+        };
+        warnings.push(format!(
+            "task \"{}\" will not start: port \"{label}\" not found, check network block{hint}",
+            task.name
+        ));
+    }
+    for volume in named_volumes(task) {
+        warnings.push(format!(
+            "task \"{}\": volume \"{volume}\" is inside the allocation directory, so \
+             its data is lost when the allocation is replaced; use a host volume for \
+             persistent data (`volume` in the group, `volume_mount` in the task)",
+            task.name
+        ));
+    }
+    for (name, value) in uninterpolated_env(task) {
+        warnings.push(format!(
+            "task \"{}\": env \"{name}\" stays \"{value}\": it is not interpolated at \
+             run time; use ${{var.name}} for job inputs, or a `template` with `env = \
+             true` for secrets stored in a variable",
+            task.name
+        ));
+    }
+    let used = unsupported_in_task(task);
+    if !used.is_empty() {
+        warnings.push(format!(
+            "task \"{}\": no effect in this version: {}",
+            task.name,
+            used.join(", ")
+        ));
+    }
 }
 
 fn uses_consul_provider(service: &Service) -> bool {

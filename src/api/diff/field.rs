@@ -147,7 +147,8 @@ pub(super) fn simple_of(name: &str, old: &Value, new: &Value) -> Option<ObjectDi
 /// `None` if it is unchanged.
 pub(super) fn block(
     name: &str,
-    (old, new): (&Value, &Value),
+    old: &Value,
+    new: &Value,
     flat: impl Fn(&Value) -> FlatFields,
     objects: impl FnOnce() -> Vec<ObjectDiff>,
 ) -> Option<ObjectDiff> {

@@ -67,8 +67,7 @@ fn scaling(old: &Value, new: &Value) -> Option<ObjectDiff> {
     if own.is_none() && policy.is_none() {
         return None;
     }
-    let pair = (old, new);
-    block("Scaling", pair, fields, || policy.into_iter().collect())
+    block("Scaling", old, new, fields, || policy.into_iter().collect())
 }
 
 fn volumes(old: &Value, new: &Value) -> Vec<ObjectDiff> {
@@ -86,13 +85,15 @@ fn volumes(old: &Value, new: &Value) -> Vec<ObjectDiff> {
 fn volume(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Volume",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             let (old, new) = (&old["MountOptions"], &new["MountOptions"]);
             let options = block(
                 "MountOptions",
-                (old, new),
+                old,
+                new,
                 |value| flat(value, &[]),
                 || job::changed(field::set("MountFlags", &old["MountFlags"], &new["MountFlags"])),
             );

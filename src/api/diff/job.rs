@@ -66,7 +66,8 @@ fn groups(old: &Value, new: &Value) -> Vec<super::TaskGroupDiff> {
 fn periodic(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Periodic",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || changed(set("Specs", &old["Specs"], &new["Specs"])),
     )
@@ -75,7 +76,8 @@ fn periodic(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn parameterized(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "ParameterizedJob",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             let optional = set("MetaOptional", &old["MetaOptional"], &new["MetaOptional"]);
@@ -88,7 +90,8 @@ fn parameterized(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn ui(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "UI",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || by_position(&old["Links"], &new["Links"], |old, new| simple_of("Link", old, new)),
     )

@@ -12,7 +12,7 @@ pub(super) fn networks(old: &Value, new: &Value) -> Vec<ObjectDiff> {
 
 fn network(old: &Value, new: &Value) -> Option<ObjectDiff> {
     let fields = |value: &Value| named(value, &[("Hostname", ""), ("Mode", "")]);
-    block("Network", (old, new), fields, || {
+    block("Network", old, new, fields, || {
         let mut found = set_of(&old["ReservedPorts"], &new["ReservedPorts"], |old, new| {
             simple("Static Port", &static_port(old), &static_port(new))
         });

@@ -50,7 +50,8 @@ fn best_match(at: usize, candidate: &Value, others: &[Value], taken: &[bool]) ->
 fn service(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Service",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             let mut found = changed(set("CanaryTags", &old["CanaryTags"], &new["CanaryTags"]));
@@ -67,7 +68,8 @@ fn service(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn check(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Check",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             let mut found: Vec<ObjectDiff> =
@@ -83,7 +85,8 @@ fn check(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn connect(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "ConsulConnect",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             let sidecar = sidecar(&old["SidecarService"], &new["SidecarService"]);
@@ -96,7 +99,8 @@ fn connect(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn sidecar(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "SidecarService",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &["Meta"]),
         || {
             // Nomad omits the sidecar's tags.
@@ -110,7 +114,8 @@ fn sidecar(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn proxy(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "ConsulProxy",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &["Config"]),
         || {
             let mut found = set_of(&old["Upstreams"], &new["Upstreams"], upstream);
@@ -131,7 +136,8 @@ fn proxy(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn upstream(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "ConsulUpstreams",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &["Config"]),
         || {
             let mut found: Vec<ObjectDiff> =
@@ -147,7 +153,8 @@ fn upstream(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn expose(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Expose",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || set_of(&old["Paths"], &new["Paths"], |old, new| simple_of("Paths", old, new)),
     )
@@ -158,7 +165,8 @@ fn sidecar_task(old: &Value, new: &Value) -> Option<ObjectDiff> {
     let hidden = ["KillTimeout", "ShutdownDelay", "Config"];
     let mut diff = block(
         "SidecarTask",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &hidden),
         || {
             let mut found: Vec<ObjectDiff> =

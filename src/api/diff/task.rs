@@ -35,33 +35,35 @@ fn objects(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     found.extend(by_position(&old["Actions"], &new["Actions"], action));
     found.extend(plain("DispatchPayload", "DispatchPayload"));
     found.extend(keyed_by("Volume", &old["VolumeMounts"], &new["VolumeMounts"], |old, new| {
-        block("VolumeMount", (old, new), |value| flat(value, &[]), Vec::new)
+        block("VolumeMount", old, new, |value| flat(value, &[]), Vec::new)
     }));
     found.extend(keyed_by("Name", &old["Secrets"], &new["Secrets"], |old, new| {
-        block("Secret", (old, new), |value| flat(value, &[]), Vec::new)
+        block("Secret", old, new, |value| flat(value, &[]), Vec::new)
     }));
     found
 }
 
 fn artifact(old: &Value, new: &Value) -> Option<ObjectDiff> {
-    block("Artifact", (old, new), |value| flat(value, &[]), Vec::new)
+    block("Artifact", old, new, |value| flat(value, &[]), Vec::new)
 }
 
 /// Compares the resources of a task or sidecar.
 pub(super) fn resources(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Resources",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             let mut found = network::networks(&old["Networks"], &new["Networks"]);
             found.extend(keyed_by("Name", &old["Devices"], &new["Devices"], |old, new| {
-                block("Device", (old, new), |value| flat(value, &[]), Vec::new)
+                block("Device", old, new, |value| flat(value, &[]), Vec::new)
             }));
             let (old, new) = (&old["NUMA"], &new["NUMA"]);
             found.extend(block(
                 "NUMA",
-                (old, new),
+                old,
+                new,
                 |value| flat(value, &[]),
                 || changed(set("Devices", &old["Devices"], &new["Devices"])),
             ));
@@ -74,7 +76,8 @@ pub(super) fn resources(old: &Value, new: &Value) -> Option<ObjectDiff> {
 pub(super) fn identity(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Identity",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || set("Audience", &old["Audience"], &new["Audience"]).into_iter().collect(),
     )
@@ -83,7 +86,8 @@ pub(super) fn identity(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn template(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Template",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || {
             // Nomad names the nested `wait` block "Template" too.
@@ -93,7 +97,8 @@ fn template(old: &Value, new: &Value) -> Option<ObjectDiff> {
             let (old, new) = (&old["ChangeScript"], &new["ChangeScript"]);
             found.extend(block(
                 "ChangeScript",
-                (old, new),
+                old,
+                new,
                 |value| flat(value, &[]),
                 || changed(set("Args", &old["Args"], &new["Args"])),
             ));
@@ -105,7 +110,8 @@ fn template(old: &Value, new: &Value) -> Option<ObjectDiff> {
 fn action(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Action",
-        (old, new),
+        old,
+        new,
         |value| flat(value, &[]),
         || changed(set("Args", &old["Args"], &new["Args"])),
     )

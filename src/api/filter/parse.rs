@@ -48,9 +48,9 @@ struct Parser<'a> {
     text: &'a str,
     at: usize,
     farthest: usize,
-    wanted: BTreeSet<&'static str>,
+    expected_tokens: BTreeSet<&'static str>,
     errors: Vec<String>,
-    deep: bool,
+    too_deep: bool,
 }
 
 const SPACE: &str = "[ \\t\\r\\n]";
@@ -64,10 +64,10 @@ impl<'a> Parser<'a> {
     fn expected(&mut self, token: &'static str) {
         if self.at > self.farthest {
             self.farthest = self.at;
-            self.wanted.clear();
+            self.expected_tokens.clear();
         }
         if self.at == self.farthest {
-            self.wanted.insert(token);
+            self.expected_tokens.insert(token);
         }
     }
 
@@ -80,15 +80,15 @@ impl<'a> Parser<'a> {
     }
 
     fn error(&self) -> ParseError {
-        if self.deep {
+        if self.too_deep {
             return ParseError(format!("expression is nested more than {MAX_DEPTH} levels deep"));
         }
         if !self.errors.is_empty() {
             return ParseError(self.errors.join("\n"));
         }
         let mut expected_tokens: Vec<&str> =
-            self.wanted.iter().copied().filter(|w| *w != "EOF").collect();
-        expected_tokens.extend(self.wanted.get("EOF"));
+            self.expected_tokens.iter().copied().filter(|w| *w != "EOF").collect();
+        expected_tokens.extend(self.expected_tokens.get("EOF"));
         let list = match expected_tokens.split_last() {
             Some((last, [])) => (*last).to_owned(),
             Some((last, others)) => format!("{} or {last}", others.join(", ")),
@@ -146,7 +146,7 @@ impl<'a> Parser<'a> {
 
     fn or(&mut self, depth: usize) -> Option<Expression> {
         if depth > MAX_DEPTH {
-            self.deep = true;
+            self.too_deep = true;
             return None;
         }
         let mut terms = vec![self.and(depth)?];
@@ -172,7 +172,7 @@ impl<'a> Parser<'a> {
 
     fn not(&mut self, depth: usize) -> Option<Expression> {
         if depth > MAX_DEPTH {
-            self.deep = true;
+            self.too_deep = true;
             return None;
         }
         let negated = self.attempt(|p| {
@@ -181,7 +181,7 @@ impl<'a> Parser<'a> {
         });
         match negated {
             Some(inner) => Some(Expression::Not(Box::new(inner))),
-            None if self.deep => None,
+            None if self.too_deep => None,
             None => self.group(depth),
         }
     }

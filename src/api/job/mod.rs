@@ -201,13 +201,7 @@ impl Job {
             dispatch_idempotency_token: self.dispatch_idempotency_token.unwrap_or_default(),
             payload: self.payload,
             meta: self.meta.unwrap_or_default(),
-            ui: self.ui.map(|ui| stead_model::job::JobUi {
-                description: ui.description,
-                links: list(ui.links, |l| stead_model::job::JobUiLink {
-                    label: l.label,
-                    url: l.url,
-                }),
-            }),
+            ui: self.ui.map(JobUi::canonical),
             // Only Nomad Enterprise stores this field.
             consul_namespace: String::new(),
             vault_namespace: self.vault_namespace.unwrap_or_default(),
@@ -219,6 +213,13 @@ impl Job {
             namespace,
             ..stead_model::Job::default()
         }
+    }
+}
+
+impl JobUi {
+    fn canonical(self) -> stead_model::job::JobUi {
+        let link = |JobUiLink { label, url }| stead_model::job::JobUiLink { label, url };
+        stead_model::job::JobUi { description: self.description, links: list(self.links, link) }
     }
 }
 

@@ -11,12 +11,11 @@ const MAX_PORT: i64 = 65_535;
 /// Validates the networks of a group and its tasks.
 pub(super) fn networks(group: &TaskGroup) -> MultiError {
     let mut errors = MultiError::default();
-    let mut labels: BTreeMap<&str, String> = BTreeMap::new();
-    let mut statics: BTreeMap<(&str, i64), String> = BTreeMap::new();
+    let mut used = UsedPorts::default();
     let mut arguments: BTreeSet<&str> = BTreeSet::new();
     for network in &group.networks {
         mode(network, &mut errors);
-        ports(network, "taskgroup network", (&mut labels, &mut statics), &mut errors);
+        ports(network, "taskgroup network", &mut used, &mut errors);
         for (key, value) in network.cni.iter().flat_map(|cni| &cni.args) {
             let kinds = [(key, "key"), (value, "value")];
             for (text, kind) in kinds.into_iter().filter(|(text, _)| text.contains(';')) {
@@ -28,7 +27,7 @@ pub(super) fn networks(group: &TaskGroup) -> MultiError {
     for task in &group.tasks {
         let owner = format!("task {}", task.name);
         for network in &task.resources.networks {
-            ports(network, &owner, (&mut labels, &mut statics), &mut errors);
+            ports(network, &owner, &mut used, &mut errors);
         }
     }
     errors
@@ -43,17 +42,23 @@ fn mode(network: &NetworkResource, errors: &mut MultiError) {
     });
 }
 
-type Taken<'a, 'b> = (&'b mut BTreeMap<&'a str, String>, &'b mut BTreeMap<(&'a str, i64), String>);
+/// Ports declared so far in a group, each with its owner for error messages.
+#[derive(Default)]
+struct UsedPorts<'a> {
+    labels: BTreeMap<&'a str, String>,
+    /// Static ports, by host network and number.
+    statics: BTreeMap<(&'a str, i64), String>,
+}
 
 fn ports<'a>(
     network: &'a NetworkResource,
     owner: &str,
-    (labels, statics): Taken<'a, '_>,
+    used: &mut UsedPorts<'a>,
     errors: &mut MultiError,
 ) {
     for port in network.ports() {
         let label = port.label.as_str();
-        if let Some(other) = labels.insert(label, owner.to_owned()) {
+        if let Some(other) = used.labels.insert(label, owner.to_owned()) {
             errors.push(format!("Port label {label} already in use by {other}"));
         }
         let host = ["", "host"].contains(&network.mode.as_str());
@@ -68,7 +73,7 @@ fn ports<'a>(
             errors.push(format!("Port {label} ({}) cannot be {bound}", port.value));
         } else if port.value > 0 && !port.ignore_collision {
             let key = (port.host_network.as_str(), port.value);
-            if let Some(other) = statics.insert(key, format!("{owner}:{label}")) {
+            if let Some(other) = used.statics.insert(key, format!("{owner}:{label}")) {
                 errors.push(format!("Static port {} already reserved by {other}", port.value));
             }
         }

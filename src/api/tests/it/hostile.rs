@@ -135,8 +135,8 @@ fn overlong_task_name_is_rejected() {
     let task = json!({"Name": "n".repeat(250), "Driver": "exec"});
     let job = json!({"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
     let (job, dropped) = Job::decode(job).unwrap();
-    let refused = admit(job, &dropped, &AdmissionContext::default()).unwrap_err().to_string();
-    assert!(refused.contains("longer than 200 bytes"), "{refused}");
+    let error = admit(job, &dropped, &AdmissionContext::default()).unwrap_err().to_string();
+    assert!(error.contains("longer than 200 bytes"), "{error}");
 }
 
 #[test]

@@ -107,10 +107,10 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
         "LogConfig.Disabled",
         "`enabled = false` disables logs; Nomad's servers discard it",
     ),
-    ("gateway-ingress", "refused", "Nomad tries to reach Consul"),
-    ("gateway-ingress-tls", "refused", "Nomad tries to reach Consul"),
-    ("gateway-terminating-mesh", "refused", "Nomad tries to reach Consul"),
-    ("multiregion", "refused", "both reject the job, but Nomad checks the regions first"),
+    ("gateway-ingress", "rejected", "Nomad tries to reach Consul"),
+    ("gateway-ingress-tls", "rejected", "Nomad tries to reach Consul"),
+    ("gateway-terminating-mesh", "rejected", "Nomad tries to reach Consul"),
+    ("multiregion", "rejected", "both reject the job, but Nomad checks the regions first"),
 ];
 
 #[test]
@@ -141,11 +141,11 @@ fn admission_matches_nomad() {
                 let expected = text.split_once('\n').unwrap().1;
                 let ours = error.to_string();
                 if ours.trim_end() != expected.trim_end() {
-                    found.push(format!("refused with\n{ours}instead of\n{expected}"));
+                    found.push(format!("rejected with\n{ours}instead of\n{expected}"));
                 }
             }
-            (Ok(_), None) => found.push("let in".to_owned()),
-            (Err(error), Some(_)) => found.push(format!("refused: {error}")),
+            (Ok(_), None) => found.push("accepted".to_owned()),
+            (Err(error), Some(_)) => found.push(format!("rejected: {error}")),
         }
         for (_, path, _) in DIFFERENT.iter().filter(|(job, _, _)| job == name) {
             let before = found.len();

@@ -26,7 +26,7 @@ fn outcome<T: Into<Value>, E: std::fmt::Display>(result: Result<T, E>) -> Value 
     }
 }
 
-fn answer(op: &str, input: &Value) -> Option<Value> {
+fn evaluate(op: &str, input: &Value) -> Option<Value> {
     let text = input.as_str().unwrap_or_default();
     let nanos = Nanos(input.as_i64().unwrap_or_default());
     let bytes = input.as_u64().unwrap_or_default();
@@ -56,7 +56,7 @@ fn durations_sizes_and_numbers_match_go() {
             None => json!({ "out": case["out"] }),
         };
         // The table also covers operations that stead does not implement.
-        let Some(ours) = answer(case["op"].as_str().unwrap(), &case["in"]) else { continue };
+        let Some(ours) = evaluate(case["op"].as_str().unwrap(), &case["in"]) else { continue };
         checked += 1;
         if ours != expected {
             differences.push(format!("{}: {} {expected} became {ours}", case["name"], case["in"]));
@@ -97,7 +97,7 @@ fn filtered(text: &str, object: &Value, shape: &FieldType) -> Value {
         Err(error) => json!({"stage": "parse", "error": error.to_string()}),
         Ok(filter) => match filter.matches(object, shape) {
             Err(error) => json!({"stage": "evaluate", "error": error.to_string()}),
-            Ok(answer) => json!({ "match": answer }),
+            Ok(is_match) => json!({ "match": is_match }),
         },
     }
 }
