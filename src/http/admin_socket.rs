@@ -18,9 +18,9 @@ use stead_sys::tasks::CancellationToken;
 use tokio::net::{UnixListener, UnixStream};
 use tower::ServiceExt as _;
 
-use super::answer;
+use super::forwarder::Hop;
 use super::middleware::auth::token;
-use super::middleware::forward::Hop;
+use super::router::answer;
 use super::serve::{Listener, serve};
 
 /// Accepts only root and the agent's own user, who already have full control of the agent.

@@ -17,7 +17,7 @@ pub(crate) async fn rows(
     topics: &[Topic],
     read: impl FnMut(&State) -> (Index, Vec<(String, Value)>),
 ) -> HandlerResult {
-    typed_rows(cx, query, topics, read, (Value::clone, |_: &State, row| row)).await
+    typed_rows(cx, query, topics, read, Value::clone, |_: &State, row| row).await
 }
 
 /// Like [`rows`], but renders only the rows of the requested page. Filters are evaluated on the
@@ -27,7 +27,8 @@ pub(crate) async fn typed_rows<N, S: Serialize>(
     query: &Query,
     topics: &[Topic],
     mut read: impl FnMut(&State) -> (Index, Vec<(String, N)>),
-    (filter_view, render): (impl Fn(&N) -> Value, impl Fn(&State, N) -> S),
+    filter_view: impl Fn(&N) -> Value,
+    render: impl Fn(&State, N) -> S,
 ) -> HandlerResult {
     query.validate()?;
     let (after, wait) = query.wait()?;

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
+use axum::http::{Request, Response};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -14,9 +16,9 @@ use stead_server::Server;
 use stead_state::{State, Watch};
 
 use super::error::HttpError;
-use super::middleware::forward::Forwarder;
+use super::forwarder::{Destination, ForwardError, Forwarder, NO_LEADER};
 use super::node_api::NodeApi;
-use super::v1::metrics::Telemetry;
+use super::telemetry::Telemetry;
 
 /// A server's contact with the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,5 +138,22 @@ impl Context {
                 None => "client is not enabled",
             })
         })
+    }
+
+    /// Forwards a request once, without retries.
+    pub(crate) async fn forward(
+        &self,
+        destination: Destination,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, ForwardError> {
+        match (&self.others, destination) {
+            (Some(forwarder), destination) => forwarder.ask(destination, request).await,
+            (None, Destination::Node(node)) => {
+                let id = node.id.short();
+                let text = format!("No path to node {id}: RPC is not enabled on this agent");
+                Err(ForwardError::unsent(text))
+            }
+            (None, Destination::Servers) => Err(ForwardError::unsent(NO_LEADER)),
+        }
     }
 }

@@ -6,7 +6,7 @@ use stead_model::acl::Denied;
 use stead_server::ServerError;
 use stead_sys::error::{self, ErrorKind};
 
-use super::middleware::forward::ForwardError;
+use super::forwarder::ForwardError;
 
 /// An error response.
 #[derive(Debug)]
@@ -23,8 +23,8 @@ const REASON: HeaderName = HeaderName::from_static("x-stead-reason");
 const QUORUM_LOST: &str = "lost";
 
 /// Returns whether another agent rejected a forwarded request because its cluster has lost quorum.
-pub fn is_quorum_lost<T>(from_server: &Response<T>) -> bool {
-    from_server.headers().get(REASON).is_some_and(|reason| reason == QUORUM_LOST)
+pub fn is_quorum_lost<T>(response: &Response<T>) -> bool {
+    response.headers().get(REASON).is_some_and(|reason| reason == QUORUM_LOST)
 }
 
 impl HttpError {

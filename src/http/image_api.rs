@@ -6,8 +6,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
+use stead_sys::node_api_error::NodeApiError;
 
-use super::node_api::NodeApiResult;
+type ImageResult<T> = Result<T, NodeApiError>;
 
 /// A task that uses an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -112,7 +113,7 @@ pub enum ImageEvent {
 }
 
 /// A stream of events. Dropping it cancels the operation.
-pub type ImageEvents = BoxStream<'static, NodeApiResult<ImageEvent>>;
+pub type ImageEvents = BoxStream<'static, ImageResult<ImageEvent>>;
 
 /// A streamed image archive.
 pub type Archive = BoxStream<'static, std::io::Result<Bytes>>;
@@ -135,26 +136,26 @@ pub trait ImageApi: fmt::Debug + Send + Sync {
     fn list(&self) -> Vec<ImageInfo>;
     /// Pulls an image. A failure before the first event is returned directly and not through the
     /// stream.
-    fn pull(&self, request: PullRequest) -> BoxFuture<'_, NodeApiResult<ImageEvents>>;
+    fn pull(&self, request: PullRequest) -> BoxFuture<'_, ImageResult<ImageEvents>>;
     /// Imports an archive or OCI layout directory from the node's filesystem.
     fn load<'a>(
         &'a self,
         path: &'a str,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, NodeApiResult<ImageEvents>>;
+    ) -> BoxFuture<'a, ImageResult<ImageEvents>>;
     /// Imports an uploaded archive.
     fn receive<'a>(
         &'a self,
         archive: Archive,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, NodeApiResult<ImageEvents>>;
+    ) -> BoxFuture<'a, ImageResult<ImageEvents>>;
     /// Removes a reference, and the image with its last reference. Fails while a task uses the
     /// image.
     fn remove<'a>(
         &'a self,
         image: &'a str,
         platform: Option<&'a str>,
-    ) -> BoxFuture<'a, NodeApiResult<RemovedImages>>;
+    ) -> BoxFuture<'a, ImageResult<RemovedImages>>;
     /// Removes all unused images.
-    fn gc(&self) -> BoxFuture<'_, NodeApiResult<RemovedImages>>;
+    fn gc(&self) -> BoxFuture<'_, ImageResult<RemovedImages>>;
 }

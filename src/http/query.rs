@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use stead_api::duration;
-use stead_model::acl::{Acl, Permission, Secret};
+use stead_model::acl::Permission;
 
 use super::error::HttpError;
-use super::middleware::permissions::RowFilter;
+use super::principal::Principal;
 
 /// Default and maximum wait of a blocking query.
 const MAX_WAIT: Duration = Duration::from_mins(5);
@@ -17,18 +17,6 @@ const MAX_WAIT: Duration = Duration::from_mins(5);
 pub(crate) struct Query {
     pairs: Vec<(String, String)>,
     principal: Principal,
-}
-
-/// The authenticated caller. The default has no permissions, so an unauthorized request sees
-/// nothing.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Principal {
-    /// The caller's compiled ACL.
-    pub(crate) acl: Acl,
-    /// The permission needed to see a row of the response.
-    pub(crate) row_filter: RowFilter,
-    /// The caller's token. Empty if there is none.
-    pub(crate) token: Secret,
 }
 
 impl Query {

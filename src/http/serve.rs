@@ -126,7 +126,7 @@ async fn accept_loop<L: Listener>(
 ) {
     let connections = TaskSet::new("http", &stop);
     let limiter = ConnLimiter::new();
-    let mut told: Option<Instant> = None;
+    let mut last_logged: Option<Instant> = None;
     let mut spare = ReserveFd::default();
     loop {
         if L::HAS_SPARE {
@@ -143,8 +143,9 @@ async fn accept_loop<L: Listener>(
         let mut stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                if told.is_none_or(|at| clock::monotonic() - at > ACCEPT_ERROR_LOG_INTERVAL) {
-                    told = Some(clock::monotonic());
+                if last_logged.is_none_or(|at| clock::monotonic() - at > ACCEPT_ERROR_LOG_INTERVAL)
+                {
+                    last_logged = Some(clock::monotonic());
                     tracing::error!(%error, "failed to accept an API connection");
                 }
                 if lacks_descriptors(&error) && spare.spend() {
@@ -203,10 +204,10 @@ async fn reject_out_of_fds<L: Listener>(listener: &L, stop: &CancellationToken) 
         (StatusCode::SERVICE_UNAVAILABLE, [(header::CONNECTION, "close")], OUT_OF_FDS_MESSAGE)
     };
     let router = Router::new().fallback(reject);
-    let told =
+    let serving =
         serve_connection(stream, Extensions::new(), router, IdleTimeouts::default(), stop.clone());
     // A timeout closes the connection.
-    drop(tokio::time::timeout(OUT_OF_FDS_TIMEOUT, told).await);
+    drop(tokio::time::timeout(OUT_OF_FDS_TIMEOUT, serving).await);
 }
 
 /// Serves one connection until it closes, goes idle or the server stops.

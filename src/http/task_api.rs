@@ -12,7 +12,7 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderName, HeaderValue, Method, Request};
+use axum::http::{HeaderValue, Method, Request};
 use axum::response::{IntoResponse as _, Response};
 use stead_sys::error::ErrorKind;
 use stead_sys::task_socket::TaskSocket;
@@ -21,12 +21,8 @@ use tokio::sync::mpsc;
 use tower::ServiceExt as _;
 
 use super::error::HttpError;
-use super::middleware::auth::token;
+use super::middleware::auth::{TASK_HEADER, token};
 use super::serve::serve;
-
-/// Marks a request from a task, also when it is forwarded. Setting it can only reduce a caller's
-/// permissions.
-pub(crate) const TASK_HEADER: HeaderName = HeaderName::from_static("x-stead-task");
 
 /// Serves each received task socket until `tasks` is cancelled.
 pub async fn serve_tasks(routes: Router, mut sockets: mpsc::Receiver<TaskSocket>, tasks: TaskSet) {

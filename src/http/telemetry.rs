@@ -25,11 +25,13 @@ impl Default for Telemetry {
 impl Telemetry {
     fn is_allowed(&self, name: &str) -> bool {
         let matching = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        matching.max_by_key(|(prefix, _)| prefix.len()).map_or(self.tells_others, |(_, told)| *told)
+        matching
+            .max_by_key(|(prefix, _)| prefix.len())
+            .map_or(self.tells_others, |(_, allowed)| *allowed)
     }
 
     /// Filters and labels `gauges`, and sorts them by name.
-    pub(super) fn told(&self, mut gauges: Vec<Gauge>) -> Vec<Gauge> {
+    pub(crate) fn apply(&self, mut gauges: Vec<Gauge>) -> Vec<Gauge> {
         gauges.retain(|gauge| self.is_allowed(gauge.name));
         for gauge in &mut gauges {
             gauge.labels.extend(self.host.clone().map(|host| ("host", host)));
@@ -47,12 +49,12 @@ mod tests {
     fn longest_prefix_decides() {
         let filters = [("nomad.client", false), ("nomad.client.host.cpu", true)];
         let telemetry = Telemetry {
-            filters: filters.map(|(prefix, told)| (prefix.to_owned(), told)).into(),
+            filters: filters.map(|(prefix, allowed)| (prefix.to_owned(), allowed)).into(),
             ..Telemetry::default()
         };
-        let told = ["nomad.client.uptime", "nomad.client.host.cpu.idle", "nomad.raft.peers"]
+        let allowed = ["nomad.client.uptime", "nomad.client.host.cpu.idle", "nomad.raft.peers"]
             .map(|name| telemetry.is_allowed(name));
-        assert_eq!(told, [false, true, true]);
+        assert_eq!(allowed, [false, true, true]);
         assert!(!Telemetry { tells_others: false, ..telemetry }.is_allowed("nomad.raft.peers"));
     }
 }

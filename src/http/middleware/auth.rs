@@ -17,15 +17,18 @@ use stead_model::acl::{Acl, Denied};
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
-use super::forward::{self, Destination, Hop};
 use super::peer_cred::ConnAddrs;
-use super::permissions::{self, RequestParts, Requirement};
+use super::permissions::{self, RequestParts, Requirement, RouteAuth};
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::query::{Principal, Query};
+use crate::forwarder::{Destination, Hop};
+use crate::principal::Principal;
+use crate::query::Query;
 use crate::response::{self, HandlerResult};
-use crate::task_api;
 
+/// Marks a request from a task, also when it is forwarded. Setting it can only reduce a caller's
+/// permissions.
+pub(crate) const TASK_HEADER: HeaderName = HeaderName::from_static("x-stead-task");
 /// Marks an authorization query: the server checks the request for the method in this header and
 /// does not execute it.
 const AUTHZ_QUERY: HeaderName = HeaderName::from_static("x-stead-whether");
@@ -47,18 +50,19 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
 pub(crate) async fn authorize<T: Sync>(
     cx: &Context,
     request: &Request<T>,
-    sent: &Bytes,
+    body: &Bytes,
+    route: &RouteAuth,
 ) -> Result<Query, HttpError> {
     let query = Query::parse(request.uri().query().unwrap_or_default());
-    let is_task = request.headers().contains_key(task_api::TASK_HEADER);
-    if is_auth_deferred(request, &query) && !is_task {
+    let is_task = request.headers().contains_key(TASK_HEADER);
+    if is_auth_deferred(route, &query) && !is_task {
         return Ok(query);
     }
     let hop = request.extensions().get::<Hop>().copied().unwrap_or_default();
     if hop == Hop::Node || (cx.acl().is_none() && !is_task) {
         return Ok(query.with_principal(Principal { acl: Acl::Everything, ..Principal::default() }));
     }
-    check_request(cx, request, request.method(), sent).await
+    check_request(cx, request, request.method(), body, route).await
 }
 
 /// Returns whether this agent can authenticate the caller, regardless of permissions.
@@ -85,10 +89,8 @@ fn api_path<T>(request: &Request<T>) -> &str {
 
 /// Returns whether the token arrives in the first WebSocket message. Browsers cannot set headers on
 /// a WebSocket request.
-pub(crate) fn is_auth_deferred<T>(request: &Request<T>, query: &Query) -> bool {
-    let path = api_path(request);
-    query.flag("ws_handshake", false).unwrap_or_default()
-        && permissions::need(request.method(), path).0 == Requirement::Exec
+pub(crate) fn is_auth_deferred(route: &RouteAuth, query: &Query) -> bool {
+    route.requirement == Requirement::Exec && query.flag("ws_handshake", false).unwrap_or_default()
 }
 
 /// Authorizes a WebSocket whose token arrived in its first message. A forwarding server could not
@@ -97,61 +99,68 @@ pub(crate) async fn authorize_deferred<T: Sync>(
     cx: &Context,
     request: &Request<T>,
     token: &str,
+    route: &RouteAuth,
 ) -> Result<Query, HttpError> {
     if cx.watch.is_some() && cx.acl().is_none() {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         return Ok(query.with_principal(Principal { acl: Acl::Everything, ..Principal::default() }));
     }
-    check_request(cx, &shown(request.uri(), token), &Method::GET, &Bytes::new()).await
+    check_request(cx, &request_with_token(request.uri(), token), &Method::GET, &Bytes::new(), route)
+        .await
 }
 
 /// Builds a GET request for `uri` that carries `token`.
-fn shown(uri: &Uri, token: &str) -> Request<()> {
-    let mut shown = Request::new(());
-    *shown.uri_mut() = uri.clone();
+fn request_with_token(uri: &Uri, token: &str) -> Request<()> {
+    let mut request = Request::new(());
+    *request.uri_mut() = uri.clone();
     if let Ok(token) = HeaderValue::from_str(token) {
-        shown.headers_mut().insert("x-nomad-token", token);
+        request.headers_mut().insert("x-nomad-token", token);
     }
-    shown
+    request
 }
 
 /// Queries the servers for the token's ACL, and fails unless it may read `uri`. Used by client-only
 /// agents.
-pub(crate) async fn asked(cx: &Context, uri: &Uri, token: &str) -> Result<Acl, HttpError> {
-    query_servers(cx, &shown(uri, token), &Method::GET).await
+pub(crate) async fn remote_acl(cx: &Context, uri: &Uri, token: &str) -> Result<Acl, HttpError> {
+    query_servers(cx, &request_with_token(uri, token), &Method::GET).await
 }
 
-/// Responds to an authorization query from another agent with the caller's ACL. Returns `None` for
-/// any other request.
+/// Returns the method to check if the request is an authorization query from another agent.
+pub(crate) fn authz_query_method(headers: &HeaderMap) -> Option<Method> {
+    Some(Method::from_bytes(headers.get(AUTHZ_QUERY)?.as_bytes()).unwrap_or_default())
+}
+
+/// Responds to an authorization query with the caller's ACL. `route` is the route for `method`.
 pub(crate) async fn handle_authz_query(
     cx: &Context,
     request: &Request<Bytes>,
-) -> Option<HandlerResult> {
-    let method = request.headers().get(AUTHZ_QUERY)?;
-    let method = Method::from_bytes(method.as_bytes()).unwrap_or_default();
-    if cx.acl().is_none() && !request.headers().contains_key(task_api::TASK_HEADER) {
-        return Some(response::plain(&Query::default(), &Acl::Everything));
+    method: &Method,
+    route: &RouteAuth,
+) -> HandlerResult {
+    if cx.acl().is_none() && !request.headers().contains_key(TASK_HEADER) {
+        return response::plain(&Query::default(), &Acl::Everything);
     }
-    let checked = check_request(cx, request, &method, request.body()).await;
-    Some(checked.and_then(|query| response::plain(&Query::default(), &query.principal().acl)))
+    let query = check_request(cx, request, method, request.body(), route).await?;
+    response::plain(&Query::default(), &query.principal().acl)
 }
 
 async fn check_request<T: Sync>(
     cx: &Context,
     request: &Request<T>,
     method: &Method,
-    sent: &Bytes,
+    body: &Bytes,
+    route: &RouteAuth,
 ) -> Result<Query, HttpError> {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let (headers, path) = (request.headers(), api_path(request));
-    let (token, is_task) = (token(headers), headers.contains_key(task_api::TASK_HEADER));
+    let (token, is_task) = (token(headers), headers.contains_key(TASK_HEADER));
     if is_task && token.is_none() {
         return Err(HttpError::unauthorized());
     }
     let Some(watch) = &cx.watch else {
-        let access = query_servers(cx, request, method).await?;
+        let acl = query_servers(cx, request, method).await?;
         let token = token.unwrap_or_default().to_owned().into();
-        return Ok(query.with_principal(Principal { acl: access, token, ..Principal::default() }));
+        return Ok(query.with_principal(Principal { acl, token, ..Principal::default() }));
     };
     let resolved = match &cx.server {
         Some(server) => server.access(token).await.map_err(HttpError::from_server)?,
@@ -161,18 +170,18 @@ async fn check_request<T: Sync>(
     let may_be_stale = cx.others.is_some()
         && hop < Hop::Leader
         && cx.server.as_ref().is_some_and(|server| !server.is_followed());
-    let access = match resolved {
+    let acl = match resolved {
         Ok(_) if path == permissions::BOOTSTRAP && token.is_none() && is_root(request) => {
             Acl::Everything
         }
-        Ok(access) => access,
+        Ok(acl) => acl,
         // A follower may not have replicated a new token yet.
         Err(_) if may_be_stale => query_servers(cx, request, method).await?,
         Err(_) if is_task => return Err(HttpError::nomad(ErrorKind::Denied, "Forbidden")),
         Err(denied) => return Err(deny(method, path, &denied)),
     };
-    let asked = RequestParts { method, path, query: &query, body: sent };
-    let row_filter = permissions::check(&access, &watch.state(), &asked);
+    let parts = RequestParts { route, method, path, query: &query, body };
+    let row_filter = permissions::check(&acl, &watch.state(), &parts);
     let row_filter = row_filter.map_err(|Denied(reason)| {
         let hint = match token {
             None if path == permissions::BOOTSTRAP => {
@@ -187,7 +196,7 @@ async fn check_request<T: Sync>(
         deny(method, path, &Denied(format!("{reason}{hint}")))
     })?;
     let token = token.unwrap_or_default().to_owned().into();
-    Ok(query.with_principal(Principal { acl: access, row_filter, token }))
+    Ok(query.with_principal(Principal { acl, row_filter, token }))
 }
 
 /// Returns whether the caller is root on this host. Nomad lets any caller bootstrap ACLs; stead
@@ -209,9 +218,9 @@ async fn query_servers<T: Sync>(
 ) -> Result<Acl, HttpError> {
     let mut authz_request = Request::new(Body::empty());
     *authz_request.uri_mut() = request.uri().clone();
-    let shown =
-        [header::AUTHORIZATION, HeaderName::from_static("x-nomad-token"), task_api::TASK_HEADER];
-    for name in shown {
+    let credentials =
+        [header::AUTHORIZATION, HeaderName::from_static("x-nomad-token"), TASK_HEADER];
+    for name in credentials {
         if let Some(value) = request.headers().get(&name) {
             authz_request.headers_mut().insert(name, value.clone());
         }
@@ -219,9 +228,8 @@ async fn query_servers<T: Sync>(
     if let Ok(method) = HeaderValue::from_str(method.as_str()) {
         authz_request.headers_mut().insert(AUTHZ_QUERY, method);
     }
-    let response = forward::send(cx, Destination::Servers, authz_request)
-        .await
-        .map_err(HttpError::from_forward)?;
+    let response =
+        cx.forward(Destination::Servers, authz_request).await.map_err(HttpError::from_forward)?;
     let (parts, body) = response.into_parts();
     let body = axum::body::to_bytes(body, MAX_ACL_BYTES).await.unwrap_or_default();
     if parts.status == StatusCode::OK {

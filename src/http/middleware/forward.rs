@@ -7,24 +7,22 @@
 //! A request moves only from left to right and skips hops that it does not need, so it cannot loop.
 //! The agent provides the transport by implementing `Forwarder`.
 
-use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::{Method, Request, Response, header};
-use futures::future::BoxFuture;
-use futures::stream::BoxStream;
-use stead_model::{Node, Timestamp};
+use axum::http::{Request, Response};
 use stead_state::Watch;
 use stead_sys::clock;
 
 use super::auth;
 use super::forward_target::RequestTarget;
+use super::permissions::RouteAuth;
 use super::reauth::StreamAuth;
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::node_api::NodeApiError;
+pub use crate::forwarder::{
+    Destination, ForwardError, Forwarder, Hop, NO_LEADER, ResizeProgress, is_idempotent,
+};
 
 /// Time that a request waits for a leader election, which takes up to two seconds. Equals Nomad's
 /// `rpc_hold_timeout`.
@@ -33,105 +31,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Time to keep trying other servers after one reports lost quorum. That server may be partitioned
 /// from a healthy majority.
 const QUORUM_LOST_TIMEOUT: Duration = Duration::from_millis(500);
-/// Nomad's error text, which clients match.
-pub const NO_LEADER: &str = "No cluster leader";
-
-/// An agent's position in the forwarding chain. Requests are forwarded only to later positions.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hop {
-    /// The agent that the caller connected to.
-    #[default]
-    First,
-    /// A server that received the request from another agent.
-    Server,
-    /// The leader, which received the request from another server.
-    Leader,
-    /// The node that the request targets.
-    Node,
-}
-
-/// Destination of a forwarded request.
-#[derive(Debug, Clone)]
-pub enum Destination {
-    /// The leader if this agent is a server, otherwise any server.
-    Servers,
-    /// A specific node.
-    Node(Arc<Node>),
-}
-
-/// A failure to forward a request.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-pub struct ForwardError {
-    /// Human-readable message.
-    pub text: String,
-    /// Whether the request was sent, in which case it may have been executed.
-    pub was_sent: bool,
-    /// Whether the wait for a leader, or for any server, has already timed out.
-    pub is_lost: bool,
-}
-
-impl ForwardError {
-    /// Creates an error for a request that was never sent.
-    pub fn unsent(text: impl Into<String>) -> Self {
-        Self { text: text.into(), was_sent: false, is_lost: false }
-    }
-}
-
-/// Human-readable progress of a change to the number of voters.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ResizeProgress {
-    /// The step that the change is waiting for.
-    Waits(String),
-    /// The resulting voters.
-    Done(String),
-}
-
-/// Access to other agents: request forwarding and cluster membership operations.
-pub trait Forwarder: fmt::Debug + Send + Sync {
-    /// Forwards a request and returns the streamed response. Dropping the future or the response
-    /// cancels the remote request.
-    fn ask(
-        &self,
-        destination: Destination,
-        request: Request<Body>,
-    ) -> BoxFuture<'_, Result<Response<Body>, ForwardError>>;
-
-    /// Changes the number of voters and streams the progress. Leader only.
-    fn grow(&self, to: usize) -> BoxStream<'static, Result<ResizeProgress, NodeApiError>>;
-
-    /// Creates a join token that expires at `until`, and returns it with the address to join.
-    /// Servers only.
-    fn token(&self, is_server: bool, until: Timestamp) -> Result<(String, String), NodeApiError>;
-
-    /// Returns whether the servers last reported that ACLs are enabled.
-    fn have_acl(&self) -> bool {
-        false
-    }
-
-    /// Returns the current server addresses on a client-only agent.
-    fn servers(&self) -> Option<Vec<String>> {
-        None
-    }
-
-    /// Returns the health problem that this server found on another server. Leader only.
-    fn trouble(&self, _server: &str) -> Option<String> {
-        None
-    }
-
-    /// Stops this agent so that it restarts as a single-server cluster. Only for a server without a
-    /// leader.
-    fn recover(&self) -> Result<(), NodeApiError>;
-    /// Joins the cluster at these addresses. Only for a server that is not a cluster member.
-    fn join(&self, addresses: Vec<String>) -> Result<(), NodeApiError>;
-    /// Replaces the server addresses of a client-only agent.
-    fn turn_to(&self, addresses: Vec<String>) -> Result<(), NodeApiError>;
-}
-
-/// Returns whether a request is safe to retry after its response was lost.
-pub fn is_idempotent<T>(request: &Request<T>) -> bool {
-    *request.method() == Method::GET && !request.headers().contains_key(header::UPGRADE)
-}
 
 /// Returns the agent that must serve the request, or `None` if this agent can.
 pub(crate) fn destination<T>(
@@ -168,30 +67,13 @@ pub(crate) fn destination<T>(
     is_later_hop.then_some(destination)
 }
 
-/// Forwards a request once, without retries.
-pub(crate) async fn send(
-    cx: &Context,
-    destination: Destination,
-    request: Request<Body>,
-) -> Result<Response<Body>, ForwardError> {
-    match (&cx.others, destination) {
-        (Some(others), destination) => others.ask(destination, request).await,
-        (None, Destination::Node(node)) => {
-            let id = node.id.short();
-            Err(ForwardError::unsent(format!(
-                "No path to node {id}: RPC is not enabled on this agent"
-            )))
-        }
-        (None, Destination::Servers) => Err(ForwardError::unsent(NO_LEADER)),
-    }
-}
-
 /// Forwards the request if necessary and returns the response, or `None` if this agent must serve
 /// it. Retries for a limited time during a leader election.
 pub(crate) async fn forward_if_remote(
     cx: &Context,
     request: &Request<Bytes>,
     target: &RequestTarget,
+    route: &RouteAuth,
 ) -> Result<Option<Response<Body>>, HttpError> {
     let hop = request.extensions().get::<Hop>();
     let mut deadline = clock::monotonic() + RPC_HOLD_TIMEOUT;
@@ -205,8 +87,8 @@ pub(crate) async fn forward_if_remote(
         if is_node {
             // A node trusts forwarded requests, so authorize first. Servers authorize for
             // themselves.
-            let query = auth::authorize(cx, request, request.body()).await?;
-            if !auth::is_auth_deferred(request, &query) {
+            let query = auth::authorize(cx, request, request.body(), route).await?;
+            if !auth::is_auth_deferred(route, &query) {
                 forwarded.extensions_mut().insert(StreamAuth::new(cx, &query).into_expiry());
             }
         }
@@ -216,7 +98,7 @@ pub(crate) async fn forward_if_remote(
                 let text = format!("{NO_LEADER}: {}", server.raft().quorum());
                 Err(ForwardError { is_lost: true, ..ForwardError::unsent(text) })
             }
-            Some(destination) => send(cx, destination, forwarded).await,
+            Some(destination) => cx.forward(destination, forwarded).await,
             // This server has just lost leadership and does not know the new leader yet.
             None => Err(ForwardError::unsent(NO_LEADER)),
         };

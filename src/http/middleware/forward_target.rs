@@ -7,7 +7,7 @@ use stead_model::{AllocId, NodeId};
 
 use crate::body;
 use crate::query::Query;
-use crate::v1::client::MetadataRequest;
+use crate::request::MetadataRequest;
 
 /// The resource that a request targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,101 +26,66 @@ pub(crate) enum RequestTarget {
     State,
 }
 
-impl RequestTarget {
-    /// Returns the target of `path`, which follows `/v1/`.
-    pub(crate) fn of(method: &Method, path: &str, query: &Query, sent: &Bytes) -> Self {
-        let (noun, rest) = path.split_once('/').unwrap_or((path, ""));
-        match (noun, rest) {
-            ("client", _) => Self::of_client(method, rest, query, sent),
-            ("agent", "members") => Self::Servers,
-            ("agent", "force-leave") => Self::State,
-            ("agent", "monitor") if query.non_empty("server_id") == Some("leader") => Self::State,
-            ("agent", _) => Self::of_node(query),
-            ("regions" | "metrics", "")
-            | ("jobs", "parse")
-            | ("operator", "raft/info" | "raft/recover") => Self::Agent,
-            ("status", _) | ("event", "stream") => Self::StaleState,
-            ("allocation", _) if rest.ends_with("/checks") => {
-                Self::Alloc(rest.trim_end_matches("/checks").into())
+/// The forwarding column of the route table: the way to derive a request's target.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Forwarding {
+    /// The receiving agent. The request is never forwarded.
+    Agent,
+    /// The node in `?node_id=`, or else the receiving agent.
+    Node,
+    /// The node in the body's `NodeID` field, or else the receiving agent.
+    NodeInBody,
+    /// The leader with `?server_id=leader`, otherwise like `Node`.
+    NodeOrLeader,
+    /// The node that runs the allocation in the path.
+    Alloc,
+    /// Like `Alloc`, for irregular paths. The function extracts the ID from the path.
+    AllocFrom(fn(&str) -> &str),
+    /// The leader, or the receiving server if there is no leader.
+    Members,
+    /// Any server.
+    AnyServer,
+    /// The leader, even with `?stale`.
+    Leader,
+    /// The leader, or any server for a GET with `?stale`.
+    State,
+}
+
+/// A [`Forwarding`] applied to the path of one request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ForwardRule<'a> {
+    pub(crate) forwarding: Forwarding,
+    /// The path after `/v1/`.
+    pub(crate) path: &'a str,
+    /// The value of the first wildcard in the route's pattern.
+    pub(crate) id: &'a str,
+}
+
+impl ForwardRule<'_> {
+    /// Returns the target of the request.
+    pub(crate) fn target(self, method: &Method, query: &Query, body: &Bytes) -> RequestTarget {
+        match self.forwarding {
+            Forwarding::Agent => RequestTarget::Agent,
+            Forwarding::NodeOrLeader if query.text("server_id") == "leader" => RequestTarget::State,
+            Forwarding::Node | Forwarding::NodeOrLeader => node_or_agent(query.text("node_id")),
+            Forwarding::NodeInBody => {
+                node_or_agent(&body::decode::<MetadataRequest>(body).unwrap_or_default().node_id)
             }
+            Forwarding::Alloc => RequestTarget::Alloc(self.id.into()),
+            Forwarding::AllocFrom(extract) => RequestTarget::Alloc(extract(self.path).into()),
+            Forwarding::Members => RequestTarget::Servers,
+            Forwarding::AnyServer => RequestTarget::StaleState,
             // The handler rejects an invalid flag.
-            _ if *method == Method::GET && query.flag("stale", false).unwrap_or(false) => {
-                Self::StaleState
+            Forwarding::State
+                if *method == Method::GET && query.flag("stale", false).unwrap_or(false) =>
+            {
+                RequestTarget::StaleState
             }
-            _ => Self::State,
+            Forwarding::Leader | Forwarding::State => RequestTarget::State,
         }
-    }
-
-    fn of_client(method: &Method, path: &str, query: &Query, sent: &Bytes) -> Self {
-        let mut parts = path.splitn(3, '/');
-        match (parts.next().unwrap_or_default(), parts.next(), parts.next()) {
-            ("fs", Some(_), Some(id)) | ("allocation", Some(id), _) => Self::Alloc(id.into()),
-            // Nomad takes the node ID of a metadata update from the body.
-            ("metadata", None, None) if *method != Method::GET => {
-                let request = body::decode::<MetadataRequest>(sent).unwrap_or_default();
-                match request.node_id.as_str() {
-                    "" => Self::Agent,
-                    id => Self::Node(id.into()),
-                }
-            }
-            _ => Self::of_node(query),
-        }
-    }
-
-    fn of_node(query: &Query) -> Self {
-        query.non_empty("node_id").map_or(Self::Agent, |id| Self::Node(id.into()))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn of(method: &str, target: &str, sent: &'static str) -> RequestTarget {
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let method = method.parse().unwrap();
-        RequestTarget::of(&method, path, &Query::parse(query), &Bytes::from_static(sent.as_bytes()))
-    }
-
-    #[test]
-    fn the_state_is_the_leaders_unless_an_old_one_will_do() {
-        for (method, target) in [
-            ("GET", "jobs"),
-            ("PUT", "jobs?stale"),
-            ("GET", "job/a?stale=false"),
-            ("PUT", "search"),
-        ] {
-            assert_eq!(of(method, target, ""), RequestTarget::State, "{target}");
-        }
-        assert_eq!(of("GET", "agent/members", ""), RequestTarget::Servers);
-        for target in ["jobs?stale", "job/a/b?index=3&stale=true", "event/stream"] {
-            assert_eq!(of("GET", target, ""), RequestTarget::StaleState, "{target}");
-        }
-    }
-
-    #[test]
-    fn what_only_a_node_knows_is_asked_of_it() {
-        for target in
-            ["client/fs/logs/a?task=x", "client/allocation/a/exec", "allocation/a/checks?stale"]
-        {
-            assert_eq!(of("GET", target, ""), RequestTarget::Alloc("a".into()), "{target}");
-        }
-        for target in
-            ["client/stats?node_id=n", "agent/monitor?node_id=n", "client/images?node_id=n"]
-        {
-            assert_eq!(of("GET", target, ""), RequestTarget::Node("n".into()), "{target}");
-        }
-        let body = r#"{"NodeID": "n", "Meta": {"a": "b"}}"#;
-        assert_eq!(of("PUT", "client/metadata", body), RequestTarget::Node("n".into()));
-    }
-
-    #[test]
-    fn the_agent_answers_for_itself() {
-        for target in
-            ["agent/self", "agent/health", "client/stats", "jobs/parse", "regions", "metrics"]
-        {
-            assert_eq!(of("GET", target, ""), RequestTarget::Agent, "{target}");
-        }
-        assert_eq!(of("PUT", "client/metadata", r#"{"Meta": {"a": "b"}}"#), RequestTarget::Agent);
-    }
+fn node_or_agent(id: &str) -> RequestTarget {
+    if id.is_empty() { RequestTarget::Agent } else { RequestTarget::Node(id.into()) }
 }

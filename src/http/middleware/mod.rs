@@ -1,4 +1,6 @@
 //! Layers that run before a handler: limits, authentication, authorization and forwarding.
+//!
+//! Middleware never imports a handler or the route table. `router` passes in the matched route.
 
 pub(crate) mod auth;
 pub(crate) mod body_budget;

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use crate::error::HttpError;
 
 /// Returns the response if the request needs no routing.
-pub(crate) fn answer(request: &Request<Body>, path: &str) -> Option<Response> {
+pub(crate) fn respond(request: &Request<Body>, path: &str) -> Option<Response> {
     if let Some(target) = redirect_target(path) {
         return Some(redirect(&target, request.uri().query()));
     }
@@ -63,12 +63,12 @@ fn cors_preflight(headers: &HeaderMap, path: &str) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     let is_allowed = methods.iter().any(|method| requested.as_bytes() == method.as_bytes());
     if is_allowed && headers.contains_key(header::ORIGIN) {
-        let answer = response.headers_mut();
-        add_cors_headers(answer, true);
-        answer.insert(header::ACCESS_CONTROL_ALLOW_METHODS, requested.clone());
+        let response_headers = response.headers_mut();
+        add_cors_headers(response_headers, true);
+        response_headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, requested.clone());
         let request_headers = HeaderName::from_static("access-control-request-headers");
         if let Some(requested) = headers.get(request_headers) {
-            answer.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
+            response_headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
         }
     }
     with_vary(response, "Origin, Access-Control-Request-Method, Access-Control-Request-Headers")

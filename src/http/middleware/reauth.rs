@@ -4,16 +4,19 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::{Response, Uri};
+use axum::body::{Body, Bytes};
+use axum::http::{Request, Response, Uri};
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::{StreamExt as _, stream};
 use stead_model::acl::Acl;
 use stead_server::Server;
 
 use super::auth;
+use super::permissions::RouteAuth;
 use crate::context::Context;
-use crate::query::{Principal, Query};
+use crate::error::HttpError;
+use crate::principal::Principal;
+use crate::query::Query;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a failed check is confirmed.
@@ -26,16 +29,16 @@ pub struct AuthExpiry(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
 impl std::fmt::Debug for AuthExpiry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Lasting")
+        f.write_str("AuthExpiry")
     }
 }
 
 impl AuthExpiry {
     /// Completes when access is revoked.
     pub async fn over(self) {
-        let over = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        match over {
-            Some(over) => over.await,
+        let revoked = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        match revoked {
+            Some(revoked) => revoked.await,
             None => std::future::pending().await,
         }
     }
@@ -59,14 +62,14 @@ enum AuthSource {
 }
 
 impl AuthSource {
-    async fn resolves_to(&self, access: &Acl, token: &str) -> bool {
+    async fn resolves_to(&self, acl: &Acl, token: &str) -> bool {
         match self {
             Self::Local(server) => {
                 let token = Some(token).filter(|token| !token.is_empty());
-                matches!(server.access(token).await, Ok(Ok(current)) if current == *access)
+                matches!(server.access(token).await, Ok(Ok(current)) if current == *acl)
             }
-            Self::Remote(cx, uri) => match auth::asked(cx, uri, token).await {
-                Ok(current) => current == *access,
+            Self::Remote(cx, uri) => match auth::remote_acl(cx, uri, token).await {
+                Ok(current) => current == *acl,
                 // Unreachable servers do not close the stream.
                 Err(error) => !error.is_denial(),
             },
@@ -77,8 +80,8 @@ impl AuthSource {
 /// Returns whether the caller is local root or was authorized by another agent. Neither has a token
 /// to re-check.
 fn is_trusted(query: &Query) -> bool {
-    let Principal { acl: access, token, .. } = query.principal();
-    *access == Acl::Everything && token.reveal().is_empty()
+    let Principal { acl, token, .. } = query.principal();
+    *acl == Acl::Everything && token.reveal().is_empty()
 }
 
 impl StreamAuth {
@@ -100,17 +103,17 @@ impl StreamAuth {
     /// changed.
     pub(crate) async fn is_valid(&self) -> bool {
         let Some(source) = &self.source else { return true };
-        let Principal { acl: access, token, .. } = self.query.principal();
-        if source.resolves_to(access, token.reveal()).await {
+        let Principal { acl, token, .. } = self.query.principal();
+        if source.resolves_to(acl, token.reveal()).await {
             return true;
         }
         // A follower may not have replicated a new token yet.
         tokio::time::sleep(CONFIRM_DELAY).await;
-        source.resolves_to(access, token.reveal()).await
+        source.resolves_to(acl, token.reveal()).await
     }
 
     /// Completes when access is revoked. Never completes if the ACL cannot change.
-    pub(crate) async fn over(self) {
+    pub(crate) async fn revoked(self) {
         if self.source.is_none() {
             std::future::pending::<()>().await;
         }
@@ -121,22 +124,22 @@ impl StreamAuth {
 
     /// Converts to the expiry signal of a stream that this agent forwards to a node.
     pub(crate) fn into_expiry(self) -> AuthExpiry {
-        AuthExpiry(Arc::new(Mutex::new(Some(self.over().boxed()))))
+        AuthExpiry(Arc::new(Mutex::new(Some(self.revoked().boxed()))))
     }
 
     /// Wraps a response so that its body fails when the caller loses access.
-    pub(crate) fn guard(self, response: Response<Body>) -> Response<Body> {
+    fn guard(self, response: Response<Body>) -> Response<Body> {
         if self.source.is_none() {
             return response;
         }
         response.map(|body| {
-            let over = self.clone().over().boxed();
-            let chunks = Some((body.into_data_stream(), over, self));
+            let revoked = self.clone().revoked().boxed();
+            let chunks = Some((body.into_data_stream(), revoked, self));
             Body::from_stream(stream::unfold(chunks, |chunks| async {
-                let (mut chunks, mut over, auth) = chunks?;
+                let (mut chunks, mut revoked, auth) = chunks?;
                 let chunk = tokio::select! {
                     biased;
-                    () = &mut over => None,
+                    () = &mut revoked => None,
                     chunk = chunks.next() => Some(chunk),
                 };
                 // Check each chunk only if that needs no round trip to remote servers.
@@ -145,13 +148,30 @@ impl StreamAuth {
                 let Some(chunk) = chunk else {
                     // Abort with an error, so that the client does not mistake this for the end of
                     // the data.
-                    let over = axum::Error::new(
+                    let error = axum::Error::new(
                         "permission to read this stream has expired or was revoked",
                     );
-                    return Some((Err(over), None));
+                    return Some((Err(error), None));
                 };
-                Some((chunk?, Some((chunks, over, auth))))
+                Some((chunk?, Some((chunks, revoked, auth))))
             }))
         })
     }
+}
+
+/// Closes a followed log or file when the caller loses access. Other responses are unchanged.
+pub(crate) async fn guard_followed_stream(
+    cx: &Context,
+    request: &Request<Bytes>,
+    route: &RouteAuth,
+    response: Response<Body>,
+) -> Result<Response<Body>, HttpError> {
+    let path = request.uri().path();
+    let is_followed =
+        path.starts_with("/v1/client/fs/logs/") || path.starts_with("/v1/client/fs/stream/");
+    if !is_followed || cx.acl().is_none() {
+        return Ok(response);
+    }
+    let query = auth::authorize(cx, request, request.body(), route).await?;
+    Ok(StreamAuth::for_uri(cx, &query, request.uri()).guard(response))
 }

@@ -3,8 +3,9 @@
 //! The read routes require no permission. Their handlers show a client token only its own policies
 //! and roles.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
-use axum::http::Method;
 use serde_json::{Value, json};
 use stead_api::acl::{self, PolicyRequest, RoleRequest};
 use stead_model::Index;
@@ -13,54 +14,12 @@ use stead_server::ServerError;
 use stead_state::{AclChange, RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
-use super::{acl_tokens, crud, view};
+use super::{crud, view};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
-
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    let Some(acl) = &cx.acl() else { return acls_disabled(path, query) };
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match path.split_once('/').unwrap_or((path, "")) {
-        ("bootstrap", "") if write => acl_tokens::bootstrap(cx, query, body).await,
-        ("rotate", "") if write => {
-            cx.server()?.rotate_management_token().await.map(response::empty).map_err(acl_error)
-        }
-        ("policies", "") if *method == Method::GET => policies(cx, query).await,
-        ("policy", "self") if *method == Method::GET => own_policies(cx, query).await,
-        ("policy", name) => policy(cx, method, query, name, body).await,
-        ("roles", "") if *method == Method::GET => roles(cx, query).await,
-        ("role", id) => role(cx, method, query, id, body).await,
-        ("auth-methods", "") if *method == Method::GET => response::indexed(query, 1, &json!([])),
-        ("tokens" | "token", _) => acl_tokens::route(cx, (acl, method), path, query, body).await,
-        (
-            "auth-method" | "auth-methods" | "binding-rule" | "binding-rules" | "login" | "oidc"
-            | "identity",
-            _,
-        ) => Err(HttpError::unsupported_feature(path)),
-        ("bootstrap" | "rotate" | "policies" | "roles", "") => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::unknown_path()),
-    }
-}
-
-/// Returns Nomad's response when ACLs are disabled.
-fn acls_disabled(path: &str, query: &Query) -> HandlerResult {
-    match path {
-        "policy/self" => Err(HttpError::nomad(ErrorKind::Denied, "Permission denied")),
-        "token/self" => {
-            acl_tokens::placeholder_token(query, "acls-disabled", "ACLs disabled token", &[])
-        }
-        _ => Err(HttpError::bad_request("ACL support disabled")),
-    }
-}
 
 /// Maps a server error. As in Nomad, an invalid ACL object is a 400.
 pub(crate) fn acl_error(error: ServerError) -> HttpError {
@@ -90,7 +49,7 @@ fn stub(policy: &AclPolicy) -> Value {
     })
 }
 
-async fn policies(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn policies(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     blocking_query::rows(cx, query, &[Topic::Table(Table::AclPolicies)], |state| {
         let visible = state
@@ -103,7 +62,7 @@ async fn policies(cx: &Context, query: &Query) -> HandlerResult {
 }
 
 /// Lists the caller's policies. As in Nomad, the response is null if there are none.
-async fn own_policies(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn own_policies(cx: &Context, query: &Query) -> HandlerResult {
     blocking_query::value(cx, query, &[Topic::Table(Table::AclPolicies)], |state| {
         let own = match &query.principal().acl {
             Acl::Everything => Vec::new(),
@@ -115,36 +74,22 @@ async fn own_policies(cx: &Context, query: &Query) -> HandlerResult {
     .await
 }
 
-async fn policy(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    name: &str,
-    body: &Bytes,
-) -> HandlerResult {
-    match *method {
-        _ if name.is_empty() => Err(HttpError::bad_request("Missing Policy Name")),
-        Method::GET => {
-            if !has_policy(query, name) {
-                query.require(Permission::Management)?;
-            }
-            let topic = Topic::Row(RowKey::AclPolicy(name.into()));
-            let missing = "ACL policy not found";
-            blocking_query::object(cx, query, &[topic], missing, |state| {
-                match state.acl_policy(name) {
-                    Some(policy) => (policy.modify_index, Some(policy_view(policy))),
-                    None => (state.table_index(Table::AclPolicies).max(1), None),
-                }
-            })
-            .await
-        }
-        Method::PUT | Method::POST => put_policy(cx, name, body).await,
-        Method::DELETE => {
-            let change = AclChange::DeletePolicy(name.to_owned());
-            apply_change(cx, change).await.map(response::empty)
-        }
-        _ => Err(HttpError::invalid_method()),
+pub(crate) async fn read_policy(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    if !has_policy(query, name) {
+        query.require(Permission::Management)?;
     }
+    let topic = Topic::Row(RowKey::AclPolicy(name.into()));
+    blocking_query::object(cx, query, &[topic], "ACL policy not found", |state| {
+        match state.acl_policy(name) {
+            Some(policy) => (policy.modify_index, Some(policy_view(policy))),
+            None => (state.table_index(Table::AclPolicies).max(1), None),
+        }
+    })
+    .await
+}
+
+pub(crate) async fn delete_policy(cx: &Context, name: &str) -> HandlerResult {
+    apply_change(cx, AclChange::DeletePolicy(name.to_owned())).await.map(response::empty)
 }
 
 /// Returns the full policy, including the fields that Nomad's HCL parser adds.
@@ -156,14 +101,14 @@ fn policy_view(policy: &AclPolicy) -> Value {
     json
 }
 
-async fn put_policy(cx: &Context, name: &str, body: &Bytes) -> HandlerResult {
-    let body: PolicyRequest = body::decode(body)?;
-    if body.name != crate::query::unescape(name) {
+pub(crate) async fn put_policy(cx: &Context, name: &str, body: &Bytes) -> HandlerResult {
+    let request: PolicyRequest = body::decode(body)?;
+    if request.name != crate::query::unescape(name) {
         return Err(HttpError::bad_request("ACL policy name does not match request path"));
     }
-    let parsed = stead_jobspec::parse_policy(&body.rules);
+    let parsed = stead_jobspec::parse_policy(&request.rules);
     let parsed = parsed.map_err(|error| stead_jobspec::format_error(&error).trim_end().to_owned());
-    let mut policy = acl::policy(body, parsed).map_err(HttpError::bad_request)?;
+    let mut policy = acl::policy(request, parsed).map_err(HttpError::bad_request)?;
     policy.hash = crud::hash(&view::value(&policy));
     apply_change(cx, AclChange::PutPolicy(Box::new(policy))).await.map(response::empty)
 }
@@ -185,7 +130,7 @@ fn role_value(state: &State, role: &AclRole) -> Value {
     view::value(&role)
 }
 
-async fn roles(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn roles(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     blocking_query::rows(cx, query, &[Topic::Table(Table::AclRoles)], |state| {
         let visible = state.acl_roles().filter(|role| role.id.starts_with(&prefix));
@@ -196,48 +141,43 @@ async fn roles(cx: &Context, query: &Query) -> HandlerResult {
     .await
 }
 
-async fn role(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    id: &str,
-    body: &Bytes,
-) -> HandlerResult {
-    match *method {
-        Method::GET if !id.is_empty() => {
-            let name = id.strip_prefix("name/");
-            let find = |state: &State| match name {
-                Some(name) => state.acl_role_named(name).cloned(),
-                None => state.acl_role(id).cloned(),
-            };
-            // A role that the caller may not see is reported as not found.
-            let missing = "ACL role not found";
-            let topic = Topic::Table(Table::AclRoles);
-            blocking_query::object(cx, query, &[topic], missing, |state| {
-                match find(state).filter(|role| can_see_role(query, role)) {
-                    Some(role) => (role.modify_index, Some(role_value(state, &role))),
-                    None => (state.table_index(Table::AclRoles).max(1), None),
-                }
-            })
-            .await
-        }
-        Method::PUT | Method::POST => put_role(cx, query, id, body).await,
-        Method::DELETE if !id.is_empty() => {
-            apply_change(cx, AclChange::DeleteRole(id.to_owned())).await.map(response::empty)
-        }
-        _ => Err(HttpError::invalid_method()),
-    }
+pub(crate) async fn read_role(cx: &Context, query: &Query, id: &str) -> HandlerResult {
+    find_role(cx, query, |state| state.acl_role(id).cloned()).await
 }
 
-async fn put_role(cx: &Context, query: &Query, id: &str, body: &Bytes) -> HandlerResult {
-    let body: RoleRequest = body::decode(body)?;
-    if !id.is_empty() && body.id != id {
+pub(crate) async fn read_role_by_name(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    find_role(cx, query, |state| state.acl_role_named(name).cloned()).await
+}
+
+/// A role that the caller may not see is reported as not found.
+async fn find_role(
+    cx: &Context,
+    query: &Query,
+    find: impl Fn(&State) -> Option<Arc<AclRole>>,
+) -> HandlerResult {
+    let topic = Topic::Table(Table::AclRoles);
+    blocking_query::object(cx, query, &[topic], "ACL role not found", |state| {
+        match find(state).filter(|role| can_see_role(query, role)) {
+            Some(role) => (role.modify_index, Some(role_value(state, &role))),
+            None => (state.table_index(Table::AclRoles).max(1), None),
+        }
+    })
+    .await
+}
+
+pub(crate) async fn delete_role(cx: &Context, id: &str) -> HandlerResult {
+    apply_change(cx, AclChange::DeleteRole(id.to_owned())).await.map(response::empty)
+}
+
+pub(crate) async fn put_role(cx: &Context, query: &Query, id: &str, body: &Bytes) -> HandlerResult {
+    let request: RoleRequest = body::decode(body)?;
+    if !id.is_empty() && request.id != id {
         return Err(HttpError::bad_request("ACL role ID does not match request path"));
     }
-    if !body.id.is_empty() && cx.state()?.acl_role(&body.id).is_none() {
-        return Err(HttpError::bad_request(format!("cannot find role {}", body.id)));
+    if !request.id.is_empty() && cx.state()?.acl_role(&request.id).is_none() {
+        return Err(HttpError::bad_request(format!("cannot find role {}", request.id)));
     }
-    let mut role = acl::role(body, stead_sys::ids::uuid()).map_err(HttpError::bad_request)?;
+    let mut role = acl::role(request, stead_sys::ids::uuid()).map_err(HttpError::bad_request)?;
     role.hash = crud::hash(&view::value(&role));
     let id = role.id.clone();
     let index = apply_change(cx, AclChange::PutRole(Box::new(role))).await?;

@@ -2,18 +2,18 @@
 //! and to the token itself.
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api::acl::{self, TokenRequest};
 use stead_model::acl::{ANONYMOUS, AclToken, Permission, RoleLink, Secret, TokenType};
 use stead_model::{Index, Timestamp};
 use stead_state::{AclChange, RowKey, State, Table, Topic};
+use stead_sys::error::ErrorKind;
 use stead_sys::{clock, ids};
 
 use super::acl::{acl_error, apply_change};
 use super::{crud, view};
-use crate::context::{Acl, Context};
+use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
@@ -59,35 +59,22 @@ fn hash(token: &AclToken) -> String {
     crud::hash(&json!([token.name, token.kind, token.policies, token.roles, token.global]))
 }
 
-/// `/v1/acl/tokens` and `/v1/acl/token…`.
-pub(crate) async fn route(
-    cx: &Context,
-    (acl, method): (&Acl, &Method),
-    path: &str,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    let write = matches!(*method, Method::PUT | Method::POST);
-    let accessor = path.strip_prefix("token").unwrap_or_default().trim_start_matches('/');
+/// Replaces the derived management token on all servers.
+pub(crate) async fn rotate(cx: &Context) -> HandlerResult {
+    cx.server()?.rotate_management_token().await.map(response::empty).map_err(acl_error)
+}
+
+/// Returns Nomad's response to `path`, which follows `/v1/acl/`, when ACLs are disabled.
+pub(crate) fn acls_disabled(path: &str, query: &Query) -> HandlerResult {
     match path {
-        "tokens" if *method == Method::GET => return list(cx, query).await,
-        "tokens" => return Err(HttpError::invalid_method()),
-        "token/self" if *method == Method::GET => return read_self(cx, query).await,
-        "token/onetime" | "token/onetime/exchange" => {
-            return Err(HttpError::unsupported_feature("one-time tokens"));
-        }
-        "token/" => return Err(HttpError::bad_request("Missing Token Accessor")),
-        _ => {}
+        "policy/self" => Err(HttpError::nomad(ErrorKind::Denied, "Permission denied")),
+        "token/self" => placeholder_token(query, "acls-disabled", "ACLs disabled token", &[]),
+        _ => Err(HttpError::bad_request("ACL support disabled")),
     }
-    match *method {
-        Method::GET if !accessor.is_empty() => read_token(cx, query, accessor).await,
-        Method::DELETE if !accessor.is_empty() => {
-            let change = AclChange::DeleteTokens(vec![accessor.to_owned()]);
-            apply_change(cx, change).await.map(response::empty)
-        }
-        _ if write => put(cx, acl, query, accessor, body).await,
-        _ => Err(HttpError::invalid_method()),
-    }
+}
+
+pub(crate) async fn delete(cx: &Context, accessor: &str) -> HandlerResult {
+    apply_change(cx, AclChange::DeleteTokens(vec![accessor.to_owned()])).await.map(response::empty)
 }
 
 /// Returns a token with the current names of its roles and without deleted roles.
@@ -97,7 +84,7 @@ fn token_view(state: &State, token: &AclToken) -> Value {
     view::value(&AclToken { roles: roles.collect(), ..token.clone() })
 }
 
-async fn list(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     let only_global = query.flag("global", false)?;
     blocking_query::rows(cx, query, &[Topic::Table(Table::AclTokens)], |state| {
@@ -119,7 +106,7 @@ async fn list(cx: &Context, query: &Query) -> HandlerResult {
 }
 
 /// Responds with a placeholder token, for a caller without a token.
-pub(crate) fn placeholder_token(
+fn placeholder_token(
     query: &Query,
     accessor: &str,
     name: &str,
@@ -135,7 +122,7 @@ pub(crate) fn placeholder_token(
 }
 
 /// Returns the caller's token. As in Nomad, a workload identity is not found.
-async fn read_self(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn read_self(cx: &Context, query: &Query) -> HandlerResult {
     let secret = query.principal().token.reveal();
     if secret.is_empty() {
         return placeholder_token(query, ANONYMOUS, "Anonymous Token", &[ANONYMOUS]);
@@ -168,7 +155,7 @@ fn derived_management_token(secret: &str) -> AclToken {
 
 const NOT_FOUND: &str = "ACL token not found";
 
-async fn read_token(cx: &Context, query: &Query, accessor: &str) -> HandlerResult {
+pub(crate) async fn read_token(cx: &Context, query: &Query, accessor: &str) -> HandlerResult {
     let state = cx.state()?;
     let caller = state.acl_token_of(query.principal().token.reveal());
     if caller.is_none_or(|caller| caller.accessor_id != accessor) {
@@ -185,19 +172,19 @@ async fn read_token(cx: &Context, query: &Query, accessor: &str) -> HandlerResul
 }
 
 /// Creates a token, or updates the token that the path names.
-async fn put(
+pub(crate) async fn put(
     cx: &Context,
-    acl: &Acl,
     query: &Query,
     accessor: &str,
     body: &Bytes,
 ) -> HandlerResult {
-    let body: TokenRequest = body::decode(body)?;
-    if !accessor.is_empty() && body.accessor_id != accessor {
+    let request: TokenRequest = body::decode(body)?;
+    if !accessor.is_empty() && request.accessor_id != accessor {
         return Err(HttpError::bad_request("ACL token accessor does not match request path"));
     }
     let (new, now) = ((ids::uuid(), ids::uuid()), Timestamp(clock::unix_nanos()));
-    let token = acl::token(body, new, acl.lifetime, now).map_err(HttpError::bad_request)?;
+    let ttl_bounds = cx.acl().unwrap_or_default().lifetime;
+    let token = acl::token(request, new, ttl_bounds, now).map_err(HttpError::bad_request)?;
     let token = AclToken { hash: Some(hash(&token)), ..token };
     let id = token.accessor_id.clone();
     let token = Box::new(token);

@@ -1,71 +1,39 @@
 //! `/v1/agent/…`, `/v1/status/…`, `/v1/regions` and `/v1/system/…`.
 
 use axum::body::{Body, Bytes};
-use axum::http::{Method, header};
+use axum::http::header;
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use futures::StreamExt as _;
 use serde_json::json;
 
-use super::raft;
+use super::{client, client_fs};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::node_api::NodeApiError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
-/// `GET /v1/agent/…`.
-pub(crate) async fn agent(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-) -> HandlerResult {
-    match (path, method) {
-        ("self", &Method::GET) => response::plain(query, &cx.facts.agent_self()),
-        ("members", &Method::GET) => response::plain(query, &cx.facts.members()),
-        ("health", &Method::GET) => health(cx, query),
-        ("servers", &Method::GET) => {
-            let known = cx.others.as_ref().and_then(|forwarder| forwarder.servers());
-            response::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
-        }
-        ("servers", &(Method::PUT | Method::POST)) => raft::set_servers(cx, query),
-        ("join", &(Method::PUT | Method::POST)) => raft::join(cx, query),
-        ("force-leave", &(Method::PUT | Method::POST)) => raft::force_leave(cx, query).await,
-        ("host", &Method::GET) => Err(denied()),
-        (path, _) if path.starts_with("pprof/") => Err(denied()),
-        ("monitor", &Method::GET) => monitor(cx, query),
-        ("monitor/export", &Method::GET) => {
-            Err(HttpError::bad_request("Either -service-name or -on-disk must be set"))
-        }
-        // Nomad's response when gossip encryption is disabled.
-        (path, _) if path.starts_with("keyring/") => Err(HttpError::nomad(
-            stead_sys::error::ErrorKind::Internal,
-            "1/1 nodes reported failure",
-        )),
-        ("schedulers/config", &Method::GET) => schedulers(cx, query),
-        ("reload", &Method::GET) => Err(HttpError::invalid_method()),
-        ("schedulers" | "schedulers/config" | "reload", _) => {
-            Err(HttpError::unsupported_feature(path))
-        }
-        ("self" | "members" | "health" | "servers" | "join" | "force-leave", _) => {
-            Err(HttpError::invalid_method())
-        }
-        _ => Err(HttpError::unknown_path()),
-    }
+pub(crate) fn read_self(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &cx.facts.agent_self())
 }
 
-fn denied() -> HttpError {
-    HttpError::nomad(stead_sys::error::ErrorKind::Denied, "Permission denied")
+pub(crate) fn members(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &cx.facts.members())
+}
+
+pub(crate) fn servers(cx: &Context, query: &Query) -> HandlerResult {
+    let known = cx.others.as_ref().and_then(|forwarder| forwarder.servers());
+    response::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
 }
 
 /// Streams the agent's log as Nomad's frames, or as raw lines with `?plain`.
-fn monitor(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) fn monitor(cx: &Context, query: &Query) -> HandlerResult {
     let level = query.non_empty("log_level").unwrap_or("info");
     let Ok(min_level) = level.parse::<tracing::Level>() else {
         return Err(HttpError::bad_request(format!("Unknown log level: {level}")));
     };
-    super::client::check_node(cx, query)?;
+    client::check_node(cx, query)?;
     if query.non_empty("server_id").is_some_and(|id| id != "leader") {
         return Err(HttpError::unsupported_feature("monitoring a server other than `leader`"));
     }
@@ -84,7 +52,7 @@ fn monitor(cx: &Context, query: &Query) -> HandlerResult {
         Bytes::from(json!({ "Data": data, "FileEvent": "log" }).to_string())
     };
     let frames = lines.map(move |line| line.map(frame)).boxed();
-    Ok(super::client::framed(frames, "application/json"))
+    Ok(client_fs::framed(frames, "application/json"))
 }
 
 /// Converts a log line to Nomad's JSON log format. A line that is already JSON is unchanged.
@@ -96,12 +64,12 @@ fn json_log_line(line: &Bytes) -> Bytes {
     });
     let Some((time, level, message)) = parts else { return line.clone() };
     let level = level.to_lowercase();
-    let json_log_line = json!({ "@level": level, "@message": message, "@timestamp": time });
-    Bytes::from(format!("{json_log_line}\n"))
+    let entry = json!({ "@level": level, "@message": message, "@timestamp": time });
+    Bytes::from(format!("{entry}\n"))
 }
 
 /// Returns the scheduler worker configuration.
-fn schedulers(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) fn schedulers(cx: &Context, query: &Query) -> HandlerResult {
     let members = cx.facts.members();
     let name = |field: &str| members[field].as_str().unwrap_or_default().to_owned();
     response::plain(
@@ -114,7 +82,7 @@ fn schedulers(cx: &Context, query: &Query) -> HandlerResult {
     )
 }
 
-fn health(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {
     let kind = query.text("type");
     let wants = |name: &str| kind.is_empty() || kind == name;
     let ok = json!({ "ok": true, "message": "ok" });
@@ -140,13 +108,12 @@ fn health(cx: &Context, query: &Query) -> HandlerResult {
     Err(HttpError::nomad(stead_sys::error::ErrorKind::Internal, health.to_string()))
 }
 
-/// `GET /v1/status/leader` and `/v1/status/peers`.
-pub(crate) fn status(cx: &Context, path: &str, query: &Query) -> HandlerResult {
-    match path {
-        "leader" => response::plain(query, &cx.facts.leader()),
-        "peers" => response::plain(query, &cx.facts.peers()),
-        _ => Err(HttpError::unknown_path()),
-    }
+pub(crate) fn leader(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &cx.facts.leader())
+}
+
+pub(crate) fn peers(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &cx.facts.peers())
 }
 
 /// `GET /v1/regions`.
@@ -154,18 +121,17 @@ pub(crate) fn regions(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &[cx.facts.region()])
 }
 
-/// `PUT /v1/system/…`.
-pub(crate) async fn system(cx: &Context, method: &Method, path: &str) -> HandlerResult {
-    if !matches!(*method, Method::PUT | Method::POST) {
-        return Err(HttpError::invalid_method());
-    }
-    let server = cx.server()?;
-    let done = match path {
-        "gc" => server.force_collect().await,
-        "reconcile/summaries" => server.reconcile_summaries().await.map(drop),
-        _ => return Err(HttpError::unknown_path()),
-    };
-    done.map_err(|error| HttpError::from_error(error.kind(), &error))?;
+/// `PUT /v1/system/gc`.
+pub(crate) async fn gc(cx: &Context) -> HandlerResult {
+    let result = cx.server()?.force_collect().await;
+    result.map_err(|error| HttpError::from_error(error.kind(), &error))?;
+    Ok(Body::empty().into_response())
+}
+
+/// `PUT /v1/system/reconcile/summaries`.
+pub(crate) async fn reconcile_summaries(cx: &Context) -> HandlerResult {
+    let result = cx.server()?.reconcile_summaries().await;
+    result.map_err(|error| HttpError::from_error(error.kind(), &error))?;
     Ok(Body::empty().into_response())
 }
 
@@ -175,8 +141,8 @@ mod tests {
 
     #[test]
     fn converts_log_lines_to_json() {
-        let line = Bytes::from("2026-12-20T21:12:17.144824Z  INFO stead::agent::run: it runs\n");
-        let expected = r#"{"@level":"info","@message":"stead::agent::run: it runs","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
+        let line = Bytes::from("2026-12-20T21:12:17.144824Z  INFO stead::agent::run: started\n");
+        let expected = r#"{"@level":"info","@message":"stead::agent::run: started","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
         assert_eq!(json_log_line(&line), format!("{expected}\n"));
         for other in
             ["{\"level\":\"INFO\"}\n", "(3 log lines dropped: the reader is too slow)\n", "\n"]

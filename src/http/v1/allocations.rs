@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::http::Method;
 use serde_json::json;
 use stead_model::{AllocId, Allocation};
 use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use super::view::{self, AllocStubOptions};
-use super::{client, services};
 use crate::blocking_query;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -64,40 +62,11 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     };
     let filter_view = |alloc: &Arc<Allocation>| view::alloc_view(alloc);
     let render = |_: &State, alloc: Arc<Allocation>| view::alloc_stub(&alloc, options);
-    blocking_query::typed_rows(
-        cx,
-        query,
-        &[Topic::Table(Table::Allocs)],
-        find,
-        (filter_view, render),
-    )
-    .await
+    blocking_query::typed_rows(cx, query, &[Topic::Table(Table::Allocs)], find, filter_view, render)
+        .await
 }
 
-/// `/v1/allocation/<id>…`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-) -> HandlerResult {
-    let (id, action) = path.split_once('/').unwrap_or((path, ""));
-    let id = AllocId::from(id);
-    match (action, method) {
-        ("", &Method::GET) => alloc(cx, query, &id).await,
-        ("stop", &(Method::PUT | Method::POST)) => stop(cx, query, &id).await,
-        ("services", &Method::GET) => {
-            let topic = Topic::Row(RowKey::Alloc(id.clone()));
-            let alloc = |state: &State| state.alloc(&id).cloned().into_iter().collect();
-            services::list_for_allocs(cx, query, topic, alloc).await
-        }
-        ("checks", &Method::GET) => client::checks(cx, query, &id).await,
-        ("" | "stop" | "services" | "checks", _) => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::not_found("resource not found")),
-    }
-}
-
-async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
+pub(crate) async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
     check_id("alloc", id.as_str())?;
     let topics = [Topic::Row(RowKey::Alloc(id.clone()))];
     blocking_query::object(cx, query, &topics, "alloc not found", |state| match state.alloc(id) {
@@ -107,7 +76,7 @@ async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
     .await
 }
 
-async fn stop(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
+pub(crate) async fn stop(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
     let no_delay = query.flag("no_shutdown_delay", false)?;
     if cx.state()?.alloc(id).is_none() {
         return Err(HttpError::not_found("allocation not found"));

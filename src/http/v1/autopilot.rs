@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -55,22 +55,8 @@ impl Default for Settings {
     }
 }
 
-/// `/v1/operator/autopilot/…`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match path {
-        "configuration" if *method == Method::GET => response::plain(query, &config(cx)?),
-        "configuration" if write => set_config(cx, query, body).await,
-        "health" if *method == Method::GET => health(cx, query),
-        "configuration" | "health" => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::unknown_path()),
-    }
+pub(crate) fn read_config(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &config(cx)?)
 }
 
 fn config(cx: &Context) -> Result<Value, HttpError> {
@@ -84,7 +70,7 @@ fn config(cx: &Context) -> Result<Value, HttpError> {
     }))
 }
 
-async fn set_config(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+pub(crate) async fn set_config(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let parse_error =
         |text: &str| HttpError::bad_request(format!("Error parsing autopilot config: {text}"));
     let settings: Settings = body::decode(body)?;
@@ -153,14 +139,14 @@ fn cluster_health(cx: &Context) -> Result<ClusterHealth, HttpError> {
 }
 
 /// As in Nomad, the status is 429 with the same body if any server is unhealthy.
-fn health(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {
     let cluster = cluster_health(cx)?;
     let is_healthy = cluster.is_healthy();
     let ClusterHealth { servers, tolerance } = cluster;
     let entries = servers.iter().map(|(server, is_ok)| {
         let silence = server.silence.unwrap_or_default().as_millis();
         let silence = Nanos::from_millis(i64::try_from(silence).unwrap_or(i64::MAX));
-        let mut entries = json!({
+        let mut entry = json!({
             "ID": server.id,
             "Name": format!("{}.{}", server.name, cx.facts.region()),
             "Address": server.address,
@@ -175,18 +161,18 @@ fn health(cx: &Context, query: &Query) -> HandlerResult {
             "StableSince": server.since.filter(|_| *is_ok).unwrap_or_default().rfc3339(),
         });
         if let Some(problem) = problem(cx, &server.id) {
-            entries["Trouble"] = problem.into();
+            entry["Trouble"] = problem.into();
         }
-        entries
+        entry
     });
-    let answer = json!({
+    let body = json!({
         "Healthy": is_healthy,
         "FailureTolerance": tolerance,
         "Servers": entries.collect::<Vec<_>>(),
         "Leader": servers.iter().find(|(server, _)| server.is_leader).map_or("", |(server, _)| &server.id),
         "Voters": servers.iter().filter(|(server, _)| server.is_voter).map(|(server, _)| &server.id).collect::<Vec<_>>(),
     });
-    let mut response = response::plain(query, &answer)?.into_response();
+    let mut response = response::plain(query, &body)?.into_response();
     if !is_healthy {
         *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
     }

@@ -80,8 +80,10 @@ pub(crate) fn read_permission(rows: RowTable, key: &str) -> Permission<'_> {
 pub(crate) async fn get(
     cx: &Context,
     query: &Query,
-    (rows, table): (RowTable, Table),
-    (key, missing): (&str, &str),
+    rows: RowTable,
+    table: Table,
+    key: &str,
+    missing: &str,
 ) -> HandlerResult {
     blocking_query::object(
         cx,
@@ -126,7 +128,9 @@ pub(crate) async fn delete(
 /// Validates a name and a description. The name may contain letters, digits and the characters in
 /// `extra_chars`. `rule` is appended to the error for an invalid name.
 pub(crate) fn validation_errors(
-    (name, extra_chars, rule): (&str, &str, &str),
+    name: &str,
+    extra_chars: &str,
+    rule: &str,
     description: &str,
 ) -> Option<String> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || extra_chars.contains(c);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::json;
 use stead_model::{Deployment, DeploymentId};
@@ -59,31 +58,13 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         query,
         &[Topic::Table(Table::Deployments)],
         find,
-        (filter_view, render),
+        filter_view,
+        render,
     )
     .await
 }
 
-/// Dispatches `<id>`, `allocations/<id>` and `<action>/<id>`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match path.split_once('/') {
-        None if *method == Method::GET => deployment(cx, query, &path.into()).await,
-        Some(("allocations", id)) if *method == Method::GET => {
-            allocations(cx, query, &id.into()).await
-        }
-        Some((verb, id)) if write => control(cx, query, verb, &id.into(), body).await,
-        None | Some(_) => Err(HttpError::invalid_method()),
-    }
-}
-
-async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
+pub(crate) async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
     check_id("deployment", id.as_str())?;
     let topics = [Topic::Row(RowKey::Deployment(id.clone()))];
     blocking_query::object(cx, query, &topics, "deployment not found", |state| {
@@ -95,7 +76,7 @@ async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerRe
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
+pub(crate) async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
     let options = AllocStubOptions { resources: false, task_states: true };
     blocking_query::rows(cx, query, &[Topic::AllocsOfDeployment(id.clone())], |state| {
         let found = state.allocs_by_deployment(id);
@@ -107,10 +88,10 @@ async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerR
     .await
 }
 
-async fn control(
+pub(crate) async fn control(
     cx: &Context,
     query: &Query,
-    verb: &str,
+    action: &str,
     id: &DeploymentId,
     body: &Bytes,
 ) -> HandlerResult {
@@ -119,7 +100,7 @@ async fn control(
         return Err(HttpError::bad_request("Deployment ID does not match"));
     }
     let server = cx.server()?;
-    let done = match verb {
+    let done = match action {
         "fail" => server.fail_deployment(id).await,
         "pause" => server.pause_deployment(id, request.pause).await,
         "promote" => {

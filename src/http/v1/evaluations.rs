@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_model::{EvalId, Evaluation};
@@ -74,14 +73,8 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     };
     let filter_view = |eval: &Arc<Evaluation>| view::eval_view(eval);
     let render = |_: &State, eval: Arc<Evaluation>| view::eval_view(&eval);
-    blocking_query::typed_rows(
-        cx,
-        query,
-        &[Topic::Table(Table::Evals)],
-        find,
-        (filter_view, render),
-    )
-    .await
+    blocking_query::typed_rows(cx, query, &[Topic::Table(Table::Evals)], find, filter_view, render)
+        .await
 }
 
 /// `GET /v1/evaluations/count`.
@@ -104,24 +97,7 @@ pub(crate) fn count(cx: &Context, query: &Query) -> HandlerResult {
     response::indexed(query, index, &count)
 }
 
-/// `/v1/evaluation/<id>…`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-) -> HandlerResult {
-    let (id, action) = path.split_once('/').unwrap_or((path, ""));
-    let id = EvalId::from(id);
-    match (action, method) {
-        ("", &Method::GET) => eval(cx, query, &id).await,
-        ("allocations", &Method::GET) => allocations(cx, query, &id).await,
-        ("" | "allocations", _) => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::not_found("resource not found")),
-    }
-}
-
-async fn eval(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
+pub(crate) async fn eval(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
     check_id("eval", id.as_str())?;
     let related = query.flag("related", false)?;
     let topics = [Topic::Row(RowKey::Eval(id.clone()))];
@@ -140,7 +116,7 @@ async fn eval(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
+pub(crate) async fn allocations(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
     let options = AllocStubOptions { resources: false, task_states: true };
     blocking_query::rows(cx, query, &[Topic::AllocsOfEval(id.clone())], |state| {
         let rows: Vec<_> = state

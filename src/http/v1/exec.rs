@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::middleware::auth;
+use crate::middleware::permissions::RouteAuth;
 use crate::middleware::reauth::StreamAuth;
 use crate::node_api::{ExecInput, ExecOutput, ExecRequest, ExecSession, NodeApiError};
 use crate::query::Query;
@@ -37,11 +38,12 @@ const MAX_MESSAGE_BYTES: usize = 1024 * 1024;
 /// Upgrades the connection and runs the command. Later errors are reported in the close frame.
 pub(crate) async fn run(
     cx: &Context,
-    request: Request<Bytes>,
-    id: &str,
     query: &Query,
+    id: &str,
+    request: &Request<Bytes>,
+    route: &RouteAuth,
 ) -> HandlerResult {
-    let (mut parts, _) = request.into_parts();
+    let (mut parts, _) = request.clone().into_parts();
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, cx).await.map_err(|error| {
         tracing::debug!(%error, "exec request is not a WebSocket upgrade");
         HttpError::nomad(ErrorKind::Internal, "websocket connection not found in context")
@@ -57,13 +59,13 @@ pub(crate) async fn run(
     let handshake = query.flag("ws_handshake", false)?;
     let header_auth = (!handshake).then(|| StreamAuth::for_uri(cx, query, &parts.uri));
     let head = Request::from_parts(parts, ());
-    let (cx, alloc) = (cx.clone(), AllocId::from(id));
+    let (cx, alloc, route) = (cx.clone(), AllocId::from(id), route.clone());
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     Ok(upgrade.on_upgrade(move |socket| async move {
         let mut socket = socket;
         let authorized = match header_auth {
             Some(auth) => Ok(auth),
-            None => authorize_handshake(&cx, &mut socket, &head).await,
+            None => authorize_handshake(&cx, &mut socket, &head, &route).await,
         };
         let result = match authorized {
             Ok(auth) => {
@@ -72,14 +74,17 @@ pub(crate) async fn run(
                     biased;
                     result = session => result,
                     // Dropping the session kills the command.
-                    () = auth.over() => Err(close_frame(CLOSE_POLICY_VIOLATION, "permission to exec has expired or was revoked")),
+                    () = auth.revoked() => {
+                        let reason = "permission to exec has expired or was revoked";
+                        Err(close_frame(CLOSE_POLICY_VIOLATION, reason))
+                    }
                 }
             }
             Err(denied) => Err(denied),
         };
         let frame = match result {
             Ok(()) => CloseFrame { code: 1000, reason: "".into() },
-            Err(close_frame) => close_frame,
+            Err(frame) => frame,
         };
         // The peer may have disconnected already.
         drop(socket.send(Message::Close(Some(frame))).await);
@@ -91,6 +96,7 @@ async fn authorize_handshake(
     cx: &Context,
     socket: &mut WebSocket,
     head: &Request<()>,
+    route: &RouteAuth,
 ) -> Result<StreamAuth, CloseFrame> {
     let message = match tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.recv()).await {
         Ok(Some(Ok(message))) => message.into_text().unwrap_or_default(),
@@ -103,7 +109,7 @@ async fn authorize_handshake(
         return Err(close_frame(CLOSE_POLICY_VIOLATION, "unexpected handshake value"));
     }
     let token = hello["auth_token"].as_str().unwrap_or_default();
-    let authorized = auth::authorize_deferred(cx, head, token).await;
+    let authorized = auth::authorize_deferred(cx, head, token, route).await;
     authorized
         .map(|query| StreamAuth::for_uri(cx, &query, head.uri()))
         .map_err(|denied| close_frame(CLOSE_POLICY_VIOLATION, denied.text()))

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use axum::http::{Method, Request, header};
+use axum::http::{Request, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::json;
@@ -38,43 +38,33 @@ fn store_error(error: &NodeApiError) -> HttpError {
     HttpError::standard(error.kind, error.text.clone())
 }
 
-/// Dispatches the path after `/v1/client/images`. Uploads are handled by [`load`].
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-    sent: &Bytes,
-) -> HandlerResult {
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match path {
-        "" if *method == Method::GET => response::plain(query, &store(cx, query)?.list()),
-        "" if *method == Method::DELETE => {
-            let image = query.non_empty("image");
-            let image = image.ok_or_else(|| HttpError::bad_request("must provide an image"))?;
-            let removed = store(cx, query)?.remove(image, query.non_empty("platform")).await;
-            response::plain(query, &removed.map_err(|error| store_error(&error))?)
-        }
-        "/pull" if write => {
-            let request: PullRequest = body::decode(sent)?;
-            let events =
-                store(cx, query)?.pull(request).await.map_err(|error| store_error(&error))?;
-            Ok(event_response(events))
-        }
-        "/gc" if write => {
-            let removed = store(cx, query)?.gc().await.map_err(|error| store_error(&error))?;
-            response::plain(query, &removed)
-        }
-        "" | "/pull" | "/load" | "/gc" => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::unknown_path()),
-    }
+pub(crate) fn list(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &store(cx, query)?.list())
+}
+
+pub(crate) async fn remove(cx: &Context, query: &Query) -> HandlerResult {
+    let image = query.non_empty("image");
+    let image = image.ok_or_else(|| HttpError::bad_request("must provide an image"))?;
+    let removed = store(cx, query)?.remove(image, query.non_empty("platform")).await;
+    response::plain(query, &removed.map_err(|error| store_error(&error))?)
+}
+
+pub(crate) async fn pull(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    let request: PullRequest = body::decode(body)?;
+    let events = store(cx, query)?.pull(request).await.map_err(|error| store_error(&error))?;
+    Ok(event_response(events))
+}
+
+pub(crate) async fn gc(cx: &Context, query: &Query) -> HandlerResult {
+    let removed = store(cx, query)?.gc().await.map_err(|error| store_error(&error))?;
+    response::plain(query, &removed)
 }
 
 /// Returns the image store of the local node.
 fn store<'a>(cx: &'a Context, query: &Query) -> Result<&'a dyn ImageApi, HttpError> {
     check_node(cx, query)?;
     let no_node = "this agent is not a client and has no image store: select a client with `-address`, or \
-     with `node_id` in the API";
+                   with `node_id` in the API";
     cx.local()
         .map_err(|_| HttpError::not_implemented(no_node))?
         .images()
@@ -110,8 +100,8 @@ async fn receive(
     let feed = async {
         let mut sender = sender;
         while let Some(chunk) = body.next().await {
-            let broken = chunk.is_err();
-            if futures::SinkExt::send(&mut sender, chunk).await.is_err() || broken {
+            let failed = chunk.is_err();
+            if futures::SinkExt::send(&mut sender, chunk).await.is_err() || failed {
                 break;
             }
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use stead_model::allocation::ClientStatus;
@@ -213,15 +212,7 @@ pub(crate) async fn policies(cx: &Context, query: &Query) -> HandlerResult {
 }
 
 /// `GET /v1/scaling/policy/<id>`.
-pub(crate) async fn policy(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    id: &str,
-) -> HandlerResult {
-    if *method != Method::GET {
-        return Err(HttpError::invalid_method());
-    }
+pub(crate) async fn policy(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let topics = [Topic::Table(Table::ScalingPolicies)];
     blocking_query::object(cx, query, &topics, "policy not found", |state| {
         match state.row(RowTable::ScalingPolicies, id) {

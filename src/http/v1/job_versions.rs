@@ -1,7 +1,6 @@
 //! Job versions: history, revert, tags and stability.
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::json;
 use stead_api::diff::{self, JobDiff};
@@ -12,7 +11,7 @@ use super::jobs::max_index;
 use super::{job_submission, job_write};
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::query::Query;
+use crate::query::{Query, unescape};
 use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
@@ -134,26 +133,41 @@ fn check_job_id(named: &str, key: &JobKey) -> Result<(), HttpError> {
     Err(HttpError::bad_request("Job ID does not match"))
 }
 
-/// `PUT` and `DELETE /v1/job/<id>/versions/<name>/tag`.
+/// `PUT /v1/job/<id>/versions/<name>/tag`.
 pub(crate) async fn tag(
     cx: &Context,
-    method: &Method,
     query: &Query,
     key: &JobKey,
-    (name, body): (&str, &Bytes),
+    name: &str,
+    body: &Bytes,
 ) -> HandlerResult {
-    let server = cx.server()?;
-    let given = match *method {
-        Method::PUT | Method::POST => {
-            let request: TagRequest = body::decode(body)?;
-            let latest = || cx.state().ok().and_then(|s| s.job(key).map(|job| job.version));
-            let version =
-                if request.latest { latest().unwrap_or_default() } else { request.version };
-            Some((version, request.description))
-        }
-        Method::DELETE => None,
-        _ => return Err(HttpError::invalid_method()),
-    };
+    let state = cx.state()?;
+    let request: TagRequest = body::decode(body)?;
+    let latest = || state.job(key).map(|job| job.version).unwrap_or_default();
+    let version = if request.latest { latest() } else { request.version };
+    set_tag(cx, query, key, name, Some(NewTag { version, description: request.description })).await
+}
+
+/// `DELETE /v1/job/<id>/versions/<name>/tag`.
+pub(crate) async fn untag(cx: &Context, query: &Query, key: &JobKey, name: &str) -> HandlerResult {
+    set_tag(cx, query, key, name, None).await
+}
+
+struct NewTag {
+    version: u64,
+    description: String,
+}
+
+/// Sets or removes the tag with the percent-encoded `name`.
+async fn set_tag(
+    cx: &Context,
+    query: &Query,
+    key: &JobKey,
+    name: &str,
+    new: Option<NewTag>,
+) -> HandlerResult {
+    let (server, name) = (cx.server()?, &unescape(name));
+    let given = new.map(|tag| (tag.version, tag.description));
     let version = given.as_ref().map(|(version, _)| *version);
     let index = server.tag_job_version(key, name, given).await.map_err(HttpError::from_server)?;
     let state = cx.state()?;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_jobspec::{Inputs, NoFiles, Source};
@@ -12,7 +11,6 @@ use stead_state::{RowKey, State, Table, Topic};
 
 use super::job_submission::SubmittedJob;
 use super::view::{self, AllocStubOptions};
-use super::{job_dispatch, job_scale, job_versions, services};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
@@ -50,96 +48,15 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         let summary = state.job_summary(&job.key());
         view::job_stub(&job, summary.map(AsRef::as_ref), with_meta)
     };
-    blocking_query::typed_rows(cx, query, &tables.map(Topic::Table), find, (filter_view, render))
+    blocking_query::typed_rows(cx, query, &tables.map(Topic::Table), find, filter_view, render)
         .await
-}
-
-/// Dispatches the path after `/v1/job/`. A job ID may contain slashes, so the action is matched at
-/// the end of the path.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    let (id, action, tag) = split(path);
-    let tag = tag.as_str();
-    let key = JobKey::new(query.namespace(), id.as_str());
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match (action, method) {
-        ("", &Method::GET) => job(cx, query, &key).await,
-        ("", &Method::DELETE) => super::job_write::deregister(cx, query, &key).await,
-        ("", _) if write => super::job_write::register(cx, query, body, Some(&key.id)).await,
-        ("allocations", &Method::GET) => allocations(cx, query, &key).await,
-        ("evaluations", &Method::GET) => evaluations(cx, query, &key).await,
-        ("versions", &Method::GET) => job_versions::versions(cx, query, &key).await,
-        ("revert", _) if write => job_versions::revert(cx, query, &key, body).await,
-        ("stable", _) if write => job_versions::stable(cx, query, &key, body).await,
-        ("tag", _) => job_versions::tag(cx, method, query, &key, (tag, body)).await,
-        ("scale", &Method::GET) => job_scale::status(cx, query, &key).await,
-        ("scale", _) if write => job_scale::scale(cx, query, &key, body).await,
-        ("summary", _) => summary(cx, query, &key).await,
-        ("deployments", &Method::GET) => deployments(cx, query, &key).await,
-        ("deployment", &Method::GET) => deployment(cx, query, &key).await,
-        ("submission", &Method::GET) => submission(cx, query, &key).await,
-        ("plan", _) if write => super::job_write::plan(cx, query, &key, body),
-        ("evaluate", _) if write => super::job_write::evaluate(cx, query, &key, body).await,
-        ("services", &Method::GET) => {
-            let topic = Topic::OfJob(Table::Services, key.clone());
-            let allocs = |state: &State| state.allocs_by_job_non_terminal(&key).cloned().collect();
-            services::list_for_allocs(cx, query, topic, allocs).await
-        }
-        ("actions", &Method::GET) => actions(cx, query, &key),
-        ("dispatch", _) if write => job_dispatch::dispatch(cx, query, &key, body).await,
-        ("payload", _) if write => job_dispatch::dispatch_payload(cx, query, &key, body).await,
-        ("force", _) if write => job_dispatch::force(cx, query, &key).await,
-        _ => Err(HttpError::invalid_method()),
-    }
-}
-
-const ACTIONS: &[&str] = &[
-    "allocations",
-    "evaluations",
-    "versions",
-    "revert",
-    "stable",
-    "scale",
-    "summary",
-    "deployments",
-    "deployment",
-    "submission",
-    "plan",
-    "evaluate",
-    "services",
-    "actions",
-    "dispatch",
-];
-
-/// Splits a path into the job ID, the action and, for `<id>/versions/<name>/tag`, the tag name.
-pub(crate) fn split(path: &str) -> (String, &str, String) {
-    let unescape = crate::query::unescape;
-    if let Some((rest, name)) = path.strip_suffix("/tag").and_then(|rest| rest.rsplit_once('/'))
-        && let Some(id) = rest.strip_suffix("/versions")
-    {
-        return (unescape(id), "tag", unescape(name));
-    }
-    for (end, action) in [("/periodic/force", "force"), ("/dispatch/payload", "payload")] {
-        if let Some(id) = path.strip_suffix(end) {
-            return (unescape(id), action, String::new());
-        }
-    }
-    match path.rsplit_once('/') {
-        Some((id, action)) if ACTIONS.contains(&action) => (unescape(id), action, String::new()),
-        Some(_) | None => (unescape(path), "", String::new()),
-    }
 }
 
 fn job_topics(table: Table, key: &JobKey) -> [Topic; 1] {
     [Topic::OfJob(table, key.clone())]
 }
 
-async fn job(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn job(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let topics = [Topic::Row(RowKey::Job(key.clone()))];
     blocking_query::object(cx, query, &topics, "job not found", |state| match state.job(key) {
         Some(job) => (job.modify_index, Some(view::value(job))),
@@ -148,7 +65,7 @@ async fn job(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let all = query.flag("all", false)?;
     let options = AllocStubOptions {
         resources: query.flag("resources", false)?,
@@ -179,7 +96,7 @@ pub(crate) fn max_index(indexes: impl Iterator<Item = Index>, table: Index) -> I
     indexes.max().unwrap_or(table)
 }
 
-async fn evaluations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn evaluations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     blocking_query::rows(cx, query, &job_topics(Table::Evals, key), |state| {
         let rows = state
             .evals_by_job(key)
@@ -196,7 +113,7 @@ async fn evaluations(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult
     .await
 }
 
-async fn summary(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn summary(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let topics = [Topic::Row(RowKey::Summary(key.clone()))];
     blocking_query::object(cx, query, &topics, "job not found", |state| {
         match state.job_summary(key) {
@@ -207,7 +124,7 @@ async fn summary(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     .await
 }
 
-async fn deployments(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn deployments(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     blocking_query::rows(cx, query, &job_topics(Table::Deployments, key), |state| {
         let found = state.deployments_by_job(key);
         let rows = found.map(|d| (d.id.to_string(), view::value(d))).collect();
@@ -217,7 +134,7 @@ async fn deployments(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult
     .await
 }
 
-async fn deployment(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn deployment(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     blocking_query::value(cx, query, &job_topics(Table::Deployments, key), |state| {
         match state.latest_deployment(key) {
             Some(deployment) => (deployment.modify_index, view::value(deployment)),
@@ -227,7 +144,7 @@ async fn deployment(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult 
     .await
 }
 
-async fn submission(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) async fn submission(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let version = query.non_empty("version").and_then(|text| text.parse::<u64>().ok());
     let version = version.ok_or_else(|| {
         HttpError::bad_request("Unable to parse job submission version parameter")
@@ -268,7 +185,7 @@ pub(crate) fn parse(query: &Query, body: &Bytes) -> HandlerResult {
 }
 
 /// Lists the actions defined by the job's tasks.
-fn actions(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+pub(crate) fn actions(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
     let state = cx.state()?;
     let job = state.job(key).ok_or_else(|| HttpError::not_found("job not found"))?;
     let tasks = job.task_groups.iter().flat_map(|g| g.tasks.iter().map(move |t| (g, t)));

@@ -1,6 +1,5 @@
 //! `/v1/operator/keyring/…`: the root keys that encrypt variables.
 
-use axum::http::Method;
 use serde_json::{Value, json};
 use stead_model::root_key::Rotation;
 use stead_model::{KeyId, RootKey, RootKeyState, Timestamp};
@@ -13,25 +12,10 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
-/// `/v1/operator/keyring/…`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-) -> HandlerResult {
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match (path, path.strip_prefix("key/")) {
-        ("keys", _) if *method == Method::GET => list(cx, query).await,
-        ("rotate", _) if write => rotate(cx, query).await,
-        (_, Some(id)) if *method == Method::DELETE => {
-            let removed = cx.server()?.remove_root_key(&KeyId::from(id)).await;
-            let index = removed.map_err(HttpError::from_server)?;
-            response::indexed(query, index, &json!({ "Index": index }))
-        }
-        ("keys" | "rotate", _) | (_, Some(_)) => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::unknown_path()),
-    }
+pub(crate) async fn remove(cx: &Context, query: &Query, id: &str) -> HandlerResult {
+    let removed = cx.server()?.remove_root_key(&KeyId::from(id)).await;
+    let index = removed.map_err(HttpError::from_server)?;
+    response::indexed(query, index, &json!({ "Index": index }))
 }
 
 /// Returns a key's metadata, without key material.
@@ -47,7 +31,7 @@ fn view(key: &RootKey) -> Value {
     })
 }
 
-async fn list(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     blocking_query::value(cx, query, &[Topic::Table(Table::RootKeys)], |state| {
         let keys = state.root_keys().map(|key| view(key)).collect();
         (state.table_index(Table::RootKeys), keys)
@@ -55,7 +39,7 @@ async fn list(cx: &Context, query: &Query) -> HandlerResult {
     .await
 }
 
-async fn rotate(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn rotate(cx: &Context, query: &Query) -> HandlerResult {
     let parse = |text: &str| {
         let invalid = || {
             let text = format!(

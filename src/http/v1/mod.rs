@@ -6,6 +6,7 @@ pub(crate) mod agent;
 pub(crate) mod allocations;
 pub(crate) mod autopilot;
 pub(crate) mod client;
+pub(crate) mod client_fs;
 pub(crate) mod crud;
 pub(crate) mod deployments;
 pub(crate) mod evaluations;

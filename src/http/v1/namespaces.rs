@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use stead_model::Job;
@@ -19,7 +18,7 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::HandlerResult;
 
-const TABLES: (RowTable, Table) = (RowTable::Namespaces, Table::Namespaces);
+const ROWS: RowTable = RowTable::Namespaces;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -44,19 +43,22 @@ struct Capabilities {
 /// Returns an error message for each driver or network mode that the job uses and its namespace
 /// forbids.
 pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
-    let row = state.row(TABLES.0, &job.namespace);
+    let row = state.row(ROWS, &job.namespace);
     let limits: Option<Capabilities> =
         row.and_then(|row| Option::deserialize(&row.value["Capabilities"]).ok()?);
     let Some(limits) = limits else { return Vec::new() };
     let mut forbidden = BTreeSet::new();
     for group in &job.task_groups {
-        let drivers = (&limits.enabled_task_drivers, &limits.disabled_task_drivers);
-        for task in group.tasks.iter().filter(|task| !is_allowed(&task.driver, drivers)) {
+        let enabled = limits.enabled_task_drivers.as_deref().unwrap_or_default();
+        let disabled = limits.disabled_task_drivers.as_deref().unwrap_or_default();
+        for task in group.tasks.iter().filter(|task| !is_allowed(&task.driver, enabled, disabled)) {
             forbidden.insert(format!("task driver \"{}\"", task.driver));
         }
         let mode = group.network_mode();
         let mode = if mode.is_empty() { "host" } else { mode };
-        if !is_allowed(mode, (&limits.enabled_network_modes, &limits.disabled_network_modes)) {
+        let enabled = limits.enabled_network_modes.as_deref().unwrap_or_default();
+        let disabled = limits.disabled_network_modes.as_deref().unwrap_or_default();
+        if !is_allowed(mode, enabled, disabled) {
             forbidden.insert(format!("group network mode \"{mode}\""));
         }
     }
@@ -64,55 +66,30 @@ pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     forbidden.into_iter().map(message).collect()
 }
 
-type Names = Option<Vec<String>>;
-
-fn is_allowed(name: &str, (enabled, disabled): (&Names, &Names)) -> bool {
-    let has = |names: &Names| {
-        names.iter().flatten().any(|other| canonical_driver(other) == canonical_driver(name))
+/// An empty `enabled` list allows everything that is not disabled.
+fn is_allowed(name: &str, enabled: &[String], disabled: &[String]) -> bool {
+    let has = |names: &[String]| {
+        names.iter().any(|other| canonical_driver(other) == canonical_driver(name))
     };
-    (enabled.iter().flatten().next().is_none() || has(enabled)) && !has(disabled)
+    (enabled.is_empty() || has(enabled)) && !has(disabled)
 }
 
-/// `/v1/namespaces`.
-pub(crate) async fn all(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    match *method {
-        Method::GET => crud::list(cx, query, TABLES.0, TABLES.1).await,
-        Method::PUT | Method::POST => put(cx, None, body).await,
-        _ => Err(HttpError::invalid_method()),
-    }
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
+    crud::list(cx, query, ROWS, Table::Namespaces).await
 }
 
-/// `/v1/namespace` and `/v1/namespace/<name>`.
-pub(crate) async fn one(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    name: &str,
-    body: &Bytes,
-) -> HandlerResult {
-    match *method {
-        Method::PUT | Method::POST => put(cx, Some(name).filter(|n| !n.is_empty()), body).await,
-        Method::GET if !name.is_empty() => {
-            crud::get(cx, query, TABLES, (name, "Namespace not found")).await
-        }
-        Method::DELETE if !name.is_empty() => delete(cx, name).await,
-        _ => Err(HttpError::invalid_method()),
-    }
+pub(crate) async fn read(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    crud::get(cx, query, ROWS, Table::Namespaces, name, "Namespace not found").await
 }
 
-async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
+pub(crate) async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
     let namespace: Namespace = body::decode(body)?;
     if path.is_some_and(|name| name != namespace.name) {
         return Err(HttpError::bad_request("Namespace name does not match request path"));
     }
     let name = namespace.name.as_str();
     let rule = ". Must match regex ^[a-zA-Z0-9-]{1,128}$";
-    if let Some(errors) = crud::validation_errors((name, "-", rule), &namespace.description) {
+    if let Some(errors) = crud::validation_errors(name, "-", rule, &namespace.description) {
         let text = format!("Invalid namespace \"{name}\": {errors}");
         return Err(HttpError::nomad(ErrorKind::Internal, text));
     }
@@ -124,19 +101,19 @@ async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
         "Capabilities": namespace.capabilities,
         "NodePoolConfiguration": null,
     });
-    crud::put(cx, TABLES.0, name, row).await
+    crud::put(cx, ROWS, name, row).await
 }
 
-async fn delete(cx: &Context, name: &str) -> HandlerResult {
+pub(crate) async fn delete(cx: &Context, name: &str) -> HandlerResult {
     let state = cx.state()?;
     let fail = |text: String| Err(HttpError::nomad(ErrorKind::Internal, text));
     if name == "default" {
         return fail("can not delete default namespace".to_owned());
     }
-    if state.row(TABLES.0, name).is_none() {
+    if state.row(ROWS, name).is_none() {
         return fail("namespace not found".to_owned());
     }
-    crud::delete(cx, TABLES.0, name, &blockers(&state, name, &cx.facts.region())).await
+    crud::delete(cx, ROWS, name, &blockers(&state, name, &cx.facts.region())).await
 }
 
 fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_model::acl::{Level, Permission};
@@ -20,7 +19,7 @@ use crate::query::Query;
 use crate::response::HandlerResult;
 use crate::{blocking_query, body};
 
-const TABLES: (RowTable, Table) = (RowTable::NodePools, Table::NodePools);
+const ROWS: RowTable = RowTable::NodePools;
 
 /// The built-in pool that contains every node.
 const ALL: &str = "all";
@@ -34,41 +33,15 @@ struct NodePool {
     scheduler_configuration: Option<Value>,
 }
 
-/// `/v1/node/pools`.
-pub(crate) async fn all(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    match *method {
-        Method::GET => crud::list(cx, query, TABLES.0, TABLES.1).await,
-        Method::PUT | Method::POST => put(cx, None, body).await,
-        _ => Err(HttpError::invalid_method()),
-    }
+pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
+    crud::list(cx, query, ROWS, Table::NodePools).await
 }
 
-/// `/v1/node/pool/<name>…`.
-pub(crate) async fn one(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    path: &str,
-    body: &Bytes,
-) -> HandlerResult {
-    let (name, kind) = path.split_once('/').unwrap_or((path, ""));
-    match (kind, method) {
-        ("", &Method::GET) => crud::get(cx, query, TABLES, (name, "node pool not found")).await,
-        ("", &(Method::PUT | Method::POST)) => put(cx, Some(name), body).await,
-        ("", &Method::DELETE) => delete(cx, name).await,
-        ("nodes", &Method::GET) => nodes(cx, query, name).await,
-        ("jobs", &Method::GET) => jobs(cx, query, name).await,
-        ("" | "nodes" | "jobs", _) => Err(HttpError::invalid_method()),
-        _ => Err(HttpError::unknown_path()),
-    }
+pub(crate) async fn read(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    crud::get(cx, query, ROWS, Table::NodePools, name, "node pool not found").await
 }
 
-async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
+pub(crate) async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
     let pool: NodePool = body::decode(body)?;
     let name = pool.name.as_str();
     if path.is_some_and(|path| path != name) {
@@ -79,7 +52,7 @@ async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
         return Err(HttpError::bad_request(text));
     }
     let rule = ", must match regex ^[a-zA-Z0-9-_]{1,128}$";
-    if let Some(errors) = crud::validation_errors((name, "-_", rule), &pool.description) {
+    if let Some(errors) = crud::validation_errors(name, "-_", rule, &pool.description) {
         return Err(HttpError::bad_request(format!("invalid node pool \"{name}\": {errors}")));
     }
     if pool.scheduler_configuration.is_some() {
@@ -92,20 +65,20 @@ async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
         "Meta": pool.meta.filter(|meta| !meta.is_empty()),
         "SchedulerConfiguration": null,
     });
-    crud::put(cx, TABLES.0, name, row).await
+    crud::put(cx, ROWS, name, row).await
 }
 
-async fn delete(cx: &Context, name: &str) -> HandlerResult {
+pub(crate) async fn delete(cx: &Context, name: &str) -> HandlerResult {
     let state = cx.state()?;
     let fail = |text: String| Err(HttpError::nomad(ErrorKind::Internal, text));
-    if state.row(TABLES.0, name).is_none() {
+    if state.row(ROWS, name).is_none() {
         return fail(format!("node pool {name} not found"));
     }
     let blockers = blockers(&state, name, &cx.facts.region());
     if blockers.is_empty() && matches!(name, ALL | "default") {
         return fail(format!("deleting node pool \"{name}\" is not allowed"));
     }
-    crud::delete(cx, TABLES.0, name, &blockers).await
+    crud::delete(cx, ROWS, name, &blockers).await
 }
 
 fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
@@ -117,7 +90,7 @@ fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
     nodes.map(|_| message("nodes")).into_iter().chain(jobs).collect()
 }
 
-async fn nodes(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+pub(crate) async fn nodes(cx: &Context, query: &Query, name: &str) -> HandlerResult {
     query.require(Permission::Node(Level::Read))?;
     let (resources, os) = (query.flag("resources", false)?, query.flag("os", false)?);
     let options = view::NodeStubOptions { resources, os };
@@ -132,7 +105,7 @@ async fn nodes(cx: &Context, query: &Query, name: &str) -> HandlerResult {
     .await
 }
 
-async fn jobs(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+pub(crate) async fn jobs(cx: &Context, query: &Query, name: &str) -> HandlerResult {
     if query.non_empty("prefix").is_some() {
         return Err(HttpError::bad_request("prefix argument not allowed"));
     }

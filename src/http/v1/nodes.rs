@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::Method;
 use serde::Deserialize;
 use serde_json::json;
 use stead_model::node::{DrainStrategy, Eligibility};
@@ -62,43 +61,11 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     };
     let filter_view = |node: &Arc<Node>| view::node_view(node);
     let render = |_: &State, node: Arc<Node>| view::NodeStub { node, options };
-    blocking_query::typed_rows(
-        cx,
-        query,
-        &[Topic::Table(Table::Nodes)],
-        find,
-        (filter_view, render),
-    )
-    .await
+    blocking_query::typed_rows(cx, query, &[Topic::Table(Table::Nodes)], find, filter_view, render)
+        .await
 }
 
-/// `/v1/node/<id>…`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-    body: &Bytes,
-) -> HandlerResult {
-    let (id, action) = path.split_once('/').unwrap_or((path, ""));
-    let id = NodeId::from(id);
-    let write = matches!(*method, Method::PUT | Method::POST);
-    match action {
-        "" if *method == Method::GET => node(cx, query, &id).await,
-        "allocations" if *method == Method::GET => allocations(cx, query, &id).await,
-        "evaluate" if write => evaluate(cx, query, &id).await,
-        "eligibility" if write => eligibility(cx, query, &id, body).await,
-        "drain" if write => drain(cx, query, &id, body).await,
-        "purge" if write => purge(cx, query, &id).await,
-        "" | "allocations" | "evaluate" | "eligibility" | "drain" | "purge" => {
-            Err(HttpError::invalid_method())
-        }
-        // Nomad treats an unknown suffix as part of the ID.
-        _ => Err(check_id("node", path).err().unwrap_or_else(HttpError::unknown_path)),
-    }
-}
-
-async fn node(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
+pub(crate) async fn node(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     check_id("node", id.as_str())?;
     let topics = [Topic::Row(RowKey::Node(id.clone()))];
     blocking_query::object(cx, query, &topics, "node not found", |state| match state.node(id) {
@@ -108,7 +75,7 @@ async fn node(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     .await
 }
 
-async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
+pub(crate) async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     blocking_query::rows(cx, query, &[Topic::AllocsOfNode(id.clone())], |state| {
         let visible = state.allocs_by_node(id).filter(|alloc| query.can_see(&alloc.namespace));
         let rows = visible.map(|a| (a.id.to_string(), view::alloc_view(a))).collect();
@@ -118,7 +85,7 @@ async fn allocations(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult 
     .await
 }
 
-async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
+pub(crate) async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     let done = cx.server()?.evaluate_node(id).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,
@@ -136,7 +103,12 @@ async fn evaluate(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     )
 }
 
-async fn eligibility(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
+pub(crate) async fn eligibility(
+    cx: &Context,
+    query: &Query,
+    id: &NodeId,
+    body: &Bytes,
+) -> HandlerResult {
     let request: EligibilityRequest = body::decode_or_default(body)?;
     let eligibility = match request.eligibility.as_str() {
         "eligible" => Eligibility::Eligible,
@@ -170,7 +142,7 @@ fn update_response(query: &Query, done: &NodeChanged) -> HandlerResult {
     )
 }
 
-async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
+pub(crate) async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
     let request: DrainRequest = body::decode(body)?;
     let spec = request.drain_spec.map(|spec| DrainStrategy {
         deadline: spec.deadline,
@@ -184,7 +156,7 @@ async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> Handle
     update_response(query, &done)
 }
 
-async fn purge(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
+pub(crate) async fn purge(cx: &Context, query: &Query, id: &NodeId) -> HandlerResult {
     let done = cx.server()?.purge_node(id).await.map_err(HttpError::from_server)?;
     response::indexed(
         query,

@@ -16,7 +16,7 @@ use stead_sys::{address, clock};
 
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::middleware::forward::ResizeProgress;
+use crate::forwarder::ResizeProgress;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
@@ -96,6 +96,11 @@ pub(crate) fn info(cx: &Context, query: &Query) -> HandlerResult {
         "Term": stats.term,
     });
     response::plain(query, &info)
+}
+
+/// `GET /v1/operator/raft/configuration`.
+pub(crate) fn configuration(cx: &Context, query: &Query) -> HandlerResult {
+    response::plain(query, &cx.facts.raft_configuration())
 }
 
 /// `DELETE /v1/operator/raft/peer?id=`.

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::Method;
 use serde_json::{Value, json};
-use stead_model::{Allocation, ServiceKey, ServiceRegistration};
-use stead_state::{State, Table, Topic};
+use stead_model::{AllocId, Allocation, JobKey, ServiceKey, ServiceRegistration};
+use stead_state::{RowKey, State, Table, Topic};
 
 use super::view;
 use crate::context::Context;
@@ -49,30 +48,16 @@ pub(crate) async fn list_names(cx: &Context, query: &Query) -> HandlerResult {
     )
 }
 
-/// `/v1/service/<name>` and `/v1/service/<name>/<id>`.
-pub(crate) async fn route(
-    cx: &Context,
-    method: &Method,
-    path: &str,
-    query: &Query,
-) -> HandlerResult {
-    let (name, id) = match path.split_once('/') {
-        Some((name, id)) => (unescape(name), Some(unescape(id))),
-        None => (unescape(path), None),
-    };
-    match (id, method) {
-        (None, &Method::GET) => instances(cx, query, &name).await,
-        (Some(id), &Method::DELETE) => {
-            let key = ServiceKey::new(query.namespace(), name);
-            let deleted = cx.server()?.delete_service(&key, &id).await;
-            Ok(response::empty(deleted.map_err(HttpError::from_server)?))
-        }
-        _ => Err(HttpError::invalid_method()),
-    }
+/// `DELETE /v1/service/<name>/<id>`. Both values are percent-encoded.
+pub(crate) async fn delete(cx: &Context, query: &Query, name: &str, id: &str) -> HandlerResult {
+    let key = ServiceKey::new(query.namespace(), unescape(name));
+    let deleted = cx.server()?.delete_service(&key, &unescape(id)).await;
+    Ok(response::empty(deleted.map_err(HttpError::from_server)?))
 }
 
-/// Lists the instances of a service.
-async fn instances(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+/// Lists the instances of the service with the percent-encoded `name`.
+pub(crate) async fn instances(cx: &Context, query: &Query, name: &str) -> HandlerResult {
+    let name = &*unescape(name);
     query.validate()?;
     let choice = query.non_empty("choose").map(Choice::parse).transpose()?;
     let (after, wait) = query.wait()?;
@@ -111,8 +96,22 @@ fn rows(found: impl Iterator<Item = ServiceRegistration>) -> Vec<(String, Servic
     rows
 }
 
+/// `GET /v1/job/<id>/services`.
+pub(crate) async fn list_for_job(cx: &Context, query: &Query, key: &JobKey) -> HandlerResult {
+    let topic = Topic::OfJob(Table::Services, key.clone());
+    let allocs = |state: &State| state.allocs_by_job_non_terminal(key).cloned().collect();
+    list_for_allocs(cx, query, topic, allocs).await
+}
+
+/// `GET /v1/allocation/<id>/services`.
+pub(crate) async fn list_for_alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
+    let topic = Topic::Row(RowKey::Alloc(id.clone()));
+    let allocs = |state: &State| state.alloc(id).cloned().into_iter().collect();
+    list_for_allocs(cx, query, topic, allocs).await
+}
+
 /// Lists the services registered by a set of allocations.
-pub(crate) async fn list_for_allocs(
+async fn list_for_allocs(
     cx: &Context,
     query: &Query,
     topic: Topic,
@@ -123,8 +122,8 @@ pub(crate) async fn list_for_allocs(
         let found = allocs.iter().flat_map(|alloc| alloc.service_registrations());
         (state.table_index(Table::Services), rows(found))
     };
-    let rendered = |_: &State, service| service;
-    blocking_query::typed_rows(cx, query, &[topic], find, (view::value, rendered)).await
+    let render = |_: &State, service| service;
+    blocking_query::typed_rows(cx, query, &[topic], find, view::value, render).await
 }
 
 /// The `choose=<number>|<key>` parameter. Rendezvous hashing keeps the selection for a key stable

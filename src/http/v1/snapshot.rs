@@ -46,7 +46,7 @@ fn io_error(error: &io::Error) -> HttpError {
 }
 
 /// Runs disk- or CPU-bound work on the blocking pool.
-async fn apart<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
 ) -> Result<T, HttpError> {
     let done = tokio::task::spawn_blocking(work).await;
@@ -77,9 +77,10 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Ha
     }
     // A cluster restored from this snapshot must publish the same keys.
     server.complete_rsa_keys().await;
-    let (file, digest) =
-        apart(move || written(&server, passphrase.as_deref()).map_err(|error| io_error(&error)))
-            .await?;
+    let (file, digest) = run_blocking(move || {
+        write_snapshot(&server, passphrase.as_deref()).map_err(|error| io_error(&error))
+    })
+    .await?;
     let digest = base64::engine::general_purpose::STANDARD.encode(digest);
     let headers = [
         (header::CONTENT_TYPE, "application/x-gzip".to_owned()),
@@ -90,7 +91,7 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Ha
 }
 
 /// Writes the snapshot to a temporary file. Returns the rewound file and its SHA-256 digest.
-fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u8>)> {
+fn write_snapshot(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u8>)> {
     let state = server.state();
     let manifest = Manifest {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -103,8 +104,8 @@ fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u
     };
     // Encrypt once: the rows are iterated twice, and each encryption gives a different ciphertext.
     let encrypted = server.hidden_rows(&state).map_err(io::Error::other)?;
-    let apart = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
-    let others = || state.stored_rows().filter(|row| !apart.contains(&row.0.as_str()));
+    let encrypted_tables = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
+    let others = || state.stored_rows().filter(|row| !encrypted_tables.contains(&row.0.as_str()));
     let rows = || encrypted.iter().cloned().chain(others());
     let file = fs::anonymous_file(server.directory())?;
     let mut out = HashingWriter(io::BufWriter::new(file), Sha256::new());
@@ -122,7 +123,7 @@ pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> HandlerResu
     let file =
         spool_upload(&server, request.into_body()).await.map_err(|error| io_error(&error))?;
     let validator = server.clone();
-    let (file, restorable) = apart(move || {
+    let (file, restorable) = run_blocking(move || {
         let restorable = validate(&validator, &file, supplied.as_deref());
         restorable.map(|restorable| (file, restorable)).map_err(|error| {
             let text = format!("failed to restore from snapshot: {}", error::chain(&error));

@@ -1,37 +1,54 @@
-//! Stubs for CSI volumes, plugins and Nomad Enterprise routes.
+//! Responses for Nomad features that stead does not implement.
 //!
-//! Lists are empty, single objects are not found and writes return 501. UIs and `status` fetch
-//! these lists along with others, so an empty list works better than an error.
+//! CSI lists are empty and single objects are not found. UIs and `status` fetch these lists along
+//! with others, so an empty list works better than an error.
 
-use axum::http::Method;
-use axum::response::Response;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
+use stead_sys::error::ErrorKind;
 
 use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
-/// Handles `path`, which follows `/v1/`. Returns `None` if it is not a stubbed route.
-pub(crate) fn route(method: &Method, path: &str, query: &Query) -> Option<HandlerResult> {
-    let get = *method == Method::GET;
-    let (resource, rest) = path.split_once('/').unwrap_or((path, ""));
-    let empty = || response::indexed(query, 1, &json!([]));
-    Some(match (resource, rest) {
-        ("volumes", "" | "claims") if get => empty(),
-        ("plugins", "") if get => empty(),
-        ("volume", name) if get && !name.is_empty() => Ok(missing("volume not found")),
-        ("plugin", name) if get && !name.is_empty() => Ok(missing("plugin not found")),
-        ("volumes" | "volume" | "plugins" | "plugin", rest) if !rest.is_empty() => {
-            Err(HttpError::unsupported_feature(resource))
-        }
-        (
-            "sentinel" | "quota" | "quotas" | "quota-usages" | "recommendation" | "recommendations",
-            _,
-        ) => Err(HttpError::not_implemented("Nomad Enterprise only endpoint")),
-        _ => return None,
-    })
+/// Responds 501 with the name of the feature.
+pub(crate) fn feature(name: &str) -> HandlerResult {
+    Err(HttpError::unsupported_feature(name))
 }
 
-fn missing(text: &str) -> Response {
-    response::not_found(1, text)
+pub(crate) fn empty_list(query: &Query) -> HandlerResult {
+    response::indexed(query, 1, &json!([]))
+}
+
+pub(crate) fn not_found(kind: &str) -> Response {
+    response::not_found(1, &format!("{kind} not found"))
+}
+
+pub(crate) fn node_identity() -> HandlerResult {
+    feature("node identity")
+}
+
+pub(crate) fn enterprise_only() -> HandlerResult {
+    Err(HttpError::not_implemented("Nomad Enterprise only endpoint"))
+}
+
+/// Responds like Nomad's community edition, which has no license.
+pub(crate) fn license() -> Response {
+    StatusCode::NO_CONTENT.into_response()
+}
+
+/// Responds like Nomad with gossip encryption disabled.
+pub(crate) fn gossip_keyring() -> HandlerResult {
+    Err(HttpError::nomad(ErrorKind::Internal, "1/1 nodes reported failure"))
+}
+
+/// Responds like Nomad without `enable_debug`.
+pub(crate) fn debug_endpoint() -> HandlerResult {
+    Err(HttpError::nomad(ErrorKind::Denied, "Permission denied"))
+}
+
+/// Responds like Nomad when no log source is selected.
+pub(crate) fn monitor_export() -> HandlerResult {
+    Err(HttpError::bad_request("Either -service-name or -on-disk must be set"))
 }

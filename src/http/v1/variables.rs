@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde_json::{Value, json};
 use stead_api::variable::{Lock, Variable};
@@ -21,7 +21,8 @@ use stead_sys::error::ErrorKind;
 
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::query::{self, Query};
+use crate::query::Query;
+use crate::request::written_variable_key;
 use crate::response::{self, HandlerResult};
 use crate::{blocking_query, body};
 
@@ -40,13 +41,14 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         let rows = found.map(|metadata| (token(&metadata.key), metadata.clone())).collect();
         (state.table_index(Table::Variables), rows)
     };
-    let rendered = |_: &State, metadata: VariableMetadata| Variable::metadata(&metadata, now());
+    let render = |_: &State, metadata: VariableMetadata| Variable::metadata(&metadata, now());
     blocking_query::typed_rows(
         cx,
         query,
         &[Topic::Table(Table::Variables)],
         read,
-        (filter_view, rendered),
+        filter_view,
+        render,
     )
     .await
 }
@@ -58,29 +60,7 @@ fn filter_view(metadata: &VariableMetadata) -> Value {
     json!({ "VariableMetadata": fields })
 }
 
-/// Returns the key for the path after `/v1/var/`.
-pub(crate) fn key(query: &Query, path: &str) -> VariableKey {
-    VariableKey::new(query.namespace(), query::unescape(path).trim_matches('/'))
-}
-
-/// `/v1/var/<path>`.
-pub(crate) async fn one(
-    cx: &Context,
-    method: &Method,
-    query: &Query,
-    path: &str,
-    body: &Bytes,
-) -> HandlerResult {
-    let key = key(query, path);
-    match *method {
-        Method::GET => show(cx, query, &key).await,
-        Method::PUT | Method::POST => write(cx, query, path, body).await,
-        Method::DELETE => delete(cx, query, &key).await,
-        _ => Err(HttpError::invalid_method()),
-    }
-}
-
-async fn show(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
+pub(crate) async fn read(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
     query.validate()?;
     let (after, wait) = query.wait()?;
     let topics = [Topic::Row(RowKey::Variable(key.clone()))];
@@ -97,24 +77,14 @@ async fn show(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
     response::indexed(query, index, &Variable::whole(variable, now()))
 }
 
-/// Returns the key that a write targets. As in Nomad, a namespace in the body takes precedence.
-pub(crate) fn written_key(query: &Query, path: &str, body: &Bytes) -> VariableKey {
-    let named = key(query, path);
-    let body: Variable = body::decode(body).unwrap_or_default();
-    if body.namespace.is_empty() {
-        return named;
-    }
-    VariableKey { namespace: body.namespace.into(), ..named }
-}
-
-async fn write(cx: &Context, query: &Query, path: &str, body: &Bytes) -> HandlerResult {
+pub(crate) async fn write(cx: &Context, query: &Query, path: &str, body: &Bytes) -> HandlerResult {
     let Variable { items, lock, .. } = body::decode(body)?;
-    let key = written_key(query, path, body);
+    let key = written_variable_key(query, path, body);
     let lock = lock.unwrap_or_default();
     let is_set = |operation: &&str| query.flag(operation, false).unwrap_or_default();
     let operation = ["lock-acquire", "lock-renew", "lock-release"].into_iter().find(is_set);
     if let Some(operation) = operation {
-        return change_lock(cx, query, operation, (&key, items.unwrap_or_default(), lock)).await;
+        return change_lock(cx, query, operation, &key, items.unwrap_or_default(), lock).await;
     }
     let items = items.filter(|items| !items.0.is_empty());
     let missing = || HttpError::bad_request("variable missing required Items object");
@@ -128,7 +98,9 @@ async fn change_lock(
     cx: &Context,
     query: &Query,
     operation: &str,
-    (key, items, lock): (&VariableKey, Items, Lock),
+    key: &VariableKey,
+    items: Items,
+    lock: Lock,
 ) -> HandlerResult {
     if query.non_empty("cas").is_some() {
         return Err(HttpError::bad_request("CAS can't be used with lock operations"));
@@ -153,7 +125,7 @@ async fn change_lock(
     write_response(query, key, written)
 }
 
-async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
+pub(crate) async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
     match cx.server()?.delete_variable(key, check_index(query)?).await {
         Ok(Ok(index)) => Ok((StatusCode::NO_CONTENT, response::empty(index)).into_response()),
         Ok(Err(cause)) => Ok(conflict(query, key, cause)),

@@ -6,14 +6,12 @@
 mod encode;
 mod process;
 mod servers;
-mod telemetry;
 
-use axum::http::{Method, header};
+use axum::http::header;
 use axum::response::IntoResponse as _;
 use stead_model::Timestamp;
 use stead_model::gauge::Gauge;
 use stead_sys::clock;
-pub use telemetry::Telemetry;
 
 use super::autopilot;
 use crate::context::Context;
@@ -22,16 +20,13 @@ use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
 /// `GET /v1/metrics`, as JSON or, with `?format=prometheus`, in the Prometheus text format.
-pub(crate) async fn route(cx: &Context, method: &Method, query: &Query) -> HandlerResult {
-    if *method != Method::GET {
-        return Err(HttpError::invalid_method());
-    }
+pub(crate) async fn read(cx: &Context, query: &Query) -> HandlerResult {
     let telemetry = cx.facts.telemetry();
     let is_for_prometheus = query.text("format") == "prometheus";
     if is_for_prometheus && !telemetry.has_prometheus {
         return Err(HttpError::unsupported_media_type("Prometheus is not enabled"));
     }
-    let gauges = telemetry.told(gather(cx).await?);
+    let gauges = telemetry.apply(gather(cx).await?);
     if is_for_prometheus {
         let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
         return Ok((kind, encode::prometheus(&gauges)).into_response());

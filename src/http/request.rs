@@ -1,0 +1,42 @@
+//! Parts of requests that both middleware and handlers decode.
+//!
+//! They share this code so that the object that is authorized or forwarded for is the object that
+//! the handler acts on.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use axum::body::Bytes;
+use serde::Deserialize;
+use stead_api::variable::Variable;
+use stead_model::VariableKey;
+use stead_model::node::MetaChange;
+
+use crate::body;
+use crate::query::{self, Query};
+
+/// Body of `PUT /v1/client/metadata`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct MetadataRequest {
+    /// Empty for the agent's own node.
+    #[serde(rename = "NodeID")]
+    pub(crate) node_id: String,
+    /// Keys to set or delete.
+    #[serde(deserialize_with = "stead_model::go_json::deserialize")]
+    pub(crate) meta: MetaChange,
+}
+
+/// Returns the key for the path after `/v1/var/`.
+pub(crate) fn variable_key(query: &Query, path: &str) -> VariableKey {
+    VariableKey::new(query.namespace(), query::unescape(path).trim_matches('/'))
+}
+
+/// Returns the key that a write targets. As in Nomad, a namespace in the body takes precedence.
+pub(crate) fn written_variable_key(query: &Query, path: &str, body: &Bytes) -> VariableKey {
+    let named = variable_key(query, path);
+    let variable: Variable = body::decode(body).unwrap_or_default();
+    if variable.namespace.is_empty() {
+        return named;
+    }
+    VariableKey { namespace: variable.namespace.into(), ..named }
+}

@@ -1,0 +1,187 @@
+//! The request pipeline.
+//!
+//! ```text
+//! redirects, CORS ──▶ route lookup ──▶ buffer body ──▶ forward? ──▶ authorize ──▶ handler
+//! ```
+//!
+//! This is the only module that calls both the middleware and the handlers. The decisions for each
+//! route come from `routes`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::{Body, Bytes, HttpBody as _};
+use axum::extract::State;
+use axum::http::{HeaderValue, Request, header};
+use axum::response::{IntoResponse as _, Response};
+use stead_sys::error::ErrorKind;
+use tower::ServiceExt as _;
+use tower_http::compression::CompressionLayer;
+
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::forwarder::{Destination, Hop};
+use crate::middleware::body_budget::{BodyBudget, BodyClass, BodyPermit};
+use crate::middleware::forward_target::RequestTarget;
+use crate::middleware::permissions::RouteAuth;
+use crate::middleware::{auth, forward, preflight, reauth};
+use crate::query::Query;
+use crate::response::{self, HandlerResult};
+use crate::routes::{self, BufferedHandler, Call, Handler, Resolved, Upload, UploadHandler};
+use crate::serve::CompressUnlessStream;
+use crate::v1::{acl_tokens, well_known};
+
+/// Builds the API router.
+pub fn router(cx: Context) -> Router {
+    Router::new()
+        .fallback(handle)
+        .layer(CompressionLayer::new().compress_when(CompressUnlessStream))
+        // The state is cloned several times per request.
+        .with_state(Arc::new(Pipeline { cx, budget: BodyBudget::default() }))
+}
+
+/// Handles a request that another agent forwarded.
+pub async fn answer(routes: &Router, mut request: Request<Body>, hop: Hop) -> Response {
+    request.extensions_mut().insert(hop);
+    let Ok(response) = routes.clone().oneshot(request).await;
+    response
+}
+
+async fn handle(State(pipeline): State<Arc<Pipeline>>, request: Request<Body>) -> Response {
+    let path = request.uri().path().to_owned();
+    if let Some(response) = preflight::respond(&request, &path) {
+        return response;
+    }
+    let is_cors_allowed = preflight::is_cors_allowed(&request, &path);
+    let disk_problem = pipeline.cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
+    let mut response =
+        pipeline.process(request, &path).await.unwrap_or_else(HttpError::into_response);
+    let headers = response.headers_mut();
+    preflight::add_cors_headers(headers, is_cors_allowed);
+    if let Some(disk_problem) = disk_problem {
+        response::set_problem(headers, &disk_problem.to_string());
+    }
+    headers.entry(header::VARY).or_insert(HeaderValue::from_static(preflight::vary(&path)));
+    response
+}
+
+struct Pipeline {
+    cx: Context,
+    budget: BodyBudget,
+}
+
+impl Pipeline {
+    async fn process(&self, request: Request<Body>, path: &str) -> HandlerResult {
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        if let Some(name) = path.strip_prefix("/.well-known/") {
+            return self.well_known(request, name, &query).await;
+        }
+        if path.starts_with("/ui") {
+            let text = "stead has no web UI yet; run `stead status` to list jobs\n";
+            return Err(HttpError::not_found(text));
+        }
+        let path = path.strip_prefix("/v1/").ok_or_else(HttpError::unknown_path)?;
+        if let Some(region) = query.non_empty("region")
+            && region != self.cx.facts.region()
+        {
+            tracing::debug!(region, "request for an unknown region");
+            return Err(HttpError::nomad(ErrorKind::Internal, "No path to region"));
+        }
+        let route = routes::resolve(request.method(), path);
+        match route.handler {
+            Handler::Buffered(handler) => self.buffered(request, &query, &route, handler).await,
+            Handler::Upload(handler) => self.upload(request, &query, &route, handler).await,
+        }
+    }
+
+    /// Serves the public documents outside `/v1/`, for which tokens are ignored.
+    async fn well_known(&self, request: Request<Body>, name: &str, query: &Query) -> HandlerResult {
+        let (request, _permit) = self.buffer_body(request).await?;
+        // The requirement is unused: only a request for a node is authorized before forwarding.
+        let (target, route) = (RequestTarget::StaleState, RouteAuth::management());
+        match forward::forward_if_remote(&self.cx, &request, &target, &route).await? {
+            Some(response) => Ok(response),
+            None => well_known::route(&self.cx, request.method(), name, query).await,
+        }
+    }
+
+    async fn buffered(
+        &self,
+        request: Request<Body>,
+        query: &Query,
+        route: &Resolved<'_>,
+        handler: BufferedHandler,
+    ) -> HandlerResult {
+        let cx = &self.cx;
+        let &Resolved { path, params, is_known_path, .. } = route;
+        let (request, _permit) = self.buffer_body(request).await?;
+        let request = &request;
+        if let Some(method) = auth::authz_query_method(request.headers()) {
+            let queried = routes::resolve(&method, path);
+            return auth::handle_authz_query(cx, request, &method, &queried.auth).await;
+        }
+        let target = route.forward.target(request.method(), query, request.body());
+        if let Some(response) =
+            forward::forward_if_remote(cx, request, &target, &route.auth).await?
+        {
+            // A client-only agent leaves re-checking the token to the server that it forwards to.
+            return match cx.server {
+                Some(_) => reauth::guard_followed_stream(cx, request, &route.auth, response).await,
+                None => Ok(response),
+            };
+        }
+        let query = &auth::authorize(cx, request, request.body(), &route.auth).await?;
+        let mut response = match path.strip_prefix("acl/") {
+            Some(rest) if !rest.is_empty() && cx.acl().is_none() => {
+                acl_tokens::acls_disabled(rest, query)
+            }
+            Some(_) | None => {
+                let auth = &route.auth;
+                handler(Call { cx, query, request, path, params, auth, is_known_path }).await
+            }
+        }?;
+        if matches!(target, RequestTarget::StaleState | RequestTarget::Servers) {
+            response::set_leader_contact(response.headers_mut(), cx.facts.contact());
+        }
+        reauth::guard_followed_stream(cx, request, &route.auth, response).await
+    }
+
+    /// Serves a route with a streamed body. The body cannot be replayed, so forwarding is not
+    /// retried.
+    async fn upload(
+        &self,
+        request: Request<Body>,
+        query: &Query,
+        route: &Resolved<'_>,
+        handler: UploadHandler,
+    ) -> HandlerResult {
+        let cx = &self.cx;
+        let target = route.forward.target(request.method(), query, &Bytes::new());
+        let destination = forward::destination(cx, &request, &target);
+        let (parts, body) = request.into_parts();
+        // Servers authorize for themselves, but a node trusts forwarded requests.
+        if !matches!(destination, Some(Destination::Servers)) {
+            let head = Request::from_parts(parts.clone(), ());
+            auth::authorize(cx, &head, &Bytes::new(), &route.auth).await?;
+        }
+        let request = Request::from_parts(parts, body);
+        match destination {
+            Some(to) => cx.forward(to, request).await.map_err(HttpError::from_forward),
+            None => handler(Upload { cx, query, request }).await,
+        }
+    }
+
+    /// Buffers the request body. The permit accounts for its memory until it is dropped.
+    async fn buffer_body(
+        &self,
+        request: Request<Body>,
+    ) -> Result<(Request<Bytes>, BodyPermit), HttpError> {
+        let (parts, body) = request.into_parts();
+        let head = Request::from_parts(parts, ());
+        let is_empty = body.is_end_stream();
+        let is_authenticated = !is_empty && auth::is_authenticated(&self.cx, &head).await;
+        let class = if is_authenticated { BodyClass::Authenticated } else { BodyClass::Anonymous };
+        let (bytes, permit) = self.budget.buffer(body, class).await?;
+        Ok((head.map(|()| bytes), permit))
+    }
+}

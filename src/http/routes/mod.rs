@@ -1,0 +1,80 @@
+//! Maps a method and a path below `/v1/` to a permission, a forwarding rule and a handler.
+//!
+//! To add a route, add one row to `table.rs` and its grants to `matrix.txt`.
+//!
+//! `router` calls [`resolve`] and enforces the result. Nothing here authorizes or forwards.
+//!
+//! 1. The first pattern in the route table that matches the path owns it, whatever the method.
+//! 2. The row with that pattern and the request's method is the route.
+//! 3. Without such a row the request needs a management token, and `fallback.rs` selects the
+//!    response. A known path with a wrong method is forwarded like the last row of its pattern.
+
+mod call;
+mod fallback;
+mod pattern;
+mod route;
+mod table;
+
+use axum::http::Method;
+
+pub(crate) use call::{BufferedHandler, Call, Handler, Upload, UploadHandler};
+use pattern::Params;
+use route::Route;
+
+use crate::middleware::forward_target::ForwardRule;
+use crate::middleware::permissions::RouteAuth;
+
+/// Everything that the router needs to process one request.
+#[derive(Debug)]
+pub(crate) struct Resolved<'a> {
+    /// The path after `/v1/`.
+    pub(crate) path: &'a str,
+    pub(crate) auth: RouteAuth,
+    pub(crate) forward: ForwardRule<'a>,
+    pub(crate) handler: Handler,
+    /// Wildcard values of the handler's pattern.
+    pub(crate) params: Params<'a>,
+    /// Whether the route table has this path, for any method.
+    pub(crate) is_known_path: bool,
+}
+
+/// Resolves a request. `path` is the part after `/v1/`.
+pub(crate) fn resolve<'a>(method: &Method, path: &'a str) -> Resolved<'a> {
+    let rule = |forwarding, params: Params<'a>| ForwardRule { forwarding, path, id: params[0] };
+    let mut known = None;
+    if let Some((routes, params)) = routes_of(path) {
+        if let Some(route) = routes.iter().find(|route| route.methods.contains(method)) {
+            return Resolved {
+                path,
+                auth: RouteAuth { requirement: route.requirement, id: params[0].to_owned() },
+                forward: rule(route.forwarding, params),
+                handler: route.handler,
+                params,
+                is_known_path: true,
+            };
+        }
+        known = routes.last().map(|route| rule(route.forwarding, params));
+    }
+    let (fallback, params) = fallback::find(method, path);
+    Resolved {
+        path,
+        auth: RouteAuth::management(),
+        is_known_path: known.is_some(),
+        forward: known.unwrap_or_else(|| rule(fallback.forwarding, params)),
+        handler: fallback.handler,
+        params,
+    }
+}
+
+/// Returns the rows of the pattern that owns `path`. They are adjacent in the table.
+fn routes_of(path: &str) -> Option<(&'static [Route], Params<'_>)> {
+    let (first, params) = table::ROUTES
+        .iter()
+        .enumerate()
+        .find_map(|(index, route)| Some((index, pattern::matches(route.path, path)?)))?;
+    let routes = table::ROUTES[first..].chunk_by(|a, b| a.path == b.path).next()?;
+    Some((routes, params))
+}
+
+#[cfg(test)]
+mod tests;

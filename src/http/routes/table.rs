@@ -1,0 +1,331 @@
+//! The route table: methods, path, ACL requirement, forwarding target and handler of each route.
+//!
+//! `pattern.rs` defines the path syntax. Order matters where patterns overlap, and the rows of one
+//! pattern must be adjacent. `matrix.txt` lists the grants that satisfy each requirement.
+
+use super::route::{Route, routes};
+use crate::middleware::forward_target::Forwarding as To;
+use crate::middleware::permissions::NamespaceSource::{
+    Alloc, Deployment, Eval, Job, Request, ScalingPolicy,
+};
+use crate::middleware::permissions::Requirement::{
+    Agent, Any, AnyInNamespace, Deregister, Exec, Filtered, Management, Node, NodePool, Open,
+    Operator, OperatorCapability, Plugin, Services, Variable,
+};
+use crate::v1::{
+    acl, acl_tokens, agent, allocations, autopilot, client, client_fs, deployments, evaluations,
+    events, exec, images, job_dispatch, job_scale, job_statuses, job_versions, job_write, jobs,
+    keyring, metrics, namespaces, node_pools, nodes, operator, raft, search, services, snapshot,
+    unimplemented, variables,
+};
+use stead_model::acl::Capability::{
+    AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
+    FailDeployment, ForcePeriodicJob, GcAllocation, HostVolumeRead, ListJobs, ListScalingPolicies,
+    ParseJob, PauseAllocation, PauseDeployment, PlanJob, PromoteDeployment, ReadFs, ReadJob,
+    ReadJobScaling, ReadLogs, ReadScalingPolicy, RegisterJob, RevertJob, ScaleJob,
+    SetAllocHealthDeployment, StableJob, SubmitJob, TagJobVersion, UnblockDeployment,
+};
+use stead_model::acl::Level::{List, Read, Write};
+use stead_model::acl::rules::OperatorCapability::{
+    KeyringDelete, KeyringRead, KeyringRotate, LicenseRead, SnapshotSave,
+};
+use stead_model::acl::rules::{NodePoolCapability as Pool, VariableCapability as Var};
+
+#[expect(unused_variables, reason = "some handlers take no arguments")]
+pub(super) static ROUTES: &[Route] = routes! { |r|
+    // Jobs. An ID may contain slashes, so the actions come before the bare ID.
+    Get "jobs", Any(Request, &[ListJobs]), To::State => jobs::list(r.cx, r.query).await;
+    Put "jobs", Any(Job, &[SubmitJob, RegisterJob]), To::State
+        => job_write::register(r.cx, r.query, r.body(), None).await;
+    Put "jobs/parse", Any(Request, &[ParseJob, SubmitJob]), To::Agent
+        => jobs::parse(r.query, r.body());
+    Any "jobs/statuses", Any(Request, &[ReadJob]), To::State
+        => job_statuses::statuses(r.cx, r.request.method(), r.query, r.body()).await;
+    Put "validate/job", Any(Job, &[ReadJob]), To::State
+        => job_write::validate(r.cx, r.query, r.body());
+    Get "job/**/allocations", Any(Request, &[ReadJob]), To::State
+        => jobs::allocations(r.cx, r.query, &r.job()?).await;
+    Get "job/**/evaluations", Any(Request, &[ReadJob]), To::State
+        => jobs::evaluations(r.cx, r.query, &r.job()?).await;
+    Get "job/**/versions", Any(Request, &[ReadJob]), To::State
+        => job_versions::versions(r.cx, r.query, &r.job()?).await;
+    Any "job/**/summary", Any(Request, &[ReadJob]), To::State
+        => jobs::summary(r.cx, r.query, &r.job()?).await;
+    Get "job/**/deployments", Any(Request, &[ReadJob]), To::State
+        => jobs::deployments(r.cx, r.query, &r.job()?).await;
+    Get "job/**/deployment", Any(Request, &[ReadJob]), To::State
+        => jobs::deployment(r.cx, r.query, &r.job()?).await;
+    Get "job/**/submission", Any(Request, &[ReadJob]), To::State
+        => jobs::submission(r.cx, r.query, &r.job()?).await;
+    Get "job/**/services", Any(Request, &[ReadJob]), To::State
+        => services::list_for_job(r.cx, r.query, &r.job()?).await;
+    Get "job/**/actions", Any(Request, &[ReadJob]), To::State
+        => jobs::actions(r.cx, r.query, &r.job()?);
+    Put "job/**/plan", Any(Job, &[SubmitJob, PlanJob]), To::State
+        => job_write::plan(r.cx, r.query, &r.job()?, r.body());
+    Put "job/**/evaluate", Any(Request, &[SubmitJob, EvaluateJob]), To::State
+        => job_write::evaluate(r.cx, r.query, &r.job()?, r.body()).await;
+    Put "job/**/revert", Any(Request, &[SubmitJob, RevertJob]), To::State
+        => job_versions::revert(r.cx, r.query, &r.job()?, r.body()).await;
+    Put "job/**/stable", Any(Request, &[SubmitJob, StableJob]), To::State
+        => job_versions::stable(r.cx, r.query, &r.job()?, r.body()).await;
+    Put "job/**/versions/*/tag", Any(Request, &[SubmitJob, TagJobVersion]), To::State
+        => job_versions::tag(r.cx, r.query, &r.job()?, r.params[1], r.body()).await;
+    Delete "job/**/versions/*/tag", Any(Request, &[SubmitJob, TagJobVersion]), To::State
+        => job_versions::untag(r.cx, r.query, &r.job()?, r.params[1]).await;
+    Put "job/**/dispatch", Any(Request, &[DispatchJob]), To::State
+        => job_dispatch::dispatch(r.cx, r.query, &r.job()?, r.body()).await;
+    Put "job/**/dispatch/payload", Any(Request, &[DispatchJob]), To::State
+        => job_dispatch::dispatch_payload(r.cx, r.query, &r.job()?, r.body()).await;
+    Put "job/**/periodic/force", Any(Request, &[DispatchJob, SubmitJob, ForcePeriodicJob]),
+        To::State => job_dispatch::force(r.cx, r.query, &r.job()?).await;
+    Get "job/**/scale", Any(Request, &[ReadJob, ReadJobScaling]), To::State
+        => job_scale::status(r.cx, r.query, &r.job()?).await;
+    Put "job/**/scale", Any(Request, &[ScaleJob, SubmitJob]), To::State
+        => job_scale::scale(r.cx, r.query, &r.job()?, r.body()).await;
+    Get "job/**", Any(Request, &[ReadJob]), To::State => jobs::job(r.cx, r.query, &r.job()?).await;
+    Put "job/**", Any(Job, &[SubmitJob, RegisterJob]), To::State
+        => job_write::register(r.cx, r.query, r.body(), Some(&r.job()?.id)).await;
+    Delete "job/**", Deregister, To::State => job_write::deregister(r.cx, r.query, &r.job()?).await;
+
+    // Allocations.
+    Get "allocations", Any(Request, &[ReadJob]), To::State
+        => allocations::list(r.cx, r.query).await;
+    Get "allocation/*", Any(Alloc, &[ReadJob]), To::State
+        => allocations::alloc(r.cx, r.query, &r.id().into()).await;
+    Get "allocation/*/services", Any(Alloc, &[ReadJob]), To::State
+        => services::list_for_alloc(r.cx, r.query, &r.id().into()).await;
+    Get "allocation/*/checks", Any(Alloc, &[ReadJob]), To::Alloc
+        => client::checks(r.cx, r.query, &r.id().into()).await;
+    Put "allocation/*/stop", Any(Alloc, &[AllocLifecycle]), To::State
+        => allocations::stop(r.cx, r.query, &r.id().into()).await;
+
+    // Evaluations.
+    Get "evaluations", Any(Request, &[ReadJob]), To::State
+        => evaluations::list(r.cx, r.query).await;
+    Delete "evaluations", Management, To::State
+        => evaluations::delete(r.cx, r.query, r.body()).await;
+    Get "evaluations/count", Any(Request, &[ReadJob]), To::State
+        => evaluations::count(r.cx, r.query);
+    Get "evaluation/*", Any(Eval, &[ReadJob]), To::State
+        => evaluations::eval(r.cx, r.query, &r.id().into()).await;
+    Get "evaluation/*/allocations", Any(Eval, &[ReadJob]), To::State
+        => evaluations::allocations(r.cx, r.query, &r.id().into()).await;
+
+    // Deployments.
+    Get "deployments", Any(Request, &[ReadJob]), To::State
+        => deployments::list(r.cx, r.query).await;
+    Get "deployment/*", Any(Deployment, &[ReadJob]), To::State
+        => deployments::deployment(r.cx, r.query, &r.id().into()).await;
+    Get "deployment/allocations/*", Any(Deployment, &[ReadJob]), To::State
+        => deployments::allocations(r.cx, r.query, &r.id().into()).await;
+    Put "deployment/fail/*", Any(Deployment, &[SubmitJob, FailDeployment]), To::State
+        => deployments::control(r.cx, r.query, "fail", &r.id().into(), r.body()).await;
+    Put "deployment/pause/*", Any(Deployment, &[SubmitJob, PauseDeployment]), To::State
+        => deployments::control(r.cx, r.query, "pause", &r.id().into(), r.body()).await;
+    Put "deployment/promote/*", Any(Deployment, &[SubmitJob, PromoteDeployment]), To::State
+        => deployments::control(r.cx, r.query, "promote", &r.id().into(), r.body()).await;
+    Put "deployment/unblock/*", Any(Deployment, &[SubmitJob, UnblockDeployment]), To::State
+        => deployments::control(r.cx, r.query, "unblock", &r.id().into(), r.body()).await;
+    Put "deployment/cancel/*", Any(Deployment, &[SubmitJob, CancelDeployment]), To::State
+        => deployments::control(r.cx, r.query, "cancel", &r.id().into(), r.body()).await;
+    Put "deployment/allocation-health/*", Any(Deployment, &[SubmitJob, SetAllocHealthDeployment]),
+        To::State
+        => deployments::control(r.cx, r.query, "allocation-health", &r.id().into(), r.body()).await;
+
+    // Services and scaling policies.
+    Get "services", Services, To::State => services::list_names(r.cx, r.query).await;
+    Get "service/*", Services, To::State => services::instances(r.cx, r.query, r.id()).await;
+    Delete "service/*/*", Any(Request, &[SubmitJob, DeleteServiceRegistration]), To::State
+        => services::delete(r.cx, r.query, r.id(), r.params[1]).await;
+    Get "scaling/policies", Any(Request, &[ListScalingPolicies, ReadJob]), To::State
+        => job_scale::policies(r.cx, r.query).await;
+    Get "scaling/policy/*", Any(ScalingPolicy, &[ReadScalingPolicy, ReadJob]), To::State
+        => job_scale::policy(r.cx, r.query, r.id()).await;
+
+    // Variables.
+    Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;
+    Get "var/**", Variable(Var::Read), To::State
+        => variables::read(r.cx, r.query, &r.variable()?).await;
+    Put "var/**", Variable(Var::Write), To::State
+        => variables::write(r.cx, r.query, r.rest()?, r.body()).await;
+    Delete "var/**", Variable(Var::Destroy), To::State
+        => variables::delete(r.cx, r.query, &r.variable()?).await;
+
+    // Node pools, before the nodes whose patterns they overlap.
+    Get "node/pools", Filtered, To::State => node_pools::list(r.cx, r.query).await;
+    Put "node/pools", NodePool(Pool::Write), To::State
+        => node_pools::put(r.cx, None, r.body()).await;
+    Get "node/pool/*", NodePool(Pool::Read), To::State
+        => node_pools::read(r.cx, r.query, r.id()).await;
+    Put "node/pool/*", NodePool(Pool::Write), To::State
+        => node_pools::put(r.cx, Some(r.id()), r.body()).await;
+    Delete "node/pool/*", NodePool(Pool::Delete), To::State
+        => node_pools::delete(r.cx, r.id()).await;
+    Get "node/pool/*/nodes", NodePool(Pool::Read), To::State
+        => node_pools::nodes(r.cx, r.query, r.id()).await;
+    Get "node/pool/*/jobs", NodePool(Pool::Read), To::State
+        => node_pools::jobs(r.cx, r.query, r.id()).await;
+
+    // Nodes.
+    Get "nodes", Node(Read), To::State => nodes::list(r.cx, r.query).await;
+    Get "node/*", Node(Read), To::State => nodes::node(r.cx, r.query, &r.id().into()).await;
+    Get "node/*/allocations", Node(Read), To::State
+        => nodes::allocations(r.cx, r.query, &r.id().into()).await;
+    Put "node/*/evaluate", Node(Write), To::State
+        => nodes::evaluate(r.cx, r.query, &r.id().into()).await;
+    Put "node/*/eligibility", Node(Write), To::State
+        => nodes::eligibility(r.cx, r.query, &r.id().into(), r.body()).await;
+    Put "node/*/drain", Node(Write), To::State
+        => nodes::drain(r.cx, r.query, &r.id().into(), r.body()).await;
+    Put "node/*/purge", Node(Write), To::State => nodes::purge(r.cx, r.query, &r.id().into()).await;
+
+    // Namespaces.
+    Get "namespaces", Filtered, To::State => namespaces::list(r.cx, r.query).await;
+    Put "namespaces", Management, To::State => namespaces::put(r.cx, None, r.body()).await;
+    Put "namespace", Management, To::State => namespaces::put(r.cx, None, r.body()).await;
+    Get "namespace/*", AnyInNamespace, To::State => namespaces::read(r.cx, r.query, r.id()).await;
+    Put "namespace/*", Management, To::State => namespaces::put(r.cx, Some(r.id()), r.body()).await;
+    Delete "namespace/*", Management, To::State => namespaces::delete(r.cx, r.id()).await;
+
+    // Search and events.
+    Put "search", Filtered, To::State => search::prefix(r.cx, r.query, r.body());
+    Get "event/stream", Filtered, To::AnyServer => events::stream(r.cx, r.query);
+
+    // Allocations, on their node.
+    Get "client/allocation/*/stats", Any(Alloc, &[ReadJob]), To::Alloc
+        => client::alloc_stats(r.cx, r.query, r.id()).await;
+    Get "client/allocation/*/checks", Any(Alloc, &[ReadJob]), To::Alloc
+        => client::checks(r.cx, r.query, &client::alloc_id(r.cx, r.id())?).await;
+    Put "client/allocation/*/restart", Any(Alloc, &[AllocLifecycle]), To::Alloc
+        => client::restart(r.cx, r.query, r.id(), r.body()).await;
+    Put "client/allocation/*/signal", Any(Alloc, &[AllocLifecycle]), To::Alloc
+        => client::signal(r.cx, r.query, r.id(), r.body()).await;
+    Any "client/allocation/*/gc", Any(Alloc, &[SubmitJob, GcAllocation]), To::Alloc
+        => client::alloc_gc(r.cx, r.id()).await;
+    Any "client/allocation/*/pause", Any(Alloc, &[SubmitJob, PauseAllocation]), To::Alloc
+        => client::pause(r.cx, r.id());
+    Get "client/allocation/*/exec", Exec, To::Alloc
+        => exec::run(r.cx, r.query, r.id(), r.request, r.auth).await;
+    Get "client/fs/ls/*", Any(Alloc, &[ReadFs]), To::Alloc
+        => client_fs::ls(r.cx, r.query, r.id()).await;
+    Get "client/fs/stat/*", Any(Alloc, &[ReadFs]), To::Alloc
+        => client_fs::stat(r.cx, r.query, r.id()).await;
+    Get "client/fs/cat/*", Any(Alloc, &[ReadFs]), To::Alloc
+        => client_fs::cat(r.cx, r.query, r.id()).await;
+    Get "client/fs/readat/*", Any(Alloc, &[ReadFs]), To::Alloc
+        => client_fs::read_at(r.cx, r.query, r.id()).await;
+    Get "client/fs/stream/*", Any(Alloc, &[ReadFs]), To::Alloc
+        => client_fs::stream(r.cx, r.query, r.id()).await;
+    Get "client/fs/logs/*", Any(Alloc, &[ReadLogs, ReadFs]), To::Alloc
+        => client_fs::logs(r.cx, r.query, r.id()).await;
+
+    // The node itself.
+    Any "client/gc", Node(Write), To::Node
+        => client::node_gc(r.cx, r.request.method(), r.query).await;
+    Get "client/stats", Node(Read), To::Node => client::node_stats(r.cx, r.query).await;
+    Get "client/metadata", Node(Read), To::Node => client::metadata(r.cx, r.query).await;
+    Put "client/metadata", Node(Write), To::NodeInBody
+        => client::set_metadata(r.cx, r.query, r.body()).await;
+    Get "client/identity", Node(Read), To::Node => unimplemented::node_identity();
+    Put "client/identity/renew", Node(Write), To::Node => unimplemented::node_identity();
+    Get "client/images", Node(Read), To::Node => images::list(r.cx, r.query);
+    Delete "client/images", Node(Write), To::Node => images::remove(r.cx, r.query).await;
+    Put "client/images/pull", Node(Write), To::Node => images::pull(r.cx, r.query, r.body()).await;
+    Put "client/images/gc", Node(Write), To::Node => images::gc(r.cx, r.query).await;
+    // The request can name a file on the node, which the agent reads as root.
+    Put "client/images/load", Management, To::Node
+        => @upload images::load(r.cx, r.request, r.query).await;
+
+    // The agent.
+    Get "regions", Open, To::Agent => agent::regions(r.cx, r.query);
+    Get "status/leader", Open, To::AnyServer => agent::leader(r.cx, r.query);
+    Get "status/peers", Open, To::AnyServer => agent::peers(r.cx, r.query);
+    Get "agent/health", Open, To::Node => agent::health(r.cx, r.query);
+    Get "metrics", Open, To::Agent => metrics::read(r.cx, r.query).await;
+    Get "agent/self", Agent(Read), To::Node => agent::read_self(r.cx, r.query);
+    Get "agent/members", Node(Read), To::Members => agent::members(r.cx, r.query);
+    Get "agent/servers", Agent(Read), To::Node => agent::servers(r.cx, r.query);
+    Put "agent/servers", Agent(Write), To::Node => raft::set_servers(r.cx, r.query);
+    Put "agent/join", Agent(Write), To::Node => raft::join(r.cx, r.query);
+    Put "agent/force-leave", Agent(Write), To::Leader => raft::force_leave(r.cx, r.query).await;
+    Put "agent/reload", Agent(Write), To::Node => unimplemented::feature("reload");
+    Get "agent/schedulers", Agent(Read), To::Node => unimplemented::feature("schedulers");
+    Get "agent/schedulers/config", Agent(Read), To::Node => agent::schedulers(r.cx, r.query);
+    Put "agent/schedulers/config", Agent(Write), To::Node
+        => unimplemented::feature("schedulers/config");
+    Any "agent/keyring/*", Agent(Write), To::Node => unimplemented::gossip_keyring();
+    Get "agent/host", Agent(Read), To::Node => unimplemented::debug_endpoint();
+    Get "agent/monitor", Agent(Read), To::NodeOrLeader => agent::monitor(r.cx, r.query);
+    Get "agent/monitor/export", Agent(Read), To::Node => unimplemented::monitor_export();
+    Get "agent/pprof/*", Agent(Write), To::Node => unimplemented::debug_endpoint();
+
+    // Cluster operations.
+    Get "operator/scheduler/configuration", Operator(Read), To::State
+        => operator::scheduler_config(r.cx, r.query);
+    Put "operator/scheduler/configuration", Operator(Write), To::State
+        => operator::set_scheduler_config(r.cx, r.query, r.body()).await;
+    Get "operator/autopilot/configuration", Operator(Read), To::State
+        => autopilot::read_config(r.cx, r.query);
+    Put "operator/autopilot/configuration", Operator(Write), To::State
+        => autopilot::set_config(r.cx, r.query, r.body()).await;
+    Get "operator/autopilot/health", Operator(Read), To::State => autopilot::health(r.cx, r.query);
+    Get "operator/license", OperatorCapability(LicenseRead), To::State
+        => Ok(unimplemented::license());
+    Get "operator/snapshot", OperatorCapability(SnapshotSave), To::State
+        => snapshot::save(r.cx, r.query, r.request.headers()).await;
+    Put "operator/snapshot", Management, To::State
+        => @upload snapshot::restore(r.cx, r.request).await;
+    Get "operator/keyring/keys", OperatorCapability(KeyringRead), To::State
+        => keyring::list(r.cx, r.query).await;
+    Put "operator/keyring/rotate", OperatorCapability(KeyringRotate), To::State
+        => keyring::rotate(r.cx, r.query).await;
+    Delete "operator/keyring/key/*", OperatorCapability(KeyringDelete), To::State
+        => keyring::remove(r.cx, r.query, r.id()).await;
+    Get "operator/raft/configuration", Management, To::State => raft::configuration(r.cx, r.query);
+    Delete "operator/raft/peer", Management, To::State => raft::remove_peer(r.cx, r.query).await;
+    Put "operator/raft/transfer-leadership", Management, To::State
+        => raft::transfer_leadership(r.cx, r.query).await;
+    Put "operator/raft/voters", Management, To::State => raft::set_voters(r.cx, r.query);
+    Get "operator/raft/info", Management, To::Agent => raft::info(r.cx, r.query);
+    Put "operator/raft/recover", Management, To::Agent => raft::recover(r.cx);
+    Put "operator/join-token", Management, To::State => raft::join_token(r.cx, r.query);
+    Put "system/gc", Management, To::State => agent::gc(r.cx).await;
+    Put "system/reconcile/summaries", Management, To::State
+        => agent::reconcile_summaries(r.cx).await;
+
+    // CSI, which is not implemented.
+    Get "volumes", Filtered, To::State => unimplemented::empty_list(r.query);
+    Get "volumes/claims", Filtered, To::State => unimplemented::empty_list(r.query);
+    Get "volume/**", Any(Request, &[HostVolumeRead]), To::State
+        => r.rest().map(|_| unimplemented::not_found("volume"));
+    Get "plugins", Plugin(List), To::State => unimplemented::empty_list(r.query);
+    Get "plugin/**", Plugin(Read), To::State
+        => r.rest().map(|_| unimplemented::not_found("plugin"));
+
+    // ACLs. The router responds to all of these itself while ACLs are disabled.
+    Put "acl/bootstrap", Management, To::State
+        => acl_tokens::bootstrap(r.cx, r.query, r.body()).await;
+    Put "acl/rotate", Management, To::State => acl_tokens::rotate(r.cx).await;
+    Get "acl/policies", Filtered, To::State => acl::policies(r.cx, r.query).await;
+    Get "acl/policy/self", Filtered, To::State => acl::own_policies(r.cx, r.query).await;
+    Get "acl/policy/*", Filtered, To::State => acl::read_policy(r.cx, r.query, r.id()).await;
+    Put "acl/policy/*", Management, To::State => acl::put_policy(r.cx, r.id(), r.body()).await;
+    Delete "acl/policy/*", Management, To::State => acl::delete_policy(r.cx, r.id()).await;
+    Get "acl/roles", Filtered, To::State => acl::roles(r.cx, r.query).await;
+    Put "acl/role", Management, To::State => acl::put_role(r.cx, r.query, "", r.body()).await;
+    Get "acl/role/*", Filtered, To::State => acl::read_role(r.cx, r.query, r.id()).await;
+    Put "acl/role/*", Management, To::State => acl::put_role(r.cx, r.query, r.id(), r.body()).await;
+    Delete "acl/role/*", Management, To::State => acl::delete_role(r.cx, r.id()).await;
+    Get "acl/role/name/*", Filtered, To::State
+        => acl::read_role_by_name(r.cx, r.query, r.id()).await;
+    Get "acl/tokens", Management, To::State => acl_tokens::list(r.cx, r.query).await;
+    Put "acl/token", Management, To::State => acl_tokens::put(r.cx, r.query, "", r.body()).await;
+    Get "acl/token/self", Filtered, To::State => acl_tokens::read_self(r.cx, r.query).await;
+    Get "acl/token/onetime", Filtered, To::State => unimplemented::feature("one-time tokens");
+    Get "acl/token/*", Filtered, To::State => acl_tokens::read_token(r.cx, r.query, r.id()).await;
+    Put "acl/token/*", Management, To::State
+        => acl_tokens::put(r.cx, r.query, r.id(), r.body()).await;
+    Delete "acl/token/*", Management, To::State => acl_tokens::delete(r.cx, r.id()).await;
+    Get "acl/auth-methods", Open, To::State => unimplemented::empty_list(r.query);
+};
