@@ -56,7 +56,8 @@ mod tests;
 
 pub use config::{Bootstrap, RaftConfig, Retention, Storage, Timing};
 pub use error::{OpenError, ProposeError, RpcError};
-pub use handle::{RaftHandle, open};
+pub use handle::RaftHandle;
+pub use handle::open::open;
 pub use leadership::{Leadership, Peer};
 pub use log::LogError;
 pub use members::{MemberChange, MemberStatus, MembershipError, Progress, Role};

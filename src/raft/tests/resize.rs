@@ -14,7 +14,7 @@ use serde_json::json;
 use stead_state::{Operation, RowTable};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::handle::{start, without_disk};
+use crate::handle::open::{start, without_disk};
 use crate::log::LogStore;
 use crate::resize::{ServerStatus, Step, next};
 use crate::{
