@@ -24,7 +24,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("concat", &[], any("seqs"), concat),
     fixed("contains", &[any("list"), any("value")], |call| match call.value(0).items() {
         Some(items) => Ok(Value::Bool(items.iter().any(|item| item.equals(call.value(1))))),
-        None => Err(CallError::whole("argument must be list, tuple, or set")),
+        None => Err(CallError::other("argument must be list, tuple, or set")),
     }),
     fixed("distinct", &[list("list")], distinct),
     fixed("element", &[any("list"), number("index")], element),
@@ -35,7 +35,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         (_, Some(items)) => Ok(Value::count(items.len())),
         (map @ Value::Map(..), _) => Ok(Value::count(map.entries().map_or(0, BTreeMap::len))),
         // As in Nomad, a map has a length but an object does not.
-        _ => Err(CallError::whole("collection must be a list, a map or a tuple")),
+        _ => Err(CallError::other("collection must be a list, a map or a tuple")),
     }),
     fixed("lookup", &[any("inputMap"), text("key"), nullable("default")], lookup),
     variadic("merge", &[], nullable("maps"), merge),
@@ -55,8 +55,8 @@ fn same_kind_as(original: &Value, items: Vec<Value>) -> Outcome {
 }
 
 fn chunk_list(call: &Call<'_>) -> Outcome {
-    let size = usize::try_from(call.whole(1)?)
-        .map_err(|_| CallError::whole("the size argument must be positive"))?;
+    let size = usize::try_from(call.integer(1)?)
+        .map_err(|_| CallError::other("the size argument must be positive"))?;
     let items = call.items(0);
     // As in Nomad, a size of zero yields a single chunk.
     let size = if size == 0 { items.len().max(1) } else { size };
@@ -69,16 +69,16 @@ fn chunk_list(call: &Call<'_>) -> Outcome {
 fn coalesce(call: &Call<'_>) -> Outcome {
     let kinds: Vec<Type> = call.arguments.iter().map(Value::kind).collect();
     let common =
-        unify(&kinds).ok_or_else(|| CallError::whole("all arguments must have the same type"))?;
+        unify(&kinds).ok_or_else(|| CallError::other("all arguments must have the same type"))?;
     match call.arguments.iter().find(|value| !value.is_null()) {
         Some(value) => convert(value, &common).map_err(CallError::Other),
-        None => Err(CallError::whole("no non-null arguments")),
+        None => Err(CallError::other("no non-null arguments")),
     }
 }
 
 fn coalesce_list(call: &Call<'_>) -> Outcome {
     if call.arguments.is_empty() {
-        return Err(CallError::whole("at least one argument is required"));
+        return Err(CallError::other("at least one argument is required"));
     }
     for (index, value) in call.arguments.iter().enumerate() {
         match value.items() {
@@ -88,12 +88,12 @@ fn coalesce_list(call: &Call<'_>) -> Outcome {
             None => return Err(CallError::Argument(index, "must be list or tuple".to_owned())),
         }
     }
-    Err(CallError::whole("no non-null arguments"))
+    Err(CallError::other("no non-null arguments"))
 }
 
 fn concat(call: &Call<'_>) -> Outcome {
     if call.arguments.is_empty() {
-        return Err(CallError::whole("at least one argument is required"));
+        return Err(CallError::other("at least one argument is required"));
     }
     let mut items = Vec::new();
     for (index, value) in call.arguments.iter().enumerate() {
@@ -143,9 +143,9 @@ fn element(call: &Call<'_>) -> Outcome {
     };
     let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
     if length == 0 {
-        return Err(CallError::whole("cannot use element function with an empty list"));
+        return Err(CallError::other("cannot use element function with an empty list"));
     }
-    let index = usize::try_from(call.whole(1)?.rem_euclid(length)).unwrap_or(0);
+    let index = usize::try_from(call.integer(1)?.rem_euclid(length)).unwrap_or(0);
     Ok(items.get(index).cloned().unwrap_or(Value::NULL))
 }
 
@@ -159,7 +159,7 @@ fn flatten(call: &Call<'_>) -> Outcome {
         }
     }
     let Some(items) = call.value(0).items() else {
-        return Err(CallError::whole("can only flatten lists, sets and tuples"));
+        return Err(CallError::other("can only flatten lists, sets and tuples"));
     };
     let mut out = Vec::new();
     into(items, &mut out);
@@ -183,12 +183,12 @@ fn index(call: &Call<'_>) -> Outcome {
         }
         Value::Map(..) => {
             let Some(name) = key.as_str() else {
-                return Err(CallError::whole("key for map must be string"));
+                return Err(CallError::other("key for map must be string"));
             };
             let found = collection.entries().and_then(|entries| entries.get(name)).cloned();
-            found.ok_or_else(|| CallError::whole("invalid index"))
+            found.ok_or_else(|| CallError::other("invalid index"))
         }
-        _ => Err(CallError::whole("collection must be a list, a map or a tuple")),
+        _ => Err(CallError::other("collection must be a list, a map or a tuple")),
     }
 }
 
@@ -205,7 +205,7 @@ fn keys(call: &Call<'_>) -> Outcome {
 
 fn values(call: &Call<'_>) -> Outcome {
     let Some(entries) = call.value(0).entries() else {
-        return Err(CallError::whole("values() requires a map as the first argument"));
+        return Err(CallError::other("values() requires a map as the first argument"));
     };
     let items = entries.values().cloned().collect();
     match call.value(0) {
@@ -257,7 +257,7 @@ fn range(call: &Call<'_>) -> Outcome {
         1 => (zero, call.number(0), None),
         2 => (call.number(0), call.number(1), None),
         3 => (call.number(0), call.number(1), Some(call.number(2))),
-        _ => return Err(CallError::whole("must have one, two, or three arguments")),
+        _ => return Err(CallError::other("must have one, two, or three arguments")),
     };
     let step = step.unwrap_or_else(|| Number::from(if end < start { -1i64 } else { 1 }));
     let down = step.is_negative();
@@ -279,7 +279,7 @@ fn range(call: &Call<'_>) -> Outcome {
             )));
         }
         items.push(Value::Number(at.clone()));
-        at = at.add(&step).ok_or_else(|| CallError::whole("range over infinity"))?;
+        at = at.add(&step).ok_or_else(|| CallError::other("range over infinity"))?;
     }
     Ok(Value::list(Type::Number, items)?)
 }
@@ -289,7 +289,7 @@ fn slice(call: &Call<'_>) -> Outcome {
         Value::List(..) | Value::Tuple(_) => call.items(0),
         _ => return Err(CallError::Argument(0, "must be a list or tuple value".to_owned())),
     };
-    let (start, end) = (call.whole(1)?, call.whole(2)?);
+    let (start, end) = (call.integer(1)?, call.integer(2)?);
     let reason = |index: usize, text: &str| Err(CallError::Argument(index, text.to_owned()));
     let (Ok(start), Ok(end)) = (usize::try_from(start), usize::try_from(end)) else {
         return if start < 0 {
@@ -326,7 +326,7 @@ fn zip_map(call: &Call<'_>) -> Outcome {
     let keys = call.items(0);
     let values = match call.value(1) {
         Value::List(..) | Value::Tuple(_) => call.items(1),
-        _ => return Err(CallError::whole("values argument must be a list or tuple value")),
+        _ => return Err(CallError::other("values argument must be a list or tuple value")),
     };
     if keys.len() != values.len() {
         return Err(CallError::Other(format!(

@@ -47,8 +47,8 @@ const MAX_COST: i64 = 16;
 fn bcrypt(call: &Call<'_>) -> Outcome {
     let cost = match call.arguments.len() {
         1 => 10,
-        2 => call.whole(1)?,
-        _ => return Err(CallError::whole("bcrypt() takes no more than two arguments")),
+        2 => call.integer(1)?,
+        _ => return Err(CallError::other("bcrypt() takes no more than two arguments")),
     };
     // As in Go, a cost below the minimum selects the default.
     let cost = if cost < 4 { 10 } else { cost };
@@ -81,12 +81,12 @@ fn rsa_decrypt(call: &Call<'_>) -> Outcome {
         ))
     })?;
     let key = rsa_key(call.text(1)).ok_or_else(|| {
-        CallError::whole("failed to parse key: no RSA private key of 1024 to 8192 bits found")
+        CallError::other("failed to parse key: no RSA private key of 1024 to 8192 bits found")
     })?;
     let plain = decrypt(&key, &secret)
-        .ok_or_else(|| CallError::whole("failed to decrypt: wrong key or ciphertext"))?;
+        .ok_or_else(|| CallError::other("failed to decrypt: wrong key or ciphertext"))?;
     let text =
-        String::from_utf8(plain).map_err(|_| CallError::whole("the result is not valid UTF-8"))?;
+        String::from_utf8(plain).map_err(|_| CallError::other("the result is not valid UTF-8"))?;
     string_result(text)
 }
 

@@ -27,7 +27,7 @@ fn base64_decode(call: &Call<'_>) -> Outcome {
         .decode(encoded.replace(['\n', '\r'], ""))
         .map_err(|_| CallError::Other(format!("failed to decode base64 data '{encoded}'")))?;
     let decoded = String::from_utf8(bytes).map_err(|_| {
-        CallError::whole("the result of decoding the provided string is not valid UTF-8")
+        CallError::other("the result of decoding the provided string is not valid UTF-8")
     })?;
     string_result(decoded)
 }
@@ -63,7 +63,7 @@ fn csv_decode(call: &Call<'_>) -> Outcome {
         CallError::Other(format!("CSV parse error on line {line}: {reason}"))
     };
     let header = match records.next() {
-        None => return Err(CallError::whole("missing header line")),
+        None => return Err(CallError::other("missing header line")),
         Some(header) => header.map_err(|error| bad(&error))?,
     };
     let mut columns: Vec<Rc<str>> = Vec::new();

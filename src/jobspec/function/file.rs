@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let here = call
             .host
             .working_directory()
-            .ok_or_else(|| CallError::whole("no working directory"))?;
+            .ok_or_else(|| CallError::other("no working directory"))?;
         string_result(clean(&format!("{here}/{path}")))
     }),
     fixed("basename", &[text("path")], |call| {
@@ -57,16 +57,16 @@ fn allowed(call: &Call<'_>) -> Result<(), CallError> {
     if call.host.allows_files() {
         Ok(())
     } else {
-        Err(CallError::whole("filesystem function disabled"))
+        Err(CallError::other("filesystem function disabled"))
     }
 }
 
 fn expand(call: &Call<'_>, path: &str) -> Result<String, CallError> {
     let Some(rest) = path.strip_prefix('~') else { return Ok(path.to_owned()) };
     if !rest.is_empty() && !rest.starts_with('/') {
-        return Err(CallError::whole("cannot expand user-specific home dir"));
+        return Err(CallError::other("cannot expand user-specific home dir"));
     }
-    let home = call.host.home().ok_or_else(|| CallError::whole("the home directory is unknown"))?;
+    let home = call.host.home().ok_or_else(|| CallError::other("the home directory is unknown"))?;
     Ok(if rest.is_empty() { home } else { clean(&format!("{home}/{rest}")) })
 }
 

@@ -103,7 +103,7 @@ fn format(pattern: &str, arguments: &[Value]) -> Result<String, CallError> {
         let piece = format_value(&verb, argument)?;
         out.push_str(&piece);
         if out.len() > MAX_STRING_BYTES {
-            return Err(CallError::whole("the result is too long"));
+            return Err(CallError::other("the result is too long"));
         }
     }
     if used < arguments.len() {

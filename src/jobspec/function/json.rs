@@ -20,7 +20,7 @@ fn write(value: &Value, out: &mut String) -> Result<(), CallError> {
         Value::Null(_) => out.push_str("null"),
         Value::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
         Value::Number(number) if number.is_finite() => out.push_str(&number.to_string()),
-        Value::Number(_) => return Err(CallError::whole("cannot serialize infinity as JSON")),
+        Value::Number(_) => return Err(CallError::other("cannot serialize infinity as JSON")),
         Value::String(text) => write_string(text, out),
         Value::List(..) | Value::Set(..) | Value::Tuple(_) => {
             out.push('[');

@@ -38,7 +38,7 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    fn whole(text: impl Into<String>) -> Self {
+    fn other(text: impl Into<String>) -> Self {
         Self::Other(text.into())
     }
 }
@@ -79,7 +79,7 @@ impl Call<'_> {
     }
 
     /// Returns the argument as an `i64`, or an error if it is fractional or out of range.
-    fn whole(&self, index: usize) -> Result<i64, CallError> {
+    fn integer(&self, index: usize) -> Result<i64, CallError> {
         self.number(index).to_i64().ok_or_else(|| {
             CallError::Other(format!(
                 "value must be a whole number, between {} and {}",

@@ -69,7 +69,7 @@ fn host(call: &Call<'_>) -> Outcome {
     let requested = call
         .number(1)
         .to_i128()
-        .ok_or_else(|| CallError::whole("the host number must be a whole number"))?;
+        .ok_or_else(|| CallError::other("the host number must be a whole number"))?;
     let size = 1u128.checked_shl(prefix.host_bits());
     let host = if requested < 0 {
         // A negative host number counts from the end.
@@ -98,8 +98,8 @@ fn netmask(call: &Call<'_>) -> Outcome {
 
 fn subnet(call: &Call<'_>) -> Outcome {
     let prefix = Prefix::parse(call.text(0))?;
-    let new_bits = u32::try_from(call.whole(1)?)
-        .map_err(|_| CallError::whole("the number of new bits must not be negative"))?;
+    let new_bits = u32::try_from(call.integer(1)?)
+        .map_err(|_| CallError::other("the number of new bits must not be negative"))?;
     let length = prefix.length.saturating_add(new_bits);
     if length > prefix.bits {
         return Err(CallError::Other(format!(
@@ -127,7 +127,7 @@ fn subnets(call: &Call<'_>) -> Outcome {
     let mut next: Option<u128> = Some(0);
     for index in 1..call.arguments.len() {
         let invalid = |reason: String| Err(CallError::Argument(index, reason));
-        let new_bits = match u32::try_from(call.whole(index)?) {
+        let new_bits = match u32::try_from(call.integer(index)?) {
             Ok(new_bits) if new_bits > 0 => new_bits,
             _ => return invalid("must extend prefix by at least one bit".to_owned()),
         };

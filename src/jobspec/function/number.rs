@@ -14,13 +14,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("pow", &[number("num"), number("power")], |call| {
         float(call.number(0).to_f64().powf(call.number(1).to_f64()))
     }),
-    fixed("signum", &[number("num")], |call| Ok(Value::Number(call.whole(0)?.signum().into()))),
+    fixed("signum", &[number("num")], |call| Ok(Value::Number(call.integer(0)?.signum().into()))),
 ];
 
 fn float(value: f64) -> Outcome {
     Number::from_f64(value)
         .map(Value::Number)
-        .ok_or_else(|| CallError::whole("the result is not a number"))
+        .ok_or_else(|| CallError::other("the result is not a number"))
 }
 
 fn log(call: &Call<'_>) -> Outcome {
@@ -30,7 +30,7 @@ fn log(call: &Call<'_>) -> Outcome {
 fn extreme(call: &Call<'_>, better: fn(&Number, &Number) -> bool) -> Outcome {
     let mut numbers = call.arguments.iter().filter_map(Value::as_number);
     let Some(mut best) = numbers.next() else {
-        return Err(CallError::whole("must pass at least one number"));
+        return Err(CallError::other("must pass at least one number"));
     };
     for next in numbers {
         if better(next, best) {

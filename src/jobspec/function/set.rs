@@ -39,7 +39,7 @@ fn combine(call: &Call<'_>, join: fn(std::vec::IntoIter<Vec<Value>>) -> Vec<Valu
         Type::Any
     } else {
         unify(&kinds)
-            .ok_or_else(|| CallError::whole("given sets must all have compatible element types"))?
+            .ok_or_else(|| CallError::other("given sets must all have compatible element types"))?
     };
     let mut sets = Vec::new();
     for (index, set) in call.arguments.iter().enumerate() {
@@ -52,7 +52,7 @@ fn combine(call: &Call<'_>, join: fn(std::vec::IntoIter<Vec<Value>>) -> Vec<Valu
 
 fn product(call: &Call<'_>) -> Outcome {
     if call.arguments.len() < 2 {
-        return Err(CallError::whole("at least two arguments are required"));
+        return Err(CallError::other("at least two arguments are required"));
     }
     let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     for (index, set) in call.arguments.iter().enumerate() {

@@ -61,8 +61,8 @@ fn map_chars(text: &str, map: impl Fn(char) -> char) -> String {
 }
 
 fn indent(call: &Call<'_>) -> Outcome {
-    let spaces = usize::try_from(call.whole(0)?)
-        .map_err(|_| CallError::whole("the number of spaces must not be negative"))?;
+    let spaces = usize::try_from(call.integer(0)?)
+        .map_err(|_| CallError::other("the number of spaces must not be negative"))?;
     let text = call.text(1);
     check_length(text.matches('\n').count().saturating_mul(spaces).saturating_add(text.len()))?;
     string_result(text.replace('\n', &format!("\n{}", " ".repeat(spaces))))
@@ -71,7 +71,7 @@ fn indent(call: &Call<'_>) -> Outcome {
 fn join(call: &Call<'_>) -> Outcome {
     let separator = call.text(0);
     if call.arguments.len() < 2 {
-        return Err(CallError::whole("at least one list is required"));
+        return Err(CallError::other("at least one list is required"));
     }
     let mut parts = Vec::new();
     for index in 1..call.arguments.len() {
@@ -129,7 +129,7 @@ fn split(call: &Call<'_>) -> Outcome {
 }
 
 fn substr(call: &Call<'_>) -> Outcome {
-    let (offset, length) = (call.whole(1)?, call.whole(2)?);
+    let (offset, length) = (call.integer(1)?, call.integer(2)?);
     let letters: Vec<&str> = call.text(0).graphemes(true).collect();
     let total = i64::try_from(letters.len()).unwrap_or(i64::MAX);
     let start = if offset < 0 { offset.saturating_add(total).max(0) } else { offset.min(total) };
