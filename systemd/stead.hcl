@@ -1,15 +1,16 @@
-# What this agent is. Each line shows what holds anyway; take the # away to change it, then `systemctl restart stead`:
-# what runs goes on meanwhile. Nomad's documentation of the agent's configuration applies.
+# Agent configuration. See docs/configuration.md; the format is Nomad's. After a change, run
+# `systemctl restart stead`. Tasks keep running during the restart.
 
-# name     = "box"                # the host's name
+# name     = "node1"              # default: the host name
 # data_dir = "/var/lib/stead"
 
-# The API listens on this machine only. With "0.0.0.0" other machines reach it too, and tasks on the bridge at the host's address.
+# The API listens on loopback. With "0.0.0.0", other hosts can reach it, and so can tasks on the
+# bridge.
 # addresses {
 #   http = "127.0.0.1"
 # }
 
-# Who asks the API needs a token (`stead acl token create`), but for root on this machine.
+# API requests need a token (`stead acl token create`), except from root on this host.
 acl {
   enabled = true
 }
@@ -25,7 +26,7 @@ client {
   # insecure_registries = ["registry.lan:5000"]
 }
 
-# Run programs of this machine as they are, without isolation.
+# Allow tasks that run host programs without isolation.
 # plugin "raw_exec" {
 #   config {
 #     enabled = true

@@ -82,7 +82,7 @@ impl Join {
         let before = named.map(|(server, _)| Self { server: server.to_owned(), ..self.clone() });
         let is_other = before.filter(|before| before.server != self.server);
         (self.own_address.is_none() || !has_joined)
-            && is_other.is_some_and(|before| before.config() == config)
+            && is_other.is_some_and(|before| same_settings(&before.config(), config))
     }
 
     /// Returns the default configuration with the role blocks replaced for joining.
@@ -92,8 +92,9 @@ impl Join {
             ("server {\n  enabled = true\n}\n\n", "client {\n  enabled = true\n");
         let (new_server, mut new_client) = match self.own_address {
             Some(address) => {
-                let reached =
-                    format!("# Where other servers reach this one.\nbind_addr = \"{address}\"\n");
+                let reached = format!(
+                    "# Address at which the other servers reach this one.\nbind_addr = \"{address}\"\n"
+                );
                 let api = "addresses {\n  http = \"127.0.0.1\"\n}\n";
                 let block = format!("server {{\n  enabled = true{join}}}\n\n");
                 (format!("{reached}{api}\n{block}"), client.to_owned())
@@ -106,6 +107,15 @@ impl Join {
         let new_server = format!("tls {{\n  rpc = true\n}}\n\n{new_server}");
         CONFIG_TEXT.replacen(server, &new_server, 1).replacen(client, &new_client, 1)
     }
+}
+
+/// Compares two configuration files, ignoring blank lines and comment lines: each version writes
+/// its own comments, and must recognize the files of earlier versions.
+fn same_settings(one: &str, other: &str) -> bool {
+    fn settings(text: &str) -> impl Iterator<Item = &str> {
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+    }
+    settings(one).eq(settings(other))
 }
 
 /// Current state of the installation.
@@ -195,7 +205,7 @@ pub fn steps(found: &InstalledState, goal: &Goal) -> Result<Vec<Step>, String> {
         (Some(other), Some(join)) if join.is_retargeted(other, found.has_joined) => {
             steps.extend(join.write_steps(config));
         }
-        (Some(other), Some(join)) if *other != config => {
+        (Some(other), Some(join)) if !same_settings(other, &config) => {
             return Err(format!(
                 "{CONFIG} already exists with a different configuration\nhint: to discard this host's jobs and join {}, run `stead setup -remove -purge` first",
                 join.server
@@ -348,6 +358,24 @@ mod tests {
                 && config.contains("server {\n  enabled = true\n\n")
         );
         assert!(config.contains("client {\n  enabled = false\n"), "{config}");
+    }
+
+    #[test]
+    fn a_join_configuration_with_other_comments_is_recognized() {
+        let join = |server: &str| Join {
+            server: server.to_owned(),
+            token: "token".to_owned(),
+            own_address: None,
+            is_client: true,
+        };
+        let plan = |config: &str, server| {
+            let found = InstalledState { config: Some(config.to_owned()), ..installed() };
+            steps(&found, &Goal::Installed(Some(join(server))))
+        };
+        let older = join("10.0.0.1").config().replace("# ", "# Older wording.\n\n# ");
+        assert_eq!(plan(&older, "10.0.0.1").unwrap(), []);
+        assert_eq!(plan(&older, "10.0.0.9").unwrap().len(), 3, "the host follows its server");
+        assert!(plan(&(older + "name = \"edited\"\n"), "10.0.0.9").is_err());
     }
 
     #[test]
