@@ -1,5 +1,6 @@
-# A service of two instances that says which version it is. Run it again with another version: the new instances take over
-# one by one when their check passes, and whoever finds them by name (caddy.hcl, nginx.hcl) fails no request.
+# A service with two instances that serves its version number. Run it again with another version:
+# the new instances replace the old ones one at a time, and proxies that discover the service
+# (caddy.hcl, nginx.hcl) fail no request.
 
 variable "version" {
   type    = string
@@ -20,7 +21,7 @@ job "app" {
   group "app" {
     count = 2
 
-    # Requests that are under way are answered before an instance ends.
+    # Lets requests in flight complete before an instance stops.
     shutdown_delay = "1s"
 
     network {
@@ -56,7 +57,7 @@ job "app" {
         image   = var.image
         command = "busybox"
         args    = ["httpd", "-f", "-p", "8080", "-h", "/local"]
-        init    = true # busybox leaves signals to whoever is process 1
+        init    = true # as PID 1, busybox httpd would ignore the stop signal
       }
 
       resources {

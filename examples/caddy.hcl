@@ -1,5 +1,6 @@
-# Caddy in front of every healthy instance of the service `app`. The file is written again the moment that one comes or goes,
-# and Caddy takes it without losing a connection. An instance that ends waits until Caddy has been told.
+# Caddy as a reverse proxy for the healthy instances of the service `app`. The Caddyfile is rendered
+# again whenever the instances change, and Caddy reloads it without dropping connections. An
+# instance is stopped only after that reload.
 
 variable "image" {
   type    = string
@@ -14,7 +15,7 @@ variable "port" {
 variable "mode" {
   type        = string
   default     = "bridge"
-  description = "host gives Caddy the host's own network: for HTTP/3, or to see who calls"
+  description = "Network mode; use host for HTTP/3, or to see client addresses"
 }
 
 job "caddy" {
@@ -34,7 +35,8 @@ job "caddy" {
         destination = "local/Caddyfile"
         change_mode = "script"
 
-        # Does what `caddy reload` does, in a few milliseconds: it starts no second Caddy for it.
+        # Equivalent to `caddy reload`, but takes milliseconds because it starts no second Caddy
+        # process.
         change_script {
           command = "busybox"
           args = [

@@ -2,11 +2,11 @@
 
 variable "image" {
   type        = string
-  description = "The web server's image; oci:<directory> takes it from a layout on this host"
+  description = "Image of the web server; oci:<directory> reads an OCI layout on this host"
 }
 
 job "first-job" {
-  # A batch job is done when its groups are; the web server runs until it is stopped.
+  # A batch job completes when all its groups do. The web server runs until the job is stopped.
   type = "batch"
 
   group "web" {

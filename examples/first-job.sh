@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# Builds stead, runs examples/first-job.hcl on an agent of its own, shows what it does, and leaves the machine
-# as it was. Needs root (containers and networks are made) and a Rust toolchain; installs what else is missing.
-# STEAD=/path/to/stead uses a binary that is there instead of building one.
+# Builds stead, runs examples/first-job.hcl on a temporary agent, prints the results and cleans up. Needs root, for
+# containers and networks, and a Rust toolchain. Installs missing Debian packages.
+# Set STEAD=/path/to/stead to use an existing binary instead of building one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 say() { printf '\n\033[1m== %s\033[0m\n' "$*"; }
 pause() { read -rt 0.05 <> <(:) || true; }
-[ "$(id -u)" = 0 ] || { echo "run this as root: it makes containers and networks" >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo "run this as root: it creates containers and networks" >&2; exit 1; }
 
-say "what is missing"
+say "install missing packages"
 bash tests/packages.sh build image
 
 if [ -z "${STEAD:-}" ]; then
-  # As a release, but for the last minutes of linking that make it smaller.
-  say "build (the first time takes some minutes)"
+  # The `fast` profile optimizes less than a release build, and compiles much sooner.
+  say "build stead (the first build compiles all dependencies; see docs/performance.md)"
   cargo build --profile fast --bin stead
   STEAD=${CARGO_TARGET_DIR:-target}/fast/stead
 fi
@@ -32,7 +32,7 @@ finish() {
 }
 trap finish EXIT
 
-say "an image from Debian packages: nginx with one page"
+say "build an nginx image from Debian packages"
 mkdir -p "$work/files/etc/nginx" "$work/files/srv" "$work/files/var/log/nginx" \
   "$work/files/var/lib/nginx" "$work/files/run"
 echo "Served by nginx in a container that stead runs." >"$work/files/srv/index.html"
@@ -51,13 +51,13 @@ NGINX
 chmod -R go+rX "$work/files"
 bash examples/image.sh "$work/image" web "$work/files" '["/usr/sbin/nginx","-g","daemon off;"]' nginx-light
 
-say "an agent: server and client in one"
+say "start an agent (server and client)"
 cat >"$work/agent.hcl" <<CONFIG
 data_dir = "$work/data"
 server { enabled = true }
 client {
   enabled = true
-  # Another agent on this machine may own the default one.
+  # Another agent on this host may own the default bridge.
   bridge_network_name   = "firstjob0"
   bridge_network_subnet = "172.31.199.0/24"
 }
@@ -65,19 +65,19 @@ CONFIG
 "$STEAD" agent -config "$work/agent.hcl" >"$work/agent.log" 2>&1 &
 agent=$!
 until [ -n "$("$STEAD" node status -quiet -filter 'Status == "ready"' 2>/dev/null)" ]; do
-  kill -0 "$agent" 2>/dev/null || { echo "the agent ended" >&2; exit 1; }
+  kill -0 "$agent" 2>/dev/null || { echo "the agent exited" >&2; exit 1; }
   pause
 done
 
 say "stead job run"
 "$STEAD" job run -var "image=oci:$work/image:web" examples/first-job.hcl
-allocation() { # GROUP: the id of the allocation that is to run; one that failed has been replaced
+allocation() { # GROUP: prints the ID of the group's allocation whose desired status is "run"
   "$STEAD" job status -verbose first-job |
     awk -v group="$1" 'length($1) == 36 && $5 == group && $7 == "run" { print $1; exit }'
 }
 until_status() { # ALLOCATION STATUS
   until "$STEAD" alloc status "$1" >"$work/status" && grep -q "^Client Status *= $2" "$work/status"; do
-    kill -0 "$agent" 2>/dev/null || { echo "the agent ended" >&2; exit 1; }
+    kill -0 "$agent" 2>/dev/null || { echo "the agent exited" >&2; exit 1; }
     if grep -qE '^Client Status *= (failed|lost)' "$work/status"; then cat "$work/status" >&2; exit 1; fi
     pause
   done
@@ -111,4 +111,4 @@ kill -TERM "$agent"
 wait "$agent" || true
 agent=
 
-say "done: the agent has ended and nothing is left"
+say "done: the agent has stopped and its data is removed"

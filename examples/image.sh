@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Makes an OCI image layout from Debian packages, without a registry and without internet beyond Debian's mirror.
+# Builds an OCI image layout from Debian packages. Needs only a Debian mirror, no registry.
 #
 #   image.sh OUT_DIR TAG FILES_DIR ENTRYPOINT_JSON PACKAGE…
 #
-# The layers: the packages with all they need, unpacked; and the tree under FILES_DIR on top of it.
+# The first layer holds the unpacked packages and their dependencies, the second the tree under FILES_DIR.
 set -euo pipefail
 out=$1 tag=$2 files=$3 entrypoint=$4
 shift 4
@@ -19,7 +19,7 @@ suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
 mmdebstrap --quiet --variant=extract --include="$(IFS=,; echo "$*")" "$suite" "$work/packages.tar" "${sources[@]}"
 tar --create --file "$work/files.tar" --directory "$files" --owner=0 --group=0 --numeric-owner .
 
-# Puts a file among the blobs and prints its descriptor.
+# Stores a file as a blob and prints its descriptor.
 blob() { # FILE MEDIA_TYPE
   local digest size
   digest=$(sha256sum "$1" | cut -d' ' -f1)

@@ -1,4 +1,5 @@
-# A task whose logs are shipped by another beside it. The leader ends first; the shipper has its own time to send what is left.
+# A task with a sidecar that ships its logs. The leader task exits first, and the sidecar then has
+# its kill_timeout to ship the remaining lines.
 
 variable "image" {
   type    = string
@@ -34,7 +35,7 @@ job "log-shipper" {
         sidecar = true
       }
 
-      # Vector, Promtail or Fluent Bit would read the same files. This one copies them to where they are kept.
+      # Vector, Promtail or Fluent Bit would read the same files. This script only copies them.
       template {
         destination = "local/ship.sh"
         data        = <<-END

@@ -1,4 +1,5 @@
-# nginx in front of every healthy instance of the service `app`: as caddy.hcl, but told by a signal.
+# nginx as a reverse proxy for the healthy instances of the service `app`. Like caddy.hcl, but
+# reloaded by a signal.
 
 variable "image" {
   type    = string

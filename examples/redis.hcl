@@ -1,9 +1,9 @@
-# Redis with a password that stands in no file of yours:
+# Redis with a password from a variable, so that the job file contains no secret:
 #
 #   stead var put nomad/jobs/redis password=secret
 #   stead job run examples/redis.hcl
 #
-# It waits for the variable, and starts again with the new password when that changes.
+# The task waits for the variable, and restarts when the password changes.
 
 variable "image" {
   type    = string
@@ -37,7 +37,7 @@ job "redis" {
       driver = "container"
 
       template {
-        # In memory, readable by the task only.
+        # secrets/ is held in memory, and is private to the task.
         destination = "secrets/redis.conf"
         data        = <<-END
           {{- with nomadVar "nomad/jobs/redis" }}

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Makes a Debian package of stead: package.sh [BINARY] [OUTPUT_DIRECTORY]
+# Builds a Debian package of stead: package.sh [BINARY] [OUTPUT_DIRECTORY]
 #
-# Without a binary `cargo build --release` makes it. Needs dpkg-deb, which every Debian has. The package starts the service,
-# restarts it at an upgrade (tasks go on), ends all tasks when it is removed, and deletes the data when it is purged.
+# Without a binary `cargo build --release` builds one. Needs dpkg-deb. The package starts the service,
+# restarts it on upgrade (tasks keep running), stops all tasks on removal, and deletes the data on purge.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 binary=${1:-}
@@ -52,8 +52,8 @@ cat >"$tree/DEBIAN/preinst" <<'END'
 #!/bin/sh
 set -e
 if [ "$1" = install ] && grep -qs /usr/local/bin/stead /etc/systemd/system/stead.service; then
-  echo "stead was installed by 'stead setup', whose service would hide this one. Run 'stead setup -remove' first:" >&2
-  echo "jobs and configuration stay, and tasks run again with the package." >&2
+  echo "stead was installed by 'stead setup', whose unit would override this package's. Run 'stead setup -remove' first:" >&2
+  echo "jobs and configuration are preserved, and the tasks start again under the package." >&2
   exit 1
 fi
 END

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Prints what stead could have left on this machine, one thing a line. The suite compares before and after.
+# Lists the resources that stead could have left on this host, one per line. tests/run.sh compares the lists from before
+# and after the tests.
 set -u
 grep -E 'stead|overlay .*(alloc|layers)' /proc/mounts | cut -d' ' -f2 | sed 's/^/mount /'
 ls /run/netns /run/stead/netns 2>/dev/null | grep -v ':$' | grep . | sed 's/^/netns /'

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the Debian packages that are missing for: build, image (examples/image.sh), test (the whole suite), vm (tests/vm),
-# bench (what benches/ compare with).
+# Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm (tests/vm),
+# bench (the programs that the benchmarks compare with).
 set -euo pipefail
 wanted=()
 for what in "$@"; do
@@ -20,7 +20,7 @@ for package in "${wanted[@]}"; do
 done
 if [ ${#missing[@]} = 0 ]; then echo "nothing to install"; exit 0; fi
 echo "installing: ${missing[*]}"
-# Services of packages are not started: the tests start what they need on ports of their own.
+# Do not start the packages' services: the tests start their own instances on other ports.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e $policy ]; then
   printf '#!/bin/sh\nexit 101\n' >$policy

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Cuts the power of a real Debian 12 at random moments while variables and jobs are written in it, and boots it again: what
-# was acknowledged is there, and the jobs of before run. The last time it is rebooted in order.
+# Cuts the power of a Debian 12 VM at random times while variables and jobs are being written. After each boot, every
+# acknowledged write must exist and the earlier jobs must run. The last round is a clean reboot.
 #
-#   cuts.sh [STEAD_BINARY [CUTS]]     three cuts when nothing is said; $SEED repeats their moments
+#   cuts.sh [STEAD_BINARY [CUTS]]     default: 3 cuts; $SEED reproduces their timing
 #
-# A cut ends the machine's process: what its system had not yet written to the disk is lost, as with a real one.
+# A cut kills the QEMU process, so data that the guest has not written to its disk is lost, as in a real power cut.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/vm/machine.sh
@@ -19,7 +19,7 @@ for cut in $(seq 0 "$cuts"); do
   if [ "$cut" = "$cuts" ]; then how=reboot; fi
   machine_boot "stead.acknowledged=$acknowledged" "stead.then=$how"
   said=$(timeout 300 tail -n +1 --pid="$qemu" -f "$work/console" | grep -m1 -aoE '== (checked|FAILED).*' || true)
-  printf 'boot %s: %s\n' "$((cut + 1))" "${said:-no answer within five minutes}" | tr -d '\r'
+  printf 'boot %s: %s\n' "$((cut + 1))" "${said:-no result within five minutes}" | tr -d '\r'
   case $said in *checked*) ;; *) tail -n 60 "$work/console" >&2; exit 1 ;; esac
   if [ $how = reboot ]; then break; fi
   moment=$((RANDOM % 8000))
@@ -27,7 +27,7 @@ for cut in $(seq 0 "$cuts"); do
   kill -9 "$qemu"
   wait "$qemu" 2>/dev/null || true
   since=$(last)
-  # Cut before its first write, it has those of before.
+  # If the cut came before the first write, the previous count still applies.
   acknowledged=${since:-$acknowledged}
   echo "cut after $moment ms: $acknowledged writes were acknowledged so far"
 done

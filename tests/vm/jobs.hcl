@@ -1,4 +1,4 @@
-# What inside.sh looks at: one group for each thing that cgroup v2 has to do.
+# The job that inside.sh checks: one group per cgroup v2 feature.
 
 job "machine" {
   type = "batch"

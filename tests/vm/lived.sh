@@ -1,30 +1,30 @@
 #!/usr/bin/env bash
-# Runs as root at each of the two boots in the machine of life.sh.
+# Runs as root on both boots of the VM of life.sh.
 set -uo pipefail
 fail() {
   printf '== FAILED: %s\n' "$*"
   journalctl -b -u stead --no-pager | tail -n 40
   exit 1
 }
-run() { # a command line, shown with its answer
+run() { # COMMAND_LINE: prints the command and its output
   printf '$ %s\n' "$1"
   bash -c "$1" 2>&1 || fail "$1"
 }
-until_ok() { # COMMAND… : tried until it succeeds, for two minutes
+until_ok() { # COMMAND… : retries until it succeeds, for up to two minutes
   local n
   for n in $(seq 600); do
     if "$@" >/dev/null 2>&1; then return; fi
     read -rt 0.2 <> <(:)
   done
-  fail "not within two minutes: $*"
+  fail "timed out after two minutes: $*"
 }
 is_ready() { [ -n "$(stead node status -quiet -filter 'Status == "ready"')" ]; }
 voters() { [ "$(stead operator raft list-peers | grep -c true)" = "$1" ]; }
 
 ip link set lo up
 if grep -q stead.boot=first /proc/cmdline; then
-  printf '== a box\n'
-  # Its network, from now on there before stead is: the other boxes are namespaces on the same bridge.
+  printf '== first boot\n'
+  # Create the LAN before stead starts, on every boot. The other hosts are network namespaces on this bridge.
   cat >/usr/local/bin/lan.sh <<'END'
 #!/bin/sh
 ip link add lan0 type bridge
@@ -64,7 +64,7 @@ printf 'a long passphrase\n' >/root/passphrase
 run 'stead operator snapshot save -passphrase-file /root/passphrase backup.snap'
 run 'stead operator snapshot inspect backup.snap'
 
-printf '== two more boxes\n'
+printf '== two more servers\n'
 for number in 2 3; do
   ip netns add "box$number"
   ip link add "box$number" type veth peer name eth0 netns "box$number"
@@ -83,14 +83,14 @@ server {
   server_join { retry_join = ["10.99.0.1"] }
 }
 END
-  # What root types on that box.
+  # Wrapper that runs a stead command as root on that host.
   printf '#!/bin/sh\nexport STEAD_ADDR=unix:///srv/%s/api.sock\nexec ip netns exec %s stead "$@"\n' "box$number" "box$number" \
     >"/usr/local/bin/on-box$number"
   chmod +x "/usr/local/bin/on-box$number"
   printf '$ stead operator join-token\n'
   token=$(stead operator join-token)
   printf '%.20s…\n' "$token"
-  # As the command that it names does; this machine's systemd runs one stead.
+  # Equivalent to `stead setup -join`, which cannot be used: this VM's systemd already runs a stead service.
   "on-box$number" agent -config "/srv/box$number.hcl" -join-token "$token" >"/srv/box$number.log" 2>&1 &
   eval "box$number=$!"
 done
@@ -104,14 +104,14 @@ run 'systemctl kill --signal=KILL stead; systemctl stop stead'
 leads() { on-box2 var get -item text app/greeting; }
 began=$(cut -d' ' -f1 /proc/uptime)
 until_ok leads
-printf 'box2 answers %s s later: %s\n' "$(awk "BEGIN { print $(cut -d' ' -f1 /proc/uptime) - $began }")" "$(leads)"
+printf 'box2 responds %s s later: %s\n' "$(awk "BEGIN { print $(cut -d' ' -f1 /proc/uptime) - $began }")" "$(leads)"
 run 'on-box2 var put -force app/greeting text=written-by-two'
-run 'curl -s http://127.0.0.1:8080/     # tasks do not mind'
+run 'curl -s http://127.0.0.1:8080/     # tasks are unaffected'
 run 'systemctl start stead'
 until_ok sh -c 'stead var get -item text app/greeting | grep -q written-by-two'
 run 'stead server members'
 
-printf '== back to one\n'
+printf '== shrink to one server\n'
 own=$(stead operator raft list-peers | awk '$1 == "vm.global" { print $2 }')
 run "stead operator raft transfer-leadership -peer-id $own"
 until_ok sh -c 'stead operator raft list-peers | grep vm.global | grep leader'

@@ -1,19 +1,19 @@
-# Sourced by run.sh, cuts.sh and reboot.sh: a real Debian 12 with systemd and cgroup v2, as a disk and as a machine that runs from it.
+# Sourced by the other scripts in this directory: builds and boots a Debian 12 VM with systemd and cgroup v2.
 # shellcheck shell=bash
 #
-#   machine_begin [STEAD_BINARY]   installs what is needed and makes the disk's base, once, under target/vm; $more names further
-#                                  packages for it
-#   machine_disk SCRIPT            makes the disk; SCRIPT runs in the machine as root at each boot, before it turns itself off
-#   machine_boot [WORD…]           starts it, with these words for the kernel: its process is $qemu, its console $work/console
+#   machine_begin [STEAD_BINARY]   installs the tools and builds the base image, cached under target/vm; $more lists
+#                                  additional packages for the image
+#   machine_disk SCRIPT            creates the disk; SCRIPT runs as root on each boot, and the VM then powers off
+#   machine_boot [ARG…]            boots with these kernel arguments; sets $qemu to the PID and logs to $work/console
 #
-# Needs root (to make the disk), mmdebstrap, qemu-system-x86_64 and about 2 GiB of disk. No network: it has only its loopback.
-# With STEAD_VM_DEBIAN=13 it is a Debian 13.
+# Needs root (to create the disk), mmdebstrap, qemu-system-x86_64 and about 2 GiB of disk space. The VM has no network
+# except loopback. Set STEAD_VM_DEBIAN=13 for Debian 13.
 
 processors=(-smp 2)
 debian=${STEAD_VM_DEBIAN:-12}
 
 machine_begin() {
-  [ "$(id -u)" = 0 ] || { echo "run this as root: it makes a disk with device nodes and owners" >&2; exit 1; }
+  [ "$(id -u)" = 0 ] || { echo "run this as root: it creates a disk image with device nodes and file owners" >&2; exit 1; }
   bash tests/packages.sh build image vm
   stead=${1:-}
   if [ -z "$stead" ]; then
@@ -25,7 +25,7 @@ machine_begin() {
   base=$keep/debian-$debian${more:+-more}.tar
   packages=systemd-sysv,dbus,linux-image-cloud-amd64,nftables,iproute2,curl,procps,busybox-static${more:+,$more}
   if [ ! -s "$base" ] || [ "$(cat "$base.packages" 2>/dev/null)" != "$packages" ]; then
-    echo "making a Debian $debian (once)"
+    echo "building the Debian $debian base image (cached afterwards)"
     sources=()
     for list in /etc/apt/sources.list /etc/apt/sources.list.d/*.sources /etc/apt/sources.list.d/*.list; do
       if [ -s "$list" ]; then sources+=("$list"); fi
@@ -33,7 +33,7 @@ machine_begin() {
     case $debian in
       12) suite=bookworm ;;
       13) suite=trixie sources=() ;;
-      *) echo "STEAD_VM_DEBIAN is 12 or 13, not $debian" >&2; exit 1 ;;
+      *) echo "invalid STEAD_VM_DEBIAN $debian: expected 12 or 13" >&2; exit 1 ;;
     esac
     mmdebstrap --quiet --variant=minbase --include="$packages" "$suite" "$keep/new.tar" "${sources[@]}"
     mv "$keep/new.tar" "$base"
@@ -74,7 +74,8 @@ machine_disk() {
   rm -rf "$root"
 }
 
-# With qemu's own choice of a processor. One with all features has the kernel load and try modules for them, far into the boot.
+# Uses QEMU's default CPU model. With all CPU features, the kernel would load and self-test their modules until late in
+# the boot.
 machine_boot() {
   qemu-system-x86_64 -machine accel=tcg "${processors[@]}" -m 2048 -nographic -no-reboot -nic none \
     -kernel "$work/vmlinuz" -initrd "$work/initrd" -drive "file=$work/disk,if=virtio,format=raw,cache=unsafe" \

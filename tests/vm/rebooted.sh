@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs as root at each boot in the machine of reboot.sh. The first time it makes the containers, then it looks when they began:
-# stead's first, then Podman's.
+# Runs as root on each boot of the VM of reboot.sh. The first boot creates the containers. The second measures when
+# stead's containers started, and the third Podman's.
 set -uo pipefail
 say() { printf '== %s\n' "$*"; }
 word() { sed -n "s/.*stead\.$1=\([a-z0-9]*\).*/\1/p" /proc/cmdline; }
@@ -14,17 +14,17 @@ programs() { pgrep -f '^/bin/busybox httpd -f -p 80'; }
 until_all_run() {
   local n
   for n in $(seq 50); do
-    # Late and seldom: looking takes the processor from what is measured, and when they began is noted by the kernel.
+    # Poll rarely: polling takes CPU from the measurement, and the kernel records the start times anyway.
     read -rt 10 <> <(:)
     if [ "$(programs | wc -l)" = "$containers" ]; then return; fi
   done
   stead job status
-  fail "$(programs | wc -l) of $containers run after some minutes"
+  fail "$(programs | wc -l) of $containers containers are running at the timeout"
 }
-last_began() { # in seconds since the boot (proc(5), field 22 of stat)
+last_began() { # start time of the last container, in seconds since boot (proc(5), field 22 of stat)
   for pid in $(programs); do cut -d' ' -f22 "/proc/$pid/stat"; done | sort -n | tail -1 | awk '{ print $1 / 100 }'
 }
-began() { # UNIT… : when the first of them was started
+began() { # UNIT… : start time of the first unit
   systemctl show -p InactiveExitTimestampMonotonic --value "$@" | grep . | sort -n | awk 'NR == 1 { print $1 / 1e6 }'
 }
 took() { awk "BEGIN { print $(last_began) - $(began "$@") }"; }
@@ -47,7 +47,7 @@ enable_units() {
   # shellcheck disable=SC2046
   if has_quadlets; then install -D -m 644 -t /etc/containers/systemd /srv/*.container; else systemctl -q enable $(units); fi
 }
-make_units() { # the same containers, each with a port of its own
+make_units() { # the same containers, each with its own port
   local image n
   image=$(podman pull -q oci:/srv/image:web) || fail "podman pull"
   cd /etc/systemd/system || fail "cd"
@@ -103,13 +103,13 @@ JOB
     done
     until_all_run
     make_units
-    # Neither needs them.
+    # Neither measurement needs these services.
     systemctl -q mask podman podman-restart podman-auto-update podman-clean-transient || fail "mask Podman's own services"
     ;;
   look)
     until_all_run
     say "$containers jobs run $(took stead) s after the agent's start, $(last_began) s after the kernel's"
-    # Nothing of it is left for the next boot, but that Podman finds the same modules loaded.
+    # Remove stead before the next boot, but preload the same modules for Podman.
     cp /etc/modules-load.d/{stead,peer}.conf
     stead setup -remove -yes >/dev/null || fail "stead setup -remove"
     enable_units || fail "enable Podman's units"

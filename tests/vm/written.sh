@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs as root at each boot in the machine whose power cuts.sh cuts: looks whether all is there that was acknowledged, then
-# writes on and says what is.
+# Runs as root on each boot of the VM of cuts.sh. Checks that every acknowledged write exists, then continues writing
+# and prints each acknowledgment.
 set -uo pipefail
 say() { printf '== %s\n' "$*"; }
 word() { sed -n "s/.*stead\.$1=\([a-z0-9]*\).*/\1/p" /proc/cmdline; }
@@ -10,7 +10,7 @@ fail() {
   journalctl -b -u stead --no-pager | tail -n 40
   exit 1
 }
-until_ok() { # WHAT COMMAND… : tried until it succeeds, for two minutes
+until_ok() { # DESCRIPTION COMMAND… : retries until it succeeds, for up to two minutes
   local what=$1 n
   shift
   for n in $(seq 600); do
@@ -25,8 +25,8 @@ if [ ! -e /usr/local/bin/stead ]; then
   /srv/stead setup -yes >/dev/null || fail "stead setup"
   stead job run -detach /srv/jobs.hcl >/dev/null || fail "stead job run"
 fi
-until_ok "the agent answers" api http://stead/v1/agent/health
-until_ok "the jobs of before run" sh -c 'pgrep -f "[s]leep 100000" && curl -sf http://127.0.0.1:8080/'
+until_ok "the agent responds" api http://stead/v1/agent/health
+until_ok "the earlier jobs are running" sh -c 'pgrep -f "[s]leep 100000" && curl -sf http://127.0.0.1:8080/'
 up=$(cut -d' ' -f1 /proc/uptime)
 began=$(systemctl show -p ExecMainStartTimestampMonotonic --value stead)
 variables=$(api 'http://stead/v1/vars?prefix=cut/' | grep -o '"Path":"cut/[0-9]*"' | grep -o '[0-9]*')
@@ -35,7 +35,7 @@ for kind in variables jobs; do
   lost=$(comm -13 <(sort -u <<<"${!kind}") <(seq "$acknowledged" | sort))
   [ -z "$lost" ] || fail "$kind were acknowledged and are lost: $(tr '\n' ' ' <<<"$lost")"
 done
-say "checked: $acknowledged variables and jobs are there; jobs ran $(awk "BEGIN { print $up - $began / 1e6 }") s after the agent's start"
+say "checked: $acknowledged variables and jobs exist; jobs ran $(awk "BEGIN { print $up - $began / 1e6 }") s after the agent's start"
 case $(word then) in
   reboot) systemctl --no-block reboot; sleep 60 ;;
   end) exit 0 ;;

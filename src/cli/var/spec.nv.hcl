@@ -1,12 +1,12 @@
-# Where the variable is. A path on the command line counts more:
+# Path of the variable. A path on the command line takes precedence:
 # stead var put other/path @spec.nv.hcl
 path = "path/to/variable"
 
-# Its namespace. The flag -namespace counts more.
+# Namespace of the variable. The -namespace flag takes precedence.
 # namespace = "default"
 
-# What it holds: texts, 64 KiB at most in all. They are sealed together.
-# Names without dots and dashes are easier to use in templates.
+# Items: strings of at most 64 KiB in total, stored encrypted.
+# Keys without dots and dashes are easier to use in templates.
 items {
   key1 = "value 1"
   key2 = "value 2"

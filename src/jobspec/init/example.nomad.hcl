@@ -1,20 +1,20 @@
-# A job says what should run. Start it with:
+# A job declares a workload. Run it with:
 #
 #   stead job run example.nomad.hcl
 #
-# and see what it would change before that with `stead job plan`.
+# To preview the changes first, use `stead job plan`.
 job "example" {
-  # "service" (the default) runs until it is stopped, "batch" until it is done,
+  # "service" (the default) runs until it is stopped, "batch" until it completes,
   # "system" once on every node.
   type = "service"
 
-  # A group is what is placed together on one node: tasks that share a network
-  # and a directory. `count` says how many of it there should be.
+  # A group is placed as a unit on one node. Its tasks share a network and a
+  # directory. `count` is the number of instances.
   group "cache" {
     count = 1
 
-    # In bridge mode the group gets a network of its own. The port inside is
-    # 6379; outside it is one that is free, unless `static` names it:
+    # In bridge mode the group has its own network. Port 6379 inside it is
+    # published on a dynamic host port. Set `static` for a fixed one:
     #
     #   port "redis" {
     #     static = 6379
@@ -27,7 +27,7 @@ job "example" {
       }
     }
 
-    # A service makes the port known under a name, and only while it is healthy.
+    # A service makes the port discoverable by name while its check passes.
     service {
       name     = "redis"
       port     = "redis"
@@ -40,12 +40,12 @@ job "example" {
       }
     }
 
-    # A task that is to end is first taken out of the list of services; so long
-    # those who have its address may go on to use it.
+    # Time between deregistering the service and stopping the task, so that
+    # requests in flight can complete.
     shutdown_delay = "3s"
 
-    # What happens when a task ends with an error: two more tries within half
-    # an hour, then the group is placed anew.
+    # Restart a failed task up to twice within 30 minutes. After that, the
+    # allocation fails and is rescheduled.
     restart {
       attempts = 2
       interval = "30m"
@@ -53,8 +53,8 @@ job "example" {
       mode     = "fail"
     }
 
-    # A task is one program. The driver says how it is run; the block `config`
-    # is the driver's own.
+    # A task is one program. The driver runs it, and defines the options of the
+    # `config` block.
     task "redis" {
       driver = "docker"
 
@@ -66,12 +66,12 @@ job "example" {
         # args    = ["--appendonly", "yes"]
       }
 
-      # Variables for the program. ${...} is filled in where the task runs.
+      # Environment variables. ${...} is interpolated on the node.
       env {
         REDIS_PORT = "${NOMAD_PORT_redis}"
       }
 
-      # A file made from a template, renewed whenever what it names changes.
+      # A file rendered from a template, and updated when its data changes.
       #
       # template {
       #   destination = "local/redis.conf"
@@ -81,7 +81,7 @@ job "example" {
       #   EOT
       # }
 
-      # Reserved for the task: MHz and MB.
+      # Resources reserved for the task: CPU in MHz, memory in MB.
       resources {
         cpu    = 500
         memory = 256

@@ -40,7 +40,7 @@ func job() *api.Job {
 	return api.NewServiceJob(name, name, "global", 50).AddTaskGroup(group)
 }
 
-// The newest allocation of the job in that status, waited for with blocking queries.
+// wait returns an allocation of the job with the given status, using blocking queries.
 func wait(client *api.Client, status string) *api.AllocationListStub {
 	index := uint64(0)
 	deadline := time.Now().Add(30 * time.Second)
@@ -63,7 +63,7 @@ func wait(client *api.Client, status string) *api.AllocationListStub {
 func main() {
 	client := must(api.NewClient(api.DefaultConfig()))
 	self := must(client.Agent().Self())
-	check(self.Member.Name != "", "the agent tells its name: %s", self.Member.Name)
+	check(self.Member.Name != "", "the agent reports its name: %s", self.Member.Name)
 	check(must(client.Status().Leader()) != "", "there is a leader")
 
 	response, _, err := client.Jobs().Register(job(), nil)
@@ -85,7 +85,7 @@ func main() {
 		case err := <-errs:
 			must(text, err)
 		case <-time.After(20 * time.Second):
-			check(false, "the log has come, so far %q", text)
+			check(false, "the log line arrives; received so far: %q", text)
 		}
 	}
 	check(true, "the log is followed: %q", strings.TrimSpace(text))

@@ -65,11 +65,11 @@ def running():
     return None
 
 
-alloc = wait("it runs", running)
+alloc = wait("an allocation is running", running)
 check(client.allocation.get_allocation(alloc["ID"])["JobID"] == "python-nomad", "the allocation is read")
-wait("its log is read", lambda: "from python" in client.client.stream_logs.stream(alloc["ID"], "main", "stdout", plain=True))
-check(True, "its log is read")
-check(any(f["Name"] == "main" for f in client.client.ls.list_files(alloc["ID"])), "its files are listed")
+wait("the task's log is read", lambda: "from python" in client.client.stream_logs.stream(alloc["ID"], "main", "stdout", plain=True))
+check(True, "the task's log is read")
+check(any(f["Name"] == "main" for f in client.client.ls.list_files(alloc["ID"])), "the allocation's files are listed")
 check(bool(client.evaluations.get_evaluations()), "evaluations are listed")
 check(bool(client.job.deregister_job("python-nomad", purge=True)["EvalID"]), "the job is stopped and purged")
 try:
