@@ -18,6 +18,8 @@ mod config;
 mod connection;
 mod deployment;
 mod doctor;
+#[cfg(test)]
+mod documented;
 mod eval;
 mod exit;
 mod flags;

@@ -1,6 +1,7 @@
 //! Helpers shared by the tests of all crates. Only a dev-dependency.
 
 pub mod deep_tree;
+pub mod docs;
 mod golden;
 mod recorded;
 mod skip;

@@ -11,6 +11,7 @@
 
 mod agent;
 mod client;
+mod docs;
 mod driver;
 mod e2e;
 mod golden;

@@ -19,6 +19,8 @@ mod settings;
 mod syntax;
 
 #[cfg(test)]
+mod documented;
+#[cfg(test)]
 mod tests;
 
 use std::cell::LazyCell;

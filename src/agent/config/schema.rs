@@ -288,7 +288,7 @@ pub(super) fn suggest(path: &[String]) -> Option<String> {
         .map(|(_, sibling)| sibling.to_owned())
 }
 
-fn entries() -> impl Iterator<Item = (&'static str, Kind, Support)> {
+pub(super) fn entries() -> impl Iterator<Item = (&'static str, Kind, Support)> {
     TABLE.iter().flat_map(|(kind, support, keys)| keys.split(' ').map(|key| (key, *kind, *support)))
 }
 

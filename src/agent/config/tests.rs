@@ -19,7 +19,7 @@ fn client(text: &str) -> ClientRole {
     resolved(text).unwrap().client.unwrap()
 }
 
-fn resolved(text: &str) -> Result<Config, ConfigError> {
+pub(super) fn resolved(text: &str) -> Result<Config, ConfigError> {
     resolve(&[("agent.hcl".to_owned(), text.to_owned())], &Options::default(), &host_facts())
 }
 

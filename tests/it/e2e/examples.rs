@@ -10,13 +10,13 @@ use jiff::Timestamp;
 use stead_testkit::require_root;
 
 use super::traffic::{during, get};
-use super::{Agent, eventually, readme_commands};
+use super::{Agent, eventually};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Builds the image once per test run, and returns the `image=…` variable. Statics are never
 /// dropped, so each run deletes the previous run's image.
-pub(super) fn image() -> &'static str {
+pub(crate) fn image() -> &'static str {
     static IMAGE: OnceLock<String> = OnceLock::new();
     IMAGE.get_or_init(|| {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("examples-image");
@@ -295,28 +295,4 @@ fn the_last_line_of_a_leader_is_shipped() {
     let alloc = agent.alloc_with("log-shipper", "complete");
     let shipped = agent.ok(&["alloc", "fs", &alloc, "alloc/data/shipped"]);
     assert_eq!(shipped, "line 1\nline 2\nline 3\nthe last line\n");
-}
-
-#[test]
-fn documented_update_and_revert_commands_work() {
-    if !require_root() {
-        return;
-    }
-    let (agent, app) = (Agent::with_bridge(), example("app.hcl"));
-    let mut shown = String::new();
-    for line in readme_commands("### Updates") {
-        let typed = line.split('#').next().unwrap();
-        let mut words: Vec<&str> = typed.split_whitespace().skip(1).collect();
-        if words.pop_if(|last| *last == "examples/app.hcl").is_some() {
-            words.extend(["-var", image(), &app]);
-        }
-        shown += &agent.ok(&words);
-    }
-    assert!(shown.contains(r#""version 1\n" => "version 2\n""#), "{shown}");
-    let allocs = agent.allocs("app");
-    let running = allocs.iter().filter(|alloc| alloc["DesiredStatus"] == "run");
-    let page = |alloc: &serde_json::Value| {
-        agent.ok(&["alloc", "fs", alloc["ID"].as_str().unwrap(), "httpd/local/index.html"])
-    };
-    assert_eq!(running.map(page).collect::<Vec<_>>(), ["version 1\n"; 2]);
 }

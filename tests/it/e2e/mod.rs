@@ -11,7 +11,7 @@ mod clients;
 mod completion;
 mod conformance;
 mod error_messages;
-mod examples;
+pub(crate) mod examples;
 mod exec;
 mod first_job;
 mod https;
@@ -70,15 +70,6 @@ pub(crate) struct Agent {
 }
 
 static PORT: AtomicU16 = AtomicU16::new(0);
-
-/// Returns the lines of the first shell block in a README section.
-pub(crate) fn readme_commands(chapter: &str) -> Vec<String> {
-    let readme =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
-    let (_, text) = readme.split_once(chapter).unwrap();
-    let (_, block) = text.split_once("```sh\n").unwrap();
-    block.split_once("```").unwrap().0.lines().map(str::to_owned).collect()
-}
 
 /// Returns an unused port that is unique within this process and outside the dynamic port range.
 pub(crate) fn free_port() -> u16 {

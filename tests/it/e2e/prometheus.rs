@@ -35,10 +35,8 @@ impl Prometheus {
     /// Starts Prometheus with the documented configuration, changing only the agent's port and the
     /// scrape interval.
     fn scraping(agent: &Agent) -> Self {
-        let readme = std::fs::read_to_string(format!("{}/README.md", env!("CARGO_MANIFEST_DIR")));
-        let readme = readme.unwrap();
-        let shown = readme.split("```yaml\n").find(|text| text.starts_with("scrape_configs:"));
-        let shown = shown.unwrap().split("```").next().unwrap();
+        let page = stead_testkit::docs::Page::read("docs/monitoring.md");
+        let shown = &page.section("Metrics").blocks[0].text;
         let address = agent.address().trim_start_matches("http://");
         let text = shown.replace("127.0.0.1:4646", address);
         let path = agent.dir().join("prometheus.yml");

@@ -516,10 +516,10 @@ fn documented_image_commands_work() {
         &format!("oci:{}:v1", layout.display()),
         &format!("docker-archive:{}:app:1", archive.display()),
     ]);
-    let readme = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
+    let page = stead_testkit::docs::Page::read("docs/images.md");
     let programs = Path::new(env!("CARGO_BIN_EXE_stead")).parent().unwrap();
     let mut message = Vec::new();
-    for line in readme.lines().filter(|line| line.starts_with("stead image ")) {
+    for line in page.section("Manage images").blocks.iter().flat_map(|block| block.text.lines()) {
         let out = Command::new("sh")
             .args(["-ec", &line.replace("registry.lan:5000", &registry.host)])
             .env("PATH", format!("{}:/usr/bin:/bin", programs.display()))

@@ -1,0 +1,9 @@
+//! Checks the README and the pages under `docs/`, and runs their procedures.
+//!
+//! Two more checks need private items, and are unit tests: `src/cli/documented.rs` parses every
+//! command line, and `src/agent/config/documented.rs` compares the configuration reference with
+//! the schema.
+
+mod lab;
+mod pages;
+mod procedures;

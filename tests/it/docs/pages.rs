@@ -1,0 +1,116 @@
+//! Static checks of the pages: links, paths, HCL examples and test coverage of the procedures.
+
+use std::path::Path;
+
+use stead_testkit::docs::{Page, Section, code_spans, pages, root};
+
+use crate::e2e::Agent;
+
+/// Returns the fragment that GitHub generates for a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+/// Returns the targets of the page's relative links.
+fn links(page: &Page) -> impl Iterator<Item = &str> {
+    let starts = page.sections.iter().flat_map(|section| section.prose.split("](").skip(1));
+    starts.filter_map(|rest| rest.split(')').next()).filter(|target| !target.contains("://"))
+}
+
+#[test]
+fn every_link_resolves() {
+    let mut checked = 0;
+    for page in pages() {
+        for link in links(&page) {
+            let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+            let own = Path::new(&page.path);
+            let target = if file.is_empty() { own.into() } else { own.with_file_name(file) };
+            assert!(root().join(&target).exists(), "{}: broken link {link}", page.path);
+            if !fragment.is_empty() {
+                let sections = Page::read(target.to_str().unwrap()).sections;
+                let exists = sections.iter().any(|section| anchor(&section.heading) == fragment);
+                assert!(exists, "{}: no heading for the link {link}", page.path);
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 50, "only {checked} links were found");
+}
+
+#[test]
+fn every_repository_path_exists() {
+    let prefixes = ["src/", "tests/", "examples/", "systemd/", ".ci/", ".crates/"];
+    let mut checked = 0;
+    for page in pages() {
+        let spans = page.sections.iter().flat_map(|section| code_spans(&section.prose));
+        let scripts = page.blocks().filter(|block| block.language == "sh");
+        let code = spans.chain(scripts.map(|block| block.text.as_str()));
+        for word in code.flat_map(str::split_whitespace) {
+            if prefixes.iter().any(|prefix| word.starts_with(prefix)) {
+                assert!(root().join(word).exists(), "{}: {word} does not exist", page.path);
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 50, "only {checked} paths were found");
+}
+
+#[test]
+fn readme_is_short_and_links_to_every_page() {
+    let lines = std::fs::read_to_string(root().join("README.md")).unwrap().lines().count();
+    assert!(lines <= 120, "README.md has {lines} lines");
+    let readme = Page::read("README.md");
+    for page in pages().iter().filter(|page| page.path != readme.path) {
+        assert!(links(&readme).any(|link| link == page.path), "no link to {}", page.path);
+    }
+}
+
+#[test]
+fn every_hcl_example_is_valid() {
+    let agent = Agent::start();
+    let task = |body: &str| {
+        format!(
+            "task \"t\" {{\ndriver = \"exec\"\nconfig {{ command = \"/bin/true\" }}\n{body}}}\n"
+        )
+    };
+    let job = |group: &str| format!("job \"j\" {{\ngroup \"g\" {{\n{group}}}\n}}\n");
+    let mut checked = 0;
+    for page in pages() {
+        // The procedure tests apply the files of a procedure, on hosts that have its addresses.
+        let sections = page.sections.iter().filter(|section| section.steps.is_empty());
+        let blocks = sections.flat_map(|section| &section.blocks);
+        for block in blocks.filter(|block| block.language == "hcl") {
+            let text = block.text.clone();
+            let (command, source): (&[&str], _) = match block.title() {
+                Some("In a task") => (&["job", "validate"], job(&task(&text))),
+                Some("In a group") => (&["job", "validate"], job(&(text + &task("")))),
+                Some(file) if file.starts_with("/etc/stead/") => (&["config", "validate"], text),
+                Some(_) => (&["job", "validate"], text),
+                None => panic!("{}: HCL example without a title comment:\n{text}", page.path),
+            };
+            let file = agent.job("example.hcl", &source);
+            let out = agent.cli(&[command, &[&file]].concat());
+            let output = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+            let is_clean = out.status.success() && !output.contains("no effect");
+            assert!(is_clean, "{}:\n{source}\n{output}", page.path);
+            checked += 1;
+        }
+    }
+    assert!(checked > 5, "only {checked} examples were found");
+}
+
+#[test]
+fn every_procedure_has_a_test() {
+    let tests = [include_str!("procedures.rs"), include_str!("../image/commands.rs")].concat();
+    let has_commands = |section: &&Section| section.steps.iter().any(|s| !s.blocks.is_empty());
+    for page in pages() {
+        for section in page.sections.iter().filter(has_commands) {
+            let is_run = tests.contains(&format!("{:?}", section.heading));
+            // Needs dpkg and a real systemd.
+            let is_run_in_vm =
+                section.heading == "Debian package" && section.prose.contains("`tests/vm/run.sh`");
+            assert!(is_run || is_run_in_vm, "{}: no test runs {:?}", page.path, section.heading);
+        }
+    }
+}

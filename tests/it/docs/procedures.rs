@@ -1,0 +1,226 @@
+//! Runs the numbered procedures of the pages on simulated hosts, and checks their stated results.
+
+use std::process::Command;
+
+use stead_testkit::docs::Page;
+use stead_testkit::require_root;
+
+use super::lab::{Lab, succeed};
+use crate::e2e::examples::image;
+
+const SERVERS: [(&str, u8); 3] = [("server1", 1), ("server2", 2), ("server3", 3)];
+
+/// Creates the hosts, and installs the service on the first, `server1`. Returns `None` if the test
+/// is skipped.
+fn installed(hosts: &[(&str, u8)]) -> Option<Lab> {
+    if !require_root() {
+        return None;
+    }
+    let lab = Lab::new(hosts);
+    lab.follow("installation", "Install the service");
+    wait_for_nodes(&lab, "server1", 1);
+    Some(lab)
+}
+
+fn wait_for_nodes(lab: &Lab, host: &str, count: usize) {
+    let ready = "stead node status -quiet -filter 'Status == \"ready\"'";
+    lab.wait_for(host, &format!("[ $({ready} | wc -l) = {count} ]"));
+}
+
+fn voters(lab: &Lab) -> usize {
+    lab.sh("server1", "stead operator raft list-peers").matches("true").count()
+}
+
+fn three_servers() -> Option<Lab> {
+    let lab = installed(&SERVERS)?;
+    lab.sh("server1", "stead var put photos album=1");
+    lab.follow("clustering", "Accept other agents");
+    lab.follow("clustering", "Grow to three servers");
+    assert_eq!(voters(&lab), 3);
+    Some(lab)
+}
+
+/// Loads the examples' image under a Docker Hub name, because the lab reaches no registry.
+fn preload(lab: &Lab, name: &str, entrypoint: &str) {
+    let source = image().trim_start_matches("image=oci:").trim_end_matches(":all");
+    let layout = lab.home().join(entrypoint);
+    succeed(Command::new("cp").args(["-al", source]).arg(&layout));
+    let tagged = format!("{}:all", layout.display());
+    let mut umoci = Command::new("umoci");
+    succeed(umoci.args(["config", "--image", &tagged, "--config.cmd", entrypoint]));
+    lab.sh("server1", &format!("stead image load -name {name} {entrypoint}"));
+}
+
+/// Runs a job on the node `host`, and returns the PID of its task.
+fn run_sleeper(lab: &Lab, host: &str) -> String {
+    let job = format!(
+        r#"job "sleeper" {{
+  constraint {{
+    attribute = "${{node.unique.name}}"
+    value     = "{host}"
+  }}
+  group "g" {{
+    task "t" {{
+      driver = "exec"
+      config {{
+        command = "/bin/sh"
+        args    = ["-c", "echo out; exec sleep 86400"]
+      }}
+    }}
+  }}
+}}"#
+    );
+    std::fs::write(lab.home().join("sleeper.hcl"), job).unwrap();
+    lab.sh("server1", "stead job run -detach sleeper.hcl");
+    lab.wait_for(host, "pgrep -x sleep");
+    lab.sh(host, "pgrep -x sleep")
+}
+
+#[test]
+fn install_upgrade_and_uninstall() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    let task = run_sleeper(&lab, "server1");
+    let agent = || lab.sh("server1", "pgrep -f '^/usr/local/bin/stead agent'");
+    let old_agent = agent();
+    // A trailing byte makes the installed binary differ from the one in ~/.cargo/bin.
+    lab.sh("server1", "cd /usr/local/bin; cp stead old; echo >>old; mv old stead");
+
+    lab.follow("installation", "Upgrade");
+    lab.sh("server1", "cmp /usr/local/bin/stead .cargo/bin/stead");
+    assert_ne!(agent(), old_agent);
+    assert_eq!(lab.sh("server1", "pgrep -x sleep"), task);
+
+    lab.follow("installation", "Uninstall");
+    lab.sh("server1", "[ -z \"$(pgrep -x sleep)\" ]");
+    lab.sh("server1", "for path in /usr/local/bin /etc /var/lib; do [ ! -e $path/stead ]; done");
+}
+
+#[test]
+fn first_job_and_readme_example() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    preload(&lab, "redis:7", "redis-server");
+    let output = lab.follow("getting-started", "Run your first job");
+    assert!(output.contains("Ready to accept connections") && output.contains("PONG"), "{output}");
+
+    preload(&lab, "busybox:1", "busybox");
+    let output = lab.run_blocks("server1", &Page::read("README.md").section("Example").blocks);
+    assert!(output.contains("Hello from web.web[0]\n"), "{output}");
+}
+
+#[test]
+fn update_a_job_and_pass_a_secret() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    preload(&lab, "busybox:1", "busybox");
+    let output = lab.follow("jobs", "Update a job");
+    assert!(output.contains(r#""version 1\n" => "version 2\n""#), "{output}");
+    let running = r#"{{ range . }}{{ if eq .DesiredStatus "run" }}{{ .ID }} {{ end }}{{ end }}"#;
+    let script = format!(
+        "for id in $(stead job allocs -t '{running}' app); do
+           stead alloc fs $id httpd/local/index.html
+         done"
+    );
+    assert_eq!(lab.sh("server1", &script), "version 1\nversion 1\n");
+
+    preload(&lab, "redis:7", "redis-server");
+    let output = lab.follow("services-and-templates", "Pass a secret to a task");
+    assert!(output.contains("10.0.0.1:6380"), "{output}");
+    let ping = "password=$(stead var get -item password nomad/jobs/redis)
+                stead alloc exec -job redis redis-cli ping
+                stead alloc exec -job redis redis-cli -a \"$password\" ping";
+    let replies = lab.sh("server1", ping);
+    assert!(replies.starts_with("NOAUTH") && replies.ends_with("PONG\n"), "{replies}");
+}
+
+#[test]
+fn add_a_host_volume() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    lab.follow("volumes", "Add a host volume");
+    lab.wait_for("server1", "[ -e /srv/photos/hello ]");
+}
+
+#[test]
+fn tokens_and_https() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    let status = |token: &str| {
+        let curl = "curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:4646/v1/acl/tokens";
+        lab.sh("server1", &format!("{curl} -H \"X-Nomad-Token: {}\"", token.trim()))
+    };
+    let leaked = lab.sh("server1", "cat /var/lib/stead/server/management.token");
+    assert_eq!(status(&leaked), "200");
+    lab.follow("security", "Replace the management token");
+    assert_eq!([status(&leaked), status("$TOKEN")], ["403", "200"]);
+
+    lab.follow("security", "Create a token");
+    assert_eq!(status("$TOKEN"), "403", "the token is limited to its policy");
+    lab.follow("security", "Serve the API over HTTPS");
+}
+
+#[test]
+fn save_and_restore_a_snapshot() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    let task = run_sleeper(&lab, "server1");
+    lab.sh("server1", "stead var put photos album=1");
+    lab.follow("backup-and-recovery", "Save a snapshot");
+    lab.sh("server1", "stead var purge photos");
+    lab.follow("backup-and-recovery", "Restore a snapshot");
+    assert_eq!(lab.sh("server1", "stead var get -item album photos"), "1");
+    assert_eq!(lab.sh("server1", "pgrep -x sleep"), task);
+}
+
+#[test]
+fn grow_replace_a_server_and_shrink() {
+    let Some(lab) = three_servers() else { return };
+    lab.follow("backup-and-recovery", "Replace a server's state");
+    // The replacement votes: it forms a quorum with server1.
+    lab.sh("server2", "systemctl stop stead");
+    lab.wait_for("server3", "stead var put -force photos album=2");
+    lab.sh("server2", "systemctl start stead");
+
+    lab.follow("clustering", "Shrink to one server");
+    assert_eq!(voters(&lab), 1);
+}
+
+fn recovers_from_quorum_loss(procedure: &str) {
+    let Some(lab) = three_servers() else { return };
+    lab.sh("server2", "systemctl stop stead");
+    lab.sh("server3", "systemctl stop stead");
+    lab.wait_for(
+        "server1",
+        "(stead var put -force probe k=v 2>&1 || true) | grep 'No cluster leader'",
+    );
+    lab.follow("backup-and-recovery", procedure);
+    assert_eq!(lab.sh("server1", "stead var get -item album photos"), "1");
+    lab.sh("server1", "stead var put -force photos album=2");
+    assert_eq!(voters(&lab), 1);
+}
+
+#[test]
+fn recover_with_the_command() {
+    recovers_from_quorum_loss("Recover from quorum loss");
+}
+
+#[test]
+fn recover_with_peers_json() {
+    recovers_from_quorum_loss("Recover with peers.json");
+}
+
+#[test]
+fn add_a_client_and_move_the_server() {
+    let Some(lab) = installed(&[("server1", 1), ("server9", 9), ("client1", 11)]) else { return };
+    lab.follow("clustering", "Accept other agents");
+    lab.follow("clustering", "Add a client");
+    wait_for_nodes(&lab, "server1", 2);
+    let task = run_sleeper(&lab, "client1");
+    let allocs =
+        "stead job allocs -t '{{ range . }}{{ .ID }} {{ .ClientStatus }}{{ end }}' sleeper";
+    lab.wait_for("server1", &format!("{allocs} | grep running"));
+    let before = lab.sh("server1", allocs);
+    lab.sh("server1", "stead var put photos album=1");
+
+    lab.follow("backup-and-recovery", "Save a snapshot");
+    lab.follow("backup-and-recovery", "Move a server to new hardware");
+    assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
+    lab.wait_for("server9", "[ \"$(stead alloc logs -stdout -job sleeper)\" = out ]");
+    assert_eq!(lab.sh("server9", allocs), before);
+    assert_eq!(lab.sh("client1", "pgrep -x sleep"), task);
+}
