@@ -12,10 +12,10 @@ say "install missing packages"
 bash tests/packages.sh build image
 
 if [ -z "${STEAD:-}" ]; then
-  # The `fast` profile optimizes less than a release build, and compiles much sooner.
+  # The `quick` profile does not optimize. Install a release build for real use.
   say "build stead (the first build compiles all dependencies; see docs/performance.md)"
-  cargo build --profile fast --bin stead
-  STEAD=${CARGO_TARGET_DIR:-target}/fast/stead
+  cargo build --locked --profile quick --bin stead
+  STEAD=${CARGO_TARGET_DIR:-target}/quick/stead
 fi
 
 work=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm (tests/vm),
-# bench (the programs that the benchmarks compare with).
+# lint (.ci/run), bench (the programs that the benchmarks compare with).
 set -euo pipefail
 wanted=()
 for what in "$@"; do
@@ -9,6 +9,7 @@ for what in "$@"; do
     image) wanted+=(mmdebstrap curl ca-certificates) ;;
     test) wanted+=(busybox-static docker-registry skopeo umoci apache2-utils iproute2 nftables nginx-light redis-server prometheus
       curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils) ;;
+    lint) wanted+=(g++ git shellcheck) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
