@@ -9,7 +9,7 @@ for what in "$@"; do
     image) wanted+=(mmdebstrap curl ca-certificates) ;;
     test) wanted+=(busybox-static docker-registry skopeo umoci apache2-utils iproute2 nftables nginx-light redis-server prometheus
       curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils) ;;
-    lint) wanted+=(g++ git shellcheck) ;;
+    lint) wanted+=(g++ git python3-venv shellcheck) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
