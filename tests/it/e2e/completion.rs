@@ -26,15 +26,6 @@ fn complete(shell: &[&str], script: &str, line: &str) -> Vec<String> {
     values.filter(|value| !value.is_empty()).map(str::to_owned).collect()
 }
 
-/// Whether `shell` is installed. If not, reports `test` as skipped.
-fn has(shell: &str, test: &str) -> bool {
-    let is_installed = Command::new(shell).arg("--version").output().is_ok();
-    if !is_installed {
-        eprintln!("skipped: {test} needs {shell}");
-    }
-    is_installed
-}
-
 #[test]
 fn bash_completes_commands_flags_and_values() {
     // Bash passes the text after the last space or `=` as the second argument.
@@ -54,7 +45,7 @@ fn bash_completes_commands_flags_and_values() {
 
 #[test]
 fn zsh_completes_commands_flags_and_values() {
-    if !has("zsh", "zsh_completes_commands_flags_and_values") {
+    if !stead_testkit::require_program("zsh") {
         return;
     }
     // The completion system needs a terminal, so its functions are replaced with ones that print.
@@ -75,7 +66,7 @@ fn zsh_completes_commands_flags_and_values() {
 
 #[test]
 fn fish_completes_commands_flags_and_values() {
-    if !has("fish", "fish_completes_commands_flags_and_values") {
+    if !stead_testkit::require_program("fish") {
         return;
     }
     let script = "stead completion fish | source; complete --do-complete $LINE";
