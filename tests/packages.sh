@@ -8,7 +8,7 @@ for what in "$@"; do
     build) wanted+=(gcc libc6-dev libseccomp-dev make pkg-config) ;;
     image) wanted+=(mmdebstrap curl ca-certificates) ;;
     test) wanted+=(busybox-static docker-registry skopeo umoci apache2-utils iproute2 nftables nginx-light redis-server prometheus
-      curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils) ;;
+      curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux) ;;
