@@ -51,7 +51,8 @@ pub(in crate::cli) struct Member {
     pub port: u64,
     pub status: String,
     pub protocol_cur: u64,
-    pub tags: BTreeMap<String, String>,
+    /// In the order of the response.
+    pub tags: serde_json::Map<String, serde_json::Value>,
 }
 
 /// The response to `server join`.

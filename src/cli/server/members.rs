@@ -38,7 +38,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     let mut rows = vec![header];
     for member in decode::<Vec<Member>>(members)? {
-        let tag = |name: &str| member.tags.get(name).cloned().unwrap_or_default();
+        let tag = |name: &str| {
+            member.tags.get(name).and_then(|tag| tag.as_str()).unwrap_or_default().to_owned()
+        };
         let is_leader = format!("{}:{}", tag("rpc_addr"), tag("port")) == leader;
         let mut cells = vec![
             member.name,
@@ -53,7 +55,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         cells.extend(["raft_vsn", "build", "dc", "region"].map(tag));
         if args.verbose {
             let tags: Vec<String> =
-                member.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                member.tags.keys().map(|key| format!("{key}={}", tag(key))).collect();
             cells.push(tags.join(","));
         }
         rows.push(cells);
