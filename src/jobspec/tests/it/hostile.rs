@@ -116,7 +116,6 @@ fn oversized_arguments_name_the_limit() {
 fn long_repetitions_parse_in_linear_time() {
     const BYTES: usize = 3 << 20;
     let fill = |piece: &str| piece.repeat(BYTES / piece.len());
-    let started = clock::monotonic();
     for text in [
         meta(&fill("<")),
         meta(&fill("/* ")),
@@ -133,9 +132,12 @@ fn long_repetitions_parse_in_linear_time() {
         fill("a.b"),
         fill("a {\n}\n"),
     ] {
+        // Each input takes a few seconds unoptimized. In quadratic time it would take minutes.
+        let (started, beginning) = (clock::monotonic(), text.chars().take(40).collect::<String>());
         drop(parse(text));
+        let elapsed = started.elapsed();
+        assert!(elapsed < Duration::from_secs(40), "{elapsed:?} for {beginning:?}");
     }
-    assert!(started.elapsed() < Duration::from_mins(1), "{:?}", started.elapsed());
 }
 
 #[test]
