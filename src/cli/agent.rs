@@ -62,7 +62,7 @@ pub(super) struct Args {
     #[arg(long, alias = "retry-join", value_name = "ADDR,…")]
     join: Vec<String>,
     /// Token from `stead operator join-token`; only needed for the first join
-    #[arg(long, value_name = "TOKEN")]
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     join_token: Option<String>,
     /// Number of servers to wait for before bootstrapping the cluster
     #[arg(long, value_name = "COUNT")]

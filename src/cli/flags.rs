@@ -88,6 +88,14 @@ mod tests {
         rewrite(text.split(' ').map(str::to_owned), &Cli::command()).join(" ")
     }
 
+    /// One join token in 64 starts with a dash, because tokens are base64url.
+    #[test]
+    fn a_join_token_may_start_with_a_dash() {
+        for line in ["stead setup -join 10.0.0.1 -token -Qx", "stead agent -join-token -Qx"] {
+            Cli::command().try_get_matches_from(rewritten(line).split(' ')).unwrap();
+        }
+    }
+
     #[test]
     fn single_dash_flags_are_rewritten() {
         assert_eq!(

@@ -20,7 +20,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "ADDR", requires = "token", conflicts_with = "remove")]
     join: Option<String>,
     /// Join token from `stead operator join-token`
-    #[arg(long, env = "STEAD_JOIN_TOKEN", hide_env_values = true)]
+    #[arg(long, env = "STEAD_JOIN_TOKEN", hide_env_values = true, allow_hyphen_values = true)]
     token: Option<String>,
     /// With -join, enable the server role; add -client for both roles
     #[arg(long, requires = "join")]
