@@ -24,7 +24,7 @@ mod times;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use servers::{Kind, Servers, eventually, rest};
+use servers::{Kind, Servers, eventually, pause};
 use stead_sys::clock::monotonic;
 use table::{check_budget, head, row, show};
 use times::{millis, quantile, ratio};

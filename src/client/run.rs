@@ -118,7 +118,7 @@ impl HostMonitor {
         self.is_full = is_full;
         let dir = self.alloc_dir.display();
         let message = match (is_full, free_bytes) {
-            (true, 0) => format!("The disk with {dir} is full or read-only"),
+            (true, 0) => format!("The disk with {dir} is full or rejects writes"),
             (true, _) => {
                 format!("The disk with {dir} is almost full: {} MiB free", free_bytes >> 20)
             }

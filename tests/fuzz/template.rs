@@ -15,7 +15,7 @@ struct FixedData;
 
 impl DataSource for FixedData {
     fn environment(&self, name: &str) -> Option<String> {
-        (name.len() % 2 == 0).then(|| "a b=c".to_owned())
+        name.len().is_multiple_of(2).then(|| "a b=c".to_owned())
     }
 
     fn addresses(&self) -> DataResult<Vec<InterfaceAddress>> {

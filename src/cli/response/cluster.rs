@@ -52,7 +52,7 @@ pub(in crate::cli) struct Member {
     pub status: String,
     pub protocol_cur: u64,
     /// In the order of the response.
-    pub tags: serde_json::Map<String, serde_json::Value>,
+    pub tags: serde_json::Map<String, Value>,
 }
 
 /// The response to `server join`.

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn response_types_tolerate_null_missing_and_unknown_fields() {
+    fn job_and_allocation_types_tolerate_null_missing_and_unknown_fields() {
         check::<Allocation>();
         check::<alloc::AllocHealth>();
         check::<TaskState>();
@@ -124,6 +124,10 @@ mod tests {
         check::<SchedulerConfig>();
         check::<scheduling::PreemptionConfig>();
         check::<SchedulerConfigUpdate>();
+    }
+
+    #[test]
+    fn node_and_cluster_types_tolerate_null_missing_and_unknown_fields() {
         check::<Node>();
         check::<NodeStub>();
         check::<NodeMeta>();

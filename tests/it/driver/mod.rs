@@ -3,9 +3,8 @@
 
 #![expect(
     clippy::unwrap_used,
-    clippy::print_stderr,
     clippy::disallowed_methods,
-    reason = "test helpers panic on failure, print skipped tests and spawn tasks directly"
+    reason = "test helpers panic on failure and spawn tasks directly"
 )]
 
 mod chroot;

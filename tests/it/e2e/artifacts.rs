@@ -126,6 +126,10 @@ fn sum(path: &Path) -> String {
     String::from_utf8(out.stdout).unwrap().split(' ').next().unwrap().to_owned()
 }
 
+fn artifact(source: &str, more: &str) -> String {
+    format!("      artifact {{\n        source = \"{source}\"\n{more}\n      }}\n")
+}
+
 #[test]
 fn a_task_finds_its_artifacts() {
     if !require_root() {
@@ -140,9 +144,6 @@ fn a_task_finds_its_artifacts() {
     let agent = Agent::start();
     agent.ok(&["var", "put", "nomad/jobs/tool", &format!("token={SECRET}")]);
     let (url, sum) = (&web.address, sum(&dir.path().join("tool")));
-    let artifact = |source: &str, more: &str| {
-        format!("      artifact {{\n        source = \"{source}\"\n{more}\n      }}\n")
-    };
     let artifacts = [
         artifact(
             &format!("{url}/tool"),

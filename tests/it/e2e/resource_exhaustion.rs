@@ -171,11 +171,11 @@ fn a_failed_disk_is_reported_and_reads_still_work() {
     let started = std::time::Instant::now();
     let refused = agent.cli(&["var", "put", "a", "k=w"]);
     let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && stderr.contains("is full or read-only"), "{stderr}");
+    assert!(!refused.status.success() && stderr.contains("rejects writes"), "{stderr}");
     assert!(started.elapsed().as_secs() < 8, "the write blocked for {:?}", started.elapsed());
     let status = agent.cli(&["node", "status"]);
     let stderr = String::from_utf8_lossy(&status.stderr).into_owned();
-    assert!(status.status.success() && stderr.contains("is full or read-only"), "{status:?}");
+    assert!(status.status.success() && stderr.contains("rejects writes"), "{status:?}");
     assert!(agent.ok(&["var", "get", "-out=json", "a"]).contains("\"v\""));
 }
 

@@ -1,10 +1,6 @@
 //! Tests of the `api` crate against recorded Nomad responses.
 #![recursion_limit = "256"]
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests panic on unexpected results and print their reports"
-)]
+#![expect(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod hostile;
 mod jobspec;

@@ -14,7 +14,7 @@ use super::*;
 use crate::secrets::{KeyEncryptionKey, Keyring};
 use crate::{ServerConfig, Workload};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Starts a single server with its data in `dir`, and returns it with its active root key's ID.
 async fn start(dir: &Path) -> (Server, KeyId) {
