@@ -25,7 +25,7 @@ pub(in crate::cli) struct Args {
     /// Also delete the job and its version history
     #[arg(long)]
     purge: bool,
-    /// Stop a multi-region job in all regions
+    /// Accepted for Nomad compatibility; stead has one region
     #[arg(long)]
     global: bool,
     /// Ignore `shutdown_delay` and stop the tasks immediately

@@ -20,8 +20,8 @@ use crate::cli::{output, spec};
 pub(in crate::cli) struct Args {
     /// Variable path, or a variable specification: @FILE, or `-` for stdin
     path: String,
-    /// Items as key=value, key=@FILE, or key=- for stdin; may be preceded by a specification, from
-    /// which an empty value removes the item
+    /// Items as key=value, key=@FILE, or key=- for stdin. They override the items of a preceding
+    /// specification file, and an empty value removes one
     #[arg(value_name = "key=value")]
     items: Vec<String>,
     /// Write only if the variable's modify index equals this value [default: the index in the
