@@ -29,6 +29,7 @@ use super::cluster::{self, Cluster};
 use super::config::{Config, HttpsFiles, ServerRole};
 use super::https::TlsListener;
 use super::node_api::LocalNodeApi;
+use super::safe_defaults;
 use super::self_info::AgentInfo;
 use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
 use crate::cluster::pki::enroll::{Enrollment, enroll};
@@ -230,6 +231,8 @@ pub(crate) fn certificate_expiry_warnings(config: &Config) -> Vec<String> {
 /// Creates the data directory if needed and locks it. Two servers would corrupt a shared Raft log.
 fn data_dir_lock(config: &Config) -> anyhow::Result<File> {
     create_data_dir(config)?;
+    safe_defaults::mark_if_new(&config.data_dir)
+        .with_context(|| format!("failed to write to {}", config.data_dir.display()))?;
     let path = config.data_dir.join(LOCK);
     let lock =
         try_lock_file(&path).with_context(|| format!("failed to lock {}", path.display()))?;
@@ -514,6 +517,7 @@ fn server_config(
         directory,
         issuer: role.oidc_issuer.clone(),
         has_acl: config.acl.is_some() || cluster.is_some_and(Cluster::servers_have_acl),
+        safe_defaults: config.safe_defaults,
         acl_reset_file: Some(config.data_dir.join("server/acl-bootstrap-reset")),
     })
 }

@@ -27,6 +27,7 @@ mod node_api;
 mod notify;
 pub mod registry_auth;
 pub mod run;
+mod safe_defaults;
 mod self_info;
 mod upstream;
 

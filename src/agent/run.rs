@@ -18,7 +18,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::build::{self, ShutdownMode};
 use super::cluster::SERVERS_FILE;
 use super::config::{self, Config, HostFacts, Options};
-use super::{dev_cleanup, logging, notify};
+use super::{dev_cleanup, logging, notify, safe_defaults};
 
 #[doc(hidden)]
 pub use crate::compat::agent_run::*;
@@ -195,7 +195,8 @@ fn load_config(options: &Options) -> anyhow::Result<Config> {
         addresses: LazyCell::new(fingerprint::addresses),
         knows_servers: |data| data.join(SERVERS_FILE).exists(),
     };
-    let mut config = config::resolve(&files, options, &machine)?;
+    let mut config =
+        config::resolve_for_data_dir(&files, options, &machine, safe_defaults::is_upgraded)?;
     config.warnings.extend(build::certificate_expiry_warnings(&config));
     Ok(config)
 }

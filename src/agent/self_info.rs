@@ -236,6 +236,10 @@ impl AgentInfoSource for AgentInfo {
         self.config.telemetry.clone()
     }
 
+    fn safe_defaults(&self) -> bool {
+        self.config.safe_defaults
+    }
+
     fn job_limits(&self) -> JobLimits {
         self.config.server.as_ref().map(|role| role.job_limits).unwrap_or_default()
     }

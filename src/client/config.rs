@@ -89,6 +89,8 @@ pub struct ClientConfig {
     pub image_delay: Option<Duration>,
     /// Timeout for a graceful shutdown.
     pub grace: Duration,
+    /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
+    pub safe_defaults: bool,
 }
 
 /// Settings of the service DNS server.
@@ -185,6 +187,7 @@ impl ClientConfig {
             web: HttpClientConfig::default(),
             image_delay: Some(Duration::from_mins(3)),
             grace: Duration::from_secs(5),
+            safe_defaults: true,
         }
     }
 }

@@ -49,6 +49,10 @@ pub trait AgentInfoSource: Send + Sync {
     fn telemetry(&self) -> Telemetry {
         Telemetry::default()
     }
+    /// Returns whether the safe defaults apply, or the more permissive ones of 0.1.0.
+    fn safe_defaults(&self) -> bool {
+        true
+    }
     /// Returns the configured job limits.
     fn job_limits(&self) -> JobLimits {
         JobLimits::default()

@@ -40,6 +40,8 @@ pub struct ServerConfig {
     pub has_acl: bool,
     /// Path of the file that lets an operator repeat the ACL bootstrap.
     pub acl_reset_file: Option<PathBuf>,
+    /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
+    pub safe_defaults: bool,
 }
 
 impl Default for ServerConfig {
@@ -57,6 +59,7 @@ impl Default for ServerConfig {
             issuer: None,
             has_acl: true,
             acl_reset_file: None,
+            safe_defaults: true,
         }
     }
 }

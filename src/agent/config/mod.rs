@@ -50,6 +50,10 @@ pub const DATA_DIR: &str = "/var/lib/stead";
 /// Default port of the HTTP API.
 pub const HTTP_PORT: u16 = 4646;
 
+const UPGRADED_WARNING: &str = "this data directory keeps the defaults of stead 0.1.0, under which \
+    every port of every job answers on the public address; hint: set `safe_defaults = true` in the \
+    agent configuration, after reading docs/public-server.md";
+
 /// Resolved configuration of an agent.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -93,6 +97,8 @@ pub struct Config {
     pub server: Option<ServerRole>,
     /// Client settings, if the agent runs a client.
     pub client: Option<ClientRole>,
+    /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
+    pub safe_defaults: bool,
     /// Warnings to print at startup.
     pub warnings: Vec<String>,
 }
@@ -141,17 +147,29 @@ pub fn resolve(
     options: &Options,
     host_facts: &HostFacts,
 ) -> Result<Config, ConfigError> {
+    resolve_for_data_dir(files, options, host_facts, |_| false)
+}
+
+/// Like [`resolve`], but a data directory for which `is_upgraded` returns true keeps the defaults
+/// of 0.1.0.
+pub(crate) fn resolve_for_data_dir(
+    files: &[(String, String)],
+    options: &Options,
+    host_facts: &HostFacts,
+    is_upgraded: fn(&Path) -> bool,
+) -> Result<Config, ConfigError> {
     let mut settings = Settings::default();
     for (file, text) in files {
         settings.merge(syntax::parse(file, text)?)?;
     }
-    ConfigResolver { settings, options, host_facts }.config()
+    ConfigResolver { settings, options, host_facts, is_upgraded }.config()
 }
 
 struct ConfigResolver<'a> {
     settings: Settings,
     options: &'a Options,
     host_facts: &'a HostFacts,
+    is_upgraded: fn(&Path) -> bool,
 }
 
 impl ConfigResolver<'_> {
@@ -211,11 +229,21 @@ impl ConfigResolver<'_> {
             join_token: o.join_token.clone(),
             server: None,
             client: None,
+            safe_defaults: self.safe_defaults(&data_dir, &mut warnings),
             data_dir,
             warnings,
         };
         self.add_roles(&mut config)?;
         Ok(config)
+    }
+
+    /// Resolves `safe_defaults`. Warns if it is off only because the data directory is upgraded.
+    fn safe_defaults(&self, data_dir: &Path, warnings: &mut Vec<String>) -> bool {
+        self.settings.flag("safe_defaults").unwrap_or_else(|| {
+            let is_upgraded = (self.is_upgraded)(data_dir);
+            warnings.extend(is_upgraded.then(|| UPGRADED_WARNING.to_owned()));
+            !is_upgraded
+        })
     }
 
     fn add_roles(&self, config: &mut Config) -> Result<(), ConfigError> {
@@ -278,6 +306,7 @@ impl ConfigResolver<'_> {
             datacenter: config.datacenter.clone(),
             http_addr: config.http_advertise.clone(),
             host_env: self.host_facts.environment.clone(),
+            safe_defaults: config.safe_defaults,
             network: self.host_facts.is_root.then(network),
             ..ClientConfig::new(
                 dir(&o.state_dir, "client.state_dir", "client"),

@@ -38,7 +38,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Supported,
         "region datacenter name data_dir bind_addr log_level addresses.http advertise.http",
     ),
-    (Bool, Supported, "log_json"),
+    (Bool, Supported, "log_json safe_defaults"),
     (Int, Supported, "ports.http ports.rpc"),
     (Text, Supported, "addresses.rpc advertise.rpc"),
     (Int, Ignored, "ports.serf"),

@@ -1,0 +1,59 @@
+//! Detects a data directory that predates the safe defaults.
+//!
+//! An agent marks every data directory that it creates. A directory with data but no marker was
+//! created by an earlier release, and keeps that release's defaults until `safe_defaults` is set.
+
+use std::io;
+use std::path::Path;
+
+use stead_sys::fs::write_atomic;
+
+use super::admin_socket::LOCK;
+
+/// Name of the marker file in the data directory.
+const MARKER: &str = "safe-defaults";
+/// Files that show that an agent has used the data directory.
+const AGENT_FILES: [&str; 4] = [LOCK, "server/raft.db", "server/state.db", "client/client.db"];
+
+/// Returns whether an earlier release created `data_dir`.
+pub(super) fn is_upgraded(data_dir: &Path) -> bool {
+    let has = |name: &str| data_dir.join(name).exists();
+    !has(MARKER) && AGENT_FILES.into_iter().any(has)
+}
+
+/// Marks `data_dir` if no agent has used it yet. Must precede the creation of any other file.
+pub(super) fn mark_if_new(data_dir: &Path) -> io::Result<()> {
+    let marker = data_dir.join(MARKER);
+    if marker.exists() || is_upgraded(data_dir) {
+        return Ok(());
+    }
+    write_atomic(&marker, b"The default of `safe_defaults` is true for this directory.\n", 0o644)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn new_directory_stays_new_after_use() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!is_upgraded(dir.path()));
+        mark_if_new(dir.path()).unwrap();
+        fs::write(dir.path().join(LOCK), "").unwrap();
+        assert!(!is_upgraded(dir.path()));
+    }
+
+    #[test]
+    fn directory_of_an_earlier_release_is_never_marked() {
+        for file in AGENT_FILES {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+            mark_if_new(dir.path()).unwrap();
+            assert!(is_upgraded(dir.path()), "{file}");
+        }
+    }
+}
