@@ -26,6 +26,7 @@
 //! - `resize`: plans the change between one and three voters.
 //! - `recovery`: forced recovery after quorum loss. `fencing` stops a removed server that returns.
 //! - `handle`: open, propose, membership and shutdown. `disk_space` checks for free space.
+//! - `storage_check`: finds a damaged or lost database.
 //!
 //! The state's index counts commands, not log entries: an entry may carry many commands, and an
 //! election adds an entry with none. The index keeps increasing when a snapshot is restored into
@@ -49,6 +50,7 @@ pub mod resize;
 mod state_machine;
 mod state_writer;
 mod stats;
+mod storage_check;
 mod types;
 
 #[cfg(test)]
@@ -66,4 +68,5 @@ pub use recovery::{
     RecoveryError, cancel_recovery, has_cluster, named, peers_to_remove, prepare_recovery,
 };
 pub use stats::RaftStats;
+pub use storage_check::{StorageFault, check_storage};
 pub use types::Member;

@@ -12,7 +12,7 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rusqlite::{Connection, OptionalExtension as _, Transaction, params};
+use rusqlite::{Connection, OpenFlags, OptionalExtension as _, Transaction, params};
 use stead_sys::error::ErrorKind;
 
 use super::key::{RowKey, Table};
@@ -132,6 +132,22 @@ impl Disk {
         disk.create_tables().map_err(|source| disk.write_error(source))?;
         let loaded = disk.load()?;
         Ok((disk, loaded))
+    }
+
+    /// Loads all of the file without changing it. Returns `None` if it has no contents yet.
+    pub fn read(path: &Path) -> Result<Option<Loaded>, DiskError> {
+        if is_missing_or_empty(path) {
+            return Ok(None);
+        }
+        let read = |source| DiskError::Read { path: path.to_owned(), source };
+        let connection =
+            Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(read)?;
+        // One transaction, so that all tables are from the same moment.
+        connection.execute_batch("BEGIN").map_err(read)?;
+        if !connection.table_exists(None::<&str>, "rows").map_err(read)? {
+            return Ok(None);
+        }
+        Self { path: path.to_owned(), connection }.load().map(Some)
     }
 
     fn write_error(&self, source: rusqlite::Error) -> DiskError {
@@ -258,6 +274,25 @@ impl Disk {
             Ok(()) | Err(_) => Ok(()),
         }
     }
+}
+
+/// Returns whether the database at `path` is absent or has length zero, which SQLite treats alike.
+pub fn is_missing_or_empty(path: &Path) -> bool {
+    match std::fs::metadata(path) {
+        Ok(file) => file.len() == 0,
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
+/// Reads every page of any SQLite database, and returns the first damage. A missing file has none.
+pub fn check_integrity(path: &Path) -> Result<(), String> {
+    if is_missing_or_empty(path) {
+        return Ok(());
+    }
+    let verdict = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
+        .and_then(|file| file.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0)))
+        .map_err(|error| error.to_string())?;
+    if verdict == "ok" { Ok(()) } else { Err(verdict.replace('\n', " ")) }
 }
 
 fn put_row(transaction: &Transaction<'_>, state: &State, row: &RowKey) -> rusqlite::Result<()> {

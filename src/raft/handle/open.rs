@@ -25,14 +25,14 @@ use crate::net::{AckedLogIds, Network, ReachableSince, RpcHandler, SnapshotProgr
 use crate::state_machine::StateMachine;
 use crate::state_writer::{self, StateWriter};
 use crate::types::Openraft;
-use crate::{members, proposer, recovery};
+use crate::{log, members, proposer, recovery, storage_check};
 
 /// Opens the storage, starts Raft and bootstraps a single-server cluster if configured. Returns as
 /// soon as the server can handle RPCs. Use [`RaftHandle::leadership`] to wait for a leader.
 pub async fn open(config: RaftConfig) -> Result<RaftHandle, OpenError> {
     let opened = match &config.storage {
         Storage::Memory => without_disk(LogStore::in_memory()),
-        Storage::Directory(path) => open_directory(path)?,
+        Storage::Directory(path) => open_directory(path, &config.member.name)?,
     };
     start(config, opened).await
 }
@@ -124,7 +124,7 @@ pub(crate) fn without_disk(log: LogStore) -> OpenedStorage {
     OpenedStorage { log, state_writer: None, watch, machine }
 }
 
-fn open_directory(path: &Path) -> Result<OpenedStorage, OpenError> {
+fn open_directory(path: &Path, name: &str) -> Result<OpenedStorage, OpenError> {
     let directory = |source| OpenError::Directory { path: path.to_owned(), source };
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(directory)?;
@@ -132,12 +132,40 @@ fn open_directory(path: &Path) -> Result<OpenedStorage, OpenError> {
     let applied = loaded.meta.get(state_writer::MEMBERSHIP).map(String::as_str);
     recovery::recover_if_requested(path, applied)
         .map_err(|source| OpenError::Recovery { source })?;
-    let log = LogStore::open(&path.join("raft.db")).map_err(OpenError::Log)?;
+    let log = open_log(&path.join("raft.db"), &loaded.meta, name)?;
     let watch = Watch::new(Arc::new(loaded.state.clone()));
     let state_writer = StateWriter::start(disk).map_err(directory)?;
     let machine = StateMachine::loaded(loaded, state_writer.clone(), watch.clone())
         .map_err(|error| OpenError::Start(format!("state.db: {error}")))?;
     Ok(OpenedStorage { log, state_writer: Some(state_writer), watch, machine })
+}
+
+/// Opens the log that belongs to the state with metadata `meta`. Fails if one of the two was lost,
+/// except that the log of a single voter is rebuilt.
+fn open_log(
+    path: &Path,
+    meta: &BTreeMap<String, String>,
+    name: &str,
+) -> Result<LogStore, OpenError> {
+    let summary = storage_check::read_log(path);
+    // An unreadable log fails to open below, with a better message.
+    match (summary.ok(), storage_check::applied_log_id(meta)) {
+        (Some(log), None) if log.purged.is_some() => {
+            return Err(OpenError::Start("state.db is missing or empty".to_owned()));
+        }
+        (Some(log), Some(applied)) if !log.is_used => {
+            let lost = || OpenError::Start("raft.db is missing or empty".to_owned());
+            let node = storage_check::only_voter(meta, name).ok_or_else(lost)?;
+            log::rebuild(path, node, applied).map_err(OpenError::Log)?;
+            tracing::warn!(
+                path = %path.display(),
+                "rebuilt the missing raft.db from state.db; hint: if the server did not shut down \
+                 cleanly, check whether its last changes are still present"
+            );
+        }
+        _ => {}
+    }
+    LogStore::open(path).map_err(OpenError::Log)
 }
 
 fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {

@@ -7,6 +7,7 @@
 mod checkpoint;
 mod file;
 mod force_membership;
+mod rebuild;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use file::{LogFile, Row};
 pub(crate) use force_membership::{OfflineLog, RemovedPeers};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
+pub(crate) use rebuild::rebuild;
 use stead_sys::tasks::blocking;
 pub(crate) use writer::DiskState;
 use writer::{Request, Writer};
