@@ -27,6 +27,7 @@ use tokio_rustls::TlsAcceptor;
 use super::admin_socket::{LOCK, SOCKET};
 use super::cluster::{self, Cluster};
 use super::config::{Config, HttpsFiles, ServerRole};
+use super::data_check;
 use super::https::TlsListener;
 use super::node_api::LocalNodeApi;
 use super::safe_defaults;
@@ -127,6 +128,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let listeners = listen(&config.http_bind, config.http_port).await?;
     let rpc_listeners = listen(rpc_address(&config).as_slice(), config.rpc_port).await?;
     let data_dir_lock = data_dir_lock(&config)?;
+    data_check::log_missing_files(&config);
     cluster::extend_join_addresses(&mut config);
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
         ensure_certificate(&config, files, &tasks).await?;
@@ -463,6 +465,7 @@ async fn start_server(
     let raft = open_raft(config, role, cluster).await?;
     let server = Server::start(raft, server_config(config, role, cluster)?, stop);
     if !config.ephemeral {
+        data_check::log_lost_key(server.directory(), &server.state());
         let file = server.directory().join("management.token");
         let written = server.keep_management_token(file.clone());
         written.with_context(|| {

@@ -18,6 +18,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::build::{self, ShutdownMode};
 use super::cluster::SERVERS_FILE;
 use super::config::{self, Config, HostFacts, Options};
+use super::data_check::{self, FileProblem};
+use super::last_config::{self, Fallback};
 use super::{dev_cleanup, logging, notify, safe_defaults};
 
 #[doc(hidden)]
@@ -30,10 +32,13 @@ const MIN_OPEN_FILES: u64 = 1024;
 
 /// Runs an agent until it receives a termination signal.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let mut config = load_config(options)?;
-    if options.end_tasks {
-        drop_unavailable_addresses(&mut config);
-    }
+    let files = config::read::read(&options.config)?;
+    let config = if options.end_tasks {
+        config_for_end_tasks(&files, options)?
+    } else {
+        Some(resolve_config(&files, options)?)
+    };
+    let Some(config) = config else { return Ok(()) };
     logging::init(&config);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -54,7 +59,12 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     }) {
         return Ok(());
     }
-    let result = runtime.block_on(run_until_signal(config, options.end_tasks));
+    let on_start = move |config: &Config| {
+        if let Err(error) = last_config::save(&config.data_dir, options, &files) {
+            tracing::debug!(%error, "failed to store a copy of the configuration");
+        }
+    };
+    let result = runtime.block_on(run_until_signal(config, options.end_tasks, on_start));
     let result = if options.end_tasks {
         result.context("failed to stop the tasks of this node (its agent must not be running)")
     } else {
@@ -85,7 +95,7 @@ fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> 
         let stopped = load_config(&dev_options).and_then(|config| {
             // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
             let config = Config { http_port: 0, rpc_port: 0, ..config };
-            runtime.block_on(run_until_signal(config, true))
+            runtime.block_on(run_until_signal(config, true, |_| ()))
         });
         match stopped.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return CleanupOutcome::Interrupted,
@@ -180,8 +190,38 @@ fn host_warnings(config: &Config) -> Vec<String> {
     found
 }
 
+/// Checks the databases and key files of the configured agent, which may be running.
+pub(crate) fn check_data(options: &Options) -> anyhow::Result<Vec<FileProblem>> {
+    Ok(data_check::check_all(&load_config(options)?))
+}
+
+/// Resolves the configuration for `-end-tasks`, from the last working files if `files` are invalid.
+/// Returns `None` if they are invalid and no agent has run.
+fn config_for_end_tasks(
+    files: &[(String, String)],
+    options: &Options,
+) -> anyhow::Result<Option<Config>> {
+    let mut config = match resolve_config(files, options) {
+        Ok(config) => config,
+        Err(error) => match last_config::fallback(options, files) {
+            Fallback::Files(last) => {
+                let mut config = resolve_config(&last, options)?;
+                config.warnings.push(format!("using the last working configuration: {error:#}"));
+                config
+            }
+            Fallback::Unused => return Ok(None),
+            Fallback::None => return Err(error),
+        },
+    };
+    drop_unavailable_addresses(&mut config);
+    Ok(Some(config))
+}
+
 fn load_config(options: &Options) -> anyhow::Result<Config> {
-    let files = config::read::read(&options.config)?;
+    resolve_config(&config::read::read(&options.config)?, options)
+}
+
+fn resolve_config(files: &[(String, String)], options: &Options) -> anyhow::Result<Config> {
     let hostname = nix::unistd::gethostname().context("failed to read the hostname")?;
     // Skip variables that are not valid UTF-8.
     let environment = std::env::vars_os()
@@ -196,7 +236,7 @@ fn load_config(options: &Options) -> anyhow::Result<Config> {
         knows_servers: |data| data.join(SERVERS_FILE).exists(),
     };
     let mut config =
-        config::resolve_for_data_dir(&files, options, &machine, safe_defaults::is_upgraded)?;
+        config::resolve_for_data_dir(files, options, &machine, safe_defaults::is_upgraded)?;
     config.warnings.extend(build::certificate_expiry_warnings(&config));
     Ok(config)
 }
@@ -226,7 +266,12 @@ impl Hangup {
     }
 }
 
-async fn run_until_signal(config: Config, end_tasks: bool) -> anyhow::Result<()> {
+/// Starts the agent and runs it. `on_start` is called unless the agent only stops its tasks.
+async fn run_until_signal(
+    config: Config,
+    end_tasks: bool,
+    on_start: impl FnOnce(&Config),
+) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
     let mut hangup = Hangup::listen()?;
@@ -239,7 +284,9 @@ async fn run_until_signal(config: Config, end_tasks: bool) -> anyhow::Result<()>
     let is_persistent = !config.ephemeral;
     let startup = async {
         tokio::select! {
-            agent = Box::pin(build::build(config, &stop)) => agent.map(Some),
+            agent = Box::pin(build::build(config.clone(), &stop)) => {
+                agent.map(Some).map_err(|error| data_check::explain(error, &config))
+            }
             _ = terminate.recv() => Ok(None),
             _ = interrupt.recv() => Ok(None),
         }
@@ -262,6 +309,8 @@ async fn run_until_signal(config: Config, end_tasks: bool) -> anyhow::Result<()>
     }
     tracing::info!(http = %agent.http_address, "stead is running");
     notify::send("READY=1");
+    on_start(&config);
+    drop(config);
     notify::spawn_watchdog(&agent.tasks);
     let reason = loop {
         tokio::select! {

@@ -9,8 +9,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use sha2::Digest as _;
-use stead_model::KeyId;
 use stead_model::acl::Secret;
+use stead_model::{KeyId, RootKey};
 use stead_sys::fs::write_atomic;
 
 use super::cipher::{KEY_LEN, Key};
@@ -81,24 +81,40 @@ impl KeyEncryptionKey {
         Self::new(Key(random()))
     }
 
+    /// Returns the path of the key file in `directory`.
+    pub fn path(directory: &Path) -> PathBuf {
+        directory.join(KEY_FILE)
+    }
+
     /// Loads the key from `directory`, generating it if the file does not exist.
     pub fn open(directory: &Path) -> Result<Self, FileError> {
-        let path = directory.join(KEY_FILE);
+        if let Some(key) = Self::read(directory)? {
+            return Ok(key);
+        }
+        let generated = Self::in_memory();
+        generated.write(&Self::path(directory))?;
+        Ok(generated)
+    }
+
+    /// Loads the key from `directory`. Returns `None` if the file does not exist.
+    pub fn read(directory: &Path) -> Result<Option<Self>, FileError> {
+        let path = Self::path(directory);
         match std::fs::read_to_string(&path) {
-            Ok(to_base64) => {
+            Ok(text) => {
                 let mode = std::fs::metadata(&path).map(|file| file.permissions().mode());
                 if mode.is_ok_and(|mode| mode & 0o077 != 0) {
                     return Err(FileError::Open { path });
                 }
-                parse_kek(&to_base64).ok_or(FileError::Spoilt { path })
+                parse_kek(&text).map(Some).ok_or(FileError::Spoilt { path })
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let generated = Self::in_memory();
-                generated.write(&path)?;
-                Ok(generated)
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(FileError::Read { path, source }),
         }
+    }
+
+    /// Returns whether `root_key` was encrypted with this key.
+    pub fn decrypts(&self, root_key: &RootKey) -> bool {
+        root_key.sealed.key_id == self.id
     }
 
     /// Stores a key [exported](super::Keyring::share) by another server in `directory`, replacing

@@ -4,6 +4,7 @@
 //! fixes.
 
 pub mod checks;
+mod data_dir;
 mod probe;
 
 use std::path::Path;
@@ -16,5 +17,7 @@ pub use crate::compat::setup_doctor::*;
 /// Runs all checks for an agent with the configuration at `config`. Takes about a second, mostly to
 /// measure disk latency.
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
-    checks::evaluate(&probe::collect(config))
+    let mut findings = checks::evaluate(&probe::collect(config));
+    findings.extend(data_dir::findings(config));
+    findings
 }

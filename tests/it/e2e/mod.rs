@@ -10,6 +10,7 @@ mod cleanup;
 mod clients;
 mod completion;
 mod conformance;
+mod damaged_files;
 mod error_messages;
 pub(crate) mod examples;
 mod exec;
