@@ -2,7 +2,7 @@
 //!
 //! Both directions use an unnamed temporary file in the server's data directory. Nomad's clients
 //! need the digest before the first byte, and a restore validates the entire snapshot before it
-//! changes anything.
+//! changes anything. If that disk is full, a snapshot is saved in memory instead.
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write};
@@ -77,7 +77,7 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Ha
     }
     // A cluster restored from this snapshot must publish the same keys.
     server.complete_rsa_keys().await;
-    let (file, digest) = run_blocking(move || {
+    let (body, digest) = run_blocking(move || {
         write_snapshot(&server, passphrase.as_deref()).map_err(|error| io_error(&error))
     })
     .await?;
@@ -86,12 +86,36 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Ha
         (header::CONTENT_TYPE, "application/x-gzip".to_owned()),
         (header::HeaderName::from_static("digest"), format!("sha-256={digest}")),
     ];
-    let body = ReaderStream::with_capacity(tokio::fs::File::from_std(file), 1 << 16);
-    Ok((headers, Body::from_stream(body)).into_response())
+    Ok((headers, body).into_response())
 }
 
-/// Writes the snapshot to a temporary file. Returns the rewound file and its SHA-256 digest.
-fn write_snapshot(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u8>)> {
+/// Returns the snapshot as a response body, and its SHA-256 digest.
+fn write_snapshot(server: &Server, passphrase: Option<&str>) -> io::Result<(Body, Vec<u8>)> {
+    if server.raft().disk_trouble().is_none() {
+        match write_to_disk(server, passphrase) {
+            Ok(written) => return Ok(written),
+            Err(error) => {
+                tracing::warn!(%error, "failed to buffer a snapshot on disk; using memory")
+            }
+        }
+    }
+    // The compressed snapshot is much smaller than the state, which is in memory already.
+    let mut bytes = Vec::new();
+    let digest = encode(server, passphrase, &mut bytes)?;
+    Ok((Body::from(bytes), digest))
+}
+
+fn write_to_disk(server: &Server, passphrase: Option<&str>) -> io::Result<(Body, Vec<u8>)> {
+    let mut out = io::BufWriter::new(fs::anonymous_file(server.directory())?);
+    let digest = encode(server, passphrase, &mut out)?;
+    let mut file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.rewind()?;
+    let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), 1 << 16);
+    Ok((Body::from_stream(chunks), digest))
+}
+
+/// Writes the snapshot to `out`, and returns its SHA-256 digest.
+fn encode(server: &Server, passphrase: Option<&str>, out: &mut dyn Write) -> io::Result<Vec<u8>> {
     let state = server.state();
     let manifest = Manifest {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -107,13 +131,9 @@ fn write_snapshot(server: &Server, passphrase: Option<&str>) -> io::Result<(File
     let encrypted_tables = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
     let others = || state.stored_rows().filter(|row| !encrypted_tables.contains(&row.0.as_str()));
     let rows = || encrypted.iter().cloned().chain(others());
-    let file = fs::anonymous_file(server.directory())?;
-    let mut out = HashingWriter(io::BufWriter::new(file), Sha256::new());
+    let mut out = HashingWriter(out, Sha256::new());
     snapshot::write(&mut out, manifest, rows)?;
-    let HashingWriter(file, hash) = out;
-    let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.rewind()?;
-    Ok((file, hash.finalize().to_vec()))
+    Ok(out.1.finalize().to_vec())
 }
 
 /// `PUT /v1/operator/snapshot`.

@@ -151,6 +151,31 @@ impl Drop for FaultyDisk {
 }
 
 #[test]
+fn a_snapshot_can_be_saved_from_a_full_disk() {
+    if !require_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let mut agent = Agent::start();
+    agent.terminate();
+    let server = agent.dir().join("data/server");
+    std::fs::remove_dir_all(&server).unwrap();
+    std::os::unix::fs::symlink(disk.path(), &server).unwrap();
+    agent.launch();
+    agent.ok(&["var", "put", "a", "k=v"]);
+    let mut filler = std::fs::File::create(disk.filler()).unwrap();
+    assert!(std::io::copy(&mut std::io::repeat(0), &mut filler).is_err());
+    agent.ok(&["operator", "snapshot", "save", "full.snap"]);
+
+    filler.set_len(0).unwrap();
+    eventually("writes resume", || {
+        agent.cli(&["var", "purge", "a"]).status.success().then_some(())
+    });
+    agent.ok(&["operator", "snapshot", "restore", "full.snap"]);
+    assert_eq!(agent.ok(&["var", "get", "-item", "k", "a"]), "v");
+}
+
+#[test]
 fn a_failed_disk_is_reported_and_reads_still_work() {
     if !require_root() {
         return;
