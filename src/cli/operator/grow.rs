@@ -5,12 +5,12 @@ use http::Method;
 use serde_json::Value;
 use stead_sys::error::chain;
 
-use crate::cli::client::buffered;
+use crate::cli::client::{Client, buffered};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::request::{failed, get};
-use crate::cli::response::{RaftConfiguration, ResizeEvent};
+use crate::cli::response::{AgentSelf, RaftConfiguration, RaftPeer, ResizeEvent};
 
 /// Promote joined servers to voters
 ///
@@ -25,24 +25,30 @@ use crate::cli::response::{RaftConfiguration, ResizeEvent};
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Grow {
-    /// Target number of voters, including the leader; must be odd
+    /// Target number of voters; must be odd
     #[arg(long, value_name = "COUNT", default_value_t = 3)]
     to: u64,
+    /// Name or ID of a voter that stays when others are demoted [default: this server]
+    #[arg(long, value_name = "NAME")]
+    keep: Option<String>,
 }
 
 /// Demote voters to non-voters
 ///
-/// The leader remains a voter. Demoted servers keep replicating the state, but no longer count
-/// towards quorum.
+/// The server that receives the command remains a voter and becomes the leader, unless -keep names
+/// another. Demoted servers keep replicating the state, but no longer count towards quorum.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Shrink {
-    /// Target number of voters, including the leader; must be odd
+    /// Target number of voters; must be odd
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     to: u64,
+    /// Name or ID of a voter that stays [default: this server]
+    #[arg(long, value_name = "NAME")]
+    keep: Option<String>,
 }
 
 pub(in crate::cli) async fn grow(args: Grow, connection: &Connection) -> Outcome {
-    run(args.to, "Error growing the cluster", connection).await
+    run(args.to, args.keep.as_deref(), "Error growing the cluster", connection).await
 }
 
 pub(in crate::cli) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
@@ -57,18 +63,71 @@ pub(in crate::cli) async fn shrink(args: Shrink, connection: &Connection) -> Out
         );
         return Err(Failure::new(text));
     }
-    run(args.to, context, connection).await
+    run(args.to, args.keep.as_deref(), context, connection).await
 }
 
 const RESUME_HINT: &str = "the connection to the leader was lost; run the command again to resume";
 
-async fn run(to: u64, context: &str, connection: &Connection) -> Outcome {
+/// Returns the server that must keep its vote: the one called `keep`, or else the server with ID
+/// `own_id`. Returns `None` if no voter is demoted, or if the agent is not a server.
+fn server_to_keep<'a>(
+    raft: &'a RaftConfiguration,
+    to: u64,
+    keep: Option<&str>,
+    own_id: Option<&str>,
+) -> Result<Option<&'a RaftPeer>, String> {
+    let demotes = u64::try_from(raft.voters()).is_ok_and(|voters| to < voters);
+    let Some(wanted) = keep.or(own_id.filter(|_| demotes)) else { return Ok(None) };
+    let name = |peer: &'a RaftPeer| peer.node.rsplit_once('.').map_or("", |(name, _region)| name);
+    let voters = || raft.servers.iter().filter(|peer| peer.voter);
+    let matches: Vec<&RaftPeer> = voters()
+        .filter(|peer| [peer.id.as_str(), peer.node.as_str(), name(peer)].contains(&wanted))
+        .collect();
+    let problem = match (&matches[..], keep) {
+        ([peer], _) => return Ok(demotes.then_some(*peer)),
+        ([], None) => "this server is not a voter".to_owned(),
+        ([], Some(_)) => format!("no voter is called `{wanted}`"),
+        _ => format!("several voters are called `{wanted}`"),
+    };
+    let names: Vec<String> = voters().map(|peer| format!("{} ({})", name(peer), peer.id)).collect();
+    Err(format!("{problem}\nhint: pass one of these to -keep: {}", names.join(", ")))
+}
+
+/// Transfers leadership to the server to keep, because the leader always keeps its vote. Returns
+/// that server's ID.
+async fn choose_leader(
+    client: &Client,
+    to: u64,
+    keep: Option<&str>,
+    context: &str,
+) -> Result<Option<String>, Failure> {
+    // The server rejects an even number, and leadership must not move before that.
+    if to.is_multiple_of(2) {
+        return Ok(None);
+    }
+    let raft: RaftConfiguration =
+        get(client, "/v1/operator/raft/configuration", &[], context).await?;
+    let agent: AgentSelf = get(client, "/v1/agent/self", &[], context).await?;
+    let own_id = agent.member.tags.get("id").and_then(Value::as_str);
+    let kept = server_to_keep(&raft, to, keep, own_id)
+        .map_err(|problem| Failure::new(format!("{context}: {problem}")))?;
+    if let Some(peer) = kept.filter(|peer| !peer.leader) {
+        output::note(format!("transferring leadership to {}", peer.node));
+        let path = "/v1/operator/raft/transfer-leadership";
+        client.send(Method::PUT, path, &[("id", &peer.id)], None).await.map_err(failed(context))?;
+    }
+    Ok(kept.map(|peer| peer.id.clone()))
+}
+
+async fn run(to: u64, keep: Option<&str>, context: &str, connection: &Connection) -> Outcome {
     let (client, count) = (connection.client(), to.to_string());
     // Verify the address and TLS settings first, so that a later connection error means that the
     // leader was lost.
     let _leader: Value =
         client.get_json("/v1/status/leader", &[]).await.map_err(failed(context))?;
-    let query = [("count", count.as_str())];
+    let kept = choose_leader(&client, to, keep, context).await?;
+    let mut query = vec![("count", count.as_str())];
+    query.extend(kept.as_deref().map(|id| ("keep", id)));
     let path = "/v1/operator/raft/voters";
     let result = client.exchange(Method::PUT, path, &query, buffered(Bytes::new())).await;
     let mut chunks = result.map_err(|error| {
@@ -100,4 +159,32 @@ async fn run(to: u64, context: &str, connection: &Connection) -> Outcome {
     Err(Failure::new(format!(
         "{context}: the server closed the connection\nhint: run the command again to resume"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_local_or_named_voter_is_kept() {
+        let peers = [("1", "a", true), ("2", "b.lan", true), ("3", "c", true), ("4", "d", false)];
+        let servers = peers.map(|(id, name, voter)| RaftPeer {
+            id: id.to_owned(),
+            node: format!("{name}.global"),
+            voter,
+            ..RaftPeer::default()
+        });
+        let raft = RaftConfiguration { servers: servers.into() };
+        let kept = |to, keep, own_id| {
+            server_to_keep(&raft, to, keep, own_id).map(|peer| peer.map(|peer| peer.id.as_str()))
+        };
+        assert_eq!(kept(1, None, Some("3")), Ok(Some("3")));
+        for name in ["2", "b.lan", "b.lan.global"] {
+            assert_eq!(kept(1, Some(name), Some("3")), Ok(Some("2")));
+        }
+        assert_eq!(kept(1, None, None), Ok(None), "a client-only agent keeps the leader");
+        assert_eq!(kept(3, None, Some("4")), Ok(None), "no voter is demoted");
+        assert!(kept(1, None, Some("4")).unwrap_err().contains("-keep: a (1), b.lan (2), c (3)"));
+        assert!(kept(1, Some("d"), Some("1")).unwrap_err().starts_with("no voter is called `d`"));
+    }
 }

@@ -10,6 +10,8 @@ use serde_json::Value;
 #[serde(default)]
 pub(in crate::cli) struct AgentSelf {
     pub config: AgentConfig,
+    /// The agent as a server. Has no tags on a client-only agent.
+    pub member: Member,
     /// Values by name, by subsystem.
     pub stats: BTreeMap<String, BTreeMap<String, Value>>,
 }

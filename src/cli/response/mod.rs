@@ -24,7 +24,7 @@ pub(super) use catalog::{
 };
 pub(super) use cluster::{
     AgentSelf, AutopilotConfig, ClusterHealth, JoinResult, JoinToken, Member, Members,
-    RaftConfiguration, RaftInfo, ResizeEvent, RootKey, RotatedKey,
+    RaftConfiguration, RaftInfo, RaftPeer, ResizeEvent, RootKey, RotatedKey,
 };
 pub(super) use job::{
     DiffHeader, GroupScaleStatus, Job, JobAction, JobPlan, JobStub, JobValidation, JobVersions,
@@ -158,7 +158,7 @@ mod tests {
         check::<JoinResult>();
         check::<JoinToken>();
         check::<RaftConfiguration>();
-        check::<cluster::RaftPeer>();
+        check::<RaftPeer>();
         check::<RaftInfo>();
         check::<ResizeEvent>();
         check::<AutopilotConfig>();

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use serde_json::json;
 use stead_api::duration;
 use stead_model::{Nanos, Timestamp};
-use stead_server::ServerHealth;
+use stead_server::{ServerError, ServerHealth};
 use stead_sys::error::{ErrorKind, multierror};
 use stead_sys::{address, clock};
 
@@ -24,13 +24,18 @@ use crate::response::{self, HandlerResult};
 const RPC_DISABLED: &str = "RPC is not enabled on this agent: set `tls { rpc = true }`, which generates certificates \
  unless files are configured, and a `bind_addr` that other agents can reach";
 
-/// `PUT /v1/operator/raft/voters?count=` (not in Nomad). Streams one JSON line per pending step,
-/// then `Done` or `Error`.
+/// `PUT /v1/operator/raft/voters?count=&keep=` (not in Nomad). Streams one JSON line per pending
+/// step, then `Done` or `Error`. The leader keeps its vote; `keep` is the ID that it must have.
 pub(crate) fn set_voters(cx: &Context, query: &Query) -> HandlerResult {
     let count = query.number("count")?.and_then(|count| usize::try_from(count).ok());
     let count = count.ok_or_else(|| HttpError::bad_request("must specify count"))?;
     let forwarder =
         cx.others.as_ref().ok_or_else(|| HttpError::standard(ErrorKind::Invalid, RPC_DISABLED))?;
+    let own_id = cx.server()?.raft().id().to_string();
+    if query.non_empty("keep").is_some_and(|keep| keep != own_id) {
+        let text = "the server to keep is not the leader; hint: run the command again";
+        return Err(HttpError::standard(ErrorKind::Conflict, text));
+    }
     let lines = forwarder.grow(count).map(|progress| {
         let frame = match progress {
             Ok(ResizeProgress::Waits(text)) => json!({ "Waiting": text }),
@@ -103,11 +108,19 @@ pub(crate) fn configuration(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &cx.facts.raft_configuration())
 }
 
+/// Maps a failed membership change. A refusal is a 409; other errors have Nomad's status.
+fn membership_error(error: ServerError) -> HttpError {
+    match error {
+        ServerError::Conflict(text) => HttpError::standard(ErrorKind::Conflict, text),
+        error => HttpError::from_server(error),
+    }
+}
+
 /// `DELETE /v1/operator/raft/peer?id=`.
 pub(crate) async fn remove_peer(cx: &Context, query: &Query) -> HandlerResult {
     match (query.non_empty("id"), query.non_empty("address")) {
         (Some(id), None) => {
-            cx.server()?.remove_server(id).await.map_err(HttpError::from_server)?;
+            cx.server()?.remove_server(id).await.map_err(membership_error)?;
             Ok(Body::empty().into_response())
         }
         (None, Some(_)) => {
@@ -139,7 +152,7 @@ pub(crate) async fn transfer_leadership(cx: &Context, query: &Query) -> HandlerR
         Err(error) if error.kind() == ErrorKind::NotFound => {
             Err(HttpError::bad_request(error.to_string()))
         }
-        Err(error) => Err(HttpError::from_server(error)),
+        Err(error) => Err(membership_error(error)),
     }
 }
 
@@ -217,7 +230,7 @@ pub(crate) async fn force_leave(cx: &Context, query: &Query) -> HandlerResult {
     // A server that lost its disk rejoins with a new ID and may reuse its name. Remove only the
     // dead entries.
     for peer in dead {
-        server.remove_server(&peer.id).await.map_err(HttpError::from_server)?;
+        server.remove_server(&peer.id).await.map_err(membership_error)?;
     }
     Ok(Body::empty().into_response())
 }

@@ -111,10 +111,13 @@ fn assert_shrinks_to(one: &Agent, others: &mut [Agent]) {
         let found = servers.as_array().unwrap().iter().find(|s| s["Address"] == at.as_str());
         found.unwrap()["ID"].as_str().unwrap().to_owned()
     };
-    let own = id(one, &one.address);
-    assert_eq!(one.ok(&["operator", "raft", "transfer-leadership", "-peer-id", &own]), "Success\n");
-    eventually("the first server is the leader again", || {
-        leader(one).filter(|leader| *leader == one.address)
+    let other = id(one, "10.88.0.3");
+    assert_eq!(
+        one.ok(&["operator", "raft", "transfer-leadership", "-peer-id", &other]),
+        "Success\n"
+    );
+    eventually("another server is the leader", || {
+        leader(one).filter(|leader| leader == "10.88.0.3")
     });
     let refused = one.cli(&["operator", "raft", "remove-peer", "-peer-id", &id(one, "10.88.0.2")]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("operator shrink"));
