@@ -84,6 +84,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         });
         return Ok(0);
     }
+    install::check_writable(&steps).map_err(failed)?;
     for step in &steps {
         line(format!("- {step}"));
     }

@@ -1,5 +1,6 @@
 //! Inspects the host's installation and executes the steps from [`super::plan`].
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
@@ -7,6 +8,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use stead_sys::command::command;
 use stead_sys::fs::write_atomic;
 use stead_sys::remove_tree;
@@ -64,6 +66,30 @@ fn config_error() -> Option<String> {
         Ok(report) => report.obstacles.into_iter().next(),
         Err(error) => Some(format!("{error:#}")),
     }
+}
+
+/// Fails if a step would change a read-only file system, so that setup does not stop halfway.
+pub(crate) fn check_writable(steps: &[Step]) -> anyhow::Result<()> {
+    let paths = steps.iter().filter_map(|step| match step {
+        Step::Copy(path) | Step::Write { path, .. } | Step::Delete(path) => Some(*path),
+        Step::Systemctl(["enable" | "disable", ..]) => Some(UNIT),
+        Step::Systemctl(_) | Step::EndTasks => None,
+    });
+    let read_only: BTreeSet<&str> = paths.filter(|path| is_read_only(Path::new(path))).collect();
+    ensure!(
+        read_only.is_empty(),
+        "nothing was changed, because these paths are on a read-only file system: {}\n\
+         hint: on NixOS or another declarative system, define the service in the system \
+         configuration; see docs/nixos.md",
+        Vec::from_iter(read_only).join(", ")
+    );
+    Ok(())
+}
+
+/// Whether the nearest existing directory above `path` is on a read-only file system.
+fn is_read_only(path: &Path) -> bool {
+    let file_system = path.ancestors().skip(1).find_map(|dir| statvfs(dir).ok());
+    file_system.is_some_and(|found| found.flags().contains(FsFlags::ST_RDONLY))
 }
 
 /// Executes one step.

@@ -96,6 +96,19 @@ fn install_upgrade_and_uninstall() {
 }
 
 #[test]
+fn setup_changes_nothing_on_a_read_only_system() {
+    let Some(lab) = installed(&SERVERS[..1]) else { return };
+    lab.follow("installation", "Uninstall");
+    lab.sh(
+        "server1",
+        "mkdir -p /etc/systemd/system; mount -t tmpfs -o ro units /etc/systemd/system",
+    );
+    let error = lab.sh("server1", ".cargo/bin/stead setup -yes 2>&1 || true");
+    assert!(error.contains("read-only file system: /etc/systemd/system/stead.service"), "{error}");
+    lab.sh("server1", "[ ! -e /etc/stead ] && [ ! -e /usr/local/bin/stead ]");
+}
+
+#[test]
 fn first_job_and_readme_example() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
     preload(&lab, "redis:7", "redis-server");
