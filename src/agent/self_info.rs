@@ -78,7 +78,7 @@ impl AgentInfo {
                 "port": port.to_string(),
                 "expect": self.config.server.as_ref().map_or(0, |s| s.bootstrap_expect).to_string(),
                 "bootstrap": "1",
-                "revision": env!("CARGO_PKG_VERSION"),
+                "revision": status.member.version,
             },
         })
     }

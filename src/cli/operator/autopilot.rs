@@ -160,7 +160,11 @@ fn health_report(health: ClusterHealth) -> String {
             server.leader.to_string(),
             server.voter.to_string(),
             server.healthy.to_string(),
-            server.last_contact,
+            if server.last_contact.starts_with('-') {
+                "never".to_owned()
+            } else {
+                server.last_contact
+            },
             server.last_term.to_string(),
             server.last_index.to_string(),
             server.stable_since,

@@ -52,7 +52,10 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         if args.verbose {
             cells.push(member.protocol_cur.to_string());
         }
-        cells.extend(["raft_vsn", "build", "dc", "region"].map(tag));
+        // stead reports the emulated Nomad version as `build`, and its own as `revision`. Nomad's
+        // revision is a commit hash.
+        let build = if tag("revision").contains('.') { "revision" } else { "build" };
+        cells.extend(["raft_vsn", build, "dc", "region"].map(tag));
         if args.verbose {
             let tags: Vec<String> =
                 member.tags.keys().map(|key| format!("{key}={}", tag(key))).collect();

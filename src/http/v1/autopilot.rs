@@ -144,8 +144,11 @@ pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {
     let is_healthy = cluster.is_healthy();
     let ClusterHealth { servers, tolerance } = cluster;
     let entries = servers.iter().map(|(server, is_ok)| {
-        let silence = server.silence.unwrap_or_default().as_millis();
-        let silence = Nanos::from_millis(i64::try_from(silence).unwrap_or(i64::MAX));
+        // As in Nomad, -1 ns means that this leader has had no contact with the server.
+        let last_contact = server.silence.map_or_else(
+            || "-1ns".to_owned(),
+            |age| duration::format(Nanos::from_millis(age.as_millis().try_into().unwrap_or(i64::MAX))),
+        );
         let mut entry = json!({
             "ID": server.id,
             "Name": format!("{}.{}", server.name, cx.facts.region()),
@@ -153,7 +156,7 @@ pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {
             "SerfStatus": if server.silence.is_some_and(|s| s < Duration::from_secs(5)) { "alive" } else { "failed" },
             "Version": NOMAD_VERSION,
             "Leader": server.is_leader,
-            "LastContact": duration::format(silence),
+            "LastContact": last_contact,
             "LastTerm": server.term,
             "LastIndex": server.index,
             "Healthy": is_ok,
