@@ -13,6 +13,7 @@
 //! - `remove_tree`: recursive removal of untrusted directory trees.
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
 //!   token.
+//! - `text` and `text_file`: encodings, line endings and control characters of users' text.
 //!
 //! This crate depends on no other crate of the workspace.
 
@@ -30,3 +31,5 @@ pub mod open_files;
 pub mod remove_tree;
 pub mod task_socket;
 pub mod tasks;
+pub mod text;
+pub mod text_file;
