@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::group::TaskGroup;
+use super::handover::Handover;
 use super::id::{AllocId, DeploymentId, EvalId, JobKey, NodeId};
 use super::job::Job;
 use super::metric::AllocMetric;
@@ -79,6 +80,9 @@ pub struct Allocation {
     /// The allocation that replaces this one.
     #[serde(skip_serializing_if = "AllocId::is_empty")]
     pub next_allocation: AllocId,
+    /// Set while the allocation takes over from one that still runs. Nomad has no such field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
     /// The deployment that the allocation belongs to.
     #[serde(rename = "DeploymentID", skip_serializing_if = "DeploymentId::is_empty")]
     pub deployment_id: DeploymentId,

@@ -29,7 +29,9 @@ pub mod gauge;
 pub mod glob;
 pub mod go_json;
 pub mod group;
+pub mod handover;
 pub mod hash;
+pub mod host_data;
 pub mod id;
 pub mod job;
 pub mod jwt;
@@ -49,6 +51,7 @@ pub mod time;
 pub mod usage;
 pub mod variable;
 pub mod volume;
+pub mod volume_claim;
 
 pub use allocation::{Allocation, ClientStatus, DesiredStatus, TaskEvent, TaskState};
 pub use constraint::{Affinity, Constraint, Spread, SpreadTarget};

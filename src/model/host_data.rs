@@ -1,0 +1,105 @@
+//! Finds the data outside its allocation directory that a group can write.
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::group::TaskGroup;
+use super::task::Task;
+
+/// Returns the names of the host volumes that the group can write.
+///
+/// A volume is read-only if the request or all of its mounts say so. A volume without mounts counts
+/// as writable, because a `raw_exec` task uses its path directly.
+pub fn writable_volumes(group: &TaskGroup) -> BTreeSet<&str> {
+    let is_written = |name: &str| {
+        let all = group.tasks.iter().flat_map(|task| &task.volume_mounts);
+        let mut mounts = all.filter(|mount| mount.volume == name).peekable();
+        mounts.peek().is_none() || is_unconfined(group) || mounts.any(|mount| !mount.read_only)
+    };
+    let volumes = group.volumes.iter();
+    let writable = volumes.filter(|(name, volume)| !volume.read_only && is_written(name));
+    writable.map(|(_, volume)| volume.source.as_str()).collect()
+}
+
+/// Returns the host paths that the group's containers bind-mount writable, before interpolation.
+pub fn writable_paths(group: &TaskGroup) -> impl Iterator<Item = &str> {
+    // A relative source is inside the allocation. A variable may expand to an absolute path.
+    let is_on_host = |source: &&str| source.starts_with('/') || source.starts_with("${");
+    group.tasks.iter().flat_map(writable_sources).filter(is_on_host)
+}
+
+fn writable_sources(task: &Task) -> impl Iterator<Item = &str> {
+    let volumes = config_items(task, "volumes").filter_map(|volume| {
+        let mut parts = volume.as_str()?.splitn(3, ':');
+        let source = parts.next()?;
+        let options = parts.nth(1).unwrap_or_default();
+        options.split(',').all(|option| option != "ro").then_some(source)
+    });
+    let mounts = config_items(task, "mount").chain(config_items(task, "mounts"));
+    let writable = mounts.filter(|mount| mount["readonly"] != true && mount["readonly"] != "true");
+    volumes.chain(writable.filter_map(|mount| mount["source"].as_str()))
+}
+
+/// Whether a task has no file system isolation, and can therefore write any host path.
+pub fn is_unconfined(group: &TaskGroup) -> bool {
+    group.tasks.iter().any(|task| task.driver == "raw_exec")
+}
+
+/// Whether a task is given a host device, which may not support two users.
+pub fn uses_devices(group: &TaskGroup) -> bool {
+    let uses = |task: &Task| {
+        !task.resources.devices.is_empty() || config_items(task, "devices").next().is_some()
+    };
+    group.tasks.iter().any(uses)
+}
+
+/// Returns the elements of a list in the driver configuration. A single value counts as a list.
+fn config_items<'a>(task: &'a Task, key: &str) -> std::slice::Iter<'a, Value> {
+    let items: &[Value] = match task.config.as_ref().and_then(|config| config.get(key)) {
+        None | Some(Value::Null) => &[],
+        Some(Value::Array(items)) => items,
+        Some(single) => std::slice::from_ref(single),
+    };
+    items.iter()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_writable_sources_outside_the_allocation_count() {
+        let config = json!({
+            "volumes": ["/a:/x", "/b:/x:z,ro", "local/c:/x", "${meta.disk}/d:/x:rw"],
+            "mount": [{"type": "bind", "source": "/e"}, {"source": "/f", "readonly": true}],
+            "mounts": [{"type": "tmpfs", "target": "/g"}],
+        });
+        let group: TaskGroup =
+            serde_json::from_value(json!({"Tasks": [{"Config": config}]})).unwrap();
+        assert_eq!(writable_paths(&group).collect::<Vec<_>>(), ["/a", "${meta.disk}/d", "/e"]);
+    }
+
+    #[test]
+    fn a_volume_is_read_only_by_its_request_or_by_all_its_mounts() {
+        let group: TaskGroup = serde_json::from_value(json!({
+            "Volumes": {
+                "a": {"Source": "request", "ReadOnly": true},
+                "b": {"Source": "mounts"},
+                "c": {"Source": "mixed"},
+                "d": {"Source": "unmounted"},
+            },
+            "Tasks": [{"VolumeMounts": [
+                {"Volume": "a"},
+                {"Volume": "b", "ReadOnly": true},
+                {"Volume": "c", "ReadOnly": true},
+                {"Volume": "c"},
+            ]}],
+        }))
+        .unwrap();
+        assert_eq!(writable_volumes(&group), ["mixed", "unmounted"].into());
+    }
+}

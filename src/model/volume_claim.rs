@@ -1,0 +1,154 @@
+//! Records which node holds the data that each instance of a job wrote to a host volume.
+//!
+//! Volumes of the same name on two nodes are different directories. The scheduler places an instance
+//! only on the node of its claims, until an operator releases them.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use serde::{Deserialize, Serialize};
+
+use super::allocation::{Allocation, ClientStatus};
+use super::id::{JobKey, NodeId};
+use super::job::{Job, JobType};
+use super::node::Node;
+use super::{Index, host_data};
+
+/// Location of a host volume's data, as its node reports it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeLocality {
+    /// Only this node has the data, and jobs that write it are claimed for the node.
+    Local,
+    /// Other nodes see the same data.
+    Shared,
+}
+
+impl VolumeLocality {
+    /// Returns the name of the node attribute that describes `volume`.
+    pub fn attribute(volume: &str) -> String {
+        format!("stead.host_volume.{volume}")
+    }
+
+    /// Returns the attribute's value.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Shared => "shared",
+        }
+    }
+
+    /// Reads the attribute. A node without safe defaults does not report local volumes.
+    pub fn of(node: &Node, volume: &str) -> Option<Self> {
+        let value = node.attributes.get(&Self::attribute(volume))?;
+        [Self::Local, Self::Shared].into_iter().find(|locality| locality.as_str() == value)
+    }
+}
+
+/// The node on which one instance of a group last used one volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeClaim {
+    /// Name of the host volume.
+    pub volume: String,
+    /// Name of the task group.
+    pub group: String,
+    /// Index in the allocation's name.
+    pub instance: u64,
+    /// The node with the data.
+    #[serde(rename = "NodeID")]
+    pub node_id: NodeId,
+    /// Name of the node, which may have been garbage-collected since.
+    pub node_name: String,
+    /// Create index of the newest allocation that used the volume.
+    pub alloc_index: Index,
+    /// Whether an operator released the claim. It is retained so that only a newer allocation can
+    /// claim the volume again.
+    pub released: bool,
+}
+
+impl VolumeClaim {
+    /// Whether the claim restricts placement. `node` is the claimed node, if it still exists.
+    pub fn is_binding(&self, node: Option<&Node>) -> bool {
+        // A volume that has disappeared from its node is probably an unmounted disk.
+        let is_exempt = |node: &Node| {
+            node.host_volumes.contains_key(&self.volume)
+                && VolumeLocality::of(node, &self.volume) != Some(VolumeLocality::Local)
+        };
+        !self.released && !node.is_some_and(is_exempt)
+    }
+}
+
+/// The claims of one job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeClaims {
+    /// At most one claim for each group, instance and volume.
+    pub claims: Vec<VolumeClaim>,
+}
+
+impl VolumeClaims {
+    /// Returns the job that owns the claims of `job`. Periodic and dispatched runs share those of
+    /// their parent.
+    pub fn owner(job: &Job) -> JobKey {
+        let id = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
+        JobKey::new(job.namespace.as_str(), id.as_str())
+    }
+
+    /// Whether `alloc` has run with volumes and belongs to a job that can move between nodes.
+    pub fn concerns(alloc: &Allocation) -> bool {
+        let moves = |job: &Job| matches!(job.kind, JobType::Service | JobType::Batch);
+        alloc.job.as_deref().is_some_and(moves)
+            && alloc.group().is_some_and(|group| !group.volumes.is_empty())
+            && (alloc.client_status == ClientStatus::Running
+                || alloc.task_states.values().any(|task| !task.started_at.is_never()))
+    }
+
+    /// Records the local volumes that `alloc` has written on `node`. Returns whether a claim
+    /// changed.
+    pub fn record(&mut self, alloc: &Allocation, node: &Node) -> bool {
+        let Some(group) = alloc.group().filter(|_| Self::concerns(alloc)) else { return false };
+        let mut has_changed = false;
+        for volume in host_data::writable_volumes(group) {
+            if VolumeLocality::of(node, volume) != Some(VolumeLocality::Local) {
+                continue;
+            }
+            let claim = VolumeClaim {
+                volume: volume.to_owned(),
+                group: group.name.clone(),
+                instance: alloc.index().unwrap_or_default(),
+                node_id: node.id.clone(),
+                node_name: node.name.clone(),
+                alloc_index: alloc.create_index,
+                released: false,
+            };
+            let known = self.claims.iter_mut().find(|known| {
+                known.instance == claim.instance
+                    && known.volume == claim.volume
+                    && known.group == claim.group
+            });
+            match known {
+                Some(known) if known.alloc_index >= claim.alloc_index => continue,
+                Some(known) => *known = claim,
+                None => self.claims.push(claim),
+            }
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    /// Returns the claim of one instance on `volume`. A group without claims inherits that of a
+    /// group that is no longer in the job, so that renaming a group does not lose it.
+    pub fn find(
+        &self,
+        job: &Job,
+        group: &str,
+        instance: u64,
+        volume: &str,
+    ) -> Option<&VolumeClaim> {
+        let claims = self.claims.iter();
+        let candidates =
+            claims.filter(|claim| claim.instance == instance && claim.volume == volume);
+        let own = candidates.clone().find(|claim| claim.group == group);
+        let orphaned = candidates.filter(|claim| job.group(&claim.group).is_none());
+        own.or_else(|| orphaned.max_by_key(|claim| claim.alloc_index))
+    }
+}
