@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use stead_model::usage::NodeUsage;
+use stead_model::volume_claim::VolumeClaims;
 use stead_model::{
     AllocId, Allocation, EvalTrigger, Evaluation, Index, Job, JobKey, Node, NodeId, Timestamp,
 };
@@ -35,6 +36,10 @@ impl Lookup for SchedulerView {
 
     fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>> {
         self.0.job_version(key, version).cloned()
+    }
+
+    fn volume_claims(&self, owner: &JobKey) -> VolumeClaims {
+        self.0.volume_claims(owner).0
     }
 
     fn will_roll(&self, key: &JobKey, within: Range<Timestamp>) -> bool {

@@ -40,6 +40,7 @@ pub mod restore;
 mod row;
 mod tables;
 mod variables;
+pub mod volume_claims;
 pub mod watch;
 
 pub use apply::{Applied, apply};

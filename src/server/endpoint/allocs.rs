@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stead_model::allocation::DesiredTransition;
+use stead_model::handover::HandoverPhase;
 use stead_model::{
     AllocId, Allocation, ClientStatus, EvalTrigger, Evaluation, Index, JobKey, JobType, NodeId,
 };
@@ -152,6 +153,11 @@ fn eval_trigger(current: &Allocation, reported: &Allocation) -> Option<EvalTrigg
         && reported.client_status != ClientStatus::Unknown
     {
         return Some(EvalTrigger::Reconnect);
+    }
+    if current.handover_phase() == Some(HandoverPhase::Pulling)
+        && reported.handover_phase() == Some(HandoverPhase::Pulled)
+    {
+        return Some(EvalTrigger::DeploymentWatcher);
     }
     let ended = reported.client_status.is_terminal() && !current.is_terminal();
     let failed = ended && reported.client_status == ClientStatus::Failed;

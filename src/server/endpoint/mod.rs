@@ -15,6 +15,7 @@ mod root_keys;
 mod rsa_keys;
 mod services;
 pub(crate) mod variables;
+mod volume_claims;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_model::allocation::{AllocDeploymentStatus, DesiredTransition};
+use stead_model::handover::HandoverPhase;
 use stead_model::{AllocId, Allocation, JobKey, Node, NodeId, Registration};
 
 use super::transaction::Transaction;
-use super::{deployment, status, summary};
+use super::{deployment, status, summary, volume_claim};
 use crate::command::{ApplyError, Reply};
 
 /// Merges clients' updates. Only client-owned fields are used: statuses, task states, addresses,
@@ -19,6 +20,7 @@ pub(super) fn update_from_client(tx: &mut Transaction<'_>, allocs: &[Allocation]
         // The allocation may have been garbage-collected since.
         let Some(existing) = tx.state.alloc(&reported.id).cloned() else { continue };
         let mut updated = merge(tx, &existing, reported);
+        volume_claim::record(tx, &updated);
         // A restarted agent resends everything. Skip updates that change nothing.
         let time = std::mem::replace(&mut updated.modify_time, existing.modify_time);
         if updated == *existing {
@@ -77,7 +79,21 @@ fn merge(tx: &Transaction<'_>, existing: &Allocation, reported: &Allocation) -> 
             };
         }
     }
+    merge_handover(tx, &mut updated, reported);
     updated
+}
+
+/// Applies the two transitions of a handover that the node decides.
+fn merge_handover(tx: &Transaction<'_>, alloc: &mut Allocation, reported: &Allocation) {
+    let Some(handover) = &mut alloc.handover else { return };
+    let transition = (handover.phase, reported.handover_phase());
+    if transition == (HandoverPhase::Pulling, Some(HandoverPhase::Pulled)) {
+        handover.phase = HandoverPhase::Pulled;
+    } else if transition == (HandoverPhase::Switching, Some(HandoverPhase::Switched)) {
+        alloc.handover = None;
+        alloc.remove_canary_ports();
+        alloc.alloc_modify_index = tx.index;
+    }
 }
 
 /// Merges the reported services with their stored indexes. A registration deleted by an operator

@@ -22,6 +22,7 @@ mod summary;
 mod transaction;
 mod variable;
 mod version;
+mod volume_claim;
 
 #[cfg(test)]
 mod tests;

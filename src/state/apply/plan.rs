@@ -13,7 +13,7 @@ use stead_model::{
 };
 
 use super::transaction::Transaction;
-use super::{deployment, evaluation, status, summary};
+use super::{deployment, evaluation, status, summary, volume_claim};
 use crate::command::FirstPlan;
 use crate::tables::State;
 
@@ -281,7 +281,8 @@ fn place(tx: &mut Transaction<'_>, planned: &Allocation) -> JobKey {
         }
         take_server_status(&mut placed, planned);
     }
-    if existing.is_none() {
+    // A handover links the two allocations only when it completes.
+    if existing.as_ref().is_none_or(|old| old.previous_allocation != planned.previous_allocation) {
         link_previous(tx, planned);
     }
     write(tx, placed, planned, existing.as_deref())
@@ -328,6 +329,7 @@ fn write(
     }
     summary::count_alloc(tx, &alloc, existing);
     deployment::count_alloc(tx, &alloc, existing);
+    volume_claim::record(tx, &alloc);
     let key = alloc.job_key();
     tx.put_alloc(alloc);
     key
