@@ -57,6 +57,16 @@ impl ResourceAsk {
         Self { sum: PeakResources::of(&template), template, cores, static_ports, dynamic_ports }
     }
 
+    /// Returns this request with additional dynamic ports in its first network.
+    pub(crate) fn with_dynamic_ports(&self, ports: &[Port]) -> Self {
+        let mut ask = self.clone();
+        if let Some(network) = ask.template.shared.networks.first_mut() {
+            network.dynamic_ports.extend_from_slice(ports);
+            ask.dynamic_ports.extend_from_slice(ports);
+        }
+        ask
+    }
+
     /// Returns the peak CPU and memory of the group, excluding reserved cores.
     pub fn sum(&self) -> PeakResources {
         self.sum
@@ -140,7 +150,7 @@ impl ResourceAsk {
 
 /// Returns the networks of a group. Jobs written before Nomad 0.12 declare them on tasks and map
 /// ports with `port_map`. Their labels are made unique at job registration.
-fn networks(group: &TaskGroup) -> Vec<NetworkResource> {
+pub(crate) fn networks(group: &TaskGroup) -> Vec<NetworkResource> {
     let task_networks = group.tasks.iter().flat_map(|task| &task.resources.networks);
     let mut networks: Vec<_> = group.networks.iter().chain(task_networks).cloned().collect();
     for (label, to) in group.tasks.iter().flat_map(Task::port_map) {

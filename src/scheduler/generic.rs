@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::plan::PlanAnnotations;
+use stead_model::volume_claim::VolumeClaims;
 use stead_model::{
     AllocId, AllocMetric, Allocation, ClientStatus, DesiredStatus, EvalId, EvalStatus, EvalTrigger,
     Evaluation, Job, NodeId, Plan, Timestamp,
@@ -15,7 +16,8 @@ use super::input::Input;
 use super::outcome::Outcome;
 use super::placer::{Placement, Placer, SelectOptions};
 use super::reconcile::{Changes, PlaceRequest, Reconciler, StopRequest, reason};
-use super::reschedule;
+use super::replace::Successor;
+use super::{reschedule, volume_claims};
 
 /// Schedules an evaluation of a service or batch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
@@ -35,6 +37,9 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) outcome: Outcome,
     /// Number of preempted allocations, by the group that preempted them.
     preemptions: BTreeMap<String, u64>,
+    claims: VolumeClaims,
+    /// Whether a change of any node must retry the blocked evaluation.
+    waits_for_any_node: bool,
 }
 
 impl<'a> PlanBuilder<'a> {
@@ -48,7 +53,8 @@ impl<'a> PlanBuilder<'a> {
             ..Plan::default()
         };
         let outcome = Outcome { plan, ..Outcome::default() };
-        Self { input, placer, now, outcome, preemptions: BTreeMap::new() }
+        let (preemptions, claims) = (BTreeMap::new(), volume_claims::of_job(input));
+        Self { input, placer, now, outcome, preemptions, claims, waits_for_any_node: false }
     }
 
     fn apply_changes(&mut self, changes: Changes) {
@@ -137,29 +143,84 @@ impl<'a> PlanBuilder<'a> {
         }
         let Some(group) = place.job.group(&place.group) else { return };
         let previous = place.previous.as_deref();
+        let replaced = self.replaced(place);
+        let stops = place.stops.zip(place.previous.clone());
+        let stops = stops.filter(|(reason, _)| *reason != reason::UPDATING);
+        let writer = self.shared_volume_writer(place, group, replaced.as_ref());
         let penalised = penalised(previous);
         let sticky = previous.filter(|_| group.ephemeral_disk.sticky && !place.reschedule);
-        let options =
-            SelectOptions { penalised: &penalised, preferred: sticky.map(|alloc| &alloc.node_id) };
-        let stops = place.stops.zip(place.previous.clone());
+        let preferred = writer.as_deref().or(sticky).map(|alloc| &alloc.node_id);
+        let options = SelectOptions { penalised: &penalised, preferred };
         if let Some((_, alloc)) = &stops {
             self.placer.leave(alloc);
         }
-        match self.placer.place(&place.job, group, &options) {
-            Ok(placed) => {
+        self.placer.required_nodes =
+            volume_claims::required_nodes(self.input, &self.claims, &place.job, group, &place.name);
+        let selected = match &replaced {
+            Some(old) => {
+                self.select_successor(&place.job, group, old, &options, !deployment.is_empty())
+            }
+            None if place.canary => self.select_canary(place, group, &options),
+            None => self.placer.place(&place.job, group, &options).map(Successor::at_once),
+        };
+        self.placer.required_nodes.clear();
+        let metrics = match selected {
+            Ok(new) if writer.as_ref().is_some_and(|old| old.node_id != new.placed.node.id) => {
+                self.wait_for_writer(replaced, new.placed.metrics)
+            }
+            Ok(new) => {
                 if let Some((reason, alloc)) = stops {
-                    let follow_up = EvalId::default();
-                    self.stop(&StopRequest { alloc, client_status: None, reason, follow_up });
+                    self.stop_for(alloc, reason);
                 }
-                self.add_placement(place, placed, deployment);
-            }
-            Err(metrics) => {
-                if let Some((_, alloc)) = &stops {
-                    self.placer.stay(alloc);
+                match (&new.handover, replaced) {
+                    (Some(handover), _) => self.keep_until_handover(handover),
+                    (None, Some(old)) => self.stop_for(old, reason::UPDATING),
+                    (None, None) => {}
                 }
-                self.fail(&place.group, *metrics);
+                return self.add_placement(place, new, deployment);
             }
+            Err(metrics) => *metrics,
+        };
+        if let Some((_, alloc)) = &stops {
+            self.placer.stay(alloc);
         }
+        self.fail(&place.group, metrics);
+    }
+
+    /// Returns the outdated allocation that `place` replaces, directly or as another attempt after a
+    /// successor has failed.
+    fn replaced(&self, place: &PlaceRequest) -> Option<Arc<Allocation>> {
+        let previous = place.previous.as_ref().filter(|_| !place.canary)?;
+        if place.stops == Some(reason::UPDATING) {
+            return Some(Arc::clone(previous));
+        }
+        let old = self.input.lookup.alloc(previous.standby_for()?)?;
+        (!old.is_terminal() && !self.placer.has_left(&old.id)).then_some(old)
+    }
+
+    /// Postpones a placement until its predecessor on another node has stopped writing to a shared
+    /// volume. Returns the metrics of the failure.
+    fn wait_for_writer(
+        &mut self,
+        replaced: Option<Arc<Allocation>>,
+        mut metrics: AllocMetric,
+    ) -> AllocMetric {
+        if let Some(old) = replaced {
+            if !self.placer.has_left(&old.id) {
+                self.placer.leave(&old);
+            }
+            self.stop_for(old, reason::UPDATING);
+        }
+        // The predecessor's node may be of a class that the job can no longer use.
+        self.waits_for_any_node = true;
+        let dimension = "shared host volume (in use by the previous allocation, which is ending)";
+        metrics.dimension_exhausted.insert(dimension.to_owned(), 1);
+        metrics
+    }
+
+    pub(crate) fn stop_for(&mut self, alloc: Arc<Allocation>, reason: &'static str) {
+        let follow_up = EvalId::default();
+        self.stop(&StopRequest { alloc, client_status: None, reason, follow_up });
     }
 
     pub(crate) fn fail(&mut self, group: &str, metrics: AllocMetric) {
@@ -174,7 +235,7 @@ impl<'a> PlanBuilder<'a> {
     fn add_placement(
         &mut self,
         place: &PlaceRequest,
-        placed: Placement,
+        Successor { placed, handover }: Successor,
         deployment: &stead_model::DeploymentId,
     ) {
         let is_current =
@@ -187,7 +248,10 @@ impl<'a> PlanBuilder<'a> {
             alloc.deployment_status =
                 Some(AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() });
         }
-        if let Some(previous) = &place.previous {
+        alloc.handover = handover;
+        // The handover may be aborted, so its two allocations are not linked yet.
+        let previous = place.previous.as_ref().filter(|one| alloc.standby_for() != Some(&one.id));
+        if let Some(previous) = previous {
             alloc.previous_allocation = previous.id.clone();
             if place.reschedule {
                 alloc.reschedule_tracker = Some(reschedule::tracker(previous, self.now));
@@ -250,7 +314,7 @@ impl<'a> PlanBuilder<'a> {
     pub(crate) fn finish(mut self) -> Outcome {
         if !self.outcome.failed.is_empty() {
             let (class_eligibility, escaped) = self.placer.eligibility();
-            let waiting = self.blocked(class_eligibility, escaped);
+            let waiting = self.blocked(class_eligibility, escaped || self.waits_for_any_node);
             self.outcome.blocked = Some(waiting);
         }
         if let Some(annotations) = &mut self.outcome.plan.annotations {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use stead_model::hash::HashMap;
 use stead_model::job::JobType;
 use stead_model::usage::{Capacity, NodeUsage};
+use stead_model::volume_claim::VolumeClaims;
 use stead_model::{
     AllocId, Allocation, Deployment, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Node,
     NodeId, Timestamp, glob,
@@ -88,6 +89,10 @@ pub trait Lookup: fmt::Debug {
     fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>>;
     /// Whether a rolling-update evaluation of the job is already due in the given time range.
     fn will_roll(&self, key: &JobKey, within: Range<Timestamp>) -> bool;
+    /// Returns the stored host volume claims of a job.
+    fn volume_claims(&self, _owner: &JobKey) -> VolumeClaims {
+        VolumeClaims::default()
+    }
 }
 
 /// The ready nodes of one pool and a set of datacenters. Built when nodes change and shared between

@@ -102,7 +102,11 @@ fn check_group_counts(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<S
         }
         return;
     };
-    let removed: BTreeSet<&AllocId> = stopped(outcome).map(|alloc| &alloc.id).collect();
+    // An allocation shares its slot with the successor that waits for it.
+    let successors = input.allocs.iter().filter(|alloc| !alloc.is_server_terminal());
+    let handing_over = successors.filter_map(|alloc| alloc.standby_for());
+    let removed: BTreeSet<&AllocId> =
+        stopped(outcome).map(|alloc| &alloc.id).chain(handing_over).collect();
     // An allocation on a disconnected node may coexist with its replacement.
     let unknown: BTreeSet<&AllocId> = placed(outcome)
         .filter(|alloc| alloc.client_status == ClientStatus::Unknown)

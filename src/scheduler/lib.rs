@@ -35,11 +35,13 @@ pub mod placer;
 pub mod preempt;
 pub mod rank;
 pub mod reconcile;
+mod replace;
 pub mod reschedule;
 pub mod rng;
 pub mod spread;
 pub mod system;
 pub mod version;
+pub mod volume_claims;
 
 pub use input::{Algorithm, Config, Input, Lookup, NodeSet, Preemption};
 pub use outcome::Outcome;

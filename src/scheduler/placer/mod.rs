@@ -1,6 +1,7 @@
 //! Selects nodes for allocations one at a time, accounting for the plan's earlier changes.
 //! Pure: no I/O, clock or randomness.
 
+mod beside;
 mod explain;
 mod group;
 mod node_order;
@@ -25,6 +26,7 @@ use super::input::{Config, Input, Lookup, NodeSet, may_host};
 use super::preempt;
 use super::rank::{self, Score};
 use super::rng::Rng;
+use super::volume_claims::RequiredNode;
 
 /// Maximum number of nodes with a non-positive score that are skipped in search of better ones.
 const MAX_SKIPPED_NODES: usize = 3;
@@ -53,6 +55,8 @@ pub struct Placer<'a> {
     moved: HashMap<NodeId, (Arc<Node>, Counts)>,
     node_order: NodeOrder,
     groups: Vec<Group>,
+    /// Restrictions on the placement in progress.
+    pub(crate) required_nodes: Vec<RequiredNode>,
 }
 
 /// A node's usage with the plan applied.
@@ -126,6 +130,7 @@ impl<'a> Placer<'a> {
             moved: HashMap::default(),
             node_order,
             groups: Vec::new(),
+            required_nodes: Vec::new(),
         }
     }
 
@@ -142,6 +147,11 @@ impl<'a> Placer<'a> {
     /// Undoes [`Self::leave`].
     pub fn stay(&mut self, alloc: &Allocation) {
         self.shift(alloc, 1);
+    }
+
+    /// Whether the plan has released the resources of an allocation.
+    pub(crate) fn has_left(&self, id: &AllocId) -> bool {
+        self.removed.contains(id)
     }
 
     fn shift(&mut self, alloc: &Allocation, by: i64) {
@@ -399,6 +409,10 @@ impl<'a> Placer<'a> {
         metrics.nodes_evaluated += 1;
         let (nodes, lookup) = (self.nodes, self.lookup);
         let node = nodes.node(at);
+        if let Some(required) = self.required_nodes.iter().find(|one| one.node != node.id) {
+            record_filtered(metrics, node, &required.reason);
+            return None;
+        }
         self.proposed(at);
         let Self { groups, cache, proposed, kind, config, removed, preemptor, .. } = self;
         let (group, proposed) = (groups.get_mut(group)?, proposed.get(&at)?);

@@ -33,6 +33,7 @@ impl Reconciler<'_, '_> {
         self.changes.desired.entry(group.name.clone()).or_default();
         let (mut state, known) = self.group_state(group);
         self.drop_old_terminal(job, group, &mut all);
+        let hands_over = self.advance_handovers(group, &mut all);
         let mut canaries = self.stop_stale_canaries(group, &mut all);
         let mut classified = self.classify(group, &all);
 
@@ -102,7 +103,7 @@ impl Reconciler<'_, '_> {
             self.extend_deployment(job, group, state, &all, replacing + in_place);
         }
         let idle = replacing + in_place + placing + migrating + classified.now.len() == 0;
-        idle && !classified.waits && !needs_canaries && self.group_is_complete(group)
+        idle && !classified.waits && !hands_over && !needs_canaries && self.group_is_complete(group)
     }
 
     /// Ignores terminal allocations of an earlier job with the same ID. For batch jobs, also

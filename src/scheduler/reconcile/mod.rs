@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! allocations of a group
+//!   ├ in a handover        → wait, complete, abort                        (handover.rs)
 //!   ├ stale canaries       → stop
 //!   ├ by node status       → migrate, lost, disconnecting, reconnecting   (set.rs)
 //!   ├ failed               → reschedule now, later or never               (reschedule.rs)
@@ -17,6 +18,7 @@
 
 mod deployment;
 mod group;
+pub(crate) mod handover;
 mod names;
 mod set;
 mod stop;

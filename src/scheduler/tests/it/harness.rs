@@ -9,6 +9,7 @@ use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::node::DriverInfo;
 use stead_model::policy::{ReschedulePolicy, UpdateStrategy};
 use stead_model::usage::NodeUsage;
+use stead_model::volume_claim::VolumeClaims;
 use stead_model::*;
 use stead_scheduler::{Config, Input, Lookup, NodeSet, Outcome, invariants, schedule};
 
@@ -22,6 +23,7 @@ pub(crate) struct Harness {
     pub(crate) jobs: BTreeMap<JobKey, Vec<Arc<Job>>>,
     pub(crate) deployments: BTreeMap<JobKey, Arc<Deployment>>,
     pub(crate) seed: u64,
+    pub(crate) claims: VolumeClaims,
 }
 
 impl Lookup for Harness {
@@ -44,6 +46,10 @@ impl Lookup for Harness {
 
     fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>> {
         self.jobs.get(key)?.iter().find(|job| job.version == version).cloned()
+    }
+
+    fn volume_claims(&self, _: &JobKey) -> VolumeClaims {
+        self.claims.clone()
     }
 
     fn will_roll(&self, _: &JobKey, _: Range<Timestamp>) -> bool {

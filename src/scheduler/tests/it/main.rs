@@ -3,9 +3,11 @@
 mod harness;
 
 mod constraints;
+mod handover;
 mod oracle;
 mod placement;
 mod properties;
 mod rolling;
 mod scoring;
 mod systems;
+mod volume_claims;

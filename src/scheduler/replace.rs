@@ -1,0 +1,262 @@
+//! Places the successor of a running allocation with as little downtime as possible.
+//!
+//! In order of preference, the successor:
+//!
+//! 1. runs beside the old allocation, and takes over its static ports once it is healthy;
+//! 2. pulls its images, and starts once the old allocation has stopped;
+//! 3. replaces the old allocation at once, as in Nomad.
+//!
+//! `reconcile::handover` completes or aborts the first two.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use stead_model::handover::{self, CANARY_PORT_SUFFIX, Handover, HandoverPhase, OVERLAP_META};
+use stead_model::volume_claim::VolumeLocality;
+use stead_model::{
+    AllocMetric, Allocation, ClientStatus, Job, NetworkResource, Node, NodeStatus, Port, Task,
+    TaskGroup, host_data,
+};
+
+use super::generic::PlanBuilder;
+use super::placer::{Placement, SelectOptions};
+use super::reconcile::PlaceRequest;
+
+/// A placement, and its relation to the allocation that it replaces.
+#[derive(Debug)]
+pub(crate) struct Successor {
+    pub(crate) placed: Placement,
+    /// Set if the old allocation keeps running for now.
+    pub(crate) handover: Option<Handover>,
+}
+
+impl Successor {
+    /// Returns a placement without a handover.
+    pub(crate) fn at_once(placed: Placement) -> Self {
+        Self { placed, handover: None }
+    }
+}
+
+type Selection = Result<Successor, Box<AllocMetric>>;
+
+impl PlanBuilder<'_> {
+    /// Selects a node for the successor of `old`. Without a handover, the resources of `old` are
+    /// released and the caller must stop it. `is_deployed` is whether a deployment tracks the
+    /// successor, which a handover needs to end.
+    pub(crate) fn select_successor(
+        &mut self,
+        job: &Job,
+        group: &TaskGroup,
+        old: &Allocation,
+        options: &SelectOptions<'_>,
+        is_deployed: bool,
+    ) -> Selection {
+        let may_wait = is_deployed
+            && group.update.as_ref().is_some_and(|update| update.max_parallel > 0)
+            && is_serving(old);
+        let mut shortage = None;
+        if may_wait && shares_static_port(group, old) && self.obstacle(job, group, old).is_none() {
+            match self.placer.place_beside(job, group, old, &[]) {
+                Ok(placed) => return Ok(successor(placed, old, HandoverPhase::Standby)),
+                Err(metrics) => shortage = metrics.dimension_exhausted.into_keys().next(),
+            }
+        }
+        self.placer.leave(old);
+        let mut placed =
+            self.placer.place(job, group, options).inspect_err(|_| self.placer.stay(old))?;
+        if let Some(shortage) = shortage {
+            let note = format!("{shortage}, to run beside the previous allocation");
+            placed.metrics.dimension_exhausted.insert(note, 1);
+        }
+        if may_wait && supports_handover(&placed.node) && needs_pull(group, old, &placed.node) {
+            // On the same node, the successor takes over the resources.
+            if placed.node.id != old.node_id {
+                self.placer.stay(old);
+            }
+            return Ok(successor(placed, old, HandoverPhase::Pulling));
+        }
+        Ok(Successor::at_once(placed))
+    }
+
+    /// Selects a node for a canary: one on which its ports are free, or else the node of the
+    /// allocation that it will replace.
+    pub(crate) fn select_canary(
+        &mut self,
+        place: &PlaceRequest,
+        group: &TaskGroup,
+        options: &SelectOptions<'_>,
+    ) -> Selection {
+        let mut metrics = match self.placer.place(&place.job, group, options) {
+            Ok(placed) => return Ok(Successor::at_once(placed)),
+            Err(metrics) => metrics,
+        };
+        let is_replaced = |old: &&Arc<Allocation>| {
+            old.name == place.name
+                && old.version() != place.job.version
+                && !old.is_terminal()
+                && !self.placer.has_left(&old.id)
+                && shares_static_port(group, old)
+        };
+        let Some(old) = self.input.allocs.iter().find(is_replaced) else { return Err(metrics) };
+        let obstacle = match self.obstacle(&place.job, group, old) {
+            Some(obstacle) => obstacle,
+            None => match self.placer.place_beside(&place.job, group, old, &canary_ports(group)) {
+                Ok(placed) => return Ok(successor(placed, old, HandoverPhase::Standby)),
+                Err(beside) if beside.nodes_exhausted > 0 => return Err(beside),
+                Err(_) => "its node is not eligible for the new version".to_owned(),
+            },
+        };
+        let reason = format!(
+            "network: a canary cannot share a static port with the running allocation, because \
+             {obstacle}; set `canary = 0`, use a dynamic port or add a node"
+        );
+        metrics.dimension_exhausted.insert(reason, 1);
+        Err(metrics)
+    }
+
+    /// Lists the old allocation among the plan's stops without changing it. The state machine then
+    /// checks the node's ports and capacity without it, in every release.
+    pub(crate) fn keep_until_handover(&mut self, handover: &Handover) {
+        let Some(old) = self.input.lookup.alloc(&handover.from) else { return };
+        let updates = self.outcome.plan.node_update.entry(old.node_id.clone()).or_default();
+        updates.push(Allocation { modify_time: self.now, ..old.detached() });
+    }
+
+    /// Returns the reason why the group cannot run beside `old`, if any.
+    fn obstacle(&self, job: &Job, group: &TaskGroup, old: &Allocation) -> Option<String> {
+        if !self.input.lookup.node(&old.node_id).is_some_and(|node| supports_handover(&node)) {
+            return Some("its node runs an older release".to_owned());
+        }
+        let running = old.job.as_deref().zip(old.group());
+        overlap_obstacle(job, group).or_else(|| {
+            let (job, group) = running?;
+            Some(format!("in the running version {}", overlap_obstacle(job, group)?))
+        })
+    }
+
+    /// Returns the predecessors of `place` that still run and write one of its shared volumes.
+    /// `replaced` is the allocation that the placement would stop.
+    ///
+    /// A node orders its own allocations, but has no knowledge of those on other nodes.
+    pub(crate) fn shared_volume_writer(
+        &self,
+        place: &PlaceRequest,
+        group: &TaskGroup,
+        replaced: Option<&Arc<Allocation>>,
+    ) -> Option<Arc<Allocation>> {
+        let volumes = host_data::writable_volumes(group);
+        if volumes.is_empty() {
+            return None;
+        }
+        let writes = |old: &Allocation| {
+            let node = self.input.lookup.node(&old.node_id);
+            let Some(node) = node.filter(|node| node.status == NodeStatus::Ready) else {
+                return false;
+            };
+            let written = old.group().map(host_data::writable_volumes).unwrap_or_default();
+            let mut common = written.intersection(&volumes);
+            common.any(|volume| VolumeLocality::of(&node, volume) == Some(VolumeLocality::Shared))
+        };
+        let is_stopping = |old: &&Arc<Allocation>| {
+            old.name == place.name && (old.is_server_terminal() || self.placer.has_left(&old.id))
+        };
+        let mut candidates = self.input.allocs.iter().filter(is_stopping).chain(replaced);
+        candidates.find(|old| !old.is_client_terminal() && writes(old)).cloned()
+    }
+}
+
+/// Whether stopping `old` would interrupt a service.
+fn is_serving(old: &Allocation) -> bool {
+    old.client_status == ClientStatus::Running && !old.is_server_terminal()
+}
+
+fn successor(placed: Placement, old: &Allocation, phase: HandoverPhase) -> Successor {
+    Successor { placed, handover: Some(Handover { from: old.id.clone(), phase }) }
+}
+
+fn supports_handover(node: &Node) -> bool {
+    node.attributes.contains_key(handover::NODE_ATTRIBUTE)
+}
+
+/// Returns the reason why two instances of the group must not run on one node at once, if any.
+fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
+    if !handover::allows_overlap(job, group) {
+        return Some(format!("the job sets `{OVERLAP_META}`"));
+    }
+    if !is_bridged(group) {
+        return Some("the group uses host networking".to_owned());
+    }
+    if let Some(volume) = host_data::writable_volumes(group).first() {
+        return Some(format!("the group writes to volume `{volume}`"));
+    }
+    if let Some(path) = host_data::writable_paths(group).next() {
+        return Some(format!("the group writes to host path `{path}`"));
+    }
+    if host_data::is_unconfined(group) {
+        return Some("a `raw_exec` task can write to any host path".to_owned());
+    }
+    host_data::uses_devices(group).then(|| "the group uses a host device".to_owned())
+}
+
+/// Whether all tasks run in the allocation's own bridged network.
+fn is_bridged(group: &TaskGroup) -> bool {
+    let mode = group.network_mode();
+    group.tasks.iter().all(|task| {
+        let joins = mode == "bridge" && config_text(task, "network_mode") != Some("host");
+        joins || task.is_bridged(mode)
+    })
+}
+
+fn config_text<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
+    task.config.as_ref()?.get(key)?.as_str()
+}
+
+fn static_ports(group: &TaskGroup) -> impl Iterator<Item = Port> {
+    super::assign::networks(group)
+        .into_iter()
+        .flat_map(|network: NetworkResource| network.reserved_ports)
+}
+
+fn shares_static_port(group: &TaskGroup, old: &Allocation) -> bool {
+    static_ports(group)
+        .any(|port| old.static_ports().any(|held| i64::from(held.value) == port.value))
+}
+
+/// Returns a dynamic port for each static one, on which a canary is reachable until its promotion.
+fn canary_ports(group: &TaskGroup) -> Vec<Port> {
+    let stand_in = |port: Port| Port {
+        label: format!("{}{CANARY_PORT_SUFFIX}", port.label),
+        value: 0,
+        to: if port.to > 0 { port.to } else { port.value },
+        // The job asked to publish the static port to the internet, not this one.
+        host_network: if port.host_network == "public" {
+            "default".to_owned()
+        } else {
+            port.host_network
+        },
+        ignore_collision: false,
+    };
+    static_ports(group).map(stand_in).collect()
+}
+
+/// Whether a task needs an image that `node` may lack.
+fn needs_pull(group: &TaskGroup, old: &Allocation, node: &Node) -> bool {
+    let running = old.group().filter(|_| old.node_id == node.id);
+    group.tasks.iter().any(|task| {
+        let Some(image) = config_text(task, "image") else { return false };
+        let option = |task: &'_ Task, key| task.config.as_ref().and_then(|c| c.get(key).cloned());
+        let is_same = |before: &Task| {
+            config_text(before, "image") == Some(image)
+                && option(before, "platform") == option(task, "platform")
+        };
+        // A `latest` image may have a newer version to download.
+        let name = image.rsplit('/').next().unwrap_or(image);
+        image.contains("${")
+            || !name.contains(':')
+            || name.ends_with(":latest")
+            || option(task, "force_pull").is_some_and(|force| force != Value::Bool(false))
+            || !running.is_some_and(|group| group.tasks.iter().any(is_same))
+    })
+}
