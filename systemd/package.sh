@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Builds a Debian package of stead: package.sh [BINARY] [OUTPUT_DIRECTORY]
 #
-# Without a binary `cargo build --release` builds one. Needs dpkg-deb. The package starts the service,
-# restarts it on upgrade (tasks keep running), stops all tasks on removal, and deletes the data on purge.
+# Without a binary `cargo build --release` builds one. Needs dpkg-deb, and qemu-user for a binary from
+# `build.sh --arm64`. The package starts the service, restarts it on upgrade (tasks keep running), stops all tasks on
+# removal, and deletes the data on purge.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 binary=${1:-}
@@ -11,8 +12,14 @@ if [ -z "$binary" ]; then
   binary=${CARGO_TARGET_DIR:-target}/release/stead
 fi
 out=${2:-target}
-version=$("$binary" version | sed 's/^stead v//')
 architecture=$(dpkg --print-architecture)
+stead=("$binary")
+# Offset 18 of an ELF header holds the machine type, and 183 is AArch64.
+if [ "$(od -An -j18 -N2 -tu2 "$binary" | tr -d ' ')" = 183 ] && [ "$architecture" != arm64 ]; then
+  architecture=arm64
+  stead=(qemu-aarch64 "$binary")
+fi
+version=$("${stead[@]}" version | sed 's/^stead v//')
 tree=$(mktemp -d)
 trap 'rm -rf "$tree"' EXIT
 chmod 755 "$tree"
@@ -24,11 +31,11 @@ install -D -m 644 -t "$tree/usr/lib/udev/rules.d" systemd/99-zz-stead.rules
 install -D -m 644 systemd/modules.conf "$tree/usr/lib/modules-load.d/stead.conf"
 install -D -m 640 systemd/stead.hcl "$tree/etc/stead/stead.hcl"
 install -D -m 644 LICENSE "$tree/usr/share/doc/stead/copyright"
-"$binary" completion bash | install -D -m 644 /dev/stdin "$tree/usr/share/bash-completion/completions/stead"
-"$binary" completion zsh | install -D -m 644 /dev/stdin "$tree/usr/share/zsh/vendor-completions/_stead"
-"$binary" completion fish | install -D -m 644 /dev/stdin "$tree/usr/share/fish/vendor_completions.d/stead.fish"
+"${stead[@]}" completion bash | install -D -m 644 /dev/stdin "$tree/usr/share/bash-completion/completions/stead"
+"${stead[@]}" completion zsh | install -D -m 644 /dev/stdin "$tree/usr/share/zsh/vendor-completions/_stead"
+"${stead[@]}" completion fish | install -D -m 644 /dev/stdin "$tree/usr/share/fish/vendor_completions.d/stead.fish"
 install -d "$tree/usr/share/man/man1"
-"$binary" man-pages "$tree/usr/share/man/man1"
+"${stead[@]}" man-pages "$tree/usr/share/man/man1"
 gzip -9n "$tree"/usr/share/man/man1/*.1
 chmod 644 "$tree"/usr/share/man/man1/*.1.gz
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm (tests/vm),
-# lint (.ci/run), bench (the programs that the benchmarks compare with).
+# lint (.ci/run), arm64 (cross-compiling on x86-64), bench (the programs that the benchmarks compare with).
 set -euo pipefail
 wanted=()
 for what in "$@"; do
@@ -10,6 +10,7 @@ for what in "$@"; do
     test) wanted+=(busybox-static docker-registry skopeo umoci apache2-utils iproute2 nftables nginx-light redis-server prometheus
       curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
+    arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
@@ -17,7 +18,10 @@ for what in "$@"; do
 done
 missing=()
 for package in "${wanted[@]}"; do
-  dpkg-query --show --showformat='${Status}' "$package" 2>/dev/null | grep -q 'ok installed' || missing+=("$package")
+  # An unqualified name must not match the same package of a foreign architecture.
+  case $package in *:*) foreign=${package#*:} ;; *) foreign= ;; esac
+  dpkg-query --show --showformat='${Architecture} ${Status}\n' "$package" 2>/dev/null |
+    grep -Eq "^(all|${foreign:-$(dpkg --print-architecture)}) .*ok installed" || missing+=("$package")
 done
 if [ ${#missing[@]} = 0 ]; then echo "nothing to install"; exit 0; fi
 echo "installing: ${missing[*]}"
@@ -29,5 +33,6 @@ if [ ! -e $policy ]; then
   trap 'rm -f $policy' EXIT
 fi
 export DEBIAN_FRONTEND=noninteractive
+if [[ ${missing[*]} == *:arm64* ]]; then dpkg --add-architecture arm64; fi
 apt-get update -qq
 apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null

@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Builds a binary for distribution and prints its path: build.sh [--arm64] [--static] [--profile NAME]
+#
+#   --arm64     cross-compiles for arm64; needs Debian and rustup, and root if packages are missing
+#   --static    links glibc statically, so that the binary runs on any distribution
+#   --profile   Cargo profile; the default is release
+set -euo pipefail
+cd "$(dirname "$0")/.."
+target=${CARGO_TARGET_DIR:-target}
+architecture=$(uname -m) linkage='' profile=release
+cargo_flags=() rustc_flags=()
+while [ $# -gt 0 ]; do
+  case $1 in
+    --arm64) architecture=aarch64 ;;
+    --static) linkage=-static rustc_flags=(-C target-feature=+crt-static -C relocation-model=static) ;;
+    --profile) profile=${2:?--profile needs a name} && shift ;;
+    *) echo "build.sh: unknown option $1; expected --arm64, --static or --profile NAME" >&2 && exit 2 ;;
+  esac
+  shift
+done
+triple=
+if [ "$architecture" != "$(uname -m)" ]; then
+  . systemd/cross-arm64.sh
+  cargo_flags=(--target "$triple")
+fi
+cargo rustc --locked --profile "$profile" --bin stead "${cargo_flags[@]}" -- "${rustc_flags[@]}"
+output=$target/stead-$architecture$linkage
+install -m 755 "$target/$triple/${profile/#dev/debug}/stead" "$output"
+echo "$output"
