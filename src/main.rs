@@ -4,6 +4,9 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        stead_sys::nss::use_builtin_sources();
+    }
     let mut words = std::env::args_os();
     if words.nth(1).is_some_and(|word| word == "__shim") {
         return stead_driver::shim::main(words);

@@ -9,6 +9,7 @@
 //! - `ids`: random identifiers.
 //! - `inotify`: file change notification.
 //! - `insecure_tls`: a TLS verifier that accepts any certificate.
+//! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
 //! - `remove_tree`: recursive removal of untrusted directory trees.
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
@@ -27,6 +28,7 @@ pub mod ids;
 pub mod inotify;
 pub mod insecure_tls;
 pub mod node_api_error;
+pub mod nss;
 pub mod open_files;
 pub mod remove_tree;
 pub mod task_socket;
