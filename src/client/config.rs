@@ -1,7 +1,7 @@
 //! Client configuration. The agent builds it from configuration files and flags.
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub struct ClientConfig {
     pub denied_functions: Vec<String>,
     /// Directories that jobs may mount by name.
     pub host_volumes: BTreeMap<String, HostVolume>,
+    /// Names of the host volumes that the operator marked as shared with other nodes.
+    pub shared_volumes: BTreeSet<String>,
     /// Bridge and subnet settings, or `None` if the agent cannot create networks. The IPv6 subnet
     /// defaults to one derived from the node ID.
     pub network: Option<NetworkConfig>,
@@ -179,6 +181,7 @@ impl ClientConfig {
             host_networks: BTreeMap::new(),
             denied_functions: stead_template::DENIED.map(str::to_owned).to_vec(),
             host_volumes: BTreeMap::new(),
+            shared_volumes: BTreeSet::new(),
             network: None,
             dns: None,
             host_env: BTreeMap::new(),

@@ -99,6 +99,7 @@ impl ClientRole {
             denied_functions: s.list_or("client.template.function_denylist", node.denied_functions),
             host_networks: host_networks(s)?,
             host_volumes: host_volumes(s)?,
+            shared_volumes: shared_volumes(s).collect(),
             host_env: host_env(s, node.host_env),
             artifacts: artifacts(s, node.artifacts)?,
             web: http_config.clone(),
@@ -150,6 +151,12 @@ fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>, ConfigErro
         Ok((name, HostVolume { path, read_only }))
     };
     s.blocks("client.host_volume").into_iter().map(volume).collect()
+}
+
+/// Returns the names of the host volumes that are marked as shared.
+fn shared_volumes(s: &Settings) -> impl Iterator<Item = String> {
+    let names = s.blocks("client.host_volume").into_iter();
+    names.filter(move |name| s.flag(&format!("client.host_volume.{name}.shared")) == Some(true))
 }
 
 fn artifacts(s: &Settings, default: Limits) -> Result<Limits, ConfigError> {

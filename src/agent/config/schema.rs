@@ -177,7 +177,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
         "client.host_network.*.cidr client.host_network.*.interface client.host_network.*.reserved_ports",
     ),
     (Text, Supported, "client.host_volume.*.path"),
-    (Bool, Supported, "client.host_volume.*.read_only"),
+    (Bool, Supported, "client.host_volume.*.read_only client.host_volume.*.shared"),
     (Text, Unimplemented, "client.reservable_cores client.preferred_address_family"),
     (Bool, Unimplemented, "client.default_ineligible"),
     (Bool, Supported, "client.disable_remote_exec client.nomad_service_discovery"),

@@ -7,6 +7,7 @@
 mod cpu;
 mod network;
 mod system;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -77,6 +78,7 @@ pub fn detect(config: &ClientConfig) -> Fingerprint {
     ];
     put(&mut found, storage);
     found.host_volumes = available_volumes(&config.host_volumes);
+    found.attributes.extend(volumes::attributes(config, &found.host_volumes));
     found.interfaces = network::detect(&config.network_interface, &config.host_networks);
     let address = found.interfaces.first().and_then(|first| first.addresses.first());
     let address = address.map(|address| address.ip.to_string()).unwrap_or_default();
