@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
 use stead_model::task::DRIVERS;
+use stead_scheduler::volume_claims::CLAIMED_VOLUME;
 
 use super::format;
 use super::response::{Allocation, CheckResults, TaskEvent};
@@ -107,7 +108,22 @@ pub(super) fn placement_hints<'a>(
     reasons.filter_map(|reason| hint(reason)).collect()
 }
 
+/// Returns the hint for a job that waits for the node with its host volume data.
+pub(super) fn volume_claim_hint<'a>(
+    metrics: impl Iterator<Item = &'a AllocMetric>,
+) -> Option<String> {
+    let mut reasons = metrics.flat_map(|metric| metric.constraint_filtered.keys());
+    hint(reasons.find(|reason| reason.starts_with(CLAIMED_VOLUME))?)
+}
+
 fn hint(reason: &str) -> Option<String> {
+    if reason.starts_with(CLAIMED_VOLUME) {
+        return Some(
+            "the job waits for the node that has its data; to start it elsewhere, copy the data \
+             and run `stead job release-volumes JOB`"
+                .to_owned(),
+        );
+    }
     let (description, name) = reason.split_once(": ")?;
     if description == "missing drivers" && !DRIVERS.contains(&name) {
         return Some(format!(

@@ -17,6 +17,7 @@ pub(super) mod status;
 pub(super) mod stop;
 pub(super) mod validate;
 mod versions;
+mod volumes;
 
 use super::connection::Connection;
 use super::exit::Outcome;
@@ -47,6 +48,7 @@ pub(super) enum Command {
     Deployments(deployments::Args),
     Promote(promote::Args),
     Eval(eval::Args),
+    ReleaseVolumes(volumes::Args),
 }
 
 pub(super) async fn perform(command: Command, connection: &Connection) -> Outcome {
@@ -71,5 +73,6 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Deployments(args) => deployments::run(args, connection).await,
         Command::Promote(args) => promote::run(args, connection).await,
         Command::Eval(args) => eval::run(args, connection).await,
+        Command::ReleaseVolumes(args) => volumes::run(args, connection).await,
     }
 }

@@ -65,6 +65,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if args.short {
         return Ok(0);
     }
+    super::volumes::print_claims(&client, &target, args.verbose).await;
     let summary: JobSummary = target.get(&client, "/summary", context).await?;
     if job.periodic.is_some() || parameters(&job).is_some() {
         print_children(&client, &job, &summary.children.unwrap_or_default()).await?;
@@ -345,7 +346,9 @@ fn placement_failure(evals: &[Evaluation]) -> Option<String> {
             format!("Task Group \"{group}\":\n{}", monitor::metric(metric, "  "))
         })
         .collect();
-    Some(groups.join("\n"))
+    let hints = crate::cli::alloc_failures::volume_claim_hint(latest.failed_tg_allocs.values());
+    let hints = hints.map(|hint| format!("hint: {hint}"));
+    Some(groups.into_iter().chain(hints).collect::<Vec<_>>().join("\n"))
 }
 
 /// Formats a table of allocations, newest first.

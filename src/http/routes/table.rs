@@ -16,7 +16,7 @@ use crate::v1::{
     acl, acl_tokens, agent, allocations, autopilot, client, client_fs, deployments, evaluations,
     events, exec, images, job_dispatch, job_scale, job_statuses, job_versions, job_write, jobs,
     keyring, metrics, namespaces, node_pools, nodes, operator, raft, search, services, snapshot,
-    unimplemented, variables,
+    unimplemented, variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -61,6 +61,10 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => services::list_for_job(r.cx, r.query, &r.job()?).await;
     Get "job/**/actions", Any(Request, &[ReadJob]), To::State
         => jobs::actions(r.cx, r.query, &r.job()?);
+    Get "job/**/volume-claims", Any(Request, &[ReadJob]), To::State
+        => volume_claims::list(r.cx, r.query, &r.job()?);
+    Delete "job/**/volume-claims", Any(Request, &[SubmitJob]), To::State
+        => volume_claims::release(r.cx, r.query, &r.job()?).await;
     Put "job/**/plan", Any(Job, &[SubmitJob, PlanJob]), To::State
         => job_write::plan(r.cx, r.query, &r.job()?, r.body());
     Put "job/**/evaluate", Any(Request, &[SubmitJob, EvaluateJob]), To::State

@@ -33,4 +33,5 @@ pub(crate) mod snapshot;
 pub(crate) mod unimplemented;
 pub(crate) mod variables;
 pub(crate) mod view;
+pub(crate) mod volume_claims;
 pub(crate) mod well_known;

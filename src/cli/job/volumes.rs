@@ -1,0 +1,68 @@
+//! The `job release-volumes` command, and the table of host volume claims.
+
+use http::Method;
+use stead_model::volume_claim::VolumeClaim;
+
+use crate::cli::client::{Client, escape};
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::format;
+use crate::cli::output::{self, row, table};
+use crate::cli::request::{send, try_get};
+use crate::cli::resolve::JobRef;
+
+/// Allow a job to start on a node that does not have its host volume data
+///
+/// A job that has written to a host volume is placed only on the node with that data. Copy the data
+/// before you release the job: it may otherwise start on an empty directory.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Full job ID; the job may be stopped or purged
+    job: String,
+    /// Release only the claims on this node, given by name or ID prefix
+    #[arg(long)]
+    node: Option<String>,
+    /// Release only the claims on this host volume
+    #[arg(long)]
+    volume: Option<String>,
+}
+
+pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
+    let filters = [("node", &args.node), ("volume", &args.volume)].into_iter();
+    let query: Vec<_> = filters.filter_map(|(key, value)| Some((key, value.as_deref()?))).collect();
+    let path = format!("/v1/job/{}/volume-claims", escape(&args.job));
+    let context = "Error releasing host volumes";
+    let released: Vec<VolumeClaim> =
+        send(&connection.client(), Method::DELETE, &path, &query, context).await?;
+    if released.is_empty() {
+        return Err(Failure::new(format!(
+            "Job \"{0}\" has no matching host volume claims, so nothing was released\n\
+             hint: `stead job status {0}` lists the claims",
+            args.job
+        )));
+    }
+    output::line(format!("Released host volume claims\n{}", claims_table(&released, false)));
+    Ok(0)
+}
+
+/// Prints the job's claims, if it has any. Nomad's servers lack the route.
+pub(super) async fn print_claims(client: &Client, job: &JobRef, verbose: bool) {
+    let claims: Vec<VolumeClaim> =
+        try_get(client, &job.path("/volume-claims"), &job.query()).await.unwrap_or_default();
+    if !claims.is_empty() {
+        output::line(format!("\nHost Volume Claims\n{}", claims_table(&claims, verbose)));
+    }
+}
+
+fn claims_table(claims: &[VolumeClaim], verbose: bool) -> String {
+    let mut rows = vec![row(["Volume", "Instance", "Node ID", "Node Name"])];
+    rows.extend(claims.iter().map(|claim| {
+        vec![
+            claim.volume.clone(),
+            format!("{}[{}]", claim.group, claim.instance),
+            format::id(claim.node_id.as_str(), verbose),
+            claim.node_name.clone(),
+        ]
+    }));
+    table(&rows)
+}
