@@ -43,6 +43,7 @@ pub mod journal;
 pub mod metadata;
 mod networks;
 mod node;
+mod ordering;
 mod query_cache;
 pub mod reconcile;
 mod reserved_cores;

@@ -21,7 +21,7 @@ use super::alloc::{network, runner};
 use super::config::{ClientConfig, HostNetwork};
 use super::context::{self, ClientContext};
 use super::journal::{AllocRow, Recovered, TaskRow};
-use super::reconcile::{LocalAlloc, reconcile};
+use super::reconcile::{AllocDiff, LocalAlloc, reconcile};
 use super::status::PendingUpdates;
 use super::upstream::{self, DesiredAllocs, Lease, Upstream, UpstreamError};
 use super::{fingerprint, node};
@@ -383,7 +383,8 @@ impl AllocSupervisor {
             })
             .collect();
         self.settled.retain(|id| desired.contains_key(id));
-        let diff = reconcile(&desired, &known, &self.settled);
+        let mut diff = reconcile(&desired, &known, &self.settled);
+        self.postpone(&mut diff, &desired);
         let is_orphaned = |(id, known): &(&AllocId, &LocalAlloc)| {
             !known.ended && !desired.contains_key(*id) && !diff.forget.contains(*id)
         };
@@ -409,6 +410,18 @@ impl AllocSupervisor {
             let cluster = Arc::clone(&cluster);
             let row = AllocRow { alloc, cluster, since: context::now(), ..AllocRow::default() };
             self.start(row, None).await;
+        }
+    }
+
+    /// Removes the changes that must wait for another allocation, and reports the reason.
+    fn postpone(&self, diff: &mut AllocDiff, desired: &BTreeMap<AllocId, Arc<Allocation>>) {
+        if diff.start.is_empty() && diff.update.is_empty() {
+            return;
+        }
+        let (handles, node) = (self.handles.borrow().clone(), self.client.node.borrow().clone());
+        let local = handles.iter().map(|(id, one)| (id.clone(), one.snapshot.borrow().clone()));
+        for status in super::ordering::postpone(diff, desired, &local.collect(), &node) {
+            self.updates.put(status);
         }
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct AllocSnapshot {
     pub stopping: bool,
     /// Whether it has been removed from the node.
     pub gone: bool,
+    /// Whether it has taken over the ports of its predecessor and drained it.
+    pub has_switched: bool,
     /// Latest check results, by check ID.
     pub checks: Arc<BTreeMap<String, AllocCheck>>,
 }

@@ -8,6 +8,7 @@
 //! - [`health`] decides deployment health.
 //! - [`network`] builds the network request.
 //! - `registration` and [`check`] resolve services and their checks.
+//! - `handover` adjusts them while the static ports lead to a predecessor.
 //!
 //! Effects:
 //!
@@ -19,6 +20,7 @@ mod background;
 pub mod check;
 pub mod dir;
 pub(crate) mod handle;
+mod handover;
 pub mod health;
 pub mod lifecycle;
 pub mod network;

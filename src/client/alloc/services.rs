@@ -103,7 +103,8 @@ impl Services {
         context: RegistrationContext<'_>,
         registered: &[Registration],
     ) -> Vec<String> {
-        let (resolved, errors) = registration::resolve_services(context);
+        let (mut resolved, errors) = registration::resolve_services(context);
+        super::handover::redirect(&mut resolved, context);
         let definition = |resolved: &[ResolvedService]| -> BTreeMap<String, ResolvedCheck> {
             let all = resolved.iter().flat_map(|resolve| resolve.checks.iter().cloned());
             all.map(|definition| (definition.id.clone(), definition)).collect()

@@ -77,7 +77,8 @@ fn payload(row: &AllocRow) -> Vec<u8> {
     base64::engine::general_purpose::STANDARD.decode(text.unwrap_or_default()).unwrap_or_default()
 }
 
-async fn create_dirs(
+/// Creates the directories of the allocation and its tasks. Idempotent.
+pub(super) async fn create_dirs(
     client: &ClientContext,
     dir: AllocDir,
     group: TaskGroup,
@@ -107,8 +108,8 @@ async fn set_up_network(
     let job = row.alloc.job.as_ref();
     let env = job.map(|job| identity(&row.alloc, job, &node, region)).unwrap_or_default();
     let interpolator = Interpolator { node: &node, region, env: &env };
-    let request =
-        network::request(&row.alloc, &interpolator).map_err(|error| error::chain(&error))?;
+    let alloc = super::handover::for_setup(&row.alloc);
+    let request = network::request(&alloc, &interpolator).map_err(|error| error::chain(&error))?;
     if let Some(status) = network::without_setup(&request) {
         return Ok(Some(status));
     }

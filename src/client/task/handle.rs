@@ -13,7 +13,8 @@ use super::lifecycle::ShutdownDelay;
 use super::restart::ExitReason;
 use crate::alloc::lifecycle::TaskReport;
 use crate::error::ClientError;
-use crate::template::handle::TemplateStatus;
+use crate::template::handle::{TemplateHandle, TemplateStatus};
+use crate::workload::runner::CredentialsHandle;
 
 /// Message in a task runner's mailbox.
 #[derive(Debug)]
@@ -66,6 +67,10 @@ pub(crate) struct TaskRunnerHandle {
     pub snapshot: watch::Receiver<TaskSnapshot>,
     /// Render status, or `None` if the task has no templates.
     pub templates: Option<watch::Receiver<TemplateStatus>>,
+    /// Renders the templates, for a pull before the task may start.
+    pub renderer: Option<TemplateHandle>,
+    /// Provides the secrets, for the same purpose.
+    pub credentials: Arc<CredentialsHandle>,
 }
 
 impl TaskRunnerHandle {

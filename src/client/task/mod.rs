@@ -20,6 +20,7 @@ pub(crate) mod handle;
 mod image;
 pub mod interpolate;
 pub mod lifecycle;
+pub(crate) mod prefetch;
 pub mod prepare;
 pub mod restart;
 pub(crate) mod runner;

@@ -92,9 +92,10 @@ pub(crate) async fn run(start: TaskRunnerConfig, tasks: &TaskSet) -> TaskRunnerH
     runner.templates = runner.watch_templates(&commands, tasks);
     let templates = runner.templates.as_ref().map(TemplateHandle::health);
     let name = format!("{}/{}", runner.alloc.id.short(), runner.task);
-    tasks.spawn(&name, credentials.run(snapshot.clone(), commands.downgrade()));
+    tasks.spawn(&name, Arc::clone(&credentials).run(snapshot.clone(), commands.downgrade()));
+    let renderer = runner.templates.clone();
     tasks.spawn(&name, runner.run(mailbox, tasks.stop_token()));
-    TaskRunnerHandle { commands, snapshot, templates }
+    TaskRunnerHandle { commands, snapshot, templates, renderer, credentials }
 }
 
 /// Reads the task's restart and kill settings from the job.

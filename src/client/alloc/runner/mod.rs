@@ -5,6 +5,7 @@
 //! allocation finds the ports and addresses free.
 
 mod deadlines;
+mod handover;
 mod report;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use super::background::{
 };
 use super::dir::AllocDir;
 use super::handle::{AllocCommand, AllocHandle, AllocSnapshot};
+use super::handover::{for_tasks, is_listed};
 use super::lifecycle::{Action, Event, Lifecycle};
 use super::network;
 use super::registration::RegistrationContext;
@@ -77,6 +79,7 @@ struct Runner {
     /// Whether the row was saved during setup, and therefore without the result of setup.
     saved_during_setup: bool,
     cleanup: CleanupState,
+    handover: handover::HandoverState,
     out: watch::Sender<AllocSnapshot>,
 }
 
@@ -122,7 +125,7 @@ impl Runner {
                 .filter(|_| !is_new);
             let config = task_runner::TaskRunnerConfig {
                 client: Arc::clone(&client),
-                alloc: Arc::clone(&row.alloc),
+                alloc: for_tasks(&row.alloc),
                 task: task.name.clone(),
                 row: row_of_task,
                 sandbox: sandbox.subscribe(),
@@ -142,6 +145,7 @@ impl Runner {
             ended: row.ended,
             stopping: row.ended,
             gone: false,
+            has_switched: false,
             checks: Arc::default(),
         };
         Self {
@@ -163,6 +167,7 @@ impl Runner {
             is_setting_up: false,
             saved_during_setup: false,
             cleanup: CleanupState::Pending,
+            handover: handover::HandoverState::default(),
             out: watch::channel(snapshot).0,
         }
     }
@@ -177,6 +182,8 @@ impl Runner {
         } else if self.row.ended || self.all_tasks_dead() {
             // No setup is needed. Teardown is idempotent.
             self.background.push(Box::pin(tear_down(self.setup_args())));
+        } else if self.row.alloc.is_prefetching() && !self.should_stop() {
+            self.begin_prefetch();
         } else {
             self.is_setting_up = true;
             self.background.push(Box::pin(set_up(self.setup_args(), is_journaled)));
@@ -215,6 +222,7 @@ impl Runner {
                 // Cancel safe: `FuturesUnordered` keeps its pending futures.
                 Some(completion) = self.background.next() => self.on_completion(completion),
                 () = self.tasks_changed.notified() => self.poll_tasks(),
+                result = self.handover.next() => self.on_handover_step(result),
                 result = self.services.next() => {
                     let requests = self.services.on_result(result, &self.row.alloc.name, context::monotonic_now());
                     self.on_check_actions(requests).await;
@@ -235,6 +243,7 @@ impl Runner {
             let mut actions = self.enforce_stop_on_client_after();
             actions.extend(self.enforce_max_run_duration());
             self.perform_all(actions).await;
+            self.advance_handover();
             self.update_health().await;
             self.publish();
         }
@@ -303,12 +312,13 @@ impl Runner {
             self.lifecycle.renew(group);
         }
         for handle in self.task_runners.values() {
-            handle.send(TaskOrder::Update(Arc::clone(&alloc))).await;
+            handle.send(TaskOrder::Update(for_tasks(&alloc))).await;
         }
         if alloc.is_server_terminal() {
             return self.stop(self.delay());
         }
-        if self.is_setting_up { Vec::new() } else { self.resolve_services() }
+        let lacks_network = self.is_setting_up || self.handover.defers_setup;
+        if lacks_network { Vec::new() } else { self.resolve_services() }
     }
 
     /// Stops all tasks.
@@ -541,7 +551,8 @@ impl Runner {
 
     /// Updates the service registrations in the row.
     fn update_registrations(&mut self) {
-        let services = self.services.registrations(&self.availabilities(), &self.row.services);
+        let mut services = self.services.registrations(&self.availabilities(), &self.row.services);
+        services.retain(|_| is_listed(&self.row.alloc, self.row.health.as_ref()));
         if services != self.row.services {
             self.row.services = services;
             self.save();

@@ -22,6 +22,7 @@ impl Runner {
             deployment_id: alloc.deployment_id.clone(),
             network_status: self.sandbox.borrow().status.clone(),
             services: self.row.services.clone(),
+            handover: self.reported_handover(),
             ..alloc.bare()
         }
     }
@@ -35,6 +36,7 @@ impl Runner {
             ended: self.row.ended,
             stopping: self.lifecycle.is_stopping() || self.row.ended,
             gone: self.cleanup == CleanupState::Finished,
+            has_switched: self.handover.has_switched(),
             checks: self.services.results(),
         };
         if self.last_reported.as_ref() != Some(&status_update)
@@ -43,9 +45,9 @@ impl Runner {
             self.last_reported = Some(status_update.clone());
             self.updates.put(status_update);
         }
-        let now = (snapshot.ended, snapshot.gone);
+        let now = (snapshot.ended, snapshot.gone, snapshot.has_switched);
         let before = self.out.send_replace(snapshot);
-        if now != (before.ended, before.gone) {
+        if now != (before.ended, before.gone, before.has_switched) {
             self.changed.notify_one();
             self.client.crowd_changed.notify_one();
         }
