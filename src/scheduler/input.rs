@@ -88,7 +88,10 @@ pub trait Lookup: fmt::Debug {
     /// Returns one version of a job.
     fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>>;
     /// Whether a rolling-update evaluation of the job is already due in the given time range.
-    fn will_roll(&self, key: &JobKey, within: Range<Timestamp>) -> bool;
+    /// The scheduler does not call this: deployments drive all rolling updates.
+    fn will_roll(&self, _key: &JobKey, _within: Range<Timestamp>) -> bool {
+        false
+    }
     /// Returns the stored host volume claims of a job.
     fn volume_claims(&self, _owner: &JobKey) -> VolumeClaims {
         VolumeClaims::default()
@@ -110,6 +113,8 @@ pub struct NodeSet {
     at: HashMap<NodeId, u32>,
     by_datacenter: BTreeMap<String, i64>,
     in_pool: i64,
+    /// Number of excluded nodes by reason. Filled in only if the set is empty.
+    unmatched: BTreeMap<String, i64>,
 }
 
 impl NodeSet {
@@ -122,7 +127,8 @@ impl NodeSet {
     ) -> Self {
         let mut set = Self::default();
         let mut class_ids: HashMap<String, u32> = HashMap::default();
-        for node in nodes.into_iter().filter(|node| is_in_pool(node, pool)) {
+        let all: Vec<&Arc<Node>> = nodes.into_iter().collect();
+        for node in all.iter().copied().filter(|node| is_in_pool(node, pool)) {
             set.in_pool += 1;
             if !node.is_ready() || !in_datacenters(node, datacenters) {
                 continue;
@@ -140,7 +146,15 @@ impl NodeSet {
         }
         set.ids = set.nodes.iter().map(|node| node.id.as_str().into()).collect();
         set.at = set.ids.iter().cloned().zip(0..).collect();
+        if set.is_empty() {
+            set.unmatched = super::unmatched::reasons(&all, pool, datacenters);
+        }
         set
+    }
+
+    /// Returns the number of excluded nodes by reason if the set is empty, and nothing otherwise.
+    pub(crate) fn unmatched(&self) -> &BTreeMap<String, i64> {
+        &self.unmatched
     }
 
     /// Returns the number of nodes.
@@ -210,7 +224,7 @@ pub fn may_host(node: &Node, job: &Job) -> bool {
 }
 
 /// Whether a node is in a pool. `all` contains every node, and an empty name means `default`.
-fn is_in_pool(node: &Node, pool: &str) -> bool {
+pub(crate) fn is_in_pool(node: &Node, pool: &str) -> bool {
     match pool {
         "all" => true,
         "" => node.node_pool == "default",

@@ -30,6 +30,7 @@ pub mod generic;
 pub mod inplace;
 pub mod input;
 pub mod invariants;
+pub mod limits;
 pub mod outcome;
 pub mod placer;
 pub mod preempt;
@@ -40,6 +41,8 @@ pub mod reschedule;
 pub mod rng;
 pub mod spread;
 pub mod system;
+mod system_deployment;
+mod unmatched;
 pub mod version;
 pub mod volume_claims;
 
@@ -48,10 +51,12 @@ pub use outcome::Outcome;
 use stead_model::Timestamp;
 use stead_model::job::JobType;
 
-/// Computes the plan for `input.eval`.
+/// Computes the plan for `input.eval`. The input must have passed [`limits::check`].
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
-    match input.kind() {
+    let mut outcome = match input.kind() {
         JobType::Service | JobType::Batch => generic::schedule(input, seed, now),
         JobType::System | JobType::Sysbatch => system::schedule(input, seed, now),
-    }
+    };
+    unmatched::explain(&input.nodes, &mut outcome);
+    outcome
 }

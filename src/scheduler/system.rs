@@ -1,15 +1,14 @@
 //! Scheduler for system and sysbatch jobs: one allocation of each group on every feasible node.
+//! The `system_deployment` module paces the updates of system jobs.
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::job::JobType;
 use stead_model::plan::{DesiredUpdates, PlanAnnotations};
-use stead_model::{
-    Allocation, ClientStatus, EvalId, EvalTrigger, Evaluation, Job, Nanos, NodeId, TaskGroup,
-    Timestamp,
-};
+use stead_model::{Allocation, ClientStatus, EvalId, Job, NodeId, TaskGroup, Timestamp};
 
 use super::generic::PlanBuilder;
 use super::input::Input;
@@ -18,18 +17,23 @@ use super::placer::{Placer, SelectOptions};
 use super::reconcile::{
     AllocSet, StopRequest, by_node, has_unconfirmed_stop, ran_successfully, reason,
 };
+use super::system_deployment::{GroupChanges, GroupRollout, SystemDeployment};
 use super::{feasible, inplace};
 
 /// Schedules an evaluation of a system or sysbatch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     let placer = Placer::new(input, seed);
+    let mut builder = PlanBuilder::new(input, placer, now);
     let mut system = SystemScheduler {
         is_sysbatch: input.kind() == JobType::Sysbatch,
-        builder: PlanBuilder::new(input, placer, now),
+        deployment: SystemDeployment::adopt(&mut builder),
+        rollout: None,
+        builder,
         desired: BTreeMap::new(),
     };
     system.reconcile();
-    let SystemScheduler { mut builder, desired, .. } = system;
+    let SystemScheduler { mut builder, desired, deployment, .. } = system;
+    deployment.finish(&mut builder);
     builder.outcome.plan.annotations =
         Some(PlanAnnotations { desired_tg_updates: desired, preempted_allocs: Vec::new() });
     builder.finish()
@@ -39,6 +43,19 @@ struct SystemScheduler<'a> {
     builder: PlanBuilder<'a>,
     is_sysbatch: bool,
     desired: BTreeMap<String, DesiredUpdates>,
+    deployment: SystemDeployment,
+    /// The current group's part of the deployment, if it has one.
+    rollout: Option<GroupRollout>,
+}
+
+/// The allocations of a group that stay on their nodes, at least until they are replaced.
+#[derive(Default)]
+struct Remaining {
+    /// Nodes that need no placement.
+    covered: BTreeSet<NodeId>,
+    unchanged: AllocSet,
+    in_place: Vec<Allocation>,
+    outdated: AllocSet,
 }
 
 impl SystemScheduler<'_> {
@@ -68,6 +85,44 @@ impl SystemScheduler<'_> {
     }
 
     fn group(&mut self, job: &Arc<Job>, group: &TaskGroup, allocs: &AllocSet) {
+        let Remaining { covered, unchanged, in_place, mut outdated } =
+            self.stop_unwanted(job, group, allocs);
+        if group.count == 0 {
+            return;
+        }
+        let changes = GroupChanges {
+            kept: &unchanged,
+            outdated: outdated.len(),
+            in_place: in_place.len(),
+            has_run: allocs.iter().any(|alloc| is_current(job, alloc)),
+        };
+        self.rollout = self.deployment.group(&mut self.builder, job, group, &changes);
+        for mut alloc in in_place {
+            if let Some(rollout) = &mut self.rollout {
+                rollout.count_new(false);
+                alloc.deployment_id = rollout.id.clone();
+                alloc.deployment_status = None;
+            }
+            self.count(&group.name, |d| d.in_place_update += 1);
+            self.builder.update(alloc);
+        }
+        let runs_somewhere = covered.len() > outdated.len();
+        let held_back = self.held_back_version(job, &outdated);
+        self.place_missing(job, group, &covered, allocs, held_back.as_ref());
+        // Replace unhealthy allocations first.
+        outdated.sort_by_key(|alloc| {
+            alloc.deployment_status.as_ref().is_none_or(|status| status.healthy != Some(false))
+        });
+        self.replace(job, group, outdated);
+        // A sysbatch job that waited for a node would never complete, and would block later
+        // launches.
+        if !runs_somewhere && !self.is_sysbatch {
+            self.fail_if_no_feasible_node(job, group);
+        }
+    }
+
+    /// Stops the allocations that must leave their nodes, and classifies the others.
+    fn stop_unwanted(&mut self, job: &Arc<Job>, group: &TaskGroup, allocs: &AllocSet) -> Remaining {
         let input = self.builder.input;
         let wanted = group.count != 0;
         let sorted = by_node(allocs.clone(), input.lookup, self.builder.now);
@@ -77,8 +132,7 @@ impl SystemScheduler<'_> {
         for alloc in sorted.lost {
             self.stop(alloc, reason::LOST, Some(ClientStatus::Lost));
         }
-        let mut covered: BTreeSet<NodeId> = BTreeSet::new();
-        let mut outdated = AllocSet::new();
+        let mut remaining = Remaining::default();
         let rest =
             sorted.untainted.into_iter().chain(sorted.reconnecting).chain(sorted.disconnecting);
         let newest = newest(allocs);
@@ -94,40 +148,41 @@ impl SystemScheduler<'_> {
                 }
                 continue;
             }
+            let node = alloc.node_id.clone();
             match self.classify(job, group, &alloc) {
-                AllocClass::Finished => drop(covered.insert(alloc.node_id.clone())),
-                AllocClass::NeedsReplacement => {}
+                AllocClass::NeedsReplacement => continue,
                 AllocClass::Misplaced => {
                     self.stop(alloc, reason::TAINTED, None);
+                    continue;
                 }
-                AllocClass::Duplicate if covered.contains(&alloc.node_id) => {
+                AllocClass::Duplicate if remaining.covered.contains(&node) => {
                     self.stop(alloc, reason::NOT_NEEDED, None);
                 }
+                AllocClass::Finished => remaining.unchanged.push(alloc),
                 AllocClass::Current | AllocClass::Duplicate => {
-                    covered.insert(alloc.node_id.clone());
                     self.count(&group.name, |d| d.ignore += 1);
+                    remaining.unchanged.push(alloc);
                 }
-                AllocClass::InPlace(update) => {
-                    covered.insert(alloc.node_id.clone());
-                    self.count(&group.name, |d| d.in_place_update += 1);
-                    self.builder.update(*update);
-                }
-                AllocClass::Outdated => {
-                    covered.insert(alloc.node_id.clone());
-                    outdated.push(alloc);
-                }
+                AllocClass::InPlace(update) => remaining.in_place.push(*update),
+                AllocClass::Outdated => remaining.outdated.push(alloc),
             }
+            remaining.covered.insert(node);
         }
-        if wanted {
-            let runs_somewhere = covered.len() > outdated.len();
-            self.replace(job, group, outdated, allocs);
-            self.place_missing(job, group, &covered, allocs);
-            // A sysbatch job that waited for a node would never complete, and would block later
-            // launches.
-            if !runs_somewhere && !self.is_sysbatch {
-                self.fail_if_no_feasible_node(job, group);
-            }
+        remaining
+    }
+
+    /// Returns the stable version that other nodes still run, while the current one is unpromoted,
+    /// paused or failed. A node that joins meanwhile gets that version.
+    fn held_back_version(&self, job: &Job, outdated: &AllocSet) -> Option<Arc<Job>> {
+        if !self.deployment.has_failed() && !self.rollout.as_ref()?.is_held() {
+            return None;
         }
+        let running = outdated.iter().filter_map(|alloc| alloc.job.as_ref());
+        let versions: BTreeSet<u64> =
+            running.filter(|old| old.create_index == job.create_index).map(|j| j.version).collect();
+        let lookup = self.builder.input.lookup;
+        let stable = |version| lookup.job_version(&job.key(), version).filter(|old| old.stable);
+        versions.into_iter().rev().find_map(stable)
     }
 
     /// Records a placement failure if the group runs on no node. Skipping some nodes is normal, but
@@ -154,9 +209,14 @@ impl SystemScheduler<'_> {
         let same =
             alloc.job.as_ref().is_none_or(|old| old.job_modify_index == job.job_modify_index);
         if alloc.is_client_terminal() {
+            if self.deployment.holds(alloc, input.eval.triggered_by) {
+                return AllocClass::Finished;
+            }
+            let is_purged =
+                alloc.job.as_ref().is_some_and(|old| old.create_index != job.create_index);
             // A finished sysbatch allocation stays finished until the job changes. A system
             // allocation is placed again.
-            let done = self.is_sysbatch && (same || !must_replace(job, group, alloc));
+            let done = self.is_sysbatch && !is_purged && (same || !must_replace(job, group, alloc));
             let done =
                 done && (ran_successfully(alloc) || alloc.client_status == ClientStatus::Failed);
             return if done { AllocClass::Finished } else { AllocClass::NeedsReplacement };
@@ -192,31 +252,21 @@ impl SystemScheduler<'_> {
         }
     }
 
-    /// Replaces outdated allocations, at most `max_parallel` at a time. New allocations count
-    /// against that limit until they have run for `min_healthy_time`. A failure of the new version
-    /// halts the rollout.
-    fn replace(&mut self, job: &Arc<Job>, group: &TaskGroup, outdated: AllocSet, all: &AllocSet) {
-        let parallel = group.update.as_ref().map_or(0, |update| update.max_parallel);
-        let mut budget = match usize::try_from(parallel) {
-            Ok(0) | Err(_) => outdated.len(),
-            Ok(parallel) => {
-                let is_new = |alloc: &&Arc<Allocation>| alloc.version() == job.version;
-                let has_failed =
-                    |alloc: &Arc<Allocation>| alloc.client_status == ClientStatus::Failed;
-                let fails = newest(all).into_values().filter(is_new).any(has_failed);
-                let min_healthy_time =
-                    group.update.as_ref().map_or(Nanos::ZERO, |u| u.min_healthy_time);
-                let is_starting = |alloc: &&Arc<Allocation>| {
-                    is_starting(alloc, min_healthy_time, self.builder.now)
-                };
-                let starting = all.iter().filter(is_new).filter(is_starting).count();
-                if fails { 0 } else { parallel.saturating_sub(starting) }
-            }
+    /// Replaces as many outdated allocations as the deployment allows, or all without one.
+    fn replace(&mut self, job: &Arc<Job>, group: &TaskGroup, outdated: AllocSet) {
+        let has_rollout = self.rollout.is_some();
+        let (fitting, others): (AllocSet, AllocSet) = outdated.into_iter().partition(|alloc| {
+            has_rollout && self.builder.placer.keep(job, group, alloc).is_some()
+        });
+        let mut budget = match &mut self.rollout {
+            Some(rollout) => rollout.plan_updates(fitting.len()),
+            None if self.deployment.has_failed() => 0,
+            None => usize::MAX,
         };
-        let mut waits = false;
-        for alloc in outdated {
+        let (mut waiting, fitting_left) = (0, fitting.len().saturating_sub(budget));
+        for alloc in fitting.into_iter().chain(others) {
             if budget == 0 {
-                waits = true;
+                waiting += 1;
                 self.count(&group.name, |d| d.ignore += 1);
                 continue;
             }
@@ -241,36 +291,20 @@ impl SystemScheduler<'_> {
             let follow_up = EvalId::default();
             self.builder.stop(&StopRequest { alloc, client_status: None, reason, follow_up });
         }
-        if waits {
-            let stagger = group.update.as_ref().map_or(Nanos::ZERO, |update| update.stagger);
-            self.continue_rollout_after(stagger);
+        if let Some(rollout) = self.rollout.take() {
+            self.deployment.finish_group(&group.name, rollout, waiting, fitting_left);
         }
     }
 
-    /// Schedules an evaluation that continues the rolling update after `wait`.
-    fn continue_rollout_after(&mut self, wait: Nanos) {
-        let (input, now) = (self.builder.input, self.builder.now);
-        let at = now.plus(wait);
-        // One follow-up serves all groups, and any evaluations of the job in the meantime.
-        if let Some(first) = self.builder.outcome.follow_ups.first_mut() {
-            first.wait_until = first.wait_until.min(at);
-            return;
-        }
-        if input.lookup.will_roll(&input.eval.job_key(), now..at) {
-            return;
-        }
-        let id = EvalId::from(self.builder.placer.fresh_id());
-        let next = input.next_eval(id, EvalTrigger::RollingUpdate, now);
-        self.builder.outcome.follow_ups.push(Evaluation { wait_until: at, ..next });
-    }
-
-    /// Places the group on every node that does not have it yet.
+    /// Places the group on every node that does not have it yet. `held_back` is the version for
+    /// nodes that have not run the current one.
     fn place_missing(
         &mut self,
         job: &Arc<Job>,
         group: &TaskGroup,
         covered: &BTreeSet<NodeId>,
         all: &AllocSet,
+        held_back: Option<&Arc<Job>>,
     ) {
         let input = self.builder.input;
         let count = u32::try_from(input.nodes.len()).unwrap_or(u32::MAX);
@@ -285,6 +319,10 @@ impl SystemScheduler<'_> {
                 alloc.is_client_terminal() || alloc.desired_transition.should_migrate()
             };
             let previous = newest.get(&id).copied().filter(is_replaceable);
+            let is_updated = newest.get(&id).is_some_and(|alloc| is_current(job, alloc));
+            let old = held_back.filter(|_| !is_updated);
+            let old = old.and_then(|old| Some((old, old.group(&group.name)?)));
+            let (job, group) = old.unwrap_or((job, group));
             if self.place(job, group, &id, previous) == PlacementResult::Placed {
                 self.count(&group.name, |d| d.place += 1);
             }
@@ -308,6 +346,7 @@ impl SystemScheduler<'_> {
                 if let Some(previous) = previous {
                     alloc.previous_allocation = previous.id.clone();
                 }
+                self.join_deployment(&mut alloc);
                 self.builder.update(alloc);
                 PlacementResult::Placed
             }
@@ -324,6 +363,22 @@ impl SystemScheduler<'_> {
                 }
                 PlacementResult::Infeasible
             }
+        }
+    }
+
+    /// Adds a new allocation of the current version to the group's deployment, if it has one.
+    fn join_deployment(&mut self, alloc: &mut Allocation) {
+        let current = self.builder.input.job.as_ref().map(|job| job.version);
+        let Some(rollout) = self.rollout.as_mut().filter(|_| alloc.job_version == current) else {
+            return;
+        };
+        let canary = rollout.is_canarying();
+        rollout.count_new(canary);
+        alloc.deployment_id = rollout.id.clone();
+        if canary {
+            let status = AllocDeploymentStatus { canary, ..AllocDeploymentStatus::default() };
+            alloc.deployment_status = Some(status);
+            self.count(&alloc.task_group, |d| d.canary += 1);
         }
     }
 
@@ -383,11 +438,9 @@ fn newest(all: &AllocSet) -> BTreeMap<&NodeId, &Arc<Allocation>> {
     newest
 }
 
-/// Whether an allocation is pending or has run for less than `min_healthy_time`.
-fn is_starting(alloc: &Allocation, min_healthy_time: Nanos, now: Timestamp) -> bool {
-    let started = alloc.task_states.values().map(|state| state.started_at).max();
-    let is_new = started.is_some_and(|at| !at.is_never() && now.since(at) < min_healthy_time);
-    !alloc.is_terminal() && (alloc.client_status == ClientStatus::Pending || is_new)
+/// Whether the allocation runs the current version of `job`.
+fn is_current(job: &Job, alloc: &Allocation) -> bool {
+    alloc.job.as_ref().is_some_and(|own| own.job_modify_index == job.job_modify_index)
 }
 
 /// Result of placing the group on one node.
@@ -401,7 +454,7 @@ enum PlacementResult {
 }
 
 enum AllocClass {
-    /// Terminal, and must not run again.
+    /// Terminal, and must not run again now.
     Finished,
     /// Terminal, and needs a replacement.
     NeedsReplacement,

@@ -2,14 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
-use stead_model::{
-    AllocId, Allocation, EvalTrigger, Evaluation, Index, Job, JobKey, Node, NodeId, Timestamp,
-};
+use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId};
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
 
@@ -40,15 +37,6 @@ impl Lookup for SchedulerView {
 
     fn volume_claims(&self, owner: &JobKey) -> VolumeClaims {
         self.0.volume_claims(owner).0
-    }
-
-    fn will_roll(&self, key: &JobKey, within: Range<Timestamp>) -> bool {
-        let rolls = |eval: &Arc<Evaluation>| {
-            eval.triggered_by == EvalTrigger::RollingUpdate
-                && !eval.is_terminal()
-                && within.contains(&eval.wait_until)
-        };
-        self.0.evals_by_job(key).any(rolls)
     }
 }
 

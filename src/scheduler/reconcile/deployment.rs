@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use stead_model::deployment::DeploymentState;
-use stead_model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup};
+use stead_model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup, Timestamp};
 
 use super::{AllocSet, Reconciler, status_update};
 
-pub(super) const STOPPED: &str = "Cancelled because job is stopped";
-pub(super) const NEWER_JOB: &str = "Cancelled due to newer version of job";
+pub(crate) const STOPPED: &str = "Cancelled because job is stopped";
+pub(crate) const NEWER_JOB: &str = "Cancelled due to newer version of job";
 pub(super) const RUNNING: &str = "Deployment is running";
 pub(super) const NEEDS_PROMOTION: &str = "Deployment is running but requires manual promotion";
 pub(super) const AUTO_PROMOTION: &str = "Deployment is running pending automatic promotion";
-pub(super) const SUCCESSFUL: &str = "Deployment completed successfully";
+pub(crate) const SUCCESSFUL: &str = "Deployment completed successfully";
 
 impl Reconciler<'_, '_> {
     /// Adopts the existing deployment if it belongs to this job version, and cancels it otherwise.
@@ -52,13 +52,7 @@ impl Reconciler<'_, '_> {
         if let Some(state) = known {
             return (state.clone(), true);
         }
-        let mut state = DeploymentState::default();
-        if let Some(update) = &group.update {
-            state.auto_revert = update.auto_revert;
-            state.auto_promote = update.auto_promote;
-            state.progress_deadline = update.progress_deadline;
-        }
-        (state, false)
+        (initial_state(group), false)
     }
 
     /// Adds the group to the deployment, creating the deployment if necessary.
@@ -84,31 +78,14 @@ impl Reconciler<'_, '_> {
             return;
         }
         if self.deployment.is_none() {
-            self.deployment = Some(self.new_deployment(job));
+            let id = DeploymentId::from(self.placer.fresh_id());
+            self.deployment = Some(new_deployment(id, job, self.input.eval.priority, self.now));
             self.deployment_is_new = true;
         }
         if let Some(deployment) = &mut self.deployment {
             // The progress deadline starts at the first placement, so waiting for capacity does not
             // fail the deployment.
             deployment.task_groups.insert(group.name.clone(), state);
-        }
-    }
-
-    fn new_deployment(&mut self, job: &Job) -> Deployment {
-        Deployment {
-            id: DeploymentId::from(self.placer.fresh_id()),
-            namespace: job.namespace.clone(),
-            job_id: job.id.clone(),
-            job_version: job.version,
-            job_modify_index: job.modify_index,
-            job_spec_modify_index: job.job_modify_index,
-            job_create_index: job.create_index,
-            status: DeploymentStatus::Running,
-            status_description: RUNNING.to_owned(),
-            eval_priority: self.input.eval.priority,
-            create_time: self.now,
-            modify_time: self.now,
-            ..Deployment::default()
         }
     }
 
@@ -131,15 +108,7 @@ impl Reconciler<'_, '_> {
     pub(super) fn finish_deployment(&mut self, complete: bool) {
         let Some(mut deployment) = self.deployment.take() else { return };
         if self.deployment_is_new {
-            if deployment.requires_promotion() {
-                let auto = deployment
-                    .task_groups
-                    .values()
-                    .filter(|state| state.desired_canaries > 0)
-                    .all(|state| state.auto_promote);
-                let text = if auto { AUTO_PROMOTION } else { NEEDS_PROMOTION };
-                text.clone_into(&mut deployment.status_description);
-            }
+            describe_new(&mut deployment);
             self.changes.deployment = Some(deployment);
         } else if complete && deployment.is_active() {
             let update = status_update(&deployment, DeploymentStatus::Successful, SUCCESSFUL);
@@ -147,5 +116,53 @@ impl Reconciler<'_, '_> {
         } else if self.canaries_changed {
             self.changes.deployment = Some(deployment);
         }
+    }
+}
+
+/// Returns a running deployment of `job` that has no groups yet.
+pub(crate) fn new_deployment(
+    id: DeploymentId,
+    job: &Job,
+    eval_priority: i64,
+    now: Timestamp,
+) -> Deployment {
+    Deployment {
+        id,
+        namespace: job.namespace.clone(),
+        job_id: job.id.clone(),
+        job_version: job.version,
+        job_modify_index: job.modify_index,
+        job_spec_modify_index: job.job_modify_index,
+        job_create_index: job.create_index,
+        status: DeploymentStatus::Running,
+        status_description: RUNNING.to_owned(),
+        eval_priority,
+        create_time: now,
+        modify_time: now,
+        ..Deployment::default()
+    }
+}
+
+/// Returns the state of a group that enters a deployment.
+pub(crate) fn initial_state(group: &TaskGroup) -> DeploymentState {
+    let mut state = DeploymentState::default();
+    if let Some(update) = &group.update {
+        state.auto_revert = update.auto_revert;
+        state.auto_promote = update.auto_promote;
+        state.progress_deadline = update.progress_deadline;
+    }
+    state
+}
+
+/// Notes in the description of a new deployment whether it will wait for a promotion.
+pub fn describe_new(deployment: &mut Deployment) {
+    if deployment.requires_promotion() {
+        let auto = deployment
+            .task_groups
+            .values()
+            .filter(|state| state.desired_canaries > 0)
+            .all(|state| state.auto_promote);
+        let text = if auto { AUTO_PROMOTION } else { NEEDS_PROMOTION };
+        text.clone_into(&mut deployment.status_description);
     }
 }

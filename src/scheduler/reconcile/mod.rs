@@ -16,7 +16,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-mod deployment;
+pub(crate) mod deployment;
 mod group;
 pub(crate) mod handover;
 mod names;
@@ -26,6 +26,7 @@ mod stop;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use deployment::describe_new;
 pub use set::{AllocSet, by_node, has_unconfirmed_stop, ran_successfully};
 use stead_model::hash::HashSet;
 use stead_model::plan::{DeploymentStatusUpdate, DesiredUpdates};
@@ -283,7 +284,7 @@ enum FollowUp {
     Disconnect,
 }
 
-fn status_update(
+pub(crate) fn status_update(
     deployment: &Deployment,
     status: DeploymentStatus,
     text: &str,

@@ -9,5 +9,7 @@ mod placement;
 mod properties;
 mod rolling;
 mod scoring;
+mod system_deployments;
 mod systems;
+mod unschedulable;
 mod volume_claims;

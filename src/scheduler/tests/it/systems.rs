@@ -109,6 +109,8 @@ fn a_system_update_rolls_through_the_nodes() {
     assert_eq!(harness.alive("logs").iter().filter(|a| a.version() == 1).count(), 2);
     assert!(harness.run("logs").plan.is_no_op(), "they have not started yet");
     harness.sync_clients();
+    assert!(harness.run("logs").plan.is_no_op(), "they are not healthy yet");
+    harness.mark_healthy("logs");
     harness.run("logs");
     assert_eq!(harness.alive("logs").iter().filter(|a| a.version() == 1).count(), 4);
 }
@@ -133,6 +135,7 @@ fn system_update_skips_full_nodes_and_stops_on_infeasible_ones() {
     for _ in 0..4 {
         harness.run("logs");
         harness.sync_clients();
+        harness.mark_healthy("logs");
     }
     let alive = harness.alive("logs");
     let mut found: Vec<_> = alive.iter().map(|a| (a.node_id.as_str(), a.version())).collect();

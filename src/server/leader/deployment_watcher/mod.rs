@@ -178,12 +178,20 @@ fn unrecoverable_failure(view: &View<'_>) -> Option<FailureReason> {
     let is_unrecoverable = |alloc: &&Arc<Allocation>| {
         let Some(group) = groups.get(&alloc.task_group) else { return false };
         let no_deadline = group.progress_deadline.0 == 0;
-        is_unhealthy(alloc)
-            && alloc.next_allocation.is_empty()
+        alloc.next_allocation.is_empty()
             && !alloc.is_server_terminal()
-            && (no_deadline || !may_be_replaced(alloc))
+            && (fails_system_job(alloc)
+                || (is_unhealthy(alloc) && (no_deadline || !may_be_replaced(alloc))))
     };
     view.allocs.iter().any(|alloc| is_unrecoverable(&alloc)).then_some(FailureReason::Unhealthy)
+}
+
+/// Whether the allocation belongs to a system job and will never become healthy. System jobs are
+/// not rescheduled, so this fails the deployment at once.
+fn fails_system_job(alloc: &Allocation) -> bool {
+    let is_system = alloc.job.as_ref().is_some_and(|job| job.kind == stead_model::JobType::System);
+    let has_failed = alloc.client_status == stead_model::ClientStatus::Failed;
+    is_system && (is_unhealthy(alloc) || (has_failed && healthy_since(alloc).is_none()))
 }
 
 /// Whether reschedule attempts remain. A group without a policy waits for the deadline, because an
@@ -205,10 +213,14 @@ fn fail(view: &View<'_>, reason: FailureReason) -> Action {
         FailureReason::NoProgress => "Failed due to progress deadline",
         FailureReason::Unhealthy => "Failed due to unhealthy allocations",
     };
-    let reverts = view.deployment.task_groups.values().any(|group| {
+    let reverts = view.deployment.task_groups.iter().any(|(name, group)| {
+        let is_fatal =
+            |alloc: &Arc<Allocation>| alloc.task_group == *name && fails_system_job(alloc);
         let caused_failure = match reason {
             FailureReason::NoProgress => lacks_progress(group),
-            FailureReason::Unhealthy => group.unhealthy_allocs > 0,
+            FailureReason::Unhealthy => {
+                group.unhealthy_allocs > 0 || view.allocs.iter().any(is_fatal)
+            }
         };
         caused_failure && group.auto_revert
     });
@@ -375,6 +387,17 @@ mod tests {
         let actions = reconcile(&view, &mut WatcherState::default(), NOW);
         let [Action::Fail(update, None)] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(update.status_description, "Failed due to unhealthy allocations");
+    }
+
+    #[test]
+    fn failed_system_alloc_fails_and_reverts_at_once() {
+        let running = deployment(|group| group.auto_revert = true);
+        let mut failed = Allocation::clone(&alloc("a", None, 0));
+        failed.client_status = ClientStatus::Failed;
+        failed.job = Some(Arc::new(Job { kind: stead_model::JobType::System, ..Job::default() }));
+        let view = view(&running, vec![Arc::new(failed)]);
+        let actions = reconcile(&view, &mut WatcherState::default(), NOW);
+        assert!(matches!(actions[..], [Action::Fail(_, Some(_))]), "{actions:?}");
     }
 
     #[test]
