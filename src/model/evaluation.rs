@@ -10,6 +10,10 @@ use super::metric::AllocMetric;
 use super::plan::PlanAnnotations;
 use super::time::{Nanos, Timestamp};
 
+/// Start of the status description of an evaluation that failed because the scheduler cannot process
+/// its job. The cause follows. The CLI matches this text.
+pub const SET_ASIDE_PREFIX: &str = "job is set aside: ";
+
 /// A request to reconcile a job's allocations with its specification. Empty fields are omitted, as
 /// in Nomad.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -126,6 +130,11 @@ impl Evaluation {
     /// Returns the key of the job.
     pub fn job_key(&self) -> JobKey {
         JobKey::new(self.namespace.as_str(), self.job_id.as_str())
+    }
+
+    /// Returns the cause if this evaluation set its job aside.
+    pub fn set_aside_cause(&self) -> Option<&str> {
+        self.status_description.strip_prefix(SET_ASIDE_PREFIX)
     }
 
     /// Whether the status is final.

@@ -17,6 +17,8 @@
 //! - `secrets/`: the keyring for variables and workload identities.
 //! - `management_token.rs`: the derived management token and its file.
 //! - `restore.rs`: replaces the state with a snapshot while the loops are paused.
+//! - `revive.rs`: retries a failed job that is registered again unchanged.
+//! - `set_aside.rs`: keeps a job that crashes the scheduler from stopping the agent.
 //!
 //! Every state change goes through [`Server::propose`] on the leader, which notifies the affected
 //! loops, so idle loops never poll. A notification is only a hint: the loop then reads the latest
@@ -37,9 +39,12 @@ mod error;
 pub mod leader;
 mod management_token;
 mod propose;
+mod purge;
 mod restore;
+mod revive;
 mod scheduler_view;
 pub mod secrets;
+mod set_aside;
 mod worker;
 
 use std::path::Path;

@@ -9,7 +9,7 @@ use stead_model::{
     EvalId, EvalStatus, EvalTrigger, Evaluation, Index, Job, JobKey, Nanos, Plan, PlanResult,
     Timestamp,
 };
-use stead_scheduler::{Outcome, schedule};
+use stead_scheduler::Outcome;
 use stead_state::{FirstPlan, Operation, Reply};
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::mpsc;
@@ -18,6 +18,7 @@ use super::error::ServerError;
 use super::leader::evals;
 use super::leader::evals::eval_broker::{Delivery, WaiterId};
 use super::scheduler_view::SchedulerView;
+use super::set_aside::{self, CrashMarker};
 use super::{Server, now, scheduler_config};
 
 /// Processes evaluations until `stop` is cancelled.
@@ -73,8 +74,12 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
             // The evaluation was cancelled or garbage-collected in the meantime.
             return Ok(());
         };
-        let job = state.job(&eval.job_key()).cloned();
-        let outcome = decide(server, &SchedulerView(state), &current, job);
+        let snapshot = SchedulerView(state);
+        let outcome = match decide_stored(server, &snapshot, &current) {
+            Ok(outcome) => outcome,
+            Err(cause) => return finish_set_aside(server, &snapshot, &current, &cause).await,
+        };
+        drop(snapshot);
         match submit(server, &current, outcome).await? {
             None => return Ok(()),
             Some(result) => {
@@ -87,18 +92,51 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
     fail_after_conflicts(server, eval).await
 }
 
+/// Schedules an evaluation of a stored job. The error is the cause for setting the job aside.
+fn decide_stored(
+    server: &Server,
+    snapshot: &SchedulerView,
+    eval: &Evaluation,
+) -> Result<Outcome, String> {
+    let (state, key) = (&snapshot.0, eval.job_key());
+    if let Some(cause) = set_aside::earlier_cause(state, eval) {
+        return Err(cause);
+    }
+    let work = || decide(server, snapshot, eval, state.job(&key).cloned());
+    let is_inherited = server.loops().is_some_and(|loops| eval.create_index <= loops.epoch.since);
+    let result = if is_inherited {
+        CrashMarker::new(server.directory(), state, &key).attempt(work)
+    } else {
+        work()
+    };
+    result.inspect_err(|cause| tracing::error!(job = %eval.job_id, %cause, "job was set aside"))
+}
+
+async fn finish_set_aside(
+    server: &Server,
+    snapshot: &SchedulerView,
+    eval: &Evaluation,
+    cause: &str,
+) -> Result<(), ServerError> {
+    let intent = set_aside::fallback(&snapshot.0, eval, cause, now());
+    server.propose(intent).await?;
+    // The evaluation now holds the cause.
+    CrashMarker::new(server.directory(), &snapshot.0, &eval.job_key()).remove();
+    Ok(())
+}
+
 fn decide(
     server: &Server,
     snapshot: &SchedulerView,
     eval: &Evaluation,
     job: Option<Arc<Job>>,
-) -> Outcome {
+) -> Result<Outcome, String> {
     let config = scheduler_config(&snapshot.0);
     let input = snapshot.input(eval, job, &config, &server.inner.node_sets);
     let start = stead_sys::clock::monotonic();
-    let mut outcome = schedule(&input, stead_sys::ids::random_u64(), now());
+    let mut outcome = set_aside::schedule(&input, now())?;
     record_allocation_time(&mut outcome, start.elapsed());
-    outcome
+    Ok(outcome)
 }
 
 /// Sets each placement's allocation time to the mean over the evaluation.
@@ -233,7 +271,7 @@ impl Server {
         if !self.is_leading() || is_paused || snapshot.has_job(&job.key()) {
             return None;
         }
-        let outcome = decide(self, &snapshot, eval, Some(Arc::clone(job)));
+        let outcome = decide(self, &snapshot, eval, Some(Arc::clone(job))).ok()?;
         let is_self_contained =
             outcome.follow_ups.is_empty() && outcome.plan.node_preemptions.is_empty();
         let evals = resulting_evals(eval, &outcome);

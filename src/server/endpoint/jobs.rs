@@ -9,14 +9,13 @@ use stead_model::plan::PlanAnnotations;
 use stead_model::{
     AllocMetric, ClientStatus, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Timestamp,
 };
-use stead_scheduler::schedule;
 use stead_state::{Command, Operation, Reply, RowTable, State, apply};
 use stead_sys::error;
 
 use super::new_eval;
 use crate::propose::Proposed;
 use crate::scheduler_view::SchedulerView;
-use crate::{Server, ServerError, now, scheduler_config};
+use crate::{Server, ServerError, now, revive, scheduler_config, set_aside};
 
 /// A request to register a job.
 #[derive(Debug, Clone, Default)]
@@ -103,7 +102,8 @@ impl JobChanged {
 }
 
 impl Server {
-    /// Registers a job, creating a new version if its specification changed.
+    /// Registers a job, creating a new version if its specification changed. An unchanged job
+    /// whose deployment or allocations have failed is tried again.
     pub async fn register_job(&self, request: RegisterJob) -> Result<JobChanged, ServerError> {
         let RegisterJob { mut job, submission, enforce_index, eval_priority, .. } = request;
         let state = self.state();
@@ -111,8 +111,12 @@ impl Server {
             preserve(&mut job, existing, request.kept);
         }
         admit(&state, &job)?;
+        let preparation = preparation(&state, &job, enforce_index);
         // Holding the snapshot during the proposal would pin every row that is replaced meanwhile.
         drop(state);
+        if let Some(intent) = preparation {
+            self.propose(intent).await?;
+        }
         let eval = (!job.is_parent()).then(|| {
             let eval = new_eval(&job, EvalTrigger::JobRegister, now());
             Box::new(Evaluation { priority: eval_priority.unwrap_or(eval.priority), ..eval })
@@ -139,6 +143,10 @@ impl Server {
         eval.annotate_plan = true;
         // Run the real registration on a private copy of the state.
         let mut would_be = State::clone(&state);
+        if let Some(intent) = preparation(&state, &job, None) {
+            apply(&mut would_be, &Command { time: now(), intent }, state.index() + 1);
+        }
+        let index = would_be.index() + 1;
         let intent = Operation::RegisterJob {
             job: Box::new(job),
             submission: None,
@@ -147,7 +155,7 @@ impl Server {
             first_plan: None,
         };
         let command = Command { time: now(), intent };
-        if let Reply::Refused(error) = apply(&mut would_be, &command, state.index() + 1).reply {
+        if let Reply::Refused(error) = apply(&mut would_be, &command, index).reply {
             return Err(error.into());
         }
         let after = would_be.job(&key).cloned().ok_or_else(ServerError::job_not_found)?;
@@ -155,7 +163,7 @@ impl Server {
         let config = scheduler_config(&state);
         let job = Some(Arc::clone(&after));
         let input = snapshot.input(&eval, job, &config, &self.inner.node_sets);
-        let outcome = schedule(&input, stead_sys::ids::random_u64(), now());
+        let outcome = set_aside::schedule(&input, now()).map_err(ServerError::Invalid)?;
         Ok(DryRun {
             job_modify_index: before.as_ref().map_or(0, |job| job.job_modify_index),
             next_launch: after.periodic.as_ref().and_then(|periodic| periodic.next_launch(now())),
@@ -168,18 +176,36 @@ impl Server {
     }
 
     /// Stops a job, or purges it with all its versions. As in Nomad, a missing job is not an error
-    /// and yields a zero result.
+    /// and yields a zero result. Purging a periodic or parameterized job also purges its launches,
+    /// except running ones.
     pub async fn deregister_job(
         &self,
         key: &JobKey,
         request: DeregisterJob,
     ) -> Result<JobChanged, ServerError> {
-        let state = self.state();
-        let Some(job) = state.job(key).cloned() else { return Ok(JobChanged::default()) };
-        let mut eval = new_eval(&job, EvalTrigger::JobDeregister, now());
+        let job = self.state().job(key).cloned();
+        let Some(job) = job else { return Ok(JobChanged::default()) };
+        if !(request.purge && job.is_parent()) {
+            return self.deregister_one(&job, request).await;
+        }
+        // The launches go first, so that an interrupted purge can be repeated.
+        self.purge_launches(key, request).await?;
+        let changed = self.deregister_one(&job, request).await?;
+        // The job may have launched once more in the meantime.
+        self.purge_launches(key, request).await?;
+        Ok(changed)
+    }
+
+    /// Stops or purges `job` alone.
+    pub(crate) async fn deregister_one(
+        &self,
+        job: &Job,
+        request: DeregisterJob,
+    ) -> Result<JobChanged, ServerError> {
+        let mut eval = new_eval(job, EvalTrigger::JobDeregister, now());
         eval.priority = request.eval_priority.unwrap_or(eval.priority);
         let intent = Operation::DeregisterJob {
-            key: key.clone(),
+            key: job.key(),
             purge: request.purge,
             eval: (!job.is_parent()).then(|| Box::new(eval)),
             no_shutdown_delay: request.no_shutdown_delay,
@@ -302,6 +328,27 @@ impl Server {
         let intent = Operation::ScaleJob { key, group, count, event, enforce_index, eval };
         self.propose(intent).await.map(|proposed| JobChanged::from_proposed(&proposed))
     }
+}
+
+/// Returns the operation that must precede the registration of `job`, if any.
+fn preparation(state: &State, job: &Job, enforce_index: Option<Index>) -> Option<Operation> {
+    let stored = state.job(&job.key())?;
+    if revive::is_stable_without_deployment(state, stored) {
+        let (key, version) = (job.key(), stored.version);
+        return Some(Operation::SetJobStability { key, version, stable: true });
+    }
+    let revival = revive::revival(state, stored, now())?;
+    // Only the state machine knows whether the specification has changed, so try it on a copy.
+    let intent = Operation::RegisterJob {
+        job: Box::new(job.clone()),
+        submission: None,
+        enforce_index,
+        eval: None,
+        first_plan: None,
+    };
+    let command = Command { time: now(), intent };
+    let reply = apply(&mut state.clone(), &command, state.index() + 1).reply;
+    matches!(reply, Reply::Job { version, .. } if version == stored.version).then_some(revival)
 }
 
 /// Copies the preserved counts and resources from the existing version.

@@ -30,6 +30,8 @@ pub(crate) struct Harness {
 struct NodeBehaviour {
     /// Client status to report, by job ID. Other jobs are running and healthy.
     by_job: HashMap<String, ClientStatus>,
+    /// Like `by_job`, for one version of a job. Takes precedence.
+    by_version: HashMap<(String, u64), ClientStatus>,
     /// Nodes that send no updates.
     silent: Vec<NodeId>,
 }
@@ -148,6 +150,11 @@ impl Harness {
         self.behaviour.lock().expect("the lock is not poisoned").by_job.insert(job.into(), status);
     }
 
+    pub(crate) fn set_version_status(&self, job: &str, version: u64, status: ClientStatus) {
+        let mut behaviour = self.behaviour.lock().expect("the lock is not poisoned");
+        behaviour.by_version.insert((job.into(), version), status);
+    }
+
     pub(crate) fn silence(&self, node: &str) {
         self.behaviour.lock().expect("the lock is not poisoned").silent.push(NodeId::from(node));
     }
@@ -189,7 +196,11 @@ fn status_update(alloc: &Allocation, behaviour: &NodeBehaviour) -> Option<Alloca
         update.client_status = ClientStatus::Complete;
         return Some(update);
     }
-    let wanted = behaviour.by_job.get(&alloc.job_id).copied().unwrap_or(ClientStatus::Running);
+    let of_version = behaviour.by_version.get(&(alloc.job_id.clone(), alloc.version()));
+    let wanted = of_version
+        .or_else(|| behaviour.by_job.get(&alloc.job_id))
+        .copied()
+        .unwrap_or(ClientStatus::Running);
     let healthy = wanted == ClientStatus::Running;
     // Like real clients, also report health for groups that a drain could migrate.
     let is_service = alloc.job.as_ref().is_some_and(|job| job.kind == JobType::Service);

@@ -3,6 +3,7 @@
 
 pub(crate) mod harness;
 
+mod failures;
 mod lifecycle;
 mod nodes;
 mod rollouts;

@@ -2,9 +2,11 @@
 //!
 //! An object is retained while another depends on it. An evaluation is deleted with its
 //! allocations, a job with all its evaluations, and a node once it has no running allocations.
+//! Recent failures are retained for longer (`failures.rs`).
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod failures;
 pub(crate) mod runner;
 
 use std::collections::BTreeSet;
@@ -18,6 +20,8 @@ use stead_model::{
 };
 use stead_state::{Operation, State};
 
+use self::failures::{RecentFailures, ended_at};
+
 /// Retention periods of terminal objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thresholds {
@@ -25,7 +29,7 @@ pub struct Thresholds {
     pub eval: Nanos,
     /// Evaluations of batch jobs and their allocations.
     pub batch_eval: Nanos,
-    /// Dead jobs, measured from their submission.
+    /// Dead jobs, measured from the end of their last allocation.
     pub job: Nanos,
     /// Nodes that are down.
     pub node: Nanos,
@@ -95,9 +99,10 @@ impl Garbage {
 /// Finds the objects that can be deleted at `now`.
 pub fn garbage(state: &State, retention: &Thresholds, now: Timestamp) -> Garbage {
     let mut found = Garbage::default();
-    jobs(state, retention, now, &mut found);
-    evals(state, retention, now, &mut found);
-    for deployment in state.deployments() {
+    let failures = RecentFailures::find(state, retention.job, now);
+    jobs(state, retention, &failures, now, &mut found);
+    evals(state, retention, &failures, now, &mut found);
+    for deployment in state.deployments().filter(|d| !failures.deployments.contains(&d.id)) {
         let live = state
             .allocs_by_deployment(&deployment.id)
             .any(|a| !found.allocs.contains(&a.id) && !a.is_terminal());
@@ -146,12 +151,19 @@ fn is_old(since: Timestamp, retention: Nanos, now: Timestamp) -> bool {
 }
 
 /// Collects dead jobs with their evaluations, allocations and deployments.
-fn jobs(state: &State, retention: &Thresholds, now: Timestamp, found: &mut Garbage) {
+fn jobs(
+    state: &State,
+    retention: &Thresholds,
+    failures: &RecentFailures,
+    now: Timestamp,
+    found: &mut Garbage,
+) {
     let collectable = |job: &&Arc<Job>| {
         job.status == JobStatus::Dead
             && (job.stop || matches!(job.kind, JobType::Batch | JobType::Sysbatch))
             && (job.stop || !job.is_parent())
-            && is_old(job.submit_time, retention.job, now)
+            && is_old(ended_at(state, job), retention.job, now)
+            && !failures.jobs.contains(&job.key())
     };
     for job in state.jobs().filter(collectable) {
         let key = job.key();
@@ -174,14 +186,20 @@ fn jobs(state: &State, retention: &Thresholds, now: Timestamp, found: &mut Garba
     }
 }
 
-fn evals(state: &State, retention: &Thresholds, now: Timestamp, found: &mut Garbage) {
+fn evals(
+    state: &State,
+    retention: &Thresholds,
+    failures: &RecentFailures,
+    now: Timestamp,
+    found: &mut Garbage,
+) {
     let new: Vec<&Arc<Evaluation>> =
         state.evals().filter(|eval| !found.evals.contains(&eval.id)).collect();
     for eval in new {
         let job = state.job(&eval.job_key());
         let is_batch = matches!(eval.kind.as_str(), "batch" | "sysbatch");
         let retention = if is_batch { retention.batch_eval } else { retention.eval };
-        if !is_eval_collectable(eval, retention, now) {
+        if !is_eval_collectable(eval, retention, now) || failures.evals.contains(&eval.id) {
             continue;
         }
         let allocs: Vec<&Arc<Allocation>> = state.allocs_by_eval(&eval.id).collect();
@@ -198,7 +216,9 @@ fn evals(state: &State, retention: &Thresholds, now: Timestamp, found: &mut Garb
                 })
         };
         let collectable = |alloc: &&&Arc<Allocation>| {
-            is_alloc_collectable(alloc, job, retention, now) && !is_current_batch(alloc)
+            is_alloc_collectable(alloc, job, retention, now)
+                && !is_current_batch(alloc)
+                && !failures.allocs.contains(&alloc.id)
         };
         let gone: Vec<AllocId> = allocs
             .iter()
