@@ -3,19 +3,55 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
+use stead_model::regexp::{Pattern, parse_cost};
+
+/// Maximum size of one compiled pattern, in bytes.
+const MAX_SIZE: usize = 10 << 20;
+/// Maximum size of all compiled patterns of one job or filter, in bytes.
+const MAX_TOTAL_SIZE: usize = 32 << 20;
 
 /// Compiles a pattern. Common errors use Go's error text.
 ///
 /// Go and the `regex` crate both reject look-around and backreferences. Go also limits repeat
 /// counts to 1000, which is enforced here.
 pub fn compile(text: &str) -> Result<Regex, String> {
-    let prefix = "error parsing regexp";
-    match Regex::new(text) {
-        Ok(regex) => match excessive_repeat(text) {
-            Some(repeat) => Err(format!("{prefix}: invalid repeat count: `{repeat}`")),
-            None => Ok(regex),
-        },
-        Err(error) => Err(format!("{prefix}: {}", reason(text, &error.to_string()))),
+    Compiler::default().compile(text).map(|pattern| pattern.regex().clone())
+}
+
+/// Compiles the patterns of one job or filter, within a shared budget.
+#[derive(Debug, Default)]
+pub(crate) struct Compiler {
+    /// Compiled bytes so far, with the time spent on parsing converted to bytes.
+    used: usize,
+}
+
+impl Compiler {
+    /// Like [`compile`], but fails once the budget is exhausted.
+    pub(crate) fn compile(&mut self, text: &str) -> Result<Pattern, String> {
+        let prefix = "error parsing regexp";
+        self.used = self.used.saturating_add(parse_cost(text).saturating_mul(8));
+        if self.is_exhausted() {
+            return Err("the regular expressions are too large in total".to_owned());
+        }
+        match Pattern::new(text, MAX_SIZE) {
+            Ok(pattern) => {
+                self.used += pattern.size();
+                match excessive_repeat(text) {
+                    Some(repeat) => Err(format!("{prefix}: invalid repeat count: `{repeat}`")),
+                    None => Ok(pattern),
+                }
+            }
+            Err(error) => {
+                if matches!(error, regex::Error::CompiledTooBig(_)) {
+                    self.used += MAX_SIZE;
+                }
+                Err(format!("{prefix}: {}", reason(text, &error.to_string())))
+            }
+        }
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.used > MAX_TOTAL_SIZE
     }
 }
 

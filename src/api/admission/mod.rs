@@ -1,6 +1,6 @@
 //! Job admission: turns a submitted job into the job that is written to the Raft log.
 //!
-//! The steps run in Nomad's order:
+//! A job beyond the bounds of `limits` is rejected first. The other steps run in Nomad's order:
 //!
 //! 1. Fill in defaults (`job`).
 //! 2. Add Connect sidecars (`connect`).
@@ -21,6 +21,7 @@ use super::job::{self, Job};
 mod connect;
 mod errors;
 mod implied;
+mod limits;
 mod unsupported;
 mod validate;
 mod warnings;
@@ -126,6 +127,10 @@ pub fn admit(
     dropped: &[String],
     context: &AdmissionContext,
 ) -> Result<(stead_model::Job, Warnings), AdmissionError> {
+    let violations = limits::check(&job);
+    if !violations.is_empty() {
+        return Err(AdmissionError::Rules(violations));
+    }
     let region = job.region.as_deref().unwrap_or_default();
     if !region.is_empty() && region != "global" && region != context.region {
         return Err(AdmissionError::Region);
@@ -148,6 +153,7 @@ pub fn admit(
     implied::constraints(&mut job);
     implied::identities(&mut job);
     validate::job(&job, unknown_type.as_deref(), context, &mut errors);
+    limits::canaries(&job, context.limits.max_count, &mut errors);
     if !errors.is_empty() {
         return Err(AdmissionError::Rules(errors));
     }

@@ -8,6 +8,8 @@
 
 use std::fmt::Write as _;
 
+use stead_sys::text::escape_controls;
+
 use super::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
 use crate::number::quote;
 
@@ -182,9 +184,9 @@ impl Writer {
             DiffType::Edited => format!("{} => {}", quote(&field.old), quote(&field.new)),
         };
         let marker = self.color.marker(field.kind);
-        let gap = longest - field.name.len();
-        let mut line =
-            format!("{:indent$}{marker}{:pad$}{}: {:gap$}{value}", "", "", field.name, "");
+        let gap = " ".repeat(longest - field.name.len());
+        let name = escape_controls(&field.name, &[]);
+        let mut line = format!("{:indent$}{marker}{:pad$}{name}: {gap}{value}", "", "");
         if !field.annotations.is_empty() {
             let annotations = self.color.annotations(&field.annotations);
             write!(line, " ({annotations})").unwrap_or_default();
@@ -194,7 +196,8 @@ impl Writer {
 
     fn object(&mut self, object: &ObjectDiff, indent: usize, pad: usize) {
         let marker = self.color.marker(object.kind);
-        self.line(&format!("{:indent$}{marker}{:pad$}{} {{", "", "", object.name));
+        let name = escape_controls(&object.name, &[]);
+        self.line(&format!("{:indent$}{marker}{:pad$}{name} {{", "", ""));
         if object.fields.is_empty() && object.objects.is_empty() {
             self.line("");
         }

@@ -1,13 +1,13 @@
 //! Evaluation of filter expressions. Pure: no I/O, clock or randomness.
 
-use std::cell::Cell;
 use std::collections::HashMap;
 
 use serde_json::Value;
 
+use super::budget::Budget;
 use super::schema::{FieldType, Member};
 use super::{Collection, Expression, Match, Operator, Selector};
-use crate::{number, regexp};
+use crate::number;
 
 /// An evaluation error. The messages are those of `go-bexpr`, except for `TooLong`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,16 +28,13 @@ pub enum EvalError {
     Operator(String),
 }
 
-/// Cost of compiling a regular expression, in steps.
-const REGEX_COST: u64 = 100;
-
 pub(super) fn matches(
     expression: &Expression,
     object: &Value,
     shape: &FieldType,
-    steps: &Cell<u64>,
+    budget: &Budget,
 ) -> Result<bool, EvalError> {
-    Scope { object, shape, names: HashMap::new(), steps }.evaluate(expression)
+    Scope { object, shape, names: HashMap::new(), budget }.evaluate(expression)
 }
 
 /// The value bound to a name inside `any … { }` or `all … { }`.
@@ -55,7 +52,7 @@ struct Scope<'v> {
     object: &'v Value,
     shape: &'v FieldType,
     names: HashMap<String, Binding>,
-    steps: &'v Cell<u64>,
+    budget: &'v Budget,
 }
 
 /// The result of resolving a selector.
@@ -71,13 +68,7 @@ enum Resolved<'v> {
 
 impl<'v> Scope<'v> {
     fn evaluate(&self, expression: &Expression) -> Result<bool, EvalError> {
-        let is_pattern = matches!(
-            expression,
-            Expression::Match(Match { operator: Operator::Matches | Operator::NotMatches, .. })
-        );
-        let cost = if is_pattern { REGEX_COST } else { 1 };
-        let left = self.steps.get().checked_sub(cost);
-        self.steps.set(left.ok_or(EvalError::TooLong)?);
+        self.budget.spend(1)?;
         match expression {
             Expression::Or(terms) => self.any_is(terms, true),
             Expression::And(terms) => self.any_is(terms, false).map(|found| !found),
@@ -112,6 +103,7 @@ impl<'v> Scope<'v> {
     }
 
     fn find(&self, path: &[String]) -> Result<Resolved<'v>, EvalError> {
+        self.budget.spend(path.iter().map(String::len).sum::<usize>() / 64)?;
         let (mut value, mut shape) = (self.object, self.shape);
         let pointer = || format!("/{}", path.join("/"));
         for (at, part) in path.iter().enumerate() {
@@ -159,10 +151,14 @@ impl<'v> Scope<'v> {
         };
         match found {
             Resolved::Missing => Ok(condition.operator.result_for_missing()),
-            Resolved::Omitted => match_omitted(condition),
-            Resolved::Value(value, shape) => apply(condition, value, shape),
-            Resolved::Key(key) => apply(condition, &Value::String(key), &FieldType::Text),
-            Resolved::Index(index) => apply(condition, &Value::from(index), &FieldType::Int),
+            Resolved::Omitted => match_omitted(condition, self.budget),
+            Resolved::Value(value, shape) => apply(condition, value, shape, self.budget),
+            Resolved::Key(key) => {
+                apply(condition, &Value::String(key), &FieldType::Text, self.budget)
+            }
+            Resolved::Index(index) => {
+                apply(condition, &Value::from(index), &FieldType::Int, self.budget)
+            }
         }
     }
 
@@ -187,8 +183,11 @@ impl<'v> Scope<'v> {
             Value::Null => Vec::new(),
             _ => return Err(not_a_collection(collection)),
         };
+        self.budget.spend(elements.len() * path.len())?;
         let is_map = value.is_object();
+        let names_cost: usize = self.names.keys().map(|name| 2 + name.len() / 64).sum();
         for (key, element) in elements {
+            self.budget.spend(names_cost + collection.first.len() / 64)?;
             let mut names = self.names.clone();
             if let Some(second) = &collection.second {
                 names.insert(collection.first.clone(), key);
@@ -211,13 +210,13 @@ fn not_a_collection(collection: &Collection) -> EvalError {
 }
 
 /// Evaluates a match against a field that the JSON omits because it is zero.
-fn match_omitted(condition: &Match) -> Result<bool, EvalError> {
+fn match_omitted(condition: &Match, budget: &Budget) -> Result<bool, EvalError> {
     let zero = ["", "0", "false"].contains(&condition.value.as_str());
     Ok(match condition.operator {
         Operator::Equal => zero,
         Operator::NotEqual => !zero,
-        Operator::Matches => compile(&condition.value)?.is_match(""),
-        Operator::NotMatches => !compile(&condition.value)?.is_match(""),
+        Operator::Matches => budget.is_match(&condition.value, "")?,
+        Operator::NotMatches => !budget.is_match(&condition.value, "")?,
         Operator::In
         | Operator::NotIn
         | Operator::IsEmpty
@@ -227,14 +226,21 @@ fn match_omitted(condition: &Match) -> Result<bool, EvalError> {
     })
 }
 
-fn apply(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
+fn apply(
+    condition: &Match,
+    value: &Value,
+    shape: &FieldType,
+    budget: &Budget,
+) -> Result<bool, EvalError> {
+    let searched = value.as_array().map_or(0, Vec::len) + value.as_str().map_or(0, str::len) / 256;
+    budget.spend((1 + searched) * (1 + condition.value.len() / 256) - 1)?;
     match condition.operator {
         Operator::Equal => equal(condition, value, shape),
         Operator::NotEqual => equal(condition, value, shape).map(|is| !is),
         Operator::In => contains(condition, value, shape),
         Operator::NotIn => contains(condition, value, shape).map(|is| !is),
-        Operator::Matches => matches_pattern(condition, value, shape),
-        Operator::NotMatches => matches_pattern(condition, value, shape).map(|is| !is),
+        Operator::Matches => matches_pattern(condition, value, shape, budget),
+        Operator::NotMatches => matches_pattern(condition, value, shape, budget).map(|is| !is),
         Operator::IsEmpty => is_empty(condition, value, shape),
         Operator::IsNotEmpty => is_empty(condition, value, shape).map(|is| !is),
         Operator::IsNil => is_nil(condition, value, shape),
@@ -308,21 +314,20 @@ fn contains(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool,
     }
 }
 
-fn compile(pattern: &str) -> Result<regex::Regex, EvalError> {
-    regexp::compile(pattern).map_err(|reason| {
-        let pattern = number::quote(pattern);
-        EvalError::Operator(format!("failed to compile regular expression {pattern}: {reason}"))
-    })
-}
-
-fn matches_pattern(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {
-    let pattern = compile(&condition.value)?;
+fn matches_pattern(
+    condition: &Match,
+    value: &Value,
+    shape: &FieldType,
+    budget: &Budget,
+) -> Result<bool, EvalError> {
+    // As in Nomad, an invalid pattern is reported before an invalid type.
+    let is_match = budget.is_match(&condition.value, value.as_str().unwrap_or_default())?;
     if shape.kind(value) != "string" {
         let name = shape.type_name(value);
         let reason = format!("value of type {name} is not convertible to []byte");
         return Err(EvalError::Operator(reason));
     }
-    Ok(pattern.is_match(value.as_str().unwrap_or_default()))
+    Ok(is_match)
 }
 
 fn is_empty(condition: &Match, value: &Value, shape: &FieldType) -> Result<bool, EvalError> {

@@ -7,37 +7,33 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod budget;
 mod eval;
 mod parse;
 mod schema;
 
-use std::cell::Cell;
-
+use budget::Budget;
 pub use eval::EvalError;
 pub use parse::ParseError;
 pub use schema::FieldType;
 use serde_json::Value;
 
-/// Evaluation budget of one filter across all objects. About one second of CPU time.
-const MAX_STEPS: u64 = 10_000_000;
-
 /// A parsed filter expression.
 #[derive(Debug)]
 pub struct Filter {
     expression: Expression,
-    /// Remaining evaluation budget.
-    steps: Cell<u64>,
+    budget: Budget,
 }
 
 impl Filter {
     /// Parses an expression.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        Ok(Self { expression: parse::parse(text)?, steps: Cell::new(MAX_STEPS) })
+        Ok(Self { expression: parse::parse(text)?, budget: Budget::default() })
     }
 
     /// Returns whether `object` matches. Each call uses up part of the filter's evaluation budget.
     pub fn matches(&self, object: &Value, shape: &FieldType) -> Result<bool, EvalError> {
-        eval::matches(&self.expression, object, shape, &self.steps)
+        eval::matches(&self.expression, object, shape, &self.budget)
     }
 }
 

@@ -8,6 +8,10 @@ use std::fmt;
 use super::{Collection, Expression, Match, Operator, Selector};
 
 const MAX_DEPTH: usize = 100;
+/// Maximum length of an expression, in bytes.
+const MAX_BYTES: usize = 256 << 10;
+/// Maximum number of errors that are reported.
+const MAX_ERRORS: usize = 20;
 
 /// A syntax error in a filter expression, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -15,6 +19,9 @@ const MAX_DEPTH: usize = 100;
 pub struct ParseError(String);
 
 pub(super) fn parse(text: &str) -> Result<Expression, ParseError> {
+    if text.len() > MAX_BYTES {
+        return Err(ParseError(format!("expression is longer than {MAX_BYTES} bytes")));
+    }
     let mut parser = Parser { text, ..Parser::default() };
     parser.space();
     let expression = parser.or(0);
@@ -73,6 +80,9 @@ impl<'a> Parser<'a> {
 
     /// Records an error that backtracking does not discard.
     fn fail(&mut self, at: usize, rule: &str, reason: &str) {
+        if self.errors.len() >= MAX_ERRORS {
+            return;
+        }
         let text = format!("{}: rule \"{rule}\": {reason}", Position(self.text, at));
         if !self.errors.contains(&text) {
             self.errors.push(text);

@@ -4,6 +4,7 @@
 
 mod hostile;
 mod jobspec;
+mod limits;
 mod oracle;
 mod plan;
 mod refused;
