@@ -77,8 +77,11 @@ pub(super) async fn job_of_kind(
     prefix: &str,
     kind: JobKind,
 ) -> Result<JobRef, Failure> {
+    // The whole of an overlong ID would not fit into the URL.
+    let start = &prefix[..prefix.floor_char_boundary(stead_model::job_alias::MAX_PLAIN_ID_BYTES)];
     let mut jobs: Vec<JobStub> =
-        get(client, "/v1/jobs", &[("prefix", prefix)], "Error querying jobs").await?;
+        get(client, "/v1/jobs", &[("prefix", start)], "Error querying jobs").await?;
+    jobs.retain(|job| start == prefix || job.id.starts_with(prefix));
     let kind = match kind {
         JobKind::Any => "",
         JobKind::Periodic => {

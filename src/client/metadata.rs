@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use stead_model::meta;
 use stead_model::node::MetaChange;
 use stead_sys::fs;
 
@@ -43,6 +44,16 @@ impl Metadata {
         meta
     }
 
+    /// Checks the limits, unless the metadata is no larger than `before`. Metadata that is already
+    /// too large can therefore be reduced.
+    pub(crate) fn check_growth(&self, before: &Self) -> Result<(), String> {
+        let (all, before) = (self.all(), before.all());
+        if all.len() <= before.len() && meta::size(&all) <= meta::size(&before) {
+            return Ok(());
+        }
+        meta::check(&all)
+    }
+
     /// Returns the values that were set at run time.
     pub fn dynamic(&self) -> BTreeMap<&str, &str> {
         let set = |(key, value)| Some((String::as_str(key), Option::as_deref(value)?));
@@ -65,6 +76,15 @@ impl Metadata {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn oversized_metadata_can_shrink_but_not_grow() {
+        let set = |key: &str| [(key.to_owned(), Some("x".repeat(meta::MAX_BYTES)))].into();
+        let large = Metadata::default().with(set("a"));
+        let larger = large.with(set("b"));
+        assert!(larger.check_growth(&large).unwrap_err().contains("too large"));
+        assert_eq!(large.check_growth(&larger), Ok(()));
+    }
 
     #[test]
     fn dynamic_metadata_overrides_static_and_persists() {

@@ -3,7 +3,9 @@
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_sys::text::{self, EncodingError};
 
+use super::body_limits;
 use super::error::HttpError;
 
 /// Decodes a body. As in Nomad, keys are case-insensitive, unknown keys are ignored and an empty
@@ -12,12 +14,42 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, HttpError> 
     stead_api::decode::from_value(parse(body)?).map_err(decode_error)
 }
 
-/// Parses a body into an untyped value.
+/// Parses a body into an untyped value. It may come from a file in any encoding of [`text`].
 pub(crate) fn parse(body: &Bytes) -> Result<Value, HttpError> {
     if body.is_empty() {
         return Err(HttpError::bad_request("Request body is empty"));
     }
-    stead_api::decode::parse(body).map_err(decode_error)
+    let decoded = text::decode(body);
+    let json: &[u8] = match &decoded {
+        Ok(text) => text.as_bytes(),
+        // The parser reports the position.
+        Err(EncodingError::Utf8 { .. }) => body,
+        Err(error) => return Err(HttpError::bad_request(format!("invalid request body: {error}"))),
+    };
+    body_limits::check(json).map_err(HttpError::bad_request)?;
+    stead_api::decode::parse(json).map_err(decode_error)
+}
+
+/// Like [`decode`], for a small request whose free-form fields are stored.
+pub(crate) fn decode_small<T: DeserializeOwned>(body: &Bytes) -> Result<T, HttpError> {
+    const MAX_BYTES: usize = 256 << 10;
+    if body.len() > MAX_BYTES {
+        let text = format!("request body has {} bytes; the limit is {MAX_BYTES}", body.len());
+        return Err(HttpError::bad_request(text));
+    }
+    decode(body)
+}
+
+/// Checks a name that is stored and displayed.
+pub(crate) fn check_name(field: &str, name: &str) -> Result<(), HttpError> {
+    const MAX_BYTES: usize = 512;
+    if name.len() > MAX_BYTES || name.contains(char::is_control) {
+        return Err(HttpError::bad_request(format!(
+            "invalid {field} \"{}\": expected at most {MAX_BYTES} bytes without control characters",
+            text::excerpt(name)
+        )));
+    }
+    Ok(())
 }
 
 /// Decodes an optional body.

@@ -17,6 +17,7 @@
 mod admin_socket;
 mod blocking_query;
 mod body;
+mod body_limits;
 mod context;
 mod error;
 mod forwarder;

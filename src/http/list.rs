@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use stead_api::filter::{FieldType, Filter};
+use stead_sys::tasks::cpu_bound;
 
 use super::error::HttpError;
 use super::query::Query;
@@ -71,6 +72,15 @@ pub(crate) fn filtered<N>(
             "failed to create result paginator: failed to read filter expression: {error}"
         ))
     })?;
+    // A filter may take a second, during which this worker thread must not hold up other requests.
+    cpu_bound(|| matching(&filter, rows, filter_view))
+}
+
+fn matching<N>(
+    filter: &Filter,
+    rows: Vec<(String, N)>,
+    filter_view: impl Fn(&N) -> Value,
+) -> Result<Vec<(String, N)>, HttpError> {
     let mut kept = Vec::new();
     for (key, row) in rows {
         let matches = filter.matches(&filter_view(&row), &FieldType::Noun).map_err(|error| {

@@ -3,6 +3,7 @@
 //! Each request opens its own connection: a command sends few requests, and a blocking query must
 //! not delay another request. Connection errors use the same wording as Nomad's CLI.
 
+mod job_path;
 pub mod tls;
 
 use std::time::Duration;
@@ -419,6 +420,8 @@ impl Client {
     /// Returns the request target: `path` and `query`, plus the configured namespace and region
     /// unless already present.
     fn target(&self, path: &str, query: &Query<'_>) -> String {
+        let aliased = job_path::with_alias(path);
+        let path = aliased.as_deref().unwrap_or(path);
         let mut pairs: Vec<(&str, &str)> = query.to_vec();
         let (_, path_query) = path.split_once('?').unwrap_or((path, ""));
         let is_in_path =

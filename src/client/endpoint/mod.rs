@@ -102,6 +102,7 @@ impl ClientEndpoint {
             let mut meta = endpoint.meta.lock().unwrap_or_else(PoisonError::into_inner);
             if !change.is_empty() {
                 let changed = meta.with(change);
+                changed.check_growth(&meta).map_err(|reason| ClientError::Several(vec![reason]))?;
                 changed.save(&endpoint.client.settings.state_dir).map_err(|error| {
                     let text = format!("failed to persist node metadata: {error}");
                     ClientError::File { text, missing: false }

@@ -11,7 +11,7 @@ use crate::middleware::permissions::RouteAuth;
 use crate::query::{Query, unescape};
 use crate::request::variable_key;
 use crate::response::HandlerResult;
-use stead_model::{JobKey, VariableKey};
+use stead_model::{JobKey, VariableKey, job_alias};
 
 pub(crate) type BufferedHandler = for<'a> fn(Call<'a>) -> BoxFuture<'a, HandlerResult>;
 pub(crate) type UploadHandler = for<'a> fn(Upload<'a>) -> BoxFuture<'a, HandlerResult>;
@@ -70,9 +70,18 @@ impl<'a> Call<'a> {
         Some(self.id()).filter(|rest| !rest.is_empty()).ok_or_else(HttpError::unknown_path)
     }
 
-    /// Returns the job in the path.
+    /// Returns the job in the path, which names it by ID or, if the ID is overlong, by alias.
     pub(super) fn job(&self) -> Result<JobKey, HttpError> {
-        Ok(JobKey::new(self.query.namespace(), unescape(self.rest()?).as_str()))
+        let key = JobKey::new(self.query.namespace(), unescape(self.rest()?).as_str());
+        if !key.id.starts_with(job_alias::PREFIX) {
+            return Ok(key);
+        }
+        let state = self.cx.state()?;
+        let aliased = state.jobs().find(|job| {
+            job.namespace == *key.namespace
+                && job_alias::alias(job.id.as_bytes()).is_some_and(|alias| alias == *key.id)
+        });
+        Ok(aliased.filter(|_| state.job(&key).is_none()).map_or(key, |job| job.key()))
     }
 
     /// Returns the variable in the path.

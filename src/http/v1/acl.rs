@@ -170,7 +170,7 @@ pub(crate) async fn delete_role(cx: &Context, id: &str) -> HandlerResult {
 }
 
 pub(crate) async fn put_role(cx: &Context, query: &Query, id: &str, body: &Bytes) -> HandlerResult {
-    let request: RoleRequest = body::decode(body)?;
+    let request: RoleRequest = body::decode_small(body)?;
     if !id.is_empty() && request.id != id {
         return Err(HttpError::bad_request("ACL role ID does not match request path"));
     }

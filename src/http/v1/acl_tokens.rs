@@ -178,7 +178,7 @@ pub(crate) async fn put(
     accessor: &str,
     body: &Bytes,
 ) -> HandlerResult {
-    let request: TokenRequest = body::decode(body)?;
+    let request: TokenRequest = body::decode_small(body)?;
     if !accessor.is_empty() && request.accessor_id != accessor {
         return Err(HttpError::bad_request("ACL token accessor does not match request path"));
     }

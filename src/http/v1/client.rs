@@ -65,6 +65,8 @@ pub(crate) async fn metadata(cx: &Context, query: &Query) -> HandlerResult {
 pub(crate) async fn set_metadata(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let request: MetadataRequest = body::decode(body)?;
     check_node_id(cx, &request.node_id)?;
+    let set = request.meta.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+    stead_model::meta::check(&set.collect()).map_err(HttpError::bad_request)?;
     check_keys(&request.meta)?;
     response::plain(query, &call_node(cx, NodeRequest::Metadata(request.meta)).await?)
 }

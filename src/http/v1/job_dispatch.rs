@@ -77,6 +77,9 @@ async fn run_dispatch(
 ) -> HandlerResult {
     job_submission::check_registration_enabled(cx, query)?;
     let token = query.text("idempotency_token").to_owned();
+    body::check_name("idempotency token", &token)?;
+    body::check_name("ID prefix", &options.id_prefix)?;
+    stead_model::meta::check(&options.meta).map_err(HttpError::bad_request)?;
     let options = Dispatch { idempotency_token: token, ..options };
     let done = cx.server()?.dispatch_job(key, &options).await.map_err(HttpError::from_server)?;
     response::indexed(

@@ -97,7 +97,7 @@ pub(crate) async fn scale(
     key: &JobKey,
     body: &Bytes,
 ) -> HandlerResult {
-    let request: ScaleRequest = body::decode(body)?;
+    let request: ScaleRequest = body::decode_small(body)?;
     let name = request.target.get("Group").map(String::as_str).unwrap_or_default();
     if name.is_empty() {
         return Err(HttpError::bad_request("missing task group name for scaling action"));

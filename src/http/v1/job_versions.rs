@@ -142,7 +142,8 @@ pub(crate) async fn tag(
     body: &Bytes,
 ) -> HandlerResult {
     let state = cx.state()?;
-    let request: TagRequest = body::decode(body)?;
+    let request: TagRequest = body::decode_small(body)?;
+    body::check_name("tag name", &unescape(name))?;
     let latest = || state.job(key).map(|job| job.version).unwrap_or_default();
     let version = if request.latest { latest() } else { request.version };
     set_tag(cx, query, key, name, Some(NewTag { version, description: request.description })).await

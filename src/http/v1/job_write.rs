@@ -171,7 +171,8 @@ pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes) -> H
     if job.id().is_empty() {
         return Err(HttpError::bad_request("Job must have a valid ID"));
     }
-    if job.id() != &*key.id {
+    // Admission reports an overlong ID, for which the path has an alias.
+    if job.id() != &*key.id && job.id().len() <= stead_model::job_alias::MAX_PLAIN_ID_BYTES {
         return Err(HttpError::bad_request("Job ID does not match"));
     }
     let (job, warnings) =

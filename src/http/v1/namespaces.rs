@@ -83,7 +83,7 @@ pub(crate) async fn read(cx: &Context, query: &Query, name: &str) -> HandlerResu
 }
 
 pub(crate) async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
-    let namespace: Namespace = body::decode(body)?;
+    let namespace: Namespace = body::decode_small(body)?;
     if path.is_some_and(|name| name != namespace.name) {
         return Err(HttpError::bad_request("Namespace name does not match request path"));
     }

@@ -42,7 +42,7 @@ pub(crate) async fn read(cx: &Context, query: &Query, name: &str) -> HandlerResu
 }
 
 pub(crate) async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> HandlerResult {
-    let pool: NodePool = body::decode(body)?;
+    let pool: NodePool = body::decode_small(body)?;
     let name = pool.name.as_str();
     if path.is_some_and(|path| path != name) {
         return Err(HttpError::bad_request("Node pool name does not match request path"));

@@ -143,7 +143,7 @@ fn update_response(query: &Query, done: &NodeChanged) -> HandlerResult {
 }
 
 pub(crate) async fn drain(cx: &Context, query: &Query, id: &NodeId, body: &Bytes) -> HandlerResult {
-    let request: DrainRequest = body::decode(body)?;
+    let request: DrainRequest = body::decode_small(body)?;
     let spec = request.drain_spec.map(|spec| DrainStrategy {
         deadline: spec.deadline,
         ignore_system_jobs: spec.ignore_system_jobs,
