@@ -38,7 +38,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
 fn contains(all: &Value, one: &Value, fuel: &mut Fuel) -> Result<bool, String> {
     Ok(match (all, one) {
         (Value::List(list), _) => {
-            fuel.spend(1 + list.len() / 4)?;
+            let length = if let Value::Text(text) = one { text.len() } else { 0 };
+            fuel.spend((1 + list.len() / 4).saturating_mul(1 + length / 1024))?;
             list.iter().any(|item| match (item, one) {
                 (Value::Text(item), Value::Text(one)) => item == one,
                 #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
@@ -95,6 +96,7 @@ fn explode(call: &mut Call<'_, '_>) -> Outcome {
     let all = Map::new(&Type::Text, &Any);
     for (key, value) in call.map(0)?.entries() {
         let Key::Text(path) = key else { continue };
+        call.fuel.spend(1 + path.len() / 4)?;
         let mut map = all.clone();
         let mut parts = path.split(|byte| *byte == b'/').peekable();
         while let Some(part) = parts.next() {
@@ -134,6 +136,7 @@ fn group(call: &mut Call<'_, '_>, field: &str) -> Outcome {
             Value::List(list) => list.to_vec(),
             _ => vec![field_value],
         };
+        call.fuel.spend(keys.len())?;
         for key in keys.iter().filter_map(Key::of) {
             groups.entry(key).or_default().push(item.clone());
         }

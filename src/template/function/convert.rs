@@ -32,7 +32,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         if call.bytes(0).is_empty() {
             Ok(empty_map())
         } else {
-            yaml::decode(call.text(0)?, call.fuel)
+            yaml::decode(call.text(0)?.trim_start_matches('\u{feff}'), call.fuel)
         }
     }),
     fixed(&["toJSON"], &[Any], |call| {

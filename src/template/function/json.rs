@@ -30,6 +30,7 @@ impl Style {
 
 /// Parses JSON, decoding every number as a float.
 pub(super) fn decode(text: &[u8]) -> Result<Value, String> {
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
     let json: Json = serde_json::from_slice(text).map_err(|error| {
         format!("invalid JSON on line {}, column {}", error.line(), error.column())
     })?;

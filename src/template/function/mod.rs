@@ -1,7 +1,7 @@
 //! The template functions beyond Go's built-ins, one file per topic.
 //!
 //! The operand is the last argument, so that it can be piped in. Error messages may name a lookup
-//! key but never include other values, which may be secret.
+//! key but never include other values, which may be secret. The evaluator redacts computed keys.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -26,8 +26,8 @@ mod yaml;
 
 use std::collections::BTreeMap;
 
-use ::regex::Regex;
 use sha2::{Digest as _, Sha256};
+use stead_model::regexp::Pattern;
 use stead_model::{Timestamp, glob};
 
 use super::data_source::{DataResult, DataSource};
@@ -97,7 +97,7 @@ pub(crate) struct Functions<'k> {
     /// Number of random blocks generated so far.
     draws: u64,
     /// Cache of compiled regular expressions.
-    patterns: BTreeMap<String, Regex>,
+    patterns: BTreeMap<String, Pattern>,
     /// Whether the current time was read.
     pub is_dated: bool,
 }
@@ -166,6 +166,13 @@ impl Library for Functions<'_> {
         let function = find(name).ok_or("function is not defined")?;
         (function.run)(&mut Call { values, functions: self, fuel })
     }
+
+    fn has_read_secrets(&self) -> bool {
+        self.reads.iter().any(|(dependency, status)| {
+            status == DependencyStatus::Known
+                && matches!(dependency, Dependency::Variable(_) | Dependency::File(_))
+        })
+    }
 }
 
 /// A function call in progress. The arguments have been checked against the signature.
@@ -222,7 +229,11 @@ fn checked_text(text: impl AsRef<[u8]>) -> Outcome {
 }
 
 fn check_length(length: usize) -> Result<(), String> {
-    if length > super::go::MAX_TEXT { Err("string is too long".to_owned()) } else { Ok(()) }
+    if length > super::go::MAX_TEXT {
+        Err("string is too long: the limit is 16 MiB".to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 /// Collects `pieces`, failing if there are more than `MAX_ITEMS`.

@@ -1,9 +1,10 @@
 //! Regular expressions. As in Go, `\d`, `\w`, `\s` and `\b` match ASCII only.
 //! Pure: no I/O, clock or randomness.
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
+use stead_model::regexp::{MAX_PATTERN_BYTES, Pattern, parse_cost};
 
-use super::{Call, Function, Outcome, checked_text, fixed};
+use super::{Call, Function, Outcome, check_length, checked_text, fixed};
 use crate::go::Type::Text;
 use crate::go::Value;
 
@@ -12,11 +13,11 @@ const MAX_SIZE: usize = 2 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["regexMatch"], &[Text, Text], |call| {
-        Ok(Value::Bool(compile(call)?.is_match(call.text(1)?)))
+        Ok(Value::Bool(compile(call)?.regex().is_match(call.text(1)?)))
     }),
     fixed(&["regexReplaceAll"], &[Text, Text, Text], |call| {
-        let (pattern, with, text) = (compile(call)?, call.text(1)?, call.text(2)?);
-        replace(&pattern, text, with)
+        let (with, text) = (call.text(1)?, call.text(2)?);
+        replace(call, text, with)
     }),
 ];
 
@@ -25,37 +26,48 @@ const COMPILE_COST: usize = 10_000;
 /// Maximum number of cached expressions.
 const MAX_CACHED_PATTERNS: usize = 64;
 
-/// Compiles the first argument, charging fuel in proportion to the pattern and input lengths.
-pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
-    let pattern = call.text(0)?;
-    let text: usize = (1..call.values.len()).map(|at| call.bytes(at).len()).sum();
-    call.fuel.spend(200 + pattern.len().saturating_mul(text) / 256)?;
+/// Compiles the first argument, and charges the fuel for one search through the other arguments.
+pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Pattern, String> {
+    let text = call.text(0)?;
     // Templates often apply the same pattern to every item of a list.
-    if let Some(cached) = call.functions.patterns.get(pattern) {
-        return Ok(cached.clone());
-    }
-    call.fuel.spend(COMPILE_COST)?;
-    let read = read(pattern)?;
-    if call.functions.patterns.len() < MAX_CACHED_PATTERNS {
-        call.functions.patterns.insert(pattern.to_owned(), read.clone());
-    }
-    Ok(read)
+    let pattern = if let Some(cached) = call.functions.patterns.get(text) {
+        cached.clone()
+    } else {
+        call.fuel.spend(COMPILE_COST + parse_cost(text))?;
+        let compiled = pattern(text);
+        call.fuel.spend(compiled.as_ref().map_or(MAX_SIZE, Pattern::size) / 16)?;
+        let compiled = compiled?;
+        if call.functions.patterns.len() < MAX_CACHED_PATTERNS {
+            call.functions.patterns.insert(text.to_owned(), compiled.clone());
+        }
+        compiled
+    };
+    let length: usize = (1..call.values.len()).map(|at| call.bytes(at).len()).sum();
+    call.fuel.spend(200 + pattern.search_cost(length))?;
+    Ok(pattern)
 }
 
 /// Compiles a pattern in Go's syntax.
-pub(super) fn read(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(&translate(pattern)?).size_limit(MAX_SIZE).build().map_err(|error| {
+pub(super) fn read(text: &str) -> Result<Regex, String> {
+    pattern(text).map(|pattern| pattern.regex().clone())
+}
+
+fn pattern(text: &str) -> Result<Pattern, String> {
+    if text.len() > MAX_PATTERN_BYTES {
+        return Err(format!("the pattern is longer than {MAX_PATTERN_BYTES} bytes"));
+    }
+    Pattern::new(&translate(text)?, MAX_SIZE).map_err(|error| {
         let message = error.to_string();
         format!("error parsing regexp: {}", message.lines().last().unwrap_or("invalid pattern"))
     })
 }
 
-/// Replaces every match. `$1` and `${name}` refer to capture groups.
-pub(super) fn replace(pattern: &Regex, text: &str, replacement: &str) -> Outcome {
-    // Reject an oversized result before building it.
-    let matches = if replacement.len() > 16 { pattern.find_iter(text).count() } else { 1 };
-    super::check_length(matches.saturating_mul(replacement.len()))?;
-    checked_text(pattern.replace_all(text, replacement).as_bytes())
+/// Replaces every match of the first argument. `$1` and `${name}` refer to capture groups.
+pub(super) fn replace(call: &mut Call<'_, '_>, text: &str, replacement: &str) -> Outcome {
+    checked_text(compile(call)?.replace_all(text, replacement, |length, steps| {
+        check_length(length)?;
+        call.fuel.spend(steps)
+    })?)
 }
 
 /// Translates a pattern from Go's syntax to that of the `regex` crate.

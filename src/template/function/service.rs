@@ -61,7 +61,11 @@ fn instances(call: &mut Call<'_, '_>, at: usize, choice: Option<(usize, &[u8])>)
     let result = call.functions.source.service(name, region);
     let dependency = Dependency::Service(name.to_owned(), region.map(str::to_owned));
     let mut found = call.functions.read(dependency, result)?.unwrap_or_default();
+    // Each call copies the instances.
+    let tags = found.iter().flat_map(|service| &service.tags);
+    call.fuel.spend(16 * found.len() + tags.map(|tag| 1 + tag.len() / 16).sum::<usize>())?;
     if let Some((count, key)) = choice {
+        call.fuel.spend(found.len().saturating_mul(key.len() / 16))?;
         found.sort_by_cached_key(|service| service.priority(key));
         found.truncate(count);
     }

@@ -1,5 +1,7 @@
 //! String functions: case, trimming, splitting and joining. Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeSet;
+
 use unicode_segmentation::UnicodeSegmentation as _;
 
 use super::{
@@ -13,10 +15,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["toUpper"], &[Text], |call| checked_text(upper(call.text(0)?))),
     fixed(&["toTitle"], &[Text], |call| checked_text(title(call.text(0)?))),
     fixed(&["trimSpace"], &[Text], |call| checked_text(call.text(0)?.trim())),
-    fixed(&["trim"], &[Text, Text], |call| {
-        let letters = call.text(0)?;
-        checked_text(call.text(1)?.trim_matches(|c| letters.contains(c)))
-    }),
+    fixed(&["trim"], &[Text, Text], trim),
     fixed(&["trimPrefix"], &[Text, Text], |call| {
         let text = call.bytes(1);
         checked_text(text.strip_prefix(call.bytes(0)).unwrap_or(text))
@@ -33,6 +32,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["join"], &[Text, Type::TEXTS], join),
     fixed(&["indent"], &[Int, Text], indent),
 ];
+
+/// Removes the characters of the first argument from both ends of the second.
+pub(super) fn trim(call: &mut Call<'_, '_>) -> Outcome {
+    let mut letters = BTreeSet::new();
+    letters.extend(call.text(0)?.chars());
+    checked_text(call.text(1)?.trim_matches(|c| letters.contains(&c)))
+}
 
 /// Converts to upper case like Go, which leaves characters with a multi-character mapping
 /// unchanged.

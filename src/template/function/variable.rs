@@ -61,7 +61,11 @@ fn read(call: &mut Call<'_, '_>, if_missing: DependencyStatus) -> Result<Option<
         call.functions.reads.record(Dependency::Variable(variable_path), if_missing);
         return Ok(None);
     }
-    Ok(call.functions.read(Dependency::Variable(variable_path), result)?.flatten())
+    let found = call.functions.read(Dependency::Variable(variable_path), result)?.flatten();
+    // Each call copies the items.
+    let items = found.iter().flat_map(|variable| &variable.items.0);
+    call.fuel.spend(items.map(|(key, text)| key.len() + text.len()).sum::<usize>() / 16)?;
+    Ok(found)
 }
 
 /// Lists the variables under a prefix. An empty result is recorded with `if_empty` as its status.
@@ -73,6 +77,7 @@ fn list(call: &mut Call<'_, '_>, if_empty: DependencyStatus) -> Outcome {
     let result = call.functions.source.variables(&variable_path);
     let dependency = Dependency::Variables(variable_path);
     let found = call.functions.read(dependency.clone(), result)?.unwrap_or_default();
+    call.fuel.spend(8 * found.len())?;
     if found.is_empty() {
         call.functions.reads.record(dependency, if_empty);
     }

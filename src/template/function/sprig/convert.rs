@@ -4,7 +4,7 @@ use super::super::text::pieces;
 use super::super::{
     Function, MAX_ITEMS, Outcome, checked_join, checked_text, collect_bounded, fixed, variadic,
 };
-use super::{stringify, texts};
+use super::{charged, texts};
 use crate::go::Type::{Any, Int, Text};
 use crate::go::{Key, List, Map, Value, parse_float, parse_int};
 
@@ -14,9 +14,9 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["int64"], &[Any], |call| Ok(Value::Int64(to_int(call.value(0))))),
     fixed(&["float64"], &[Any], |call| Ok(Value::Float(float(call.value(0))))),
     fixed(&["toDecimal"], &[Any], |call| {
-        Ok(Value::Int64(parse_int(&stringify(call.value(0))?, 8).unwrap_or(0)))
+        Ok(Value::Int64(parse_int(&charged(call.value(0), call.fuel)?, 8).unwrap_or(0)))
     }),
-    fixed(&["toStrings"], &[Any], |call| Ok(Value::texts(texts(call.value(0))?))),
+    fixed(&["toStrings"], &[Any], |call| Ok(Value::texts(texts(call.value(0), call.fuel)?))),
     fixed(&["splitList"], &[Text, Text], |call| {
         Ok(Value::texts(pieces(call.text(1)?, call.text(0)?)?))
     }),
@@ -46,7 +46,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
             _ => return checked_text(""),
         };
         let numbers = steps(from, to.saturating_add(toward(from, to)), step)?;
-        checked_join(&texts(&Value::List(numbers))?, b" ")
+        checked_join(&texts(&Value::List(numbers), call.fuel)?, b" ")
     }),
 ];
 

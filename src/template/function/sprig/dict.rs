@@ -7,7 +7,7 @@ use super::super::collection::{MergePrecedence, merge};
 use super::super::json::{self, Style};
 use super::super::{Call, Function, Outcome, checked_text, fixed, variadic};
 use super::list::copy;
-use super::{list, stringify};
+use super::{charged, check_items, list};
 use crate::go::Type::{self, Any, Text};
 use crate::go::{Key, Map, Value};
 
@@ -18,7 +18,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         let map = Map::new(&Text, &Any);
         for pair in call.values.chunks(2) {
             let value = pair.get(1).cloned().unwrap_or_else(|| Value::text(""));
-            map.set(Key::text(stringify(&pair[0])?), value)?;
+            map.set(Key::text(charged(&pair[0], call.fuel)?), value)?;
         }
         Ok(Value::Map(map))
     }),
@@ -47,6 +47,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         let mut keys = Vec::new();
         for at in 0..call.values.len() {
             keys.extend(call.map(at)?.entries().into_iter().map(|(key, _)| key.value()));
+            check_items(keys.len())?;
         }
         Ok(Value::List(crate::go::List::flat(&Text, keys)))
     }),

@@ -2,7 +2,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use super::super::{Call, Function, Outcome, checked_join, fixed, variadic};
-use super::{items, list, texts};
+use super::{check_items, items, list, texts};
 use crate::go::Type::{self, Any, Int, Text};
 use crate::go::{List, Value, same};
 
@@ -75,6 +75,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         let mut all = Vec::new();
         for at in 0..call.values.len() {
             all.extend_from_slice(items(call, at, "concat")?);
+            check_items(all.len())?;
         }
         list(all)
     }),
@@ -87,9 +88,11 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
             items(call, 1, "chunk")?.chunks(size).map(|part| list(part.iter().cloned())).collect();
         Ok(Value::List(List::new(&Type::LIST, chunks?)?))
     }),
-    fixed(&["join"], &[Text, Any], |call| checked_join(&texts(call.value(1))?, call.bytes(0))),
+    fixed(&["join"], &[Text, Any], |call| {
+        checked_join(&texts(call.value(1), call.fuel)?, call.bytes(0))
+    }),
     fixed(&["sortAlpha"], ONE, |call| {
-        let mut all = texts(call.value(0))?;
+        let mut all = texts(call.value(0), call.fuel)?;
         all.sort();
         Ok(Value::texts(all))
     }),

@@ -15,8 +15,8 @@ mod text;
 mod url;
 mod version;
 
-use super::{Call, Function, Outcome};
-use crate::go::{List, Type, Value, print};
+use super::{Call, Function, MAX_ITEMS, Outcome, check_length};
+use crate::go::{Fuel, List, Type, Value, print};
 
 pub(super) const TABLES: &[&[Function]] = &[
     text::FUNCTIONS,
@@ -40,12 +40,39 @@ fn stringify(value: &Value) -> Result<String, String> {
 
 /// Converts the non-nil items of a list to strings. Any other non-nil value becomes a single
 /// string.
-fn texts(value: &Value) -> Result<Vec<String>, String> {
-    match value {
-        Value::List(list) => list.iter().filter(|item| !item.is_nil()).map(stringify).collect(),
-        _ if value.is_nil() => Ok(Vec::new()),
-        _ => Ok(vec![stringify(value)?]),
+fn texts(value: &Value, fuel: &mut Fuel) -> Result<Vec<String>, String> {
+    let items: &[Value] = match value {
+        Value::List(list) => list,
+        _ => std::slice::from_ref(value),
+    };
+    collect_texts(items.iter().filter(|item| !item.is_nil()).map(|item| charged(item, fuel)))
+}
+
+/// Like [`stringify`], for a string that the function does not return and is not charged for.
+fn charged(value: &Value, fuel: &mut Fuel) -> Result<String, String> {
+    let text = stringify(value)?;
+    fuel.spend(text.len() / 16)?;
+    Ok(text)
+}
+
+/// Collects strings, and fails as soon as their total length exceeds the limit.
+fn collect_texts(
+    texts: impl Iterator<Item = Result<String, String>>,
+) -> Result<Vec<String>, String> {
+    let mut length = 0;
+    let checked = texts.map(|text| {
+        length += text.as_ref().map_or(0, String::len);
+        check_length(length).and(text)
+    });
+    checked.collect()
+}
+
+/// Fails if a list of `length` items would be too long.
+fn check_items(length: usize) -> Result<(), String> {
+    if i64::try_from(length).is_ok_and(|length| length <= MAX_ITEMS) {
+        return Ok(());
     }
+    Err(format!("result has more than {MAX_ITEMS} elements"))
 }
 
 /// Builds a list of arbitrary values.

@@ -7,11 +7,11 @@ use sha1::Sha1;
 use sha2::{Digest as _, Sha256, Sha512};
 
 use super::super::encoding::{decode, hex};
-use super::super::text::{replace, upper};
+use super::super::text::{replace, trim, upper};
 use super::super::{
-    Call, Function, Outcome, check_length, checked_join, checked_text, fixed, variadic,
+    Call, Function, MAX_ITEMS, Outcome, check_length, checked_join, checked_text, fixed, variadic,
 };
-use super::stringify;
+use super::{collect_texts, stringify};
 use crate::go::Type::{Any, Int, Text};
 use crate::go::{Value, quote};
 
@@ -45,10 +45,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         checked_text(call.text(0)?.split_whitespace().collect::<String>())
     }),
     fixed(&["trim"], &[Text], |call| checked_text(call.text(0)?.trim())),
-    fixed(&["trimall", "trimAll"], &[Text, Text], |call| {
-        let letters = call.text(0)?;
-        checked_text(call.text(1)?.trim_matches(|c| letters.contains(c)))
-    }),
+    fixed(&["trimall", "trimAll"], &[Text, Text], trim),
     fixed(&["trimPrefix"], &[Text, Text], |call| {
         let text = call.bytes(1);
         checked_text(text.strip_prefix(call.bytes(0)).unwrap_or(text))
@@ -149,9 +146,8 @@ fn words(text: &str, ends: fn(char) -> bool, change: fn(&str) -> String) -> Stri
 
 /// Formats the non-nil arguments and joins them with spaces.
 fn join_formatted(call: &Call<'_, '_>, show: impl Fn(&Value) -> Result<String, String>) -> Outcome {
-    let shown: Result<Vec<String>, String> =
-        call.values.iter().filter(|value| !value.is_nil()).map(show).collect();
-    checked_join(&shown?, b" ")
+    let shown = call.values.iter().filter(|value| !value.is_nil()).map(show);
+    checked_join(&collect_texts(shown)?, b" ")
 }
 
 fn indent(call: &Call<'_, '_>) -> Result<String, String> {
@@ -208,6 +204,9 @@ fn wrap(text: &str, width: i64, line_end: &str, long: LongWords) -> Outcome {
                 (end, (end + 1).min(letters.len()))
             }
         };
+        if i64::try_from(lines.len()) == Ok(MAX_ITEMS) {
+            return Err(format!("result has more than {MAX_ITEMS} lines"));
+        }
         lines.push(letters[at..end].iter().collect());
         at = next;
     }

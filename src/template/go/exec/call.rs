@@ -9,13 +9,25 @@ use super::argument::convert;
 use super::{Run, Signature};
 
 /// Returns the fuel cost of passing or returning `value`.
-fn weight(value: &Value) -> usize {
+pub(super) fn weight(value: &Value) -> usize {
     match value {
         Value::Text(text) => text.len() / 16,
         Value::List(list) => list.len() / 4,
         Value::Map(map) => map.len() / 4,
         _ => 0,
     }
+}
+
+/// Returns the fuel cost of the elements of a list or map that a function has created. Each is an
+/// allocation, so this bounds the memory of a render.
+fn growth(arguments: &[Value], result: &Value) -> usize {
+    let elements = |value: &Value| match value {
+        Value::List(list) => list.len(),
+        Value::Map(map) => map.len(),
+        _ => 0,
+    };
+    // A lookup in a container returns elements that already exist.
+    if arguments.iter().any(|argument| elements(argument) > 0) { 0 } else { 2 * elements(result) }
 }
 
 /// Source locations for the errors of a call.
@@ -62,9 +74,11 @@ impl<'t> Run<'t> {
             (Some(_), _) => builtin::call(name, &arguments, &mut self.fuel),
             (None, _) => self.library.call(name, &arguments, &mut self.fuel),
         };
-        let result = result
-            .map_err(|cause| self.error(spans.call, format!("error calling {name}: {cause}")))?;
-        self.spend(spans.call, weight(&result))?;
+        let result = result.map_err(|cause| {
+            let cause = self.redact(name, &arguments, cause);
+            self.error(spans.call, format!("error calling {name}: {cause}"))
+        })?;
+        self.spend(spans.call, weight(&result) + growth(&arguments, &result))?;
         Ok(result)
     }
 
@@ -97,7 +111,10 @@ impl<'t> Run<'t> {
             _ => return Err(self.error(span, "executeTemplate takes a name and at most one value")),
         };
         let outer_output = std::mem::take(&mut self.output);
-        self.template(span, name, dot)?;
+        self.template(span, name, dot).map_err(|error| {
+            let message = self.redact("executeTemplate", &arguments[..1], error.message);
+            TemplateError { message, ..error }
+        })?;
         let written = std::mem::replace(&mut self.output, outer_output);
         Ok(Value::Text(written.into()))
     }

@@ -5,11 +5,12 @@ use super::super::MissingKey;
 use super::super::error::{Span, TemplateError};
 use super::super::value::{Key, Map, Value};
 use super::Run;
+use super::call::weight;
 
 impl Run<'_> {
     /// Follows a chain of names. The arguments are passed to the last one.
     pub(super) fn fields(
-        &self,
+        &mut self,
         span: Span,
         value: Value,
         names: &[String],
@@ -18,7 +19,15 @@ impl Run<'_> {
         let mut value = value;
         for (at, name) in names.iter().enumerate() {
             let arguments = if at + 1 == names.len() { arguments } else { &[] };
+            let is_method = match &value {
+                Value::Map(map) => map.methods().is_some(),
+                other => matches!(other, Value::Object(_)),
+            };
             value = self.field(&value, name, arguments).map_err(|cause| self.error(span, cause))?;
+            // Methods copy their keys and results, except for the values in `scratch`.
+            let result = if is_method && name != "Get" { weight(&value) } else { 0 };
+            let keys = arguments.iter().filter(|argument| matches!(argument, Value::Text(_)));
+            self.spend(span, result + keys.map(weight).sum::<usize>() + usize::from(at > 0))?;
         }
         Ok(value)
     }

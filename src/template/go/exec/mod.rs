@@ -5,6 +5,7 @@ mod call;
 mod field;
 mod pipeline;
 mod range;
+mod redact;
 
 use super::error::{Span, Stage, TemplateError};
 use super::fuel::Fuel;
@@ -34,6 +35,12 @@ pub trait Library {
 
     /// Calls a function with arguments that match its signature.
     fn call(&mut self, name: &str, arguments: &[Value], fuel: &mut Fuel) -> Result<Value, String>;
+
+    /// Returns whether a function has returned data that may be secret. Errors then omit computed
+    /// arguments.
+    fn has_read_secrets(&self) -> bool {
+        false
+    }
 }
 
 /// Whether `name` is a built-in or a library function.

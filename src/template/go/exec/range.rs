@@ -17,6 +17,7 @@ impl<'t> Run<'t> {
                 Box::new((0..).map(Value::Int).zip(items))
             }
             Value::Map(map) => {
+                self.spend(span, map.len() / 4)?;
                 Box::new(map.entries().into_iter().map(|(key, item)| (Key::value(&key), item)))
             }
             Value::Int(_) | Value::Int64(_) | Value::Byte(_) | Value::Uint64(_) => {

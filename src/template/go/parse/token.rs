@@ -49,6 +49,9 @@ pub(super) struct Token {
 const KEYWORDS: [&str; 10] =
     ["block", "break", "continue", "define", "else", "end", "if", "range", "template", "with"];
 
+/// Maximum number of tokens. Each takes up to a few hundred bytes in the syntax tree.
+const MAX_TOKENS: usize = 500_000;
+
 /// Tokenizes `text`. The last token is [`Kind::End`] or [`Kind::Error`].
 pub(super) fn tokens(text: &str, left_delim: &str, right_delim: &str) -> Vec<Token> {
     let mut lexer = Lexer {
@@ -61,11 +64,14 @@ pub(super) fn tokens(text: &str, left_delim: &str, right_delim: &str) -> Vec<Tok
         tokens: Vec::new(),
     };
     let last = match lexer.run() {
+        _ if lexer.tokens.len() > MAX_TOKENS => {
+            lexer.tokens.clear();
+            Kind::Error("the template is too long: it has more than 500,000 tokens")
+        }
         Ok(()) => Kind::End,
         Err(cause) => Kind::Error(cause),
     };
-    lexer.start = lexer.at;
-    lexer.emit(last);
+    lexer.tokens.push(Token { kind: last, span: Span { start: lexer.at, end: lexer.at } });
     lexer.tokens
 }
 
@@ -97,7 +103,9 @@ impl<'a> Lexer<'a> {
     }
 
     fn emit(&mut self, kind: Kind) {
-        self.tokens.push(Token { kind, span: Span { start: self.start, end: self.at } });
+        if self.tokens.len() <= MAX_TOKENS {
+            self.tokens.push(Token { kind, span: Span { start: self.start, end: self.at } });
+        }
         self.start = self.at;
     }
 
@@ -161,7 +169,9 @@ impl<'a> Lexer<'a> {
         self.at += length + 2;
         let (length, trims) = self.closing().ok_or("comment ends before closing delimiter")?;
         self.close(length, trims);
-        self.tokens.pop();
+        if self.tokens.len() <= MAX_TOKENS {
+            self.tokens.pop();
+        }
         Ok(())
     }
 

@@ -7,6 +7,8 @@ use super::pad::Flags;
 
 /// Maximum width and precision, as in Go.
 const MAX_NUMBER: usize = 1_000_000;
+/// Maximum distance between the brackets of an argument index, in bytes.
+const MAX_INDEX_BYTES: usize = 64;
 
 /// The remaining format string and its arguments.
 struct Format<'a> {
@@ -24,7 +26,7 @@ impl Printer {
     pub(super) fn format(&mut self, format: &[u8], values: &[Value]) {
         let mut format =
             Format { rest: format, values, next: 0, is_reordered: false, has_valid_index: true };
-        while let Some(at) = format.rest.iter().position(|byte| *byte == b'%') {
+        while let Some(at) = memchr::memchr(b'%', format.rest).filter(|_| !self.is_full()) {
             let (text, rest) = format.rest.split_at(at);
             self.write(text);
             format.rest = &rest[1..];
@@ -158,7 +160,7 @@ impl Format<'_> {
             return false;
         }
         self.is_reordered = true;
-        let end = self.rest.iter().position(|byte| *byte == b']');
+        let end = self.rest.iter().take(MAX_INDEX_BYTES).position(|byte| *byte == b']');
         let Some(end) = end else {
             self.has_valid_index = false;
             self.rest = &self.rest[1..];

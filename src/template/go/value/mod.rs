@@ -171,7 +171,10 @@ pub fn same(a: &Value, b: &Value, fuel: &mut Fuel) -> Result<bool, String> {
         (Value::Uint64(a), Value::Uint64(b)) => a == b,
         (Value::Float(a), Value::Float(b)) => a == b,
         (Value::Complex(a, i), Value::Complex(b, j)) => a == b && i == j,
-        (Value::Text(a), Value::Text(b)) => a == b,
+        (Value::Text(a), Value::Text(b)) => {
+            fuel.spend(a.len().min(b.len()) / 256)?;
+            a == b
+        }
         (Value::List(a), Value::List(b)) => {
             if a.type_of() != b.type_of() || a.len() != b.len() {
                 return Ok(false);
@@ -187,6 +190,7 @@ pub fn same(a: &Value, b: &Value, fuel: &mut Fuel) -> Result<bool, String> {
             if a.type_of() != b.type_of() || a.len() != b.len() {
                 return Ok(false);
             }
+            fuel.spend(a.len() / 4)?;
             for ((k, a), (l, b)) in a.entries().iter().zip(&b.entries()) {
                 if k != l || !same(a, b, fuel)? {
                     return Ok(false);

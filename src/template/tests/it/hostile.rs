@@ -202,6 +202,27 @@ fn sizes_are_bounded() {
     assert_rejected(&format!("{{{{parseYAML `a0: &a0 [1]\n{bomb}`}}}}"), "too");
 }
 
+#[test]
+fn results_are_bounded_before_they_are_built() {
+    let (references, copies) = ("$1".repeat(400), " $s".repeat(2_000));
+    let large = "{{$s := sprig_repeat 100000 `x`}}";
+    for text in [
+        format!("{large}{{{{regexReplaceAll `(.+)` `{references}` $s}}}}"),
+        format!("{large}{{{{sprig_regexReplaceAll `(.+)` $s `{references}`}}}}"),
+        format!("{large}{{{{regexMatch `(x{{100}}){{100}}y` $s}}}}"),
+        format!(
+            "{large}{{{{$l := sprig_list $s}}}}{{{{range 14}}}}{{{{$l = sprig_concat $l $l}}}}{{{{end}}}}{{{{sprig_toStrings $l}}}}"
+        ),
+        format!("{large}{{{{$l := sprig_list $s}}}}{{{{$s = $l}}}}{{{{sprig_cat{copies}}}}}"),
+        format!("{large}{{{{range $i := 1000}}}}{{{{scratch.Set $s 1}}}}{{{{end}}}}"),
+        "{{range $i := 1000}}{{regexMatch (printf `(?i)[%d]` $i) ``}}{{end}}".to_owned(),
+        "{{1}}".repeat(200_000),
+    ] {
+        assert_rejected(&text, "too long");
+    }
+    assert_rejected("{{regexMatch (sprig_repeat 20000 `a`) ``}}", "longer than 16384 bytes");
+}
+
 /// Every function that a template may call.
 const FUNCTIONS: &str = "and or not eq ne lt le gt ge len index slice print printf println html js urlquery call executeTemplate \
     env mustEnv envOrDefault file plugin writeToFile nomadService nomadServices nomadVar nomadVarExists nomadVarList \

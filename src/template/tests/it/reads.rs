@@ -66,6 +66,24 @@ fn pending_dependency_is_recorded_despite_an_error() {
 }
 
 #[test]
+fn errors_omit_arguments_that_may_be_derived_from_a_secret() {
+    for call in [
+        "file $s",
+        "file (toUpper $s)",
+        "mustEnv $s",
+        "nomadService (print $s `!\"`)",
+        "nomadVar (print $s `@!`)",
+        "sprig_fail (print `bad: ` $s)",
+    ] {
+        let text = format!("{{{{ $s := (nomadVar `app/db`).password.Value }}}}{{{{ {call} }}}}");
+        let error = rendered(&text).output.unwrap_err().to_string();
+        assert!(!error.to_lowercase().contains("hunter2") && error.contains(call), "{error}");
+    }
+    let error = rendered("{{ nomadVar `app/db` }}{{ file `local/x` }}").output.unwrap_err();
+    assert!(error.message.contains("file(local/x): no such file"), "{error}");
+}
+
+#[test]
 fn failed_dependency_is_named_in_the_error() {
     let rendering = rendered("a\n  {{file \"local/none\"}}");
     let error = rendering.output.unwrap_err();
