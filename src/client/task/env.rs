@@ -11,9 +11,15 @@ use std::path::Path;
 
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
+use stead_sys::text::excerpt;
 
 use super::interpolate::Interpolator;
 use crate::workload::TaskCredentials;
+
+/// Maximum length of one `NAME=value` that Linux passes to a program, in bytes.
+const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;
+/// Maximum length of the whole environment, in bytes. Linux allows no more with any stack limit.
+const MAX_TOTAL_BYTES: usize = 6 << 20;
 
 /// Inputs of a task's environment.
 #[derive(Debug, Clone, Copy)]
@@ -103,8 +109,43 @@ pub fn environment(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
         .env
         .iter()
         .map(|(name, value)| (interpolator.fill(name), interpolator.fill(value)));
-    env.extend(task_env);
+    env.extend(until_full(task_env));
     env.into_iter().map(|(name, value)| (sanitize_name(name), value)).collect()
+}
+
+/// Stops after the variable that exceeds the total limit, which [`check`] then reports.
+fn until_full(
+    variables: impl Iterator<Item = (String, String)>,
+) -> impl Iterator<Item = (String, String)> {
+    variables.scan(0, |total, (name, value)| {
+        let has_room = *total <= MAX_TOTAL_BYTES;
+        *total += name.len() + value.len();
+        has_room.then_some((name, value))
+    })
+}
+
+/// Fails if Linux could not pass `env` to a program unchanged. The error quotes no value.
+pub(super) fn check(env: &BTreeMap<String, String>) -> Result<(), String> {
+    let mut total = 0;
+    for (name, value) in env {
+        let length = name.len() + 1 + value.len();
+        total += length;
+        let problem = if name.contains('\0') || value.contains('\0') {
+            "it contains a NUL byte".to_owned()
+        } else if length > MAX_VARIABLE_BYTES {
+            format!("it is longer than {MAX_VARIABLE_BYTES} bytes")
+        } else {
+            continue;
+        };
+        return Err(format!(
+            "invalid environment variable {}: {problem}; hint: pass the value in a file",
+            excerpt(name)
+        ));
+    }
+    if total > MAX_TOTAL_BYTES {
+        return Err(format!("the environment is larger than {} MiB", MAX_TOTAL_BYTES >> 20));
+    }
+    Ok(())
 }
 
 fn add_identity(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
@@ -210,8 +251,8 @@ fn add_metadata(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
         meta.extend(level.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     }
     let interpolator = Interpolator { node: inputs.node, region: inputs.region, env };
-    let filled: Vec<(String, String)> =
-        meta.into_iter().map(|(key, value)| (key.to_owned(), interpolator.fill(value))).collect();
+    let filled = meta.into_iter().map(|(key, value)| (key.to_owned(), interpolator.fill(value)));
+    let filled: Vec<(String, String)> = until_full(filled).collect();
     for (key, value) in filled {
         env.insert(format!("NOMAD_META_{}", key.to_uppercase()), value.clone());
         env.insert(format!("NOMAD_META_{key}"), value);
@@ -329,6 +370,15 @@ mod tests {
         assert!(
             !env.contains_key("NOMAD_JOB_PARENT_ID") && !env.contains_key("secret.db.password")
         );
+    }
+
+    #[test]
+    fn a_value_that_linux_cannot_pass_is_an_error() {
+        let error = |value: &str| check(&build(&[("KEY", value)])).unwrap_err();
+        assert!(error("s3cret\0").contains("KEY: it contains a NUL"));
+        assert!(!error("s3cret\0").contains("s3cret"));
+        assert!(error(&"x".repeat(128 << 10)).contains("longer than"));
+        assert_eq!(check(&build(&[("KEY", "a\n\u{1b}")])), Ok(()));
     }
 
     #[test]

@@ -9,6 +9,12 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use stead_model::Node;
 
+/// Number of substituted bytes after which references in one string stay unexpanded. No environment
+/// variable or argument can be that long.
+const MAX_STRING_BYTES: usize = 256 << 10;
+/// The same for all strings of a driver's configuration.
+pub(super) const MAX_CONFIG_BYTES: usize = 8 << 20;
+
 /// Variables available to one task on this node.
 #[derive(Debug, Clone, Copy)]
 pub struct Interpolator<'a> {
@@ -50,9 +56,15 @@ impl Interpolator<'_> {
 
     /// Substitutes every known variable in `text`. Substituted values are not expanded again.
     pub fn fill(&self, text: &str) -> String {
+        let mut budget = MAX_STRING_BYTES;
+        self.fill_within(text, &mut budget)
+    }
+
+    /// Substitutes variables until `budget` bytes have been inserted.
+    fn fill_within(&self, text: &str, budget: &mut usize) -> String {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
-        while let Some(at) = rest.find("${") {
+        while let Some(at) = rest.find("${").filter(|_| *budget > 0) {
             let (before, from) = rest.split_at(at);
             filled.push_str(before);
             let Some(end) = from.find('}') else {
@@ -63,6 +75,7 @@ impl Interpolator<'_> {
             let name = whole.get(2..end).unwrap_or_default().trim();
             if let Some(value) = self.value(name) {
                 filled.push_str(value);
+                *budget = budget.saturating_sub(value.len());
                 rest = after;
             } else {
                 // The unknown name may contain another `${`, so consume only these two characters.
@@ -76,19 +89,29 @@ impl Interpolator<'_> {
 
     /// Interpolates every string in `value`, except for keys.
     pub fn fill_value(&self, value: &Value) -> Value {
+        let mut budget = MAX_CONFIG_BYTES;
+        self.value_within(value, &mut budget)
+    }
+
+    fn value_within(&self, value: &Value, budget: &mut usize) -> Value {
         match value {
-            Value::String(text) => Value::String(self.fill(text)),
+            Value::String(text) => Value::String(self.fill_within(text, budget)),
             Value::Array(items) => {
-                Value::Array(items.iter().map(|item| self.fill_value(item)).collect())
+                Value::Array(items.iter().map(|item| self.value_within(item, budget)).collect())
             }
-            Value::Object(map) => Value::Object(self.fill_map(map)),
+            Value::Object(map) => Value::Object(self.map_within(map, budget)),
             Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
         }
     }
 
     /// Interpolates every string in `map`, except for keys.
     pub fn fill_map(&self, map: &Map<String, Value>) -> Map<String, Value> {
-        map.iter().map(|(key, value)| (key.clone(), self.fill_value(value))).collect()
+        let mut budget = MAX_CONFIG_BYTES;
+        self.map_within(map, &mut budget)
+    }
+
+    fn map_within(&self, map: &Map<String, Value>, budget: &mut usize) -> Map<String, Value> {
+        map.iter().map(|(key, value)| (key.clone(), self.value_within(value, budget))).collect()
     }
 }
 

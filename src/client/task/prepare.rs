@@ -18,7 +18,7 @@ use stead_sys::error::{self, ErrorKind};
 
 use super::env::{self, Dirs, EnvInputs};
 use super::event::TaskEventKind;
-use super::interpolate::Interpolator;
+use super::interpolate::{Interpolator, MAX_CONFIG_BYTES};
 use super::{image, signal};
 use crate::alloc::dir::AllocDir;
 use crate::artifact::ArtifactError;
@@ -126,7 +126,7 @@ pub enum PrepareError {
          path in the task's config"
     )]
     NoMounts(String),
-    /// A secret reference cannot be resolved.
+    /// A secret reference cannot be resolved, or a value cannot be passed to the task.
     #[error("{0}")]
     Secret(String),
     /// The servers rejected a request for a token or a secret.
@@ -236,6 +236,7 @@ pub(super) async fn prepare(
         // As in Nomad, variables from templates override the job's.
         environment.extend(templates.render().await.map_err(PrepareError::Template)?);
     }
+    env::check(&environment).map_err(PrepareError::Secret)?;
     let interpolator =
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
     let config = config(task_ref.task, interpolator, &sandbox.given)?;
@@ -296,6 +297,10 @@ fn config(
 ) -> Result<Map<String, Value>, PrepareError> {
     let written = task.config.clone().unwrap_or_default();
     let mut config = interpolator.fill_map(&written);
+    if serde_json::to_vec(&config).is_ok_and(|json| json.len() > MAX_CONFIG_BYTES) {
+        let limit = MAX_CONFIG_BYTES >> 20;
+        return Err(PrepareError::Secret(format!("`config` expands to more than {limit} MiB")));
+    }
     check_secrets(task, credentials)?;
     if let Some(auth) = written.get("auth") {
         let env = &credentials.among(interpolator.env);

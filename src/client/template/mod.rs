@@ -17,6 +17,7 @@
 pub mod alloc_refs;
 pub mod change_mode;
 mod data_cache;
+mod env_file;
 mod file_watch;
 pub(crate) mod handle;
 mod notify;
@@ -24,5 +25,6 @@ pub mod paths;
 mod render;
 pub(crate) mod runner;
 mod script;
+mod secrets;
 pub(crate) mod sink;
 mod state;

@@ -8,17 +8,23 @@ use stead_driver::TaskDirs;
 use stead_image::Digest;
 use stead_model::task::Template;
 use stead_model::{Allocation, Timestamp};
+use stead_sys::text::{self, EncodingError};
 use stead_template::{
-    DataResult, DataSource as _, Dependency, Rendering, Settings, SideFile, environment, render,
+    DataResult, DataSource as _, Dependency, Rendering, Settings, SideFile, render,
 };
 
 use super::data_cache::TaskDataSource;
+use super::env_file;
 use super::paths::{self, ConfinedPath};
+use super::secrets::Secrets;
 use super::sink::{self, FilePermissions};
 use crate::task::interpolate::Interpolator;
+use crate::workload::TaskCredentials;
 
 /// Maximum number of missing dependencies listed in a task event.
 const MAX_LISTED_MISSING: usize = 3;
+/// Maximum size of all files of one pass, which are held in memory until they are written.
+const MAX_PASS_BYTES: usize = 64 << 20;
 
 /// Inputs of a render pass.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +37,8 @@ pub(super) struct RenderContext<'a> {
     pub written: &'a BTreeMap<String, String>,
     /// Template functions that are disabled on this node.
     pub denied: &'a [String],
+    pub credentials: &'a TaskCredentials,
+    pub safe_defaults: bool,
 }
 
 /// A rendered file that is ready to be written.
@@ -94,7 +102,9 @@ impl RenderedFile {
 pub(super) struct RenderFailure {
     pub destination: String,
     location: ConfinedPath,
-    is_environment: bool,
+    /// Text of the template, if it has `env = true`. Empty for one that comes from a file.
+    env_template: Option<String>,
+    safe_defaults: bool,
 }
 
 impl RenderFailure {
@@ -103,10 +113,8 @@ impl RenderFailure {
     fn environment(&self, digest: &str) -> Option<Vec<(String, String)>> {
         let bytes =
             sink::read(&self.location).ok().filter(|bytes| Digest::of(bytes).hex() == digest)?;
-        if !self.is_environment {
-            return Some(Vec::new());
-        }
-        environment::parse(&String::from_utf8_lossy(&bytes)).ok()
+        let Some(source) = &self.env_template else { return Some(Vec::new()) };
+        env_file::stored_variables(&bytes, source, self.safe_defaults)
     }
 }
 
@@ -133,6 +141,12 @@ impl RenderPass {
         let mut pass = Self::default();
         for (number, template) in templates {
             pass.add(number, template, context);
+            if pass.files.iter().map(|file| file.bytes.len()).sum::<usize>() > MAX_PASS_BYTES {
+                let limit = MAX_PASS_BYTES >> 20;
+                pass.failures.push(format!("the task's templates produce more than {limit} MiB"));
+                pass.files.clear();
+                break;
+            }
         }
         pass
     }
@@ -145,9 +159,10 @@ impl RenderPass {
         let stale = || RenderFailure {
             destination: destination.clone(),
             location: location.clone(),
-            is_environment: template.envvars,
+            env_template: template.envvars.then(|| template.embedded_tmpl.clone()),
+            safe_defaults: context.safe_defaults,
         };
-        let text = match source_text(template, &interpolator, dirs) {
+        let text = match source_text(template, &interpolator, context) {
             Ok(text) => text,
             Err(failure) => {
                 self.failures.push(failure);
@@ -187,17 +202,19 @@ impl RenderPass {
                     .filter_map(|(dependency, _)| empty_service(dependency, context)),
             );
         }
+        let secrets = Secrets::new(&rendering.reads, context);
         if !awaited.is_empty() {
-            self.missing.extend(awaited);
+            self.missing.extend(awaited.iter().map(|name| secrets.redact(name, &text)));
             self.stale.push(stale());
             return;
         }
         let files =
-            output_files(template, rendering, &destination, &location, rendered_at, context);
+            output_files(template, rendering, &destination, &location, rendered_at, context)
+                .and_then(|files| with_variables(files, template, &text, &secrets, context));
         match files.and_then(|files| self.reject_duplicates(files)) {
             Ok(files) => self.files.extend(files),
             Err(failure) => {
-                self.failures.push(failure);
+                self.failures.push(secrets.redact(&failure, &text));
                 self.stale.push(stale());
             }
         }
@@ -286,13 +303,13 @@ impl RenderPass {
 fn source_text(
     template: &Template,
     interpolator: &Interpolator<'_>,
-    dirs: &TaskDirs,
+    context: &RenderContext<'_>,
 ) -> Result<String, String> {
     if template.source_path.is_empty() {
         return Ok(template.embedded_tmpl.clone());
     }
     let path = interpolator.fill(&template.source_path);
-    let bytes = sink::read(&paths::resolve(&path, dirs)).map_err(|error| {
+    let bytes = sink::read(&paths::resolve(&path, context.source.dirs)).map_err(|error| {
         let hint = if error.kind() == io::ErrorKind::NotFound && path.starts_with('/') {
             " (absolute paths are resolved within the task directory)"
         } else {
@@ -300,7 +317,32 @@ fn source_text(
         };
         format!("source `{path}`: {error}{hint}")
     })?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    // UTF-8 is kept byte for byte, because the task may need its line endings or byte order mark.
+    String::from_utf8(bytes).or_else(|error| match text::decode(error.as_bytes()) {
+        Ok(text) => Ok(text.into_owned()),
+        Err(EncodingError::Utf8 { line }) if !context.safe_defaults => {
+            tracing::warn!(path, line, "replaced invalid UTF-8 in a template's source");
+            Ok(String::from_utf8_lossy(error.as_bytes()).into_owned())
+        }
+        Err(error) => Err(format!("source `{path}`: {error}")),
+    })
+}
+
+/// Parses the template's own file, the last of `files`, if it is an environment file.
+fn with_variables(
+    mut files: Vec<RenderedFile>,
+    template: &Template,
+    source: &str,
+    secrets: &Secrets,
+    context: &RenderContext<'_>,
+) -> Result<Vec<RenderedFile>, String> {
+    if let Some(file) = files.last_mut().filter(|_| template.envvars) {
+        let RenderedFile { destination, bytes, .. } = &*file;
+        let secrets = secrets.inserted_in(&String::from_utf8_lossy(bytes), source);
+        file.environment = env_file::variables(destination, bytes, &secrets, context.safe_defaults)
+            .map_err(|cause| format!("{destination}: {cause}"))?;
+    }
+    Ok(files)
 }
 
 /// Builds the files of one rendered template. Its own file comes last, so that a watcher of that
@@ -314,8 +356,6 @@ fn output_files(
     context: &RenderContext<'_>,
 ) -> Result<Vec<RenderedFile>, String> {
     let bytes = rendering.output.map_err(|error| error.to_string())?;
-    let environment =
-        variables(template, &bytes).map_err(|cause| format!("{destination}: {cause}"))?;
     let sides =
         rendering.files.into_iter().map(|side| RenderedFile::side_file(template, side, context));
     let mut files = sides.collect::<Result<Vec<RenderedFile>, String>>()?;
@@ -326,7 +366,7 @@ fn output_files(
         digest: Digest::of(&bytes).hex(),
         destination: destination.to_owned(),
         bytes,
-        environment,
+        environment: Vec::new(),
         rendered_at,
     });
     Ok(files)
@@ -338,13 +378,6 @@ fn empty_service(dependency: &Dependency, context: &RenderContext<'_>) -> Option
     let known = context.source.service(name, region.as_deref());
     matches!(known, DataResult::Known(instances) if instances.is_empty())
         .then(|| dependency.to_string())
-}
-
-fn variables(template: &Template, bytes: &[u8]) -> Result<Vec<(String, String)>, String> {
-    if !template.envvars {
-        return Ok(Vec::new());
-    }
-    environment::parse(&String::from_utf8_lossy(bytes))
 }
 
 fn permissions(template: &Template) -> FilePermissions {

@@ -220,6 +220,8 @@ impl Runner {
             now: context::now(),
             written: state.digests(),
             denied: &client.settings.denied_functions,
+            credentials: &sandbox.given,
+            safe_defaults: true,
         };
         let due = || state.templates().iter().enumerate().filter(|(at, _)| indexes.contains(at));
         let render = || cpu_bound(|| RenderPass::render(due(), &context));
