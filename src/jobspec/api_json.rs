@@ -14,8 +14,9 @@ use super::source::{FileId, Source, SourceMap, Span};
 pub(crate) fn parse(source: &Source) -> Result<Object, ParseError> {
     let mut sources = SourceMap::default();
     let mut diagnostics = Diagnostics::default();
-    let text = String::from_utf8_lossy(&source.bytes);
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let Some(text) = &super::decode_source(source, &mut sources, &mut diagnostics) else {
+        return Err(diagnostics.into_error(&sources));
+    };
     let file = sources.add(&source.name, text);
     let mut reader = Reader { file, diagnostics: &mut diagnostics };
     let job = match json::parse(text) {

@@ -40,6 +40,8 @@ mod type_expression;
 mod value;
 mod variable;
 
+use std::borrow::Cow;
+
 use decode::Decoder;
 use error::Diagnostics;
 pub use error::{Diagnostic, ParseError, format_error};
@@ -51,6 +53,7 @@ use json::body::{Content, Reader};
 use schema::{JOB, Object};
 use source::SourceMap;
 pub use source::{Position, Source, SourceLocation};
+use stead_sys::text::{self, EncodingError};
 use syntax::{Block, Body, Input};
 use value::Value;
 use variable::Variables;
@@ -118,16 +121,17 @@ pub fn parse_plain(source: &Source, host: &dyn Host) -> Result<serde_json::Value
     }
 }
 
-/// Formats an HCL file canonically, changing only whitespace. Fails on a syntax error.
+/// Formats an HCL file canonically, changing only whitespace, line endings and the encoding. Fails
+/// on a syntax error.
 pub fn formatted(source: &Source) -> Result<String, ParseError> {
     let (mut sources, mut diagnostics) = (SourceMap::default(), Diagnostics::default());
     let is_parsed = read(source, Content::File, &mut sources, &mut diagnostics).is_some();
-    let all = String::from_utf8_lossy(&source.bytes);
-    // Drop the byte order mark, which has no meaning in UTF-8.
-    let text = all.trim_start_matches('\u{feff}');
+    let Ok(text) = &text::normalize(&source.bytes) else {
+        return Err(diagnostics.into_error(&sources));
+    };
     if is_parsed && text.trim_start().starts_with('{') {
-        // JSON is returned unchanged.
-        return Ok(all.into_owned());
+        // JSON keeps its layout.
+        return Ok(text.clone());
     }
     let input = Input { text, file: sources.add(&source.name, text), base: 0 };
     match syntax::lexemes(input, &mut diagnostics) {
@@ -138,7 +142,8 @@ pub fn formatted(source: &Source) -> Result<String, ParseError> {
 
 /// Parses an ACL policy like [`parse_plain`]. As in Nomad, nested blocks may be on one line.
 pub fn parse_policy(text: &str) -> Result<serde_json::Value, ParseError> {
-    let source = Source { name: "rules".to_owned(), bytes: spread(text).into_bytes() };
+    let text = text::unix_line_endings(text);
+    let source = Source { name: "rules".to_owned(), bytes: spread(&text).into_bytes() };
     parse_plain(&source, &NoFiles)
 }
 
@@ -154,23 +159,10 @@ fn read(
         diagnostics.add_unlocated("File too large", detail);
         return None;
     }
-    let bytes = source.bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&source.bytes);
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) => {
-            let lossy = String::from_utf8_lossy(bytes);
-            let file = sources.add(&source.name, &lossy);
-            let at = error.valid_up_to();
-            let span = Input { text: &lossy, file, base: 0 }.span(at, at + '\u{fffd}'.len_utf8());
-            let detail = "All input files must be UTF-8 encoded. Ensure that UTF-8 encoding is selected in your \
-                          editor.";
-            diagnostics.add(span, "Invalid character encoding", detail);
-            return None;
-        }
-    };
+    let text = decode_source(source, sources, diagnostics)?;
+    let text = &*text::unix_line_endings(&text);
     let file = sources.add(&source.name, text);
-    // As in Nomad, only spaces may precede the opening brace of a JSON file.
-    if !text.trim_start_matches(' ').starts_with('{') {
+    if !text.trim_ascii_start().starts_with('{') {
         return syntax::file(Input { text, file, base: 0 }, diagnostics);
     }
     let mut reader = Reader { file, diagnostics };
@@ -182,6 +174,37 @@ fn read(
             None
         }
     }
+}
+
+/// Decodes a source. Returns `None` after reporting that it is not text.
+fn decode_source<'s>(
+    source: &'s Source,
+    sources: &mut SourceMap,
+    diagnostics: &mut Diagnostics,
+) -> Option<Cow<'s, str>> {
+    const SUMMARY: &str = "Invalid character encoding";
+    match text::decode(&source.bytes) {
+        Ok(text) => return Some(text),
+        Err(EncodingError::Utf8 { .. }) => {
+            let bytes = source.bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&source.bytes);
+            let lossy = String::from_utf8_lossy(bytes);
+            let file = sources.add(&source.name, &lossy);
+            let at = bytes.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len());
+            let span = Input { text: &lossy, file, base: 0 }.span(at, at + '\u{fffd}'.len_utf8());
+            let detail = "All input files must be UTF-8 encoded. Ensure that UTF-8 encoding is selected in your \
+                          editor.";
+            diagnostics.add(span, SUMMARY, detail);
+        }
+        Err(error @ (EncodingError::Utf16 | EncodingError::Utf32)) => {
+            let file = sources.add(&source.name, "");
+            diagnostics.add(
+                Input { text: "", file, base: 0 }.span(0, 0),
+                SUMMARY,
+                format!("{error}."),
+            );
+        }
+    }
+    None
 }
 
 fn file(

@@ -1,6 +1,8 @@
 //! Evaluates function calls: checks and converts arguments, and implements `can`, `convert` and
 //! `try`. Pure: no I/O, clock or randomness.
 
+use std::cell::Cell;
+
 use super::traversal::did_you_mean;
 use super::{ErrorReported, Evaluator, Scope, UnknownNamePolicy};
 use crate::error::RawDiagnostic;
@@ -88,9 +90,15 @@ impl Evaluator<'_> {
                 Err(reason) => return self.bad_argument(function, index, *span, &reason),
             }
         }
-        let call = Call { arguments: &values, host: self.host };
+        let fuel = Cell::new(0);
+        let call = Call { arguments: &values, host: self.host, fuel: &fuel };
         self.spend((function.cost)(&call), call_expr.span)?;
-        match (function.run)(&call) {
+        fuel.set(self.fuel);
+        let result = (function.run)(&call);
+        self.fuel = fuel.get();
+        // Fails if the function has used up the fuel.
+        self.spend(1, call_expr.span)?;
+        match result {
             Ok(value) => {
                 self.spend(value.nodes(), call_expr.span)?;
                 Ok(value)

@@ -126,6 +126,7 @@ fn distinct(call: &Call<'_>) -> Outcome {
     let mut unique = Vec::new();
     for item in call.items(0) {
         if let Err(at) = sorted.binary_search_by(|earlier| order(earlier, item)) {
+            call.spend((sorted.len() - at) / 256)?;
             sorted.insert(at, item);
             unique.push(item.clone());
         }

@@ -8,18 +8,28 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Call, CallError, Function, Outcome, fixed, json, nullable, string_result, text, yaml};
-use crate::value::{Type, Value};
+use crate::value::{TooLarge, Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("base64decode", &[text("str")], base64_decode),
     fixed("base64encode", &[text("str")], |call| string_result(STANDARD.encode(call.text(0)))),
-    fixed("csvdecode", &[text("str")], csv_decode),
-    fixed("jsondecode", &[text("str")], |call| json::decode(call.text(0))),
+    fixed("csvdecode", &[text("str")], csv_decode).with_cost(|call| call.text(0).len() / 8),
+    fixed("jsondecode", &[text("str")], |call| json::decode(document(call)))
+        .with_cost(|call| call.text(0).len() / 8),
     fixed("jsonencode", &[nullable("val")], |call| string_result(json::encode(call.value(0))?)),
     fixed("urlencode", &[text("str")], |call| string_result(url_encode(call.text(0)))),
-    fixed("yamldecode", &[text("src")], |call| yaml::decode(call.text(0))),
+    fixed("yamldecode", &[text("src")], |call| yaml::decode(document(call)))
+        .with_cost(|call| call.text(0).len() / 8),
     fixed("yamlencode", &[nullable("value")], |call| string_result(yaml::encode(call.value(0))?)),
 ];
+
+/// Maximum number of cells that `csvdecode` reads.
+const MAX_CELLS: usize = 300_000;
+
+/// Returns the first argument without the byte order mark that `file` may have read.
+fn document<'a>(call: &'a Call<'_>) -> &'a str {
+    call.text(0).trim_start_matches(stead_sys::text::BOM)
+}
 
 fn base64_decode(call: &Call<'_>) -> Outcome {
     let encoded = call.text(0);
@@ -77,6 +87,10 @@ fn csv_decode(call: &Call<'_>) -> Outcome {
     let mut rows = Vec::new();
     for record in records {
         let record = record.map_err(|error| bad(&error))?;
+        // A row costs as much as one more cell.
+        if rows.len().saturating_mul(columns.len() + 1) > MAX_CELLS {
+            return Err(TooLarge.into());
+        }
         let row: BTreeMap<Rc<str>, Value> = columns
             .iter()
             .zip(record.iter())

@@ -4,6 +4,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
@@ -34,8 +36,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         string_result(clean(path.rfind('/').map_or("", |slash| &path[..=slash])))
     }),
     fixed("file", &[text("path")], |call| {
-        let bytes = read(call)?;
-        let text = String::from_utf8(bytes).map_err(|_| {
+        // UTF-8 is passed on byte for byte, with its line endings and byte order mark.
+        let text = String::from_utf8(read(call)?)
+            .or_else(|error| stead_sys::text::decode(error.as_bytes()).map(Cow::into_owned));
+        let text = text.map_err(|_| {
             CallError::Other(format!(
                 "contents of {} are not valid UTF-8; use the filebase64 function to obtain the Base64 encoded \
                  contents",
@@ -46,7 +50,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     fixed("filebase64", &[text("path")], |call| string_result(STANDARD.encode(read(call)?))),
     fixed("fileexists", &[text("path")], exists),
-    fixed("fileset", &[text("path"), text("pattern")], file_set),
+    fixed("fileset", &[text("path"), text("pattern")], file_set).with_cost(|_| 1_000),
     fixed("pathexpand", &[text("path")], |call| {
         allowed(call)?;
         string_result(expand(call, call.text(0))?)

@@ -10,7 +10,7 @@ use crate::value::{Number, Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     variadic("format", &[text("format")], nullable("args"), |call| {
-        Ok(Value::string(format(call.text(0), &call.arguments[1..])?))
+        Ok(Value::string(format(call, &call.arguments[1..])?))
     }),
     variadic("formatlist", &[text("format")], nullable("args"), format_list),
 ];
@@ -43,6 +43,7 @@ fn format_list(call: &Call<'_>) -> Outcome {
     let mut total = 0;
     let mut results = Vec::new();
     for index in 0..count {
+        call.spend(arguments.len() + call.text(0).len() / 16)?;
         let row: Vec<Value> = arguments
             .iter()
             .map(|argument| match argument.items() {
@@ -50,7 +51,7 @@ fn format_list(call: &Call<'_>) -> Outcome {
                 None => argument.clone(),
             })
             .collect();
-        let line = format(call.text(0), &row)?;
+        let line = format(call, &row)?;
         total += line.len();
         super::check_length(total)?;
         results.push(Value::string(line));
@@ -70,7 +71,8 @@ struct Verb {
     offset: usize,
 }
 
-fn format(pattern: &str, arguments: &[Value]) -> Result<String, CallError> {
+fn format(call: &Call<'_>, arguments: &[Value]) -> Result<String, CallError> {
+    let pattern = call.text(0);
     let mut out = String::new();
     let (mut at, mut next, mut used) = (0, 0, 0);
     while at < pattern.len() {
@@ -100,6 +102,8 @@ fn format(pattern: &str, arguments: &[Value]) -> Result<String, CallError> {
                 arguments.len()
             )));
         };
+        // With explicit indexes, one argument can be formatted any number of times.
+        call.spend(argument.nodes())?;
         let piece = format_value(&verb, argument)?;
         out.push_str(&piece);
         if out.len() > MAX_STRING_BYTES {

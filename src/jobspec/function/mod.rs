@@ -19,6 +19,7 @@ mod set;
 mod string;
 mod yaml;
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use super::host::Host;
@@ -57,6 +58,8 @@ pub(crate) struct Call<'a> {
     pub arguments: &'a [Value],
     /// Source of files, randomness and paths.
     pub host: &'a dyn Host,
+    /// Remaining evaluation steps of the job file.
+    pub fuel: &'a Cell<usize>,
 }
 
 impl std::fmt::Debug for Call<'_> {
@@ -66,6 +69,13 @@ impl std::fmt::Debug for Call<'_> {
 }
 
 impl Call<'_> {
+    /// Charges work that depends on more than the size of the arguments.
+    fn spend(&self, steps: usize) -> Result<(), CallError> {
+        let left = self.fuel.get().checked_sub(steps);
+        self.fuel.set(left.unwrap_or(0));
+        left.map(drop).ok_or_else(|| CallError::other("the step limit is exceeded"))
+    }
+
     fn value(&self, index: usize) -> &Value {
         self.arguments.get(index).unwrap_or(&Value::NULL)
     }

@@ -62,6 +62,7 @@ fn product(call: &Call<'_>) -> Outcome {
         if rows.len().saturating_mul(items.len()) > MAX_PRODUCT {
             return Err(CallError::Other(format!("more than {MAX_PRODUCT} combinations")));
         }
+        call.spend(rows.len() * items.len() * (index + 1))?;
         rows = rows
             .iter()
             .flat_map(|row| {

@@ -1,7 +1,9 @@
 //! String functions. Lengths and offsets count grapheme clusters.
 //! Pure: no I/O, clock or randomness.
 
-use regex::RegexBuilder;
+use std::collections::BTreeSet;
+
+use stead_model::regexp::{Pattern, parse_cost};
 use unicode_segmentation::UnicodeSegmentation as _;
 
 use super::{
@@ -20,7 +22,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         string_result(map_chars(call.text(0), |c| c.to_lowercase().next().unwrap_or(c)))
     }),
     fixed("regex_replace", &[text("str"), text("pattern"), text("replace")], regex_replace)
-        .with_cost(|call| 1000 + 50 * call.text(1).len()),
+        .with_cost(|call| 1000 + parse_cost(call.text(1))),
     fixed("replace", &[text("str"), text("substr"), text("replace")], replace),
     fixed("reverse", &[text("str")], reverse),
     fixed("split", &[text("separator"), text("str")], split),
@@ -30,8 +32,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("substr", &[text("str"), number("offset"), number("length")], substr),
     fixed("title", &[text("str")], title),
     fixed("trim", &[text("str"), text("cutset")], |call| {
-        let cutset: Vec<char> = call.text(1).chars().collect();
-        string_result(call.text(0).trim_matches(cutset.as_slice()).to_owned())
+        let cutset: BTreeSet<char> = call.text(1).chars().collect();
+        string_result(call.text(0).trim_matches(|c| cutset.contains(&c)).to_owned())
     }),
     fixed("trimprefix", &[text("str"), text("prefix")], |call| {
         let input = call.text(0);
@@ -64,7 +66,8 @@ fn indent(call: &Call<'_>) -> Outcome {
     let spaces = usize::try_from(call.integer(0)?)
         .map_err(|_| CallError::other("the number of spaces must not be negative"))?;
     let text = call.text(1);
-    check_length(text.matches('\n').count().saturating_mul(spaces).saturating_add(text.len()))?;
+    let lines = text.matches('\n').count().max(1);
+    check_length(lines.saturating_mul(spaces).saturating_add(text.len()))?;
     string_result(text.replace('\n', &format!("\n{}", " ".repeat(spaces))))
 }
 
@@ -88,23 +91,20 @@ fn join(call: &Call<'_>) -> Outcome {
     string_result(parts.join(separator))
 }
 
+/// Maximum size of a compiled pattern, in bytes.
+const MAX_PATTERN_SIZE: usize = 1 << 20;
+
 fn regex_replace(call: &Call<'_>) -> Outcome {
-    let built = RegexBuilder::new(call.text(1)).size_limit(1 << 20).build();
-    let regex = built.map_err(|error| {
+    let pattern = Pattern::new(call.text(1), MAX_PATTERN_SIZE).map_err(|error| {
         let last = error.to_string().lines().last().unwrap_or_default().trim().to_owned();
         CallError::Other(format!("error parsing regexp: {last}: `{}`", call.text(1)))
     })?;
-    let (input, replacement) = (call.text(0), call.text(2));
-    let (mut out, mut end) = (String::new(), 0);
-    for found in regex.captures_iter(input) {
-        let Some(range) = found.get(0).map(|found| found.range()) else { continue };
-        out.push_str(&input[end..range.start]);
-        found.expand(replacement, &mut out);
-        check_length(out.len())?;
-        end = range.end;
-    }
-    out.push_str(&input[end..]);
-    string_result(out)
+    let input = call.text(0);
+    call.spend(pattern.size() / 64 + pattern.search_cost(input.len()))?;
+    string_result(pattern.replace_all(input, call.text(2), |length, steps| {
+        call.spend(steps)?;
+        check_length(length)
+    })?)
 }
 
 fn replace(call: &Call<'_>) -> Outcome {
@@ -120,6 +120,7 @@ fn reverse(call: &Call<'_>) -> Outcome {
 
 fn split(call: &Call<'_>) -> Outcome {
     let (separator, text) = (call.text(0), call.text(1));
+    call.spend(text.matches(separator).count())?;
     let parts: Vec<Value> = if separator.is_empty() {
         text.chars().map(|c| Value::string(c.to_string())).collect()
     } else {

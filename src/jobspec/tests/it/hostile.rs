@@ -101,6 +101,12 @@ fn exponential_growth_hits_the_size_limit() {
 fn oversized_arguments_name_the_limit() {
     assert_rejected(&meta("format(\"%1000000000d\", 1)"), "width and precision");
     assert_rejected(&meta("indent(1000000000, \"a\\nb\")"), "longer than");
+    assert_rejected(&meta("indent(1000000000000000, \"a\")"), "longer than");
+    let (text, references) = ("x".repeat(100_000), "$1".repeat(400));
+    let replace = format!("regex_replace(\"{text}\", \"(.+)\", \"{references}\")");
+    assert_rejected(&meta(&replace), "longer than");
+    assert_rejected(&meta(&format!("setproduct({})", "[1],".repeat(3_000))), "takes too long");
+    assert_rejected(&meta(&format!("split(\"\", \"{}\")", "x".repeat(3 << 20))), "takes too long");
     assert_rejected(&meta("bcrypt(\"a\", 31)"), "outside the allowed range");
     assert_rejected(&meta("1e999999999"), "too large an exponent");
     assert_rejected(&meta("length(setproduct(range(1000), range(1000)))"), "combinations");

@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod accepted;
+mod encodings;
 mod functions;
 mod hostile;
 mod language;

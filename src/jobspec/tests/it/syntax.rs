@@ -83,7 +83,7 @@ fn a_heredoc_ends_only_at_a_line_with_nothing_but_its_marker() {
         ("<<END\nEND { print }\n END;\nEND", json!("END { print }\n END;\n")),
         ("[<<A\nA\n, <<A\nb\nA\n]", json!(["", "b\n"])),
         ("<<A \t\nx\nA ", json!("x\n")),
-        ("<<-A\r\n  x\r\n\r\n    y\r\n  A\r", json!("x\r\n\r\n  y\r\n")),
+        ("<<-A\r\n  x\r\n\r\n    y\r\n  A\r", json!("x\n\n  y\n")),
         ("<<-A\n  %{ if true }\n    x\n  %{ endif }\n  A", json!("\n  x\n\n")),
     ]);
 }
