@@ -284,7 +284,7 @@ async fn ensure_certificate(
     let (server, client) = (config.server.as_ref(), config.client.as_ref());
     // Written by `stead setup`.
     let token_file = config.data_dir.join("join-token");
-    let token = config.join_token.clone().or_else(|| std::fs::read_to_string(&token_file).ok());
+    let token = config.join_token.clone().or_else(|| stead_sys::text_file::read(&token_file).ok());
     let has_cert = files.cert.exists();
     // A server with Raft state never changes clusters.
     let has_state = server.is_some() && config.data_dir.join("server/raft.db").exists();

@@ -6,11 +6,14 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use stead_sys::text;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
 use super::config::Config;
 
@@ -66,6 +69,7 @@ pub(crate) fn init(config: &Config) {
         builder.json().try_init().unwrap_or_default();
     } else {
         builder
+            .fmt_fields(EscapedFields)
             .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
             .try_init()
             .unwrap_or_default();
@@ -91,6 +95,23 @@ pub(crate) fn follow(min_level: Level) -> BoxStream<'static, Bytes> {
     lines.boxed()
 }
 
+/// Formats an event's message and fields on one line without control characters, so that user text
+/// can neither forge a log line nor control the reader's terminal.
+#[derive(Debug)]
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'w>,
+        fields: R,
+    ) -> std::fmt::Result {
+        let mut plain = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut plain), fields)?;
+        writer.write_str(&text::escape_controls(&plain.replace('\n', "\\n"), &['\t']))
+    }
+}
+
 #[derive(Debug)]
 struct Tee;
 
@@ -111,13 +132,17 @@ impl MakeWriter<'_> for Tee {
 }
 
 impl Write for Line {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // JSON encoding leaves DEL and the C1 controls unescaped. Any ESC is one of our colors.
+        let text = String::from_utf8_lossy(bytes);
+        let text = text::escape_controls(&text, &['\n', '\t', '\u{1b}']);
+        let line = text.as_bytes();
         if LINES.receiver_count() > 0 {
             // The last subscriber may have just disconnected.
             let _no_subscribers = LINES.send((self.0, Bytes::copy_from_slice(line))).is_err();
         }
         io::stderr().write_all(line)?;
-        Ok(line.len())
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -128,6 +153,19 @@ impl Write for Line {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn user_text_cannot_forge_a_line_or_control_the_terminal() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = tracing_subscriber::fmt().with_ansi(false).fmt_fields(EscapedFields);
+        let job = "a\u{1b}[2J\nINFO forged\r";
+        tracing::subscriber::with_default(log.with_writer(file.reopen().unwrap()).finish(), || {
+            tracing::warn!(%job, "failed to place {job}");
+        });
+        let logged = std::fs::read_to_string(file.path()).unwrap();
+        assert!(!logged.trim_end().contains(char::is_control), "{logged:?}");
+        assert!(logged.ends_with("job=a\\u001b[2J\\nINFO forged\\u000d\n"), "{logged:?}");
+    }
 
     #[test]
     fn filters_of_the_first_release_name_the_current_crates() {

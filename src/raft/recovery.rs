@@ -116,9 +116,10 @@ pub fn peers_to_remove(directory: &Path) -> Vec<(u64, String)> {
 /// Returns the addresses listed in any recovery file in `directory`.
 pub fn named(directory: &Path) -> Vec<String> {
     // An unreadable file is reported when the recovery runs.
-    let texts = PEERS_FILES.iter().filter_map(|name| std::fs::read(directory.join(name)).ok());
+    let texts =
+        PEERS_FILES.iter().filter_map(|name| stead_sys::text_file::read(directory.join(name)).ok());
     let named =
-        texts.filter_map(|text| serde_json::from_slice::<Vec<PeerEntry>>(&text).ok()).flatten();
+        texts.filter_map(|text| serde_json::from_str::<Vec<PeerEntry>>(&text).ok()).flatten();
     let addresses = named.filter_map(|entry| match entry {
         PeerEntry::Address(address) | PeerEntry::Peer { address, .. } => Some(address),
         PeerEntry::Lost { .. } => None,
@@ -159,9 +160,9 @@ pub(crate) fn recover_if_requested(
     let mut paths = PEERS_FILES.iter().map(|name| directory.join(name));
     let Some(path) = paths.find(|path| path.exists()) else { return Ok(()) };
     let file = |source| RecoveryError::File { path: path.clone(), source };
-    let text = std::fs::read(&path).map_err(file)?;
+    let text = stead_sys::text_file::read(&path).map_err(file)?;
     let format_error = |source| RecoveryError::Form { path: path.clone(), source };
-    let named: Vec<PeerEntry> = serde_json::from_slice(&text).map_err(format_error)?;
+    let named: Vec<PeerEntry> = serde_json::from_str(&text).map_err(format_error)?;
     let mismatch = |reason| RecoveryError::Named { path: path.clone(), reason };
     let log = OfflineLog::open(&directory.join("raft.db")).map_err(RecoveryError::Log)?;
     let log = log.ok_or_else(|| mismatch("this server is not in a cluster yet".to_owned()))?;

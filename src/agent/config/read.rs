@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use stead_sys::{text, text_file};
+
 use super::error::ConfigError;
 
 /// Returns the name and content of each file, in merge order.
@@ -30,7 +32,7 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>, ConfigError> {
 }
 
 fn text(path: &Path) -> Result<(String, String), ConfigError> {
-    let text = std::fs::read_to_string(path)
+    let text = text_file::read(path)
         .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
     Ok((path.display().to_string(), text))
 }
@@ -41,6 +43,5 @@ fn is_config(path: &Path) -> bool {
     let temporary = name.ends_with('~')
         || name.starts_with(".#")
         || (name.starts_with('#') && name.ends_with('#'));
-    let extension = path.extension().and_then(|extension| extension.to_str());
-    !temporary && path.is_file() && matches!(extension, Some("hcl" | "json"))
+    !temporary && path.is_file() && text::has_extension(path, &["hcl", "json"])
 }

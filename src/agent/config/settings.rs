@@ -156,11 +156,12 @@ impl Settings {
         below.filter_map(|rest| rest.split('.').next()).map(str::to_owned).collect()
     }
 
-    /// Returns the values below `path` as strings, keyed by the rest of their path.
+    /// Returns the values below `path` as strings, keyed by the rest of their path. Null counts as
+    /// unset.
     pub(super) fn strings_below(&self, path: &str) -> BTreeMap<String, String> {
         let prefix = format!("{path}.");
         let below = self.entries.iter().filter_map(|(name, (value, _))| {
-            let rest = name.strip_prefix(&prefix)?;
+            let rest = name.strip_prefix(&prefix).filter(|_| !value.is_null())?;
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             Some((rest.to_owned(), text))
         });

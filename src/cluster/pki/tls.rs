@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::verify_server_name;
-use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use stead_sys::error::ErrorKind;
+use stead_sys::text_file;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::reload::Reloading;
@@ -51,7 +52,7 @@ pub(crate) enum TlsError {
         /// The expected content.
         what: &'static str,
         #[source]
-        source: rustls::pki_types::pem::Error,
+        source: pem::Error,
     },
     /// A file contains no certificate.
     #[error("tls: `{}` contains no PEM certificate", .0.display())]
@@ -340,11 +341,10 @@ fn check_role(
 
 /// Loads a certificate chain and its private key.
 pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsError::File {
-        path: key.to_owned(),
-        what: "a private key",
-        source,
-    })?;
+    let text = text_file::read_pem(key).map_err(pem::Error::Io);
+    let secret = text
+        .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
+        .map_err(|source| TlsError::File { path: key.to_owned(), what: "a private key", source })?;
     let provider = rustls::crypto::ring::default_provider();
     CertifiedKey::from_der(certificates(cert)?, secret, &provider).map_err(|source| {
         TlsError::Certificate { cert: cert.to_owned(), key: key.to_owned(), source }
@@ -365,8 +365,8 @@ pub(in crate::cluster) fn certificates(
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let handshake_error =
         |source| TlsError::File { path: path.to_owned(), what: "certificates", source };
-    let found = CertificateDer::pem_file_iter(path)
-        .map_err(handshake_error)?
+    let text = text_file::read_pem(path).map_err(pem::Error::Io).map_err(handshake_error)?;
+    let found = CertificateDer::pem_slice_iter(&text)
         .collect::<Result<Vec<_>, _>>()
         .map_err(handshake_error)?;
     if found.is_empty() { Err(TlsError::Empty(path.to_owned())) } else { Ok(found) }

@@ -1,6 +1,8 @@
 //! Parses a configuration file, HCL or JSON, into a flat list of settings with their locations.
 //! Pure: no I/O, clock or randomness.
 
+mod json;
+
 use std::collections::BTreeMap;
 
 use hcl::edit::expr::{Expression, ObjectKey};
@@ -55,7 +57,7 @@ struct Reader<'a> {
 pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('{') {
-        return parse_json(file, text);
+        return parse_json(file, &json::to_hcl(text));
     }
     let plain = hcl1_compat::rewrite(text);
     let mut reader = Reader { file, text, prefix: 0, quoted: plain.names, found: Vec::new() };
