@@ -20,7 +20,7 @@ impl Server {
     /// `acl-bootstrap-reset` in the leader's data directory. The file is then removed.
     pub async fn bootstrap_acl(&self, token: AclToken) -> Result<Index, ServerError> {
         let file = self.inner.config.acl_reset_file.as_ref();
-        let text = match file.map(std::fs::read_to_string) {
+        let text = match file.map(stead_sys::text_file::read) {
             Some(Ok(text)) => text,
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => {
                 tracing::warn!(%error, "failed to read the ACL bootstrap reset file");

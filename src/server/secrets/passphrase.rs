@@ -9,6 +9,7 @@ use ring::pbkdf2;
 use stead_model::acl::AclToken;
 use stead_model::snapshot::PassphraseWrappedKey;
 use stead_model::{Node, RootKey, SealedKeyring};
+use stead_sys::text::BOM;
 
 use super::cipher::{KEY_LEN, Key};
 use super::kek::{KeyEncryptionKey, parse_kek};
@@ -32,7 +33,7 @@ impl Keyring {
         let kek = self.kek();
         let under_passphrase = passphrase.map(|passphrase| {
             let salt: [u8; 16] = random();
-            let key = derive_key(passphrase, &salt, ITERATIONS);
+            let key = derive_key(passphrase.trim_start_matches(BOM), &salt, ITERATIONS);
             let data = key.encrypt(random(), KEK_AAD, kek.key.0.to_vec());
             PassphraseWrappedKey { salt: STANDARD.encode(salt), iterations: ITERATIONS, data }
         });
@@ -52,6 +53,7 @@ impl Keyring {
         let Some(secret) = secret else {
             return own.ok_or_else(|| locked("this server has a different key"));
         };
+        let secret = secret.trim_start_matches(BOM);
         if let Some(key) = parse_kek(secret).filter(has_expected_id) {
             return Ok(key);
         }
@@ -65,7 +67,9 @@ impl Keyring {
                  that key",
             ));
         };
+        // Version 0.1.0 made the byte order mark of a passphrase file part of the passphrase.
         unwrap_kek(wrapped, secret)
+            .or_else(|| unwrap_kek(wrapped, &format!("{BOM}{secret}")))
             .filter(has_expected_id)
             .ok_or_else(|| locked("the passphrase is wrong"))
     }
@@ -157,6 +161,23 @@ mod tests {
     use stead_model::{Items, Timestamp, VariableKey};
 
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_the_passphrase() {
+        let keyring = || Keyring::new(KeyEncryptionKey::in_memory());
+        let (saved, here) = (keyring(), keyring());
+        assert!(here.unlock(&saved.sealed(Some("\u{feff}a walk")), Some("a walk")).is_ok());
+        // As version 0.1.0 sealed it.
+        let kek = saved.kek();
+        let data =
+            derive_key("\u{feff}a walk", b"", 1).encrypt(random(), KEK_AAD, kek.key.0.to_vec());
+        let wrapped = PassphraseWrappedKey { salt: String::new(), iterations: 1, data };
+        let old = SealedKeyring { key_id: kek.id, under_passphrase: Some(wrapped) };
+        for secret in ["a walk", "\u{feff}a walk"] {
+            assert!(here.unlock(&old, Some(secret)).is_ok(), "{secret:?}");
+        }
+        assert!(here.unlock(&old, Some("a talk")).is_err());
+    }
 
     #[test]
     fn snapshot_unlocks_only_with_its_passphrase_or_kek() {

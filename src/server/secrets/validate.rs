@@ -10,7 +10,12 @@ const MAX_PATH: usize = 128;
 /// Validates a variable's path.
 pub fn check_path(key: &VariableKey) -> Result<(), String> {
     let path = key.path.as_ref();
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c);
+    // Unlike in Nomad, a job with dots in its ID can have variables. HTTP clients would rewrite a
+    // segment that is only dots.
+    let allows_dots =
+        path.starts_with("nomad/jobs/") && !path.split('/').any(|part| matches!(part, "." | ".."));
+    let is_allowed =
+        |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c) || (c == '.' && allows_dots);
     if !(1..=MAX_PATH).contains(&path.len()) || !path.chars().all(is_allowed) {
         return Err(format!("invalid path \"{path}\""));
     }
@@ -68,6 +73,15 @@ mod tests {
             assert!(check(path).is_err(), "{path}");
         }
         assert!(check("nomad/job-templates/a/b").is_err() && check(&(long + "a")).is_err());
+    }
+
+    #[test]
+    fn dots_are_allowed_in_the_paths_of_jobs() {
+        let check = |path: &str| check_path(&VariableKey::new("default", path));
+        assert_eq!(check("nomad/jobs/wiki.example.org/web.v2"), Ok(()));
+        for path in ["nomad/jobs/..", "nomad/jobs/a/./b", "nomad/jobs/../a.b", "apps/a.b"] {
+            assert!(check(path).is_err(), "{path}");
+        }
     }
 
     #[test]
