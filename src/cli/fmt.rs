@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use stead_jobspec::{formatted, read_source};
-use stead_sys::fs;
+use stead_sys::{fs, text};
 
 use super::exit::{Failure, Outcome};
 use super::output;
@@ -72,8 +72,7 @@ fn collect_files(
     for path in paths {
         let is_hidden =
             path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        let is_hcl =
-            path.extension().is_some_and(|extension| extension == "hcl" || extension == "nomad");
+        let is_hcl = text::has_extension(&path, &["hcl", "nomad"]);
         if path.is_dir() && is_recursive && !is_hidden && !path.is_symlink() {
             collect_files(&path, true, files)?;
         } else if is_hcl && path.is_file() {

@@ -27,6 +27,7 @@ mod fmt;
 mod format;
 mod frames;
 mod image;
+mod input;
 mod job;
 mod man;
 mod monitor;
@@ -172,6 +173,15 @@ fn program() -> clap::Command {
 /// Runs the command line `args` (program name first) and returns its exit code.
 pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
     let args: Vec<String> = args.into_iter().collect();
+    let is_plan = args.iter().skip(1).take(2).any(|word| word == "plan");
+    let code = run_command(args);
+    let Err(failure) = output::finish() else { return code };
+    output::note(failure.text);
+    // The exit code 1 of `plan` means that there are changes.
+    ExitCode::from(if is_plan { 255 } else { 1 })
+}
+
+fn run_command(args: Vec<String>) -> ExitCode {
     let command = program();
     if let [_, first, words @ ..] = args.as_slice()
         && first == completion::CALLBACK
@@ -190,6 +200,9 @@ pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
         Err(error) => return report_usage_error(&error, usage_exit_code),
     };
     let unused = compat::ignored_flags_in(&matches);
+    if output_format::has_template(&matches) {
+        output::set_templated();
+    }
     let cli = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli,
         Err(error) => return report_usage_error(&error, usage_exit_code),
@@ -271,7 +284,12 @@ fn dispatch(cli: Cli) -> Outcome {
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
             exit::Failure::with_context("failed to start the async runtime", &error)
         })?;
-    runtime.block_on(run_async(command, &connection))
+    runtime.block_on(async {
+        tokio::select! {
+            outcome = Box::pin(run_async(command, &connection)) => outcome,
+            () = output::stream_failed() => Ok(1),
+        }
+    })
 }
 
 async fn run_async(command: Command, connection: &Connection) -> Outcome {

@@ -1,42 +1,108 @@
 //! All terminal output of the CLI. Data goes to stdout, and diagnostics to stderr.
+//!
+//! Names, metadata and events come from other users, so [`line()`] and [`note`] escape control
+//! characters. [`raw`] is for content that the user asked for, such as logs.
+//!
+//! A failed write to stdout does not interrupt a command that changes something. It is recorded,
+//! and [`finish`] reports it. A closed pipe is not a failure.
 
 use std::borrow::Cow;
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use stead_sys::text;
+use tokio::sync::Notify;
 
 use super::exit::Failure;
 
-/// Writes a line to stdout. Write errors, such as a closed pipe, are ignored.
-pub(super) fn line(text: impl AsRef<str>) {
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}", text.as_ref()).unwrap_or_default();
+/// The first error of a write to stdout.
+static WRITE_ERROR: OnceLock<io::Error> = OnceLock::new();
+/// Notified when [`raw`] fails.
+static STREAM_FAILED: Notify = Notify::const_new();
+/// Whether the user's own template formats the output.
+static IS_TEMPLATED: AtomicBool = AtomicBool::new(false);
+
+/// Stops [`line()`] from escaping, because the command prints through the user's template.
+pub(super) fn set_templated() {
+    IS_TEMPLATED.store(true, Ordering::Relaxed);
 }
 
-/// Writes bytes to stdout and flushes.
+/// Writes a line to stdout. Control characters other than newlines and tabs are escaped.
+pub(super) fn line(text: impl AsRef<str>) {
+    let text = text.as_ref();
+    if IS_TEMPLATED.load(Ordering::Relaxed) {
+        write_line(text);
+    } else {
+        write_line(&text::escape_controls(text, &['\n', '\t']));
+    }
+}
+
+/// Like [`line()`], but keeps color sequences. User text in `text` must not contain ESC.
+pub(super) fn colored(text: impl AsRef<str>) {
+    write_line(&text::escape_controls(text.as_ref(), &['\n', '\t', '\u{1b}']));
+}
+
+/// Writes a stored document and a newline: escaped on a terminal, and unchanged otherwise.
+pub(super) fn document(text: &str) {
+    if is_terminal() { line(text.replace("\r\n", "\n")) } else { write_line(text) }
+}
+
+fn write_line(text: &str) {
+    let mut out = io::stdout().lock();
+    record(writeln!(out, "{text}"));
+}
+
+/// Writes bytes to stdout unchanged, and flushes.
 pub(super) fn raw(bytes: &[u8]) {
-    let mut out = std::io::stdout().lock();
-    out.write_all(bytes).and_then(|()| out.flush()).unwrap_or_default();
+    let mut out = io::stdout().lock();
+    record(out.write_all(bytes).and_then(|()| out.flush()));
+    if WRITE_ERROR.get().is_some() {
+        STREAM_FAILED.notify_one();
+    }
+}
+
+fn record(result: io::Result<()>) {
+    if let Err(error) = result
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        WRITE_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Waits until [`raw`] fails, so that a command stops following a stream that it cannot write.
+pub(super) async fn stream_failed() {
+    STREAM_FAILED.notified().await;
+}
+
+/// Flushes stdout. Fails if any output was lost.
+pub(super) fn finish() -> Result<(), Failure> {
+    record(io::stdout().flush());
+    WRITE_ERROR
+        .get()
+        .map_or(Ok(()), |error| Err(Failure::with_context("failed to write to stdout", error)))
 }
 
 /// Writes bytes to stderr and flushes. Used for a task's stderr.
 pub(super) fn raw_error(bytes: &[u8]) {
-    let mut out = std::io::stderr().lock();
+    let mut out = io::stderr().lock();
     out.write_all(bytes).and_then(|()| out.flush()).unwrap_or_default();
 }
 
-/// Writes a diagnostic line to stderr.
+/// Writes a diagnostic line to stderr, escaped like [`line()`].
 pub(super) fn note(text: impl AsRef<str>) {
-    let mut out = std::io::stderr().lock();
-    writeln!(out, "{}", text.as_ref()).unwrap_or_default();
+    let text = text::escape_controls(text.as_ref(), &['\n', '\t']);
+    writeln!(io::stderr().lock(), "{text}").unwrap_or_default();
 }
 
 /// Prompts for a yes or no confirmation. Fails if stdin is not a terminal.
 pub(super) fn confirm(prompt: &str) -> Result<bool, Failure> {
-    if !std::io::stdin().is_terminal() {
+    if !io::stdin().is_terminal() {
         return Err(Failure::new(prompt).hint("stdin is not a terminal; pass -yes to confirm"));
     }
     note(prompt);
     let mut reply = String::new();
-    let read = std::io::stdin().lock().read_line(&mut reply);
+    let read = io::stdin().lock().read_line(&mut reply);
     read.map_err(|error| {
         Failure::with_context("failed to read the confirmation from stdin", &error)
     })?;
@@ -45,12 +111,12 @@ pub(super) fn confirm(prompt: &str) -> Result<bool, Failure> {
 
 /// Whether stdout is a terminal.
 pub(super) fn is_terminal() -> bool {
-    std::io::stdout().is_terminal()
+    io::stdout().is_terminal()
 }
 
 /// Whether stderr is a terminal.
 pub(super) fn is_error_terminal() -> bool {
-    std::io::stderr().is_terminal()
+    io::stderr().is_terminal()
 }
 
 /// Formats aligned columns separated by at least two spaces. The first row is the header. As in
@@ -85,11 +151,13 @@ pub(super) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
 
 /// Formats `key = value` lines with the `=` aligned.
 pub(super) fn pairs(rows: &[(&str, String)]) -> String {
-    let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
+    // A formatting width above 65,535 would panic.
+    let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0).min(1024);
     // Continuation lines are indented to the value column.
     let indent = format!("\n{:width$}   ", "");
-    let line =
-        |(key, value): &(&str, String)| format!("{key:width$} = {}", sanitize(value, &indent));
+    let line = |(key, value): &(&str, String)| {
+        format!("{:width$} = {}", sanitize(key, " "), sanitize(value, &indent))
+    };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
@@ -118,6 +186,7 @@ mod tests {
         assert_eq!(pairs(&[("ID", "x".into()), ("Name", "y".into())]), "ID   = x\nName = y");
         assert_eq!(pairs(&[("ID", "a\u{1b}[31mb".into())]), "ID = a\u{fffd}[31mb");
         assert_eq!(pairs(&[("ID", "a\nStatus = b".into())]), "ID = a\n     Status = b");
+        assert_eq!(pairs(&[("a\nb\u{7}", "c".into())]), "a b\u{fffd} = c");
         assert_eq!(table(&[row(["a\nb", "c"])]), "a b  c");
     }
 }

@@ -48,6 +48,15 @@ impl OutputFormat {
     }
 }
 
+/// Returns whether the command line formats the output with a Go template.
+pub(super) fn has_template(matches: &clap::ArgMatches) -> bool {
+    if let Some((_, matches)) = matches.subcommand() {
+        return has_template(matches);
+    }
+    let value = |id| matches.try_get_one::<String>(id).ok().flatten();
+    value("t").is_some() || value("out").is_some_and(|format| format == "go-template")
+}
+
 /// Renders `response` through a Go template. Fails if `template` is `None`.
 pub(super) fn render_template(template: Option<&str>, response: &Value) -> Result<String, Failure> {
     let template =

@@ -1,11 +1,10 @@
 //! Reads specification files for namespaces, node pools and variables, in HCL or API JSON.
 
-use std::io::Read as _;
-
 use serde_json::{Map, Value, json};
 use stead_jobspec::{LocalHost, Source};
 
 use super::exit::Failure;
+use super::input;
 
 /// Reads the file at `path` (`-` for stdin) as API JSON. For HCL, `convert` maps the parsed
 /// document to API JSON.
@@ -14,34 +13,17 @@ pub(super) fn read(
     is_json: bool,
     convert: fn(&Value) -> Result<Value, String>,
 ) -> Result<Value, Failure> {
-    let bytes = bytes(path)?;
+    let text = input::text(path)?;
     let context = format!("Error parsing {path}");
     if is_json {
-        return serde_json::from_slice(&bytes)
+        return serde_json::from_str(&text)
             .map_err(|error| Failure::with_context(&context, &error));
     }
-    let source = Source { name: path.to_owned(), bytes };
+    let source = Source::new(path, text);
     let document = stead_jobspec::parse_plain(&source, &LocalHost).map_err(|error| {
         Failure::new(format!("{context}:\n{}", stead_jobspec::format_error(&error)))
     })?;
     convert(&document).map_err(|text| Failure::new(format!("{context}: {text}")))
-}
-
-/// Reads the file at `path` (`-` for stdin) as UTF-8.
-pub(super) fn text(path: &str) -> Result<String, Failure> {
-    let text = String::from_utf8(bytes(path)?);
-    text.map_err(|error| Failure::with_context(&format!("Error reading {path}"), &error))
-}
-
-fn bytes(path: &str) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = if path == "-" {
-        std::io::stdin().read_to_end(&mut bytes).map(drop)
-    } else {
-        std::fs::read(path).map(|text| bytes = text)
-    };
-    read.map(|()| bytes)
-        .map_err(|error| Failure::with_context(&format!("Error reading {path}"), &error))
 }
 
 /// Converts a namespace specification, whose attributes are at the top level.

@@ -151,7 +151,7 @@ fn cert(args: &CertArgs, region: &str) -> Outcome {
     let read_ca_file = |given: &Option<PathBuf>, end: &str| {
         let path = given.clone();
         let path = path.unwrap_or_else(|| format!("{}-agent-ca{end}.pem", args.domain).into());
-        std::fs::read_to_string(&path).map_err(|error| {
+        stead_sys::text_file::read(&path).map_err(|error| {
             Failure::new(format!("failed to read CA file {}: {error}", path.display()))
                 .hint("create a CA with `stead tls ca create`")
         })

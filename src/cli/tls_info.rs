@@ -44,7 +44,7 @@ fn show(
     let failed = |error: &dyn std::fmt::Display| {
         Failure::new(format!("Error reading certificate file: {}: {error}", file.display()))
     };
-    let text = std::fs::read(file).map_err(|error| failed(&error))?;
+    let text = stead_sys::text_file::read_pem(file).map_err(|error| failed(&error))?;
     let (_, pem) = parse_x509_pem(&text).map_err(|error| failed(&error))?;
     if pem.label != "CERTIFICATE" {
         return Err(failed(&format!("expected a CERTIFICATE PEM block, found {}", pem.label)));

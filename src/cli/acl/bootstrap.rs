@@ -5,9 +5,9 @@ use serde_json::json;
 use super::token;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
+use crate::cli::input;
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::put;
-use crate::cli::spec;
 
 /// Create the initial management token
 ///
@@ -26,7 +26,7 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let context = "Error bootstrapping";
     let request = match &args.file {
-        Some(file) => json!({ "BootstrapSecret": spec::text(file)?.trim() }),
+        Some(file) => json!({ "BootstrapSecret": input::text(file)?.trim() }),
         None => json!({}),
     };
     let created = put(&connection.client(), "/v1/acl/bootstrap", &[], &request, context).await?;

@@ -7,11 +7,11 @@ use stead_model::acl::JobAcl;
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
+use crate::cli::input;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{failed, get, put};
 use crate::cli::response::{AclPolicy, Described};
-use crate::cli::spec;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -99,7 +99,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
 }
 
 async fn apply(args: ApplyArgs, connection: &Connection) -> Outcome {
-    let rules = spec::text(&args.file)?;
+    let rules = input::text(&args.file)?;
     let namespace = connection.namespace().unwrap_or_else(|| "default".to_owned());
     let tasks = args.job.map(|job| {
         json!({ "Namespace": namespace, "JobID": job, "Group": args.group, "Task": args.task })

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WantsClientCert, WebPkiServerVerifier};
-use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_platform_verifier::Verifier;
 use stead_sys::insecure_tls::NoCertVerifier;
+use stead_sys::text_file;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -43,8 +44,8 @@ pub(super) async fn connect(
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, BoxError> {
     let failed = |error| format!("failed to read certificates from {}: {error}", path.display());
-    let found = CertificateDer::pem_file_iter(path).map_err(failed)?;
-    Ok(found.collect::<Result<Vec<_>, _>>().map_err(failed)?)
+    let text = text_file::read_pem(path).map_err(pem::Error::Io).map_err(failed)?;
+    Ok(CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().map_err(failed)?)
 }
 
 fn rustls_config(config: &TlsConfig) -> Result<ClientConfig, BoxError> {
@@ -52,7 +53,9 @@ fn rustls_config(config: &TlsConfig) -> Result<ClientConfig, BoxError> {
     let Some((cert, key)) = &config.client else {
         return Ok(builder.with_no_client_auth());
     };
-    let secret = PrivateKeyDer::from_pem_file(key)
+    let secret = text_file::read_pem(key)
+        .map_err(pem::Error::Io)
+        .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
         .map_err(|error| format!("failed to read private key {}: {error}", key.display()))?;
     Ok(builder.with_client_auth_cert(certificates(cert)?, secret)?)
 }

@@ -1,17 +1,14 @@
 //! Registry credentials from flags, the environment or a Docker `config.json`.
 
-use std::io::Read as _;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use stead_sys::text_file;
 
 use crate::agent::registry_auth;
 use crate::cli::client::ClientError;
 use crate::cli::connection::env;
 use crate::cli::exit::Failure;
-
-/// Maximum number of bytes read from stdin as a password.
-const MAX_PASSWORD_BYTES: u64 = 64 * 1024;
 
 /// Registry authentication flags.
 #[derive(Debug, clap::Args)]
@@ -33,8 +30,8 @@ impl LoginArgs {
         if let Some(path) = &self.auth {
             let context = format!("failed to read {}", path.display());
             let config =
-                std::fs::read(path).map_err(|error| Failure::with_context(&context, &error))?;
-            let found = registry_auth::from_docker_config(&config, image)
+                text_file::read(path).map_err(|error| Failure::with_context(&context, &error))?;
+            let found = registry_auth::from_docker_config(config.as_bytes(), image)
                 .map_err(|error| Failure::new(format!("{context}: {error:#}")))?;
             let missing = || {
                 Failure::new(format!(
@@ -65,13 +62,9 @@ impl LoginArgs {
 
 /// Reads the password from stdin, without its trailing newline.
 fn from_stdin() -> Result<String, Failure> {
-    let mut text = String::new();
-    std::io::stdin()
-        .take(MAX_PASSWORD_BYTES)
-        .read_to_string(&mut text)
+    let text = text_file::read_from(std::io::stdin())
         .map_err(|error| Failure::with_context("failed to read the password from stdin", &error))?;
     let password = text.strip_suffix('\n').unwrap_or(&text);
-    let password = password.strip_suffix('\r').unwrap_or(password);
     if password.is_empty() {
         return Err(Failure::new("the password read from stdin is empty"));
     }

@@ -1,7 +1,6 @@
 //! The `job dispatch` command.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 
 use base64::Engine as _;
 use serde_json::json;
@@ -10,6 +9,7 @@ use crate::cli::client::Client;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format;
+use crate::cli::input;
 use crate::cli::monitor::{self, MonitorArgs};
 use crate::cli::output::{self, pairs};
 use crate::cli::request::{decode, put, watch};
@@ -57,7 +57,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     let payload = match &args.payload {
         None => Vec::new(),
-        Some(path) => read(path).map_err(|error| {
+        Some(path) => input::bytes(path).map_err(|error| {
             Failure::with_context(&format!("Error reading input data: {path}"), &error)
         })?,
     };
@@ -111,12 +111,4 @@ async fn wait_until_dead(client: &Client, job: &JobRef) -> Outcome {
         _ => format!("Job \"{id}\" finished; {count} of its allocations failed"),
     });
     Ok(if count == 0 { 0 } else { 2 })
-}
-
-fn read(path: &str) -> std::io::Result<Vec<u8>> {
-    if path != "-" {
-        return std::fs::read(path);
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
 }

@@ -52,9 +52,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         let query = [("namespace", job.namespace.as_str()), ("version", version.as_str())];
         let submission: JobSubmission =
             get(&client, &job.path("/submission"), &query, context).await?;
-        output::line(submission.source.trim_end());
+        output::document(submission.source.trim_end());
         if args.with_vars {
-            output::line(format!("\n# Variables\n{}", variables(&submission)));
+            output::document(&format!("\n# Variables\n{}", variables(&submission)));
         }
         return Ok(0);
     }

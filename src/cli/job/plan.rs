@@ -56,7 +56,7 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
     }
     if wants_diff {
         let color = if connection.colors() { Color::On } else { Color::Off };
-        output::line(format!("{}\n", diff::text::job(&diff, color, args.verbose)));
+        output::colored(format!("{}\n", diff::text::job(&diff, color, args.verbose)));
     }
     output::line("Scheduler dry-run:");
     output::line(dry_run(&plan));

@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use stead_sys::http_client::HttpClientConfig;
+use stead_sys::text;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
@@ -95,7 +96,7 @@ pub(in crate::cli) async fn read(
             args.path,
             stead_jobspec::format_error(&error)
         ));
-        if [".yml", ".yaml"].iter().any(|end| args.path.ends_with(end)) {
+        if text::has_extension(&args.path, &["yml", "yaml"]) {
             return failure.hint(
                 "jobs are written in HCL, not Docker Compose YAML; `stead job \
                 init` writes an example",
@@ -155,13 +156,13 @@ fn submission(
         .filter_map(|pair| pair.split_once('='))
         .map(|(name, value)| (name.to_owned(), value.into()))
         .collect();
-    let files: Vec<String> = inputs
-        .var_files
-        .iter()
-        .map(|file| String::from_utf8_lossy(&file.bytes).into_owned())
-        .collect();
+    let decoded = |file: &stead_jobspec::Source| {
+        text::normalize(&file.bytes)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&file.bytes).into_owned())
+    };
+    let files: Vec<String> = inputs.var_files.iter().map(decoded).collect();
     json!({
-        "Source": String::from_utf8_lossy(&source.bytes),
+        "Source": decoded(source),
         "Format": if args.json { "json" } else { "hcl2" },
         "VariableFlags": flags,
         "Variables": files.join("\n"),

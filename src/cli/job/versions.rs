@@ -107,7 +107,7 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
         }
         sections.push(with_blocks(&pairs(&rows), &blocks));
     }
-    output::line(sections.join("\n\n"));
+    output::colored(sections.join("\n\n"));
     Ok(0)
 }
 

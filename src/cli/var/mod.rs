@@ -44,11 +44,11 @@ fn route(path: &str) -> String {
 }
 
 /// Like `failed`, but explains a check-and-set or lock conflict.
-fn write_failed(context: &str, check_index: u64) -> impl Fn(ClientError) -> Failure + '_ {
+fn write_failed(context: &str, check_index: Option<u64>) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| match &error {
         ClientError::Status { status: 409, body, .. } => {
             match decode::from_slice::<Variable>(body.as_bytes()) {
-                Ok(current) => Failure::new(conflict(&current, check_index)),
+                Ok(current) => conflict(&current, check_index),
                 Err(_) => failed(context)(error),
             }
         }
@@ -56,14 +56,18 @@ fn write_failed(context: &str, check_index: u64) -> impl Fn(ClientError) -> Fail
     }
 }
 
-fn conflict(current: &Variable, check_index: u64) -> String {
-    let index = current.modify_index;
-    if index == check_index {
-        return format!(
-            "Variable \"{}\" is locked and can only be written by the lock holder",
-            current.path
-        );
+/// Explains a conflict. `check_index` is `None` if the user supplied no index.
+fn conflict(current: &Variable, check_index: Option<u64>) -> Failure {
+    let (index, path) = (current.modify_index, &current.path);
+    if check_index.map_or(current.lock.is_some() || index == 0, |expected| expected == index) {
+        return Failure::new(format!(
+            "Variable \"{path}\" is locked and can only be written by the lock holder"
+        ));
     }
+    let Some(check_index) = check_index else {
+        return Failure::new(format!("Variable \"{path}\" already exists and was not changed"))
+            .hint("to replace all of its items, add -force before the path");
+    };
     let updated = match index {
         0 => String::new(),
         _ => format!("The server-side item was last updated on {}. ", time(current.modify_time)),
@@ -73,7 +77,7 @@ fn conflict(current: &Variable, check_index: u64) -> String {
          sure you want to perform this operation, add the -force or -check-index={index} flag before the positional \
          arguments."
     );
-    format!("\nCheck-and-Set conflict\n\n{}\n", wrapped(&text, 78))
+    Failure::new(format!("\nCheck-and-Set conflict\n\n{}\n", wrapped(&text, 78)))
 }
 
 /// Wraps `text` at `width` characters and indents it by four spaces.

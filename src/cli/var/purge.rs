@@ -21,7 +21,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let index = args.check_index.map(|index| index.to_string());
     let query: Vec<(&str, &str)> = index.iter().map(|index| ("cas", index.as_str())).collect();
     let purged = connection.client().send(Method::DELETE, &route(&args.path), &query, None).await;
-    purged.map_err(write_failed("Error purging variable", args.check_index.unwrap_or(0)))?;
+    purged.map_err(write_failed("Error purging variable", args.check_index))?;
     output::line(format!("Successfully purged variable \"{}\"!", args.path));
     Ok(0)
 }

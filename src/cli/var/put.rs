@@ -1,16 +1,17 @@
 //! The `var put` command.
 
-use std::io::Read as _;
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use http::Method;
 use stead_api::decode;
 use stead_api::variable::Variable;
+use stead_sys::text;
 
 use super::{route, show, write_failed};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::{output, spec};
+use crate::cli::{input, output, spec};
 
 /// Create or update a variable
 ///
@@ -47,8 +48,8 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let variable = build_variable(&args, connection)?;
-    let check_index = args.check_index.unwrap_or(variable.modify_index);
-    let index = check_index.to_string();
+    let check_index = args.check_index.or(Some(variable.modify_index).filter(|index| *index > 0));
+    let index = check_index.unwrap_or(0).to_string();
     let mut query = vec![("namespace", variable.namespace.as_str())];
     query.retain(|(_, namespace)| !namespace.is_empty());
     if !args.force {
@@ -62,7 +63,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         connection.client().send(Method::PUT, &path, &query, Some(Bytes::from(body))).await;
     let stored: Variable = response
         .and_then(|response| response.json())
-        .map_err(write_failed(context, check_index))?;
+        .map_err(write_failed(context, check_index))
+        .map_err(with_path_hint)?;
     let message =
         format!("Created variable \"{}\" with modify index {}", stored.path, stored.modify_index);
     let default_format = if output::is_terminal() { "none" } else { "json" };
@@ -130,32 +132,51 @@ fn build_variable(args: &Args, connection: &Connection) -> Result<Variable, Fail
 /// Reads a variable specification from `@file`, or from stdin for `-`.
 pub(super) fn read_spec(word: &str, format: Option<&str>) -> Result<Variable, Failure> {
     let path = word.strip_prefix('@').unwrap_or(word);
-    let extension = std::path::Path::new(path).extension().and_then(|extension| extension.to_str());
-    let format = extension
-        .filter(|extension| ["hcl", "json"].contains(extension))
-        .or(format)
-        .unwrap_or("json");
-    let document = spec::read(path, format == "json", spec::variable)?;
+    let is_hcl = text::has_extension(path, &["hcl"])
+        || format == Some("hcl") && !text::has_extension(path, &["json"]);
+    let document = spec::read(path, !is_hcl, spec::variable)?;
     decode::from_value(document)
         .map_err(|error| Failure::with_context(&format!("Error parsing {path}"), &error))
 }
 
 /// Resolves an item's value: a literal, `@file`, or `-` for stdin.
 fn value_of(word: &str) -> Result<String, Failure> {
-    let mut text = String::new();
-    if word == "-" {
-        std::io::stdin()
-            .read_to_string(&mut text)
-            .map_err(|error| Failure::with_context("failed to read stdin", &error))?;
-    } else if let Some(path) = word.strip_prefix('@') {
-        text = std::fs::read_to_string(path)
-            .map_err(|error| Failure::with_context(&format!("failed to read {path}"), &error))?;
-    } else {
-        // `\@` escapes a literal value that starts with `@`.
-        word.strip_prefix('\\')
-            .filter(|rest| rest.starts_with('@'))
-            .unwrap_or(word)
-            .clone_into(&mut text);
+    if word == "-" || word.starts_with('@') {
+        return file_value(word.strip_prefix('@').unwrap_or(word));
     }
-    Ok(text)
+    // `\@` escapes a literal value that starts with `@`.
+    Ok(word.strip_prefix('\\').filter(|rest| rest.starts_with('@')).unwrap_or(word).to_owned())
+}
+
+/// Reads a value from a file. UTF-8 is stored byte for byte, and UTF-16 is converted.
+fn file_value(path: &str) -> Result<String, Failure> {
+    let name = if path == "-" { "stdin" } else { path };
+    let context = format!("failed to read {name}");
+    let bytes = input::bytes(path).map_err(|error| Failure::with_context(&context, &error))?;
+    let value = match String::from_utf8(bytes) {
+        Ok(value) => value,
+        Err(error) => text::decode(error.as_bytes()).map(Cow::into_owned).map_err(|error| {
+            Failure::with_context(&context, &error).hint("encode binary data with `base64`")
+        })?,
+    };
+    let invisible = [
+        (value.starts_with(text::BOM), "a byte order mark (BOM)"),
+        (value.ends_with('\r') || value.ends_with("\r\n"), "a carriage return (CRLF line ending)"),
+        (value.contains('\0'), "NUL bytes, as UTF-16 does"),
+    ];
+    for (_, found) in invisible.into_iter().filter(|(is_found, _)| *is_found) {
+        output::note(format!("warning: {name} contains {found}; the value is stored unchanged"));
+    }
+    Ok(value)
+}
+
+/// Explains a rejected path. The server's text is Nomad's, which does not state the rule.
+fn with_path_hint(failure: Failure) -> Failure {
+    if !failure.text.contains("invalid path") {
+        return failure;
+    }
+    failure.hint(
+        "a path has 1 to 128 characters: letters, digits, `-`, `_`, `~` and `/`, and below \
+         `nomad/jobs/` also dots",
+    )
 }

@@ -46,7 +46,7 @@ fn table(variable: &Variable) -> String {
 fn hcl(variable: &Variable) -> String {
     let items: Vec<(String, String)> =
         items(variable).map(|(name, value)| (name_in_hcl(name), quoted(value))).collect();
-    let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0).min(1024);
     let lines = items.iter().map(|(name, value)| format!("  {name:width$} = {value}"));
     let items = lines.collect::<Vec<_>>().join("\n");
     let Variable { create_index, modify_index, create_time, modify_time, .. } = variable;

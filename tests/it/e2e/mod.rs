@@ -28,6 +28,7 @@ mod snapshots;
 mod templates;
 mod traffic;
 mod upgraded;
+mod user_text;
 mod variables;
 mod volumes;
 mod workloads;

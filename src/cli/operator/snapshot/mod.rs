@@ -9,7 +9,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use stead_api::snapshot::Snapshot;
-use stead_sys::error;
+use stead_sys::{error, text_file};
 
 use crate::cli::client::Client;
 use crate::cli::connection::{Connection, env};
@@ -48,9 +48,8 @@ fn read_failure(path: &Path) -> impl Fn(&(dyn std::error::Error + 'static)) -> F
 fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(file) = file else { return Ok(env("SNAPSHOT_PASSPHRASE")) };
     let context = format!("Error reading {}", file.display());
-    let text =
-        std::fs::read_to_string(file).map_err(|error| Failure::with_context(&context, &error))?;
-    let text = text.trim_end_matches(['\n', '\r']);
+    let text = text_file::read(file).map_err(|error| Failure::with_context(&context, &error))?;
+    let text = text.trim_end_matches('\n');
     if text.is_empty() || text.contains(char::is_control) {
         return Err(Failure::new(format!(
             "{context}: expected a single non-empty line containing the passphrase"
