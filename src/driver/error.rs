@@ -81,8 +81,9 @@ pub enum DriverError {
         #[source]
         source: io::Error,
     },
-    /// Starting a command inside the task failed.
-    #[error("task {task}: failed to exec `{command}`: {reason}")]
+    /// Starting a command inside the task failed. Callers name the task and the operation, and the
+    /// reason names the program if that is the cause.
+    #[error("{reason}")]
     Exec { task: String, command: String, reason: String },
     /// The connection to the exec helper failed.
     #[error("task {task}: exec session failed")]

@@ -25,6 +25,7 @@ use tokio::sync::OnceCell;
 use super::cgroup::{self, Cgroup, stats};
 use super::context::TaskContext;
 use super::error::error_chain;
+use super::notices::Notices;
 use super::process::{Process, ProcessId, is_another_boot};
 use super::session::{self, ExecSession};
 use super::shim::launch::Program;
@@ -102,6 +103,34 @@ impl TaskHandle {
             Inner::Shim(task) => task.wait().await,
             Inner::Mock(task) => task.wait().await,
         }
+    }
+
+    /// Like [`Self::wait`], and passes messages for task events to `emit`: OOM kills that the task
+    /// survived, and the probable cause of a failure. Use it from one caller per task.
+    pub async fn wait_with_notices(&self, emit: impl Fn(String)) -> ExitResult {
+        let Inner::Shim(task) = &self.0 else { return self.wait().await };
+        let notices = Notices::new(&task.state_dir, emit);
+        let watch = async {
+            if let (Ok(cgroup), Some(process)) = (task.cgroup(), &task.process) {
+                notices.watch(&cgroup, process).await;
+            }
+            std::future::pending().await
+        };
+        let exit = tokio::select! {
+            biased;
+            exit = task.wait() => exit,
+            // Cancel safe: `finish` reports the remaining kills.
+            never = watch => never,
+        };
+        notices.finish(&exit);
+        exit
+    }
+
+    /// Returns the PID of a recovered task's shim, if that is alive.
+    pub(crate) fn shim_pid(&self) -> Option<i32> {
+        let Inner::Shim(task) = &self.0 else { return None };
+        let is_alive = task.shim.try_lock().ok()?.as_ref()?.is_alive();
+        task.running.as_ref().filter(|_| is_alive).map(|running| running.shim.pid)
     }
 
     /// Sends a signal to the task's main process.
@@ -318,7 +347,7 @@ impl ShimTask {
     const MAX_ADOPTIONS: u32 = 5;
 
     fn cgroup(&self) -> Result<Cgroup, DriverError> {
-        Cgroup::new(&self.stored.cgroup_parent, &self.stored.alloc_id, &self.stored.task)
+        Cgroup::find(&self.stored.cgroup_parent, &self.stored.alloc_id, &self.stored.task)
             .map_err(|source| self.cgroup_error("locate the cgroup", source))
     }
 

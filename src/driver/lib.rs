@@ -25,6 +25,7 @@ mod error;
 mod handle;
 pub mod logs;
 mod mock;
+mod notices;
 mod plan;
 mod process;
 mod raw_exec;
@@ -40,8 +41,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use stead_sys::fs::Owner;
 
+use self::cgroup::scope::Scope;
 pub use self::cgroup::stats::TaskStats;
-use self::container::plan::{ContainerPlan, SeccompTiming};
+use self::container::apparmor::{self, Profiles};
+use self::container::plan::ContainerPlan;
 use self::container::seccomp_bpf::FilterCache;
 pub use self::context::{
     Device, EtcFiles, ImageRoot, LogPolicy, Mount, Resources, TaskContext, TaskDirs,
@@ -103,6 +106,22 @@ pub struct Settings {
     pub allow_caps: Vec<String>,
     /// Default process limit for containers. `None` means 4096.
     pub pids_limit: Option<u64>,
+    /// Sets `no_new_privs` for containers whose job does not decide.
+    pub no_new_privileges: bool,
+    /// Applies the default AppArmor profile to containers, if the kernel has AppArmor.
+    pub apparmor: bool,
+    /// Puts tasks with the default cgroup parent in a delegated scope, if the agent is a systemd
+    /// service on cgroup v2.
+    pub systemd_scope: bool,
+}
+
+impl Settings {
+    /// Returns a warning for each protection that this host supports but containers do not get.
+    pub fn host_warnings(&self) -> Vec<String> {
+        let runs_containers =
+            nix::unistd::geteuid().is_root() && self.hidden.iter().all(|name| name != "docker");
+        apparmor::warning(self.apparmor).filter(|_| runs_containers).into_iter().collect()
+    }
 }
 
 impl Default for Settings {
@@ -117,6 +136,9 @@ impl Default for Settings {
             denied_users: vec!["root".to_owned()],
             allow_caps: Vec::new(),
             pids_limit: None,
+            no_new_privileges: false,
+            apparmor: true,
+            systemd_scope: false,
         }
     }
 }
@@ -204,6 +226,20 @@ struct Shared {
     settings: Settings,
     program: Program,
     filters: FilterCache,
+    profiles: Profiles,
+    scope: Option<Scope>,
+}
+
+impl Shared {
+    /// Selects the container's AppArmor profile and returns its seccomp filter, or `None` if it has
+    /// none. Blocks while either is compiled.
+    fn confine(&self, plan: &mut ContainerPlan) -> Result<Option<Arc<[u8]>>, String> {
+        if let Some(profile) = plan.apparmor.take() {
+            plan.apparmor = self.profiles.select(profile)?;
+        }
+        let filter = plan.has_seccomp().then(|| self.filters.program(&plan.capabilities));
+        filter.transpose().map_err(|error| format!("failed to compile the seccomp filter: {error}"))
+    }
 }
 
 /// A task driver. Cheap to clone.
@@ -218,7 +254,20 @@ impl Drivers {
     /// fingerprint, so this cannot fail.
     pub fn new(settings: Settings) -> Self {
         let program = Program::open(&settings.program);
-        Self { shared: Arc::new(Shared { settings, program, filters: FilterCache::default() }) }
+        let missing = cgroup::missing_controllers();
+        if !missing.is_empty() {
+            tracing::warn!(
+                controllers = %missing.join(","),
+                "cgroup controllers are missing, so tasks run without their limits; hint: run \
+                 `stead doctor`"
+            );
+        }
+        for warning in settings.host_warnings() {
+            tracing::warn!("{warning}");
+        }
+        let scope = settings.systemd_scope.then(Scope::detect).flatten();
+        let (filters, profiles) = (FilterCache::default(), Profiles::default());
+        Self { shared: Arc::new(Shared { settings, program, filters, profiles, scope }) }
     }
 
     /// Returns the names of the enabled drivers, in the order the node reports them.
@@ -267,7 +316,10 @@ impl Drivers {
     /// Kills the processes of an allocation that has no stored state. Returns `true` on success.
     pub async fn end_unknown(&self, parent: &str, alloc_id: &str) -> bool {
         let (parent, id) = (parent.to_owned(), alloc_id.to_owned());
-        let killed = tokio::task::spawn_blocking(move || cgroup::kill_alloc(&parent, &id));
+        let killed = tokio::task::spawn_blocking(move || {
+            cgroup::kill_alloc(&cgroup::in_scope(&parent), &id)
+                .and(cgroup::kill_alloc(&parent, &id))
+        });
         let killed = killed.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         if let Err(error) = &killed {
             tracing::warn!(alloc = alloc_id, %error, "failed to kill tasks of an unknown allocation");
@@ -284,8 +336,10 @@ impl Drivers {
         tasks: Vec<(String, String)>,
     ) -> bool {
         let parent = parent.to_owned();
-        let updated =
-            tokio::task::spawn_blocking(move || cgroup::exclude_cores(&parent, &taken, &tasks));
+        let updated = tokio::task::spawn_blocking(move || {
+            let scoped = cgroup::exclude_cores(&cgroup::in_scope(&parent), &taken, &tasks);
+            scoped.and(cgroup::exclude_cores(&parent, &taken, &tasks))
+        });
         let updated = updated.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         if let Err(error) = &updated {
             tracing::warn!(%error, "failed to update task cpusets");
@@ -355,9 +409,17 @@ impl Driver {
     }
 
     /// Starts the task and returns once it is running. A failed start leaves nothing behind.
-    pub async fn start(&self, plan: Plan, context: TaskContext) -> Result<TaskHandle, DriverError> {
+    pub async fn start(
+        &self,
+        plan: Plan,
+        mut context: TaskContext,
+    ) -> Result<TaskHandle, DriverError> {
         self.check_user(context.user.as_deref().unwrap_or_default())?;
         let stored = self.handle_of(&context);
+        let parent = context.cgroup_parent.clone();
+        if let Some(parent) = self.with_scope(move |scope| scope.parent(&parent)).await {
+            context.cgroup_parent = parent;
+        }
         match (self.kind, plan.work) {
             (Kind::Mock, plan::PlanKind::Mock(work)) => {
                 mock::start(work, stored, &context).await.map(TaskHandle::from_mock)
@@ -367,7 +429,7 @@ impl Driver {
                 handle::start(&self.shared.program, stored, context, work, None).await
             }
             (Kind::Container(_) | Kind::Exec, plan::PlanKind::Container(work)) => {
-                let filter = self.filter(&context.task, &work).await?;
+                let (work, filter) = self.confine(&context.task, work).await?;
                 let work = shim::state_files::Workload::Container(work);
                 handle::start(&self.shared.program, stored, context, work, filter).await
             }
@@ -388,24 +450,27 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns the container's seccomp filter, or `None` if it runs unconfined.
-    async fn filter(
+    /// Runs [`Shared::confine`] on a blocking thread.
+    async fn confine(
         &self,
         task: &str,
-        plan: &ContainerPlan,
-    ) -> Result<Option<Arc<[u8]>>, DriverError> {
-        if plan.seccomp_timing() == SeccompTiming::None {
-            return Ok(None);
-        }
-        let (shared, capabilities) = (Arc::clone(&self.shared), plan.capabilities.clone());
-        tokio::task::spawn_blocking(move || shared.filters.program(&capabilities))
+        mut plan: Box<ContainerPlan>,
+    ) -> Result<(Box<ContainerPlan>, Option<Arc<[u8]>>), DriverError> {
+        let shared = Arc::clone(&self.shared);
+        tokio::task::spawn_blocking(move || shared.confine(&mut plan).map(|filter| (plan, filter)))
             .await
-            .unwrap_or_else(|error| Err(std::io::Error::other(error)))
-            .map(Some)
-            .map_err(|error| DriverError::Start {
-                task: task.to_owned(),
-                reason: format!("failed to compile the seccomp filter: {error}"),
-            })
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(|reason| DriverError::Start { task: task.to_owned(), reason })
+    }
+
+    /// Runs `work` on a blocking thread. Returns `None` if this driver's tasks use no scope.
+    async fn with_scope<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Scope) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.shared.scope.as_ref().filter(|_| self.kind != Kind::Mock)?;
+        let shared = Arc::clone(&self.shared);
+        tokio::task::spawn_blocking(move || shared.scope.as_ref().map(work)).await.ok()?
     }
 
     /// Reattaches to a task started by a previous agent. [`TaskHandle::wait`] reports whether it
@@ -414,7 +479,15 @@ impl Driver {
         match self.kind {
             Kind::Mock => TaskHandle::from_mock(mock::recover(stored)),
             Kind::Container(_) | Kind::Exec | Kind::RawExec => {
-                handle::recover(&self.shared.program, stored).await
+                let parent = stored.cgroup_parent.clone();
+                let handle = handle::recover(&self.shared.program, stored).await;
+                if let Some(pid) = handle.shim_pid()
+                    && let Some(Err(error)) =
+                        self.with_scope(move |scope| scope.adopt_shim(&parent, pid)).await
+                {
+                    tracing::debug!(pid, %error, "failed to move a shim into the systemd scope");
+                }
+                handle
             }
         }
     }

@@ -1,10 +1,12 @@
 //! Validated, typed form of a task's `config`, and the task's image and network requirements.
 //! Pure: no I/O, clock or randomness.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::container::plan::ContainerPlan;
+use super::container::plan::{ContainerPlan, ImageVolumes};
 
 /// The task's interpolated `config` block, in the API's JSON form.
 #[derive(Debug, Clone, Default)]
@@ -42,6 +44,19 @@ pub enum NetworkRequirement {
 impl Plan {
     pub(crate) fn new(work: PlanKind) -> Self {
         Self { image: None, network: NetworkRequirement::Group, ports: Vec::new(), work }
+    }
+
+    /// Mounts a directory on each `VOLUME` path of the image. The directories are created in `dir`,
+    /// which tasks must not be able to write. They outlive the task, so the caller removes `dir`.
+    pub fn set_image_volumes(
+        &mut self,
+        dir: PathBuf,
+        paths: impl IntoIterator<Item = impl Into<PathBuf>>,
+    ) {
+        if let PlanKind::Container(plan) = &mut self.work {
+            let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
+            plan.image_volumes = (!paths.is_empty()).then_some(ImageVolumes { dir, paths });
+        }
     }
 }
 

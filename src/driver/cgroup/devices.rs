@@ -61,18 +61,19 @@ impl Rule {
 }
 
 /// Docker's default rules: any node can be created, but only the listed ones can be opened.
-pub(crate) const STANDARD: [Rule; 11] = [
+pub(crate) const STANDARD: [Rule; 12] = [
     Rule { kind: Kind::Char, major: None, minor: None, access: MKNOD },
     Rule { kind: Kind::Block, major: None, minor: None, access: MKNOD },
-    Rule::char(1, Some(3)), // null
-    Rule::char(1, Some(5)), // zero
-    Rule::char(1, Some(7)), // full
-    Rule::char(1, Some(8)), // random
-    Rule::char(1, Some(9)), // urandom
-    Rule::char(5, Some(0)), // tty
-    Rule::char(5, Some(1)), // console
-    Rule::char(5, Some(2)), // ptmx
-    Rule::char(136, None),  // pts/*
+    Rule::char(1, Some(3)),    // null
+    Rule::char(1, Some(5)),    // zero
+    Rule::char(1, Some(7)),    // full
+    Rule::char(1, Some(8)),    // random
+    Rule::char(1, Some(9)),    // urandom
+    Rule::char(5, Some(0)),    // tty
+    Rule::char(5, Some(1)),    // console
+    Rule::char(5, Some(2)),    // ptmx
+    Rule::char(136, None),     // pts/*
+    Rule::char(10, Some(200)), // net/tun; creating an interface still needs CAP_NET_ADMIN
 ];
 
 /// An eBPF instruction (`struct bpf_insn` in linux/bpf.h).
@@ -182,6 +183,7 @@ mod tests {
         let program = program(&STANDARD);
         assert!(run(&program, 2, READ | WRITE, 1, 3));
         assert!(run(&program, 2, READ, 136, 77));
+        assert!(run(&program, 2, READ | WRITE, 10, 200));
         assert!(run(&program, 1, MKNOD, 8, 0));
         assert!(!run(&program, 1, READ, 8, 0));
         assert!(!run(&program, 2, READ, 1, 11));

@@ -1,7 +1,8 @@
 //! Creates, limits, joins, kills and removes a task's cgroup.
 //!
 //! Supports cgroup v1, v2 and the hybrid layout, which is treated as v1 because the controllers are
-//! attached there. The task's cgroup is `<parent>/<alloc id>.<task>` in each hierarchy.
+//! attached there. The task's cgroup is `<parent>/<alloc id>.<task>` in each hierarchy. Under
+//! systemd, it is one level deeper, in a delegated [`scope`].
 //! libcontainer only joins the cgroup created here, so containers and raw processes share the code
 //! that applies limits.
 
@@ -9,6 +10,8 @@ mod bpf;
 pub(crate) mod devices;
 mod kill;
 pub(crate) mod limits;
+pub(crate) mod oom;
+pub(crate) mod scope;
 pub(crate) mod stats;
 
 use std::fs::{self, File, OpenOptions};
@@ -25,6 +28,10 @@ use self::limits::{Limits, Setting, Version};
 
 /// v1 controllers managed here. libcontainer joins the others (blkio, devices, …) itself.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "cpuset", "freezer", "memory", "pids"];
+
+/// Controllers that limit every task. If the kernel lacks one, tasks run without its limits, as
+/// under Docker.
+const DEFAULT_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// The v2 mount point on a unified host, and the parent of the v1 mount points otherwise.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
@@ -122,6 +129,13 @@ impl Cgroup {
         Ok(Self { layout: Layout::detect()?, path: path_of(parent, alloc_id, task) })
     }
 
+    /// Returns the cgroup of a started task, which may be in the systemd scope under `parent`.
+    pub(crate) fn find(parent: &str, alloc_id: &str, task: &str) -> io::Result<Self> {
+        let scoped = Self::new(&in_scope(parent), alloc_id, task)?;
+        let exists = scoped.dirs().first().is_some_and(|dir| dir.is_dir());
+        if exists { Ok(scoped) } else { Self::new(parent, alloc_id, task) }
+    }
+
     /// Returns the absolute path that the OCI spec's `cgroupsPath` requires.
     pub(crate) fn absolute(&self) -> PathBuf {
         Path::new("/").join(&self.path)
@@ -155,7 +169,9 @@ impl Cgroup {
             let Some(dir) = self.dir(setting.controller) else { continue };
             let written = write_value(&dir.join(setting.file), &setting.value);
             match written {
-                Err(source) if setting.required => {
+                Err(source)
+                    if setting.required && !missing_controllers().contains(&setting.controller) =>
+                {
                     return Err(setting_error(&dir, &setting, &source));
                 }
                 Ok(()) | Err(_) => {}
@@ -233,6 +249,22 @@ impl Cgroup {
         }
         Ok(())
     }
+}
+
+/// Returns the [`DEFAULT_CONTROLLERS`] that the kernel does not provide.
+pub(crate) fn missing_controllers() -> Vec<&'static str> {
+    let Ok(layout) = Layout::detect() else { return Vec::new() };
+    let is_missing = |name: &&str| match &layout {
+        Layout::V1(_) => layout.mount_of(name).is_none(),
+        Layout::V2(mount) => fs::read_to_string(mount.join("cgroup.controllers"))
+            .is_ok_and(|available| available.split_whitespace().all(|one| one != *name)),
+    };
+    DEFAULT_CONTROLLERS.into_iter().filter(is_missing).collect()
+}
+
+/// Returns the path of the systemd scope under `parent`. An upgraded node has tasks in both.
+pub(crate) fn in_scope(parent: &str) -> String {
+    format!("{}/{}", parent.trim_end_matches('/'), scope::UNIT)
 }
 
 /// Speeds up the cgroup migrations that follow.

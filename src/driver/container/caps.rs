@@ -139,6 +139,17 @@ pub(super) fn has(bounding_set: u64, name: &str) -> bool {
     ALL.iter().position(|cap| *cap == name).is_some_and(|number| bounding_set >> number & 1 == 1)
 }
 
+/// Returns the capabilities that a program with this `security.capability` attribute requires and
+/// that `bounding_set` lacks. The kernel refuses to execute such a program; see capabilities(7).
+pub(super) fn missing_for_file(attribute: &[u8], bounding_set: u64) -> Vec<&'static str> {
+    /// `VFS_CAP_REVISION_2` with `VFS_CAP_FLAGS_EFFECTIVE`.
+    const EFFECTIVE: u32 = 0x0200_0001;
+    let words: Vec<u32> = attribute.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+    let [EFFECTIVE, low, _, high, _] = words[..] else { return Vec::new() };
+    let missing = (u64::from(high) << 32 | u64::from(low)) & !bounding_set;
+    ALL.into_iter().filter(|cap| has(missing, cap)).collect()
+}
+
 /// Returns the full set, for privileged containers.
 pub(super) fn all() -> Vec<String> {
     ALL.iter().map(|cap| (*cap).to_owned()).collect()

@@ -9,6 +9,7 @@ use super::caps::{self, CapabilityRequest};
 use super::etc::HOST_GATEWAY;
 use super::mounts::{self, HostPaths};
 use super::plan::{ContainerFlag, ContainerPlan, Dns, ExtraLimits, Network, Root, Ulimit};
+use super::security_opt::{self, SecurityOptions};
 use crate::config::{Keys, Schema};
 use crate::context::Device;
 use crate::plan::{ImageRequirement, NetworkRequirement, Plan, PlanKind, RegistryAuth};
@@ -95,8 +96,12 @@ const SCHEMA: Schema = Schema {
     ],
 };
 
-const AUTH: Schema =
-    Schema { driver: DRIVER, known: &["username", "password", "server_address"], unsupported: &[] };
+/// `email` is accepted and ignored. Registries no longer use it.
+const AUTH: Schema = Schema {
+    driver: DRIVER,
+    known: &["username", "password", "email", "server_address"],
+    unsupported: &[],
+};
 const DEVICE: Schema = Schema {
     driver: DRIVER,
     known: &["host_path", "container_path", "cgroup_permissions"],
@@ -116,6 +121,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         ));
     }
     let entrypoint = keys.strings("entrypoint")?;
+    let security = security_opt::parse(&keys, settings)?;
     let container = ContainerPlan {
         root: Root::Image,
         entrypoint: match entrypoint.as_slice() {
@@ -129,7 +135,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         work_dir: absolute(&keys, "work_dir")?,
         hostname: keys.text("hostname")?.filter(|name| !name.is_empty()),
         network: network(&keys)?,
-        flags: flags(&keys, settings)?,
+        flags: flags(&keys, settings, &security)?,
         capabilities: capabilities(&keys, settings)?,
         limits: extra_limits(&keys, settings)?,
         mounts: mounts::planned(
@@ -146,6 +152,8 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         },
         sysctl: sysctl(&keys)?,
         labels: keys.string_map("labels")?,
+        apparmor: security.apparmor,
+        image_volumes: None,
     };
     Ok(Plan {
         image: Some(image(&keys)?),
@@ -206,7 +214,11 @@ fn network(keys: &Keys<'_>) -> Result<Network, DriverError> {
     }
 }
 
-fn flags(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<ContainerFlag>, DriverError> {
+fn flags(
+    keys: &Keys<'_>,
+    settings: &Settings,
+    security: &SecurityOptions,
+) -> Result<BTreeSet<ContainerFlag>, DriverError> {
     let mut flags = BTreeSet::new();
     for (key, flag) in [
         ("privileged", ContainerFlag::Privileged),
@@ -237,17 +249,8 @@ fn flags(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<ContainerFlag>
             }
         }
     }
-    let options = keys.strings("security_opt")?;
-    for option in &options {
-        flags.extend(security_option(keys, option)?);
-    }
-    // `no_new_privileges` disables the file capabilities of an image's binaries. Tasks rely on
-    // those when they add capabilities, or use the host network, where binding low ports needs a
-    // capability.
-    let needs_file_caps = !keys.strings("cap_add")?.is_empty() || network(keys)? == Network::Host;
-    if needs_file_caps && !options.iter().any(|option| option.starts_with("no-new-privileges")) {
-        flags.insert(ContainerFlag::NewPrivileges);
-    }
+    flags.extend((!security.no_new_privileges).then_some(ContainerFlag::NewPrivileges));
+    flags.extend((!security.seccomp).then_some(ContainerFlag::Unconfined));
     if let Some(mode) =
         keys.text("userns_mode")?.filter(|mode| !matches!(mode.as_str(), "" | "host"))
     {
@@ -274,19 +277,6 @@ fn flags(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<ContainerFlag>
         return Err(DriverError::NotAllowed { driver: DRIVER, what, setting });
     }
     Ok(flags)
-}
-
-fn security_option(keys: &Keys<'_>, option: &str) -> Result<Option<ContainerFlag>, DriverError> {
-    let (name, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
-    match (name, value) {
-        ("no-new-privileges", "" | "true") => Ok(None),
-        ("no-new-privileges", "false") => Ok(Some(ContainerFlag::NewPrivileges)),
-        ("seccomp", "unconfined") => Ok(Some(ContainerFlag::Unconfined)),
-        ("seccomp", "builtin" | "default") => Ok(None),
-        // No SELinux or AppArmor profile is applied, so there is nothing to disable.
-        ("label", "disable") | ("apparmor", "unconfined") => Ok(None),
-        _ => Err(keys.invalid("security_opt", format!("`{option}` is not supported"))),
-    }
 }
 
 fn capabilities(keys: &Keys<'_>, settings: &Settings) -> Result<Vec<String>, DriverError> {

@@ -1,150 +1,142 @@
 //! The final steps of a container process before it executes the task's program.
 //!
-//! The process loads the precompiled seccomp filter here, because libcontainer 0.7 does not apply
-//! one to processes that join the container later. With `init`, this process stays as PID 1, runs
-//! the program as its child, forwards signals and reaps orphans.
+//! libcontainer 0.7 does not create the working directory, cannot mount over `/dev`, and applies no
+//! seccomp filter to processes that join the container later. It would also compile the filter on
+//! every start. These steps therefore run here, after libcontainer has made the mounts and changed
+//! the user. The process keeps [`SETUP_CAPABILITIES`] until they are done.
 
+use std::io;
+use std::os::fd::AsFd as _;
+use std::path::Path;
+use std::rc::Rc;
+
+use libcontainer::capabilities::drop_privileges;
+use libcontainer::syscall::syscall::SyscallType;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
-use nix::errno::Errno;
-use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
-use nix::unistd::{ForkResult, Pid, fork};
-use oci_spec::runtime::Spec;
+use nix::fcntl::OFlag;
+use nix::sys::stat::Mode;
+use oci_spec::runtime::{Capability, Process, Spec};
+use stead_sys::fs::{Resolve, make_dirs, open_in_root};
 
-use super::entrypoint;
+use super::dev_mount::DevMount;
+use super::plan::Root;
+use super::{entrypoint, init, rootfs, seccomp_bpf, stdio};
+use crate::error::failed_to;
 use crate::shim::wire::TerminalSize;
 
-#[derive(Clone, Default)]
+/// Needed to load a filter without `no_new_privs`, to own the terminal, and to create and enter the
+/// working directory. They are not added to the bounding set, so no program can inherit them.
+const SETUP_CAPABILITIES: [Capability; 3] =
+    [Capability::SysAdmin, Capability::Chown, Capability::DacOverride];
+/// Annotation that holds the working directory. Absent for containers that 0.1.0 started.
+const WORK_DIR_ANNOTATION: &str = "stead.work_dir";
+
+/// Purpose of a container process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Executes the task's program.
+    Main,
+    /// Stays as PID 1 and runs the task's program as a child.
+    Init,
+    /// Joins the running container, with this terminal size if it has a terminal.
+    Exec(Option<TerminalSize>),
+}
+
+#[derive(Clone)]
 pub(super) struct ContainerExecutor {
-    /// Stays as PID 1 and runs the program as a child.
-    pub init: bool,
-    /// Seccomp filter to load, if libcontainer has not applied one.
+    pub root: Root,
+    pub role: Role,
+    /// Compiled seccomp filter. `None` runs unconfined.
     pub filter: Option<Vec<u8>>,
-    /// Terminal size, set before the program starts.
-    pub size: Option<TerminalSize>,
+    pub dev_mount: Option<Rc<DevMount>>,
+}
+
+/// Changes the spec so that libcontainer leaves the remaining steps to [`ContainerExecutor`].
+pub(super) fn defer_setup(spec: &mut Spec) {
+    let Some(process) = spec.process_mut() else { return };
+    keep_setup_capabilities(process);
+    let work_dir = process.cwd().to_string_lossy().into_owned();
+    process.set_cwd("/".into());
+    spec.annotations_mut().get_or_insert_default().insert(WORK_DIR_ANNOTATION.to_owned(), work_dir);
+}
+
+/// Adds [`SETUP_CAPABILITIES`] to the effective and permitted sets.
+pub(super) fn keep_setup_capabilities(process: &mut Process) {
+    let Some(mut sets) = process.capabilities().clone() else { return };
+    let mut held = sets.bounding().clone().unwrap_or_default();
+    held.extend(SETUP_CAPABILITIES);
+    sets.set_effective(Some(held.clone())).set_permitted(Some(held));
+    process.set_capabilities(Some(sets));
 }
 
 impl Executor for ContainerExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        if let Some(size) = self.size {
-            set_size(size);
+        match self.role {
+            Role::Init => init::run(spec, self.root),
+            Role::Main | Role::Exec(_) => entrypoint::run(spec, self.root),
+        }
+    }
+
+    /// libcontainer calls this once, in the container process. It is the last point at which an
+    /// error reaches the agent.
+    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
+        self.finish_setup(spec)
+            .and_then(|()| entrypoint::check(spec, self.root))
+            .map_err(ExecutorValidationError::ArgValidationError)
+    }
+}
+
+impl ContainerExecutor {
+    fn finish_setup(&self, spec: &Spec) -> Result<(), String> {
+        let process = spec.process().as_ref().ok_or("the spec has no process")?;
+        if let Some(dev_mount) = &self.dev_mount {
+            dev_mount.attach()?;
+        }
+        stdio::prepare(process, self.role).map_err(failed_to("set up the standard streams"))?;
+        let work_dir = spec.annotations().as_ref().and_then(|all| all.get(WORK_DIR_ANNOTATION));
+        if let Some(dir) = work_dir {
+            enter_work_dir(Path::new(dir))
+                .map_err(failed_to(format!("use {dir} as the working directory")))?;
         }
         if let Some(filter) = &self.filter {
-            super::seccomp_bpf::load(filter).map_err(|error| {
-                ExecutorError::Other(format!("failed to load the seccomp filter: {error}"))
-            })?;
+            seccomp_bpf::load(filter).map_err(failed_to("load the seccomp filter"))?;
         }
-        if self.init { init(spec) } else { entrypoint::run(spec) }
-    }
-
-    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        entrypoint::find(spec).map(drop).map_err(ExecutorValidationError::ArgValidationError)
+        let mut sets = process.capabilities().clone().ok_or("the spec has no capabilities")?;
+        let granted = sets.bounding().clone().unwrap_or_default();
+        sets.set_effective(Some(granted.clone())).set_permitted(Some(granted));
+        drop_privileges(&sets, SyscallType::Linux.create_syscall().as_ref())
+            .map_err(|error| format!("failed to drop capabilities: {error}"))
     }
 }
 
-#[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]
-fn set_size(size: TerminalSize) {
-    let size =
-        libc::winsize { ws_row: size.height, ws_col: size.width, ws_xpixel: 0, ws_ypixel: 0 };
-    // SAFETY: the kernel reads one struct. The call fails harmlessly if stdin is not a terminal.
-    unsafe { libc::ioctl(0, libc::TIOCSWINSZ, &raw const size) };
-}
-
-#[expect(unsafe_code, reason = "fork(2)")]
-fn init(spec: &Spec) -> Result<(), ExecutorError> {
-    let failed = |errno: Errno| {
-        ExecutorError::Other(format!("failed to start the container's init: {errno}"))
+/// Creates the directory if it is missing, and enters it. Magic links such as `/proc/self/fd/7` are
+/// rejected, because they could lead to the host (CVE-2024-21626).
+fn enter_work_dir(dir: &Path) -> io::Result<()> {
+    let root = rootfs::open_dir(Path::new("/"))?;
+    let open = || open_in_root(&root, dir, OFlag::O_PATH | OFlag::O_DIRECTORY, Mode::empty());
+    let opened = match open() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let resolved = rootfs::resolve_symlinks(root.as_fd(), dir)?;
+            make_dirs(root.as_fd(), &resolved, Resolve::InRoot)?;
+            open()?
+        }
+        opened => opened?,
     };
-    let mut before = SigSet::empty();
-    sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::all()), Some(&mut before))
-        .map_err(failed)?;
-    // SAFETY: this process is single-threaded, so the child is not limited to async-signal-safe
-    // calls.
-    match unsafe { fork() }.map_err(failed)? {
-        ForkResult::Child => {
-            before.thread_set_mask().map_err(failed)?;
-            entrypoint::run(spec)
-        }
-        ForkResult::Parent { child } => {
-            set_process_title();
-            // A long-lived init must not hold the runtime's descriptors.
-            //
-            // SAFETY: nothing in this process uses a descriptor above 2 from here on.
-            unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
-            let code = supervise(child);
-            // SAFETY: exits without running the destructors of the runtime, which is no longer in
-            // use.
-            unsafe { libc::_exit(code) }
-        }
-    }
+    Ok(nix::unistd::fchdir(opened)?)
 }
 
-/// Sets the process name and command line to `init`. The original arguments would reveal host
-/// paths.
-#[expect(unsafe_code, reason = "a process can change its command line only by overwriting it")]
-fn set_process_title() {
-    // A failure is only cosmetic.
-    let _ = nix::sys::prctl::set_name(c"init");
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let after = stat.rsplit_once(") ").map_or("", |(_, after)| after);
-    // `arg_start` and `arg_end` are fields 48 and 49 in proc_pid_stat(5). Field 3 is the first
-    // after the name.
-    let mut addresses = after.split(' ').skip(45).filter_map(|field| field.parse::<usize>().ok());
-    let (Some(start), Some(end)) = (addresses.next(), addresses.next()) else { return };
-    if end <= start {
-        return;
-    }
-    let arguments = std::ptr::with_exposed_provenance_mut::<u8>(start);
-    // SAFETY: the kernel placed the arguments in this range at exec, they have not moved, and no
-    // other thread exists to read them.
-    let arguments = unsafe { std::slice::from_raw_parts_mut(arguments, end - start) };
-    arguments.fill(0);
-    arguments.iter_mut().zip(b"init").for_each(|(byte, letter)| *byte = *letter);
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Forwards signals to the program and reaps orphans until the program exits.
-fn supervise(program: Pid) -> i32 {
-    loop {
-        match next_signal() {
-            Some(libc::SIGCHLD) => {
-                if let Some(code) = reap(program) {
-                    return code;
-                }
-            }
-            Some(signal) => forward_signal(program, signal),
-            None => {}
-        }
-    }
-}
-
-#[expect(unsafe_code, reason = "nix does not support real-time signals")]
-fn next_signal() -> Option<i32> {
-    let mut signal = 0;
-    // SAFETY: reads a valid signal set and writes one integer.
-    let waited = unsafe { libc::sigwait(SigSet::all().as_ref(), &raw mut signal) };
-    (waited == 0).then_some(signal)
-}
-
-#[expect(unsafe_code, reason = "nix does not support real-time signals")]
-fn forward_signal(program: Pid, signal: i32) {
-    // SAFETY: takes only integers. The result is ignored because the program may have exited.
-    unsafe { libc::kill(program.as_raw(), signal) };
-}
-
-/// Reaps all zombie children. Returns the program's shell-style exit code if it has exited.
-#[expect(unsafe_code, reason = "nix's waitpid reaps the child and then fails on real-time signals")]
-fn reap(program: Pid) -> Option<i32> {
-    loop {
-        let mut status = 0;
-        // SAFETY: writes one integer.
-        let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-        if pid <= 0 {
-            return None;
-        }
-        if pid == program.as_raw() && libc::WIFEXITED(status) {
-            return Some(libc::WEXITSTATUS(status));
-        }
-        if pid == program.as_raw() && libc::WIFSIGNALED(status) {
-            return Some(128 + libc::WTERMSIG(status));
-        }
+    #[test]
+    fn setup_capabilities_stay_out_of_the_bounding_set() {
+        let mut spec = Spec::default();
+        let sets = |spec: &Spec| spec.process().as_ref().unwrap().capabilities().clone().unwrap();
+        let before = sets(&spec);
+        defer_setup(&mut spec);
+        assert_eq!(sets(&spec).bounding(), before.bounding());
+        assert_eq!(sets(&spec).inheritable(), before.inheritable());
+        assert!(sets(&spec).effective().as_ref().unwrap().contains(&Capability::SysAdmin));
     }
 }

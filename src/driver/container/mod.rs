@@ -7,33 +7,43 @@
 //! rootfs.rs              private mount namespace, root, bind mounts  (shim)
 //! spec/                  plan, context, user → OCI spec              (shim, pure)
 //! runtime.rs             libcontainer: create, start, exec           (shim)
+//! executor.rs            working directory, seccomp, exec            (container)
 //! ```
 //!
 //! All mounts are made in the shim's own mount namespace. The host never sees them, and they
 //! disappear with the last process of the shim and the task, however those exit. Image layers are
 //! overlaid, never copied. The task's writes go to `upper` in its state directory and are removed
-//! with it.
+//! with it, except those to the image's volumes.
 //!
-//! The security defaults are Docker's capabilities, seccomp profile, and masked and read-only
-//! paths. Unlike Docker, `no_new_privileges` is also set unless `security_opt =
-//! ["no-new-privileges=false"]` is given. Devices are allow-listed by the device controller on
+//! The security defaults are Nomad's capabilities, Docker's seccomp profile and masked and
+//! read-only paths, and an AppArmor profile. `exec` tasks, which see the host's setuid programs,
+//! get `no_new_privs` instead of the profile. Devices are allow-listed by the device controller on
 //! cgroup v1 and by a BPF program on v2. If the kernel lacks cgroup BPF, the container loses
 //! `CAP_MKNOD` and its root is mounted `nodev`, so it can use only the nodes it was given.
 
+pub(crate) mod apparmor;
 mod caps;
 pub(crate) mod chroot;
 pub(crate) mod config;
+mod copy_tree;
+mod dev_mount;
+mod devices;
 mod entrypoint;
 mod etc;
 mod executor;
+mod image_volumes;
+mod init;
+pub(crate) mod mount_mirror;
 pub(crate) mod mounts;
 pub(crate) mod plan;
 mod rootfs;
 pub(crate) mod runtime;
 mod seccomp;
 pub(crate) mod seccomp_bpf;
+mod security_opt;
 pub(crate) mod setup;
 mod spec;
+mod stdio;
 
 use std::collections::BTreeMap;
 
@@ -74,7 +84,7 @@ fn unmet_requirement() -> Option<String> {
         .and_then(|release| kernel_version(release.to_str()?))
         .is_none_or(|version| version < (5, 12))
     {
-        return Some("containers need Linux 5.12 or newer".to_owned());
+        return Some("the driver needs Linux 5.12 or newer".to_owned());
     }
     if let Err(error) = rootfs::probe_overlay() {
         return Some(format!("the kernel does not support overlayfs: {error}"));

@@ -17,6 +17,16 @@ pub(crate) enum Root {
     Host,
 }
 
+impl Root {
+    /// Returns the word for the task's environment in messages.
+    pub(super) fn noun(self) -> &'static str {
+        match self {
+            Self::Image => "container",
+            Self::Host => "task",
+        }
+    }
+}
+
 /// The container's network namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Network {
@@ -48,17 +58,6 @@ pub(crate) enum ContainerFlag {
     HostUts,
     /// Allows devices that give control of the host, such as disks and `/dev/mem`.
     RawDevices,
-}
-
-/// When the seccomp filter is applied to the container process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SeccompTiming {
-    /// No filter.
-    None,
-    /// By libcontainer, before it drops capabilities. Required when `no_new_privileges` is not set.
-    Early,
-    /// By the executor, immediately before exec.
-    Late,
 }
 
 /// Source of a mount.
@@ -148,6 +147,14 @@ pub(crate) struct ExtraLimits {
     pub ulimits: Vec<Ulimit>,
 }
 
+/// The `VOLUME` paths of the task's image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ImageVolumes {
+    /// Host directory that holds their data. Only root can access it.
+    pub dir: PathBuf,
+    pub paths: Vec<PathBuf>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerPlan {
     pub root: Root,
@@ -170,6 +177,11 @@ pub(crate) struct ContainerPlan {
     pub dns: Dns,
     pub sysctl: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
+    /// AppArmor profile. `None` means unconfined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apparmor: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_volumes: Option<ImageVolumes>,
 }
 
 impl ContainerPlan {
@@ -177,14 +189,8 @@ impl ContainerPlan {
         self.flags.contains(&flag)
     }
 
-    pub(crate) fn seccomp_timing(&self) -> SeccompTiming {
-        if self.has(ContainerFlag::Privileged) || self.has(ContainerFlag::Unconfined) {
-            SeccompTiming::None
-        } else if self.has(ContainerFlag::NewPrivileges) {
-            SeccompTiming::Early
-        } else {
-            SeccompTiming::Late
-        }
+    pub(crate) fn has_seccomp(&self) -> bool {
+        !self.has(ContainerFlag::Privileged) && !self.has(ContainerFlag::Unconfined)
     }
 
     /// Returns a plan with the given root and defaults for everything else.
@@ -207,6 +213,8 @@ impl ContainerPlan {
             dns: Dns::default(),
             sysctl: BTreeMap::new(),
             labels: BTreeMap::new(),
+            apparmor: None,
+            image_volumes: None,
         }
     }
 }

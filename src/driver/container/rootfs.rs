@@ -70,7 +70,7 @@ pub(super) fn probe_overlay() -> io::Result<()> {
     Ok(())
 }
 
-fn open_dir(path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     open(path, flags, Mode::empty()).map_err(|errno| {
         io::Error::new(io::Error::from(errno).kind(), format!("{}: {errno}", path.display()))
@@ -99,7 +99,7 @@ pub(super) fn host_root(root: &Path, dirs: &[&str]) -> io::Result<()> {
         } else if meta.is_dir() {
             fs::create_dir(&inside)?;
             let tree = clone_tree(open_dir(Path::new(dir))?.as_fd())?;
-            set_attributes(&tree, libc::MOUNT_ATTR_RDONLY, 0)?;
+            set_attributes(&tree, libc::MOUNT_ATTR_RDONLY, libc::MS_PRIVATE)?;
             attach(&tree, &inside)?;
         }
     }
@@ -137,13 +137,29 @@ pub(super) fn stage(
     } else {
         File::create(mountpoint)?;
     }
+    attach(&detached_bind(source, access, mount_propagation)?, mountpoint)
+}
+
+/// Returns a recursive bind mount of `source` that is not attached anywhere yet.
+pub(super) fn detached_bind(
+    source: &OwnedFd,
+    access: Access,
+    mount_propagation: MountPropagation,
+) -> io::Result<OwnedFd> {
     let tree = clone_tree(source.as_fd())?;
     let read_only = if access == Access::ReadOnly { libc::MOUNT_ATTR_RDONLY } else { 0 };
     // The clone inherits slave propagation from this namespace unless it is made private.
     let propagation =
         if mount_propagation == MountPropagation::Private { libc::MS_PRIVATE } else { 0 };
     set_attributes(&tree, read_only, propagation)?;
-    attach(&tree, mountpoint)
+    Ok(tree)
+}
+
+/// Returns a detached, private and read-only copy of one mount, without the mounts under it.
+pub(super) fn read_only_copy(mount: &OwnedFd) -> io::Result<OwnedFd> {
+    let copy = open_tree(mount.as_fd(), 0)?;
+    set_attributes(&copy, libc::MOUNT_ATTR_RDONLY, libc::MS_PRIVATE)?;
+    Ok(copy)
 }
 
 /// Opens a mount source beneath `base`, a directory that tasks can write to.
@@ -246,7 +262,7 @@ pub(super) fn create_symlink_target(
 }
 
 /// Resolves the symlinks in `path` as if `root` were `/`. The result need not exist.
-fn resolve_symlinks(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
+pub(super) fn resolve_symlinks(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
     /// The kernel's `MAXSYMLINKS`.
     const MAX_SYMLINKS: usize = 40;
     /// The kernel's `PATH_MAX`.
@@ -278,9 +294,22 @@ fn resolve_symlinks(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
     }
 }
 
+/// Creates `/.dockerenv`, by which programs detect that they run in a container.
+pub(super) fn create_marker_file(root: &Path) -> io::Result<()> {
+    let (flags, mode) = (OFlag::O_CREAT | OFlag::O_EXCL, Mode::from_bits_truncate(0o755));
+    match open_in_root(open_dir(root)?, Path::new(".dockerenv"), flags, mode) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+pub(super) fn clone_tree(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    open_tree(source, libc::AT_RECURSIVE)
+}
+
 #[expect(unsafe_code, reason = "open_tree(2) has no safe wrapper")]
-fn clone_tree(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    let at = libc::c_uint::try_from(libc::AT_EMPTY_PATH | libc::AT_RECURSIVE).unwrap_or(0);
+fn open_tree(source: BorrowedFd<'_>, at_flags: libc::c_int) -> io::Result<OwnedFd> {
+    let at = (libc::AT_EMPTY_PATH | at_flags).cast_unsigned();
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | at;
     // SAFETY: reads a C string and returns a descriptor or -1.
     let fd = unsafe { libc::syscall(libc::SYS_open_tree, source.as_raw_fd(), c"".as_ptr(), flags) };
@@ -310,19 +339,22 @@ fn set_attributes(tree: &OwnedFd, attr_set: u64, propagation: u64) -> io::Result
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+pub(super) fn attach(tree: &OwnedFd, mountpoint: &Path) -> io::Result<()> {
+    let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    attach_on(tree, open(mountpoint, flags, Mode::empty())?.as_fd())
+}
+
 #[expect(unsafe_code, reason = "move_mount(2) has no safe wrapper")]
-fn attach(tree: &OwnedFd, mountpoint: &Path) -> io::Result<()> {
-    use std::os::unix::ffi::OsStrExt as _;
-    let mountpoint = std::ffi::CString::new(mountpoint.as_os_str().as_bytes())?;
+pub(super) fn attach_on(tree: &OwnedFd, mountpoint: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: reads two C strings.
     let result = unsafe {
         libc::syscall(
             libc::SYS_move_mount,
             tree.as_raw_fd(),
             c"".as_ptr(),
-            libc::AT_FDCWD,
-            mountpoint.as_ptr(),
-            libc::MOVE_MOUNT_F_EMPTY_PATH,
+            mountpoint.as_raw_fd(),
+            c"".as_ptr(),
+            libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH,
         )
     };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

@@ -11,6 +11,7 @@ use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
@@ -18,8 +19,9 @@ use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use oci_spec::runtime::{Process, Spec};
 use stead_sys::fs::listen_in;
 
-use super::executor::ContainerExecutor;
-use super::plan::{ContainerFlag, ContainerPlan, SeccompTiming};
+use super::executor::{self, ContainerExecutor, Role};
+use super::plan::{ContainerFlag, ContainerPlan};
+use super::setup::Bundle;
 use crate::error::error_chain;
 use crate::shim::state_files::{MEMORY_DIR, SECCOMP_FILTER_FILE, write_private};
 use crate::shim::wire::TerminalSize;
@@ -28,13 +30,18 @@ use crate::shim::wire::TerminalSize;
 /// because the process is still exiting. The driver does that cleanup itself.
 const EXECUTOR_ERROR_PREFIX: &str = "error in executing process : ";
 const CLEANUP_ERROR_SEPARATOR: &str = ". error during cleanup: ";
+/// Removed from other errors, because `exec` tasks are not containers to their users.
+const CREATE_ERROR_PREFIX: &str = "failed to create container: ";
 
 /// Formats a libcontainer error on one line. An executor error is returned without libcontainer's
 /// wrapping.
 fn describe_error(error: &(dyn Error + 'static)) -> String {
     let text = error_chain(error);
     let text = text.split_once(CLEANUP_ERROR_SEPARATOR).map_or(text.as_str(), |(reason, _)| reason);
-    text.split_once(EXECUTOR_ERROR_PREFIX).map_or(text, |(_, reason)| reason).to_owned()
+    if let Some((_, reason)) = text.split_once(EXECUTOR_ERROR_PREFIX) {
+        return reason.to_owned();
+    }
+    text.strip_prefix(CREATE_ERROR_PREFIX).unwrap_or(text).to_owned()
 }
 
 /// Adds the configured sysctls to the error, because libcontainer does not name the one that
@@ -75,8 +82,9 @@ pub(crate) struct Started {
     pub terminal: Option<OwnedFd>,
 }
 
-pub(super) fn write_config(dir: &Path, spec: &Spec) -> io::Result<()> {
-    write_private(&dir.join(MEMORY_DIR).join("config.json"), &serde_json::to_vec(spec)?)
+pub(super) fn write_config(dir: &Path, mut spec: Spec) -> io::Result<()> {
+    executor::defer_setup(&mut spec);
+    write_private(&dir.join(MEMORY_DIR).join("config.json"), &serde_json::to_vec(&spec)?)
 }
 
 /// Reads the settings of the container's main process from its `config.json`.
@@ -138,13 +146,15 @@ fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
     Err(io::Error::new(io::ErrorKind::InvalidData, "the message carried no descriptor"))
 }
 
-/// Creates and starts the container from the bundle in `dir`.
-pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
-    let filter = match plan.seccomp_timing() {
-        SeccompTiming::None | SeccompTiming::Early => None,
-        SeccompTiming::Late => Some(filter(dir)?),
+/// Creates and starts the container.
+pub(crate) fn start(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
+    let dir = bundle.dir.as_path();
+    let executor = ContainerExecutor {
+        root: plan.root,
+        role: if plan.has(ContainerFlag::Init) { Role::Init } else { Role::Main },
+        filter: filter(dir, plan)?,
+        dev_mount: bundle.dev_mount.map(Rc::new),
     };
-    let executor = ContainerExecutor { init: plan.has(ContainerFlag::Init), filter, size: None };
     let (builder, listener) = builder(dir, dir.join("oci"), stdio, executor)?;
     let mut container = builder
         .as_init(dir.join(MEMORY_DIR))
@@ -154,14 +164,16 @@ pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<St
         .map_err(|error| with_sysctls(describe_error(&error), plan))?;
     let terminal = terminal(dir, listener)?;
     container.start().map_err(|error| describe_error(&error))?;
-    let pid = container.pid().ok_or("the container has no process")?.as_raw();
+    let pid = container.pid().ok_or("the task has no process")?.as_raw();
     Ok(Started { pid, terminal })
 }
 
 /// Reads the container's seccomp filter. A missing filter is an error, so the process never runs
 /// unconfined.
-fn filter(dir: &Path) -> Result<Vec<u8>, String> {
-    fs::read(dir.join(SECCOMP_FILTER_FILE))
+fn filter(dir: &Path, plan: &ContainerPlan) -> Result<Option<Vec<u8>>, String> {
+    plan.has_seccomp()
+        .then(|| fs::read(dir.join(SECCOMP_FILTER_FILE)))
+        .transpose()
         .map_err(|error| format!("failed to read the seccomp filter: {error}"))
 }
 
@@ -180,15 +192,13 @@ pub(crate) fn exec(
         Stdio::Terminal(size) => size,
         Stdio::Files { .. } => None,
     };
-    let is_confined = plan.seccomp_timing() != SeccompTiming::None;
-    let filter = if is_confined { Some(filter(dir)?) } else { None };
-    let executor = ContainerExecutor { init: false, filter, size };
-    let mut process_spec =
-        exec_process(main_process, args, env, matches!(stdio, Stdio::Terminal(_)));
-    if is_confined {
-        // Otherwise loading the filter needs `CAP_SYS_ADMIN`, which has been dropped by then.
-        process_spec.set_no_new_privileges(Some(true));
-    }
+    let executor = ContainerExecutor {
+        root: plan.root,
+        role: Role::Exec(size),
+        filter: filter(dir, plan)?,
+        dev_mount: None,
+    };
+    let process_spec = exec_process(main_process, args, env, matches!(stdio, Stdio::Terminal(_)));
     let json = serde_json::to_vec(&process_spec).map_err(|error| failed(error.into()))?;
     write_private(&process, &json).map_err(failed)?;
     // Use a temporary root. libcontainer leaves a socket behind for each command, and a script
@@ -223,5 +233,7 @@ fn exec_process(
         env.push("TERM=xterm".to_owned());
     }
     process.set_args(Some(args.to_vec())).set_terminal(Some(is_terminal));
+    // The spec of a container that 0.1.0 started does not have them.
+    executor::keep_setup_capabilities(&mut process);
     process
 }

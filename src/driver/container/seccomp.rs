@@ -1,14 +1,12 @@
 //! Docker's default seccomp profile, as a table. Unlisted syscalls fail with EPERM.
 //!
 //! Syscalls are listed by kernel name and grouped by the capability that allows them. A name
-//! unknown to the linked libseccomp is skipped, so it also fails with EPERM.
+//! unknown to the linked libseccomp is skipped. Syscalls newer than all remaining ones fail with
+//! ENOSYS, as on an older kernel, so that programs fall back to older syscalls.
 //!
 //! Pure: no I/O, clock or randomness.
 
-use oci_spec::runtime::{
-    Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder,
-    LinuxSeccompOperator, LinuxSyscall,
-};
+use oci_spec::runtime::Arch;
 
 const ALWAYS: &str = "accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown \
      chown32 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime \
@@ -95,7 +93,11 @@ const BY_CAPABILITY: [(&str, &str); 14] = [
 const NAMESPACE_FLAGS: u64 = 0x7e02_0000;
 /// personality(2) domains in common use. The last value queries the current domain.
 const PERSONALITIES: [u64; 5] = [0x0, 0x0008, 0x20000, 0x20008, 0xffff_ffff];
-const AF_VSOCK: u64 = 40;
+/// `AF_ALG`, the kernel's crypto interface. It is blocked because of its many vulnerabilities.
+const FIRST_BLOCKED_FAMILY: u64 = 38;
+/// The allowed address families above it. `AF_VSOCK` (40) is not namespaced. They are listed
+/// because the kernel ignores the argument's upper 32 bits, which would defeat a "not equal" test.
+const LATER_FAMILIES: [u64; 6] = [39, 41, 42, 43, 44, 45];
 
 /// Result of a matching syscall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +110,7 @@ pub(super) enum Action {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Argument {
     Equal(u64),
-    Not(u64),
+    Below(u64),
     /// None of these bits is set.
     Without(u64),
 }
@@ -142,7 +144,8 @@ pub(super) fn rules(capabilities: &[String]) -> Vec<Rule> {
     rules.extend(
         PERSONALITIES.map(|domain| Rule::allow_when("personality", Argument::Equal(domain))),
     );
-    rules.push(Rule::allow_when("socket", Argument::Not(AF_VSOCK)));
+    rules.push(Rule::allow_when("socket", Argument::Below(FIRST_BLOCKED_FAMILY)));
+    rules.extend(LATER_FAMILIES.map(|family| Rule::allow_when("socket", Argument::Equal(family))));
     if !has("CAP_SYS_ADMIN") {
         rules.push(Rule::allow_when("clone", Argument::Without(NAMESPACE_FLAGS)));
         // A filter cannot inspect clone3's flags, which are in memory. ENOSYS makes libc fall back
@@ -152,70 +155,28 @@ pub(super) fn rules(capabilities: &[String]) -> Vec<Rule> {
     rules
 }
 
-/// Returns the rules as the OCI spec's `linux.seccomp`.
-pub(super) fn profile(capabilities: &[String]) -> LinuxSeccomp {
-    let mut profile = LinuxSeccomp::default();
-    profile
-        .set_default_action(LinuxSeccompAction::ScmpActErrno)
-        .set_default_errno_ret(Some(libc::EPERM.cast_unsigned()))
-        .set_architectures(Some(ARCHITECTURES.to_vec()))
-        .set_syscalls(Some(rules(capabilities).into_iter().map(oci_rule).collect()));
-    profile
-}
-
-fn oci_rule(rule: Rule) -> LinuxSyscall {
-    let (action, errno) = match rule.action {
-        Action::Allow => (LinuxSeccompAction::ScmpActAllow, None),
-        Action::Errno(errno) => (LinuxSeccompAction::ScmpActErrno, Some(errno.cast_unsigned())),
-    };
-    let mut syscall = LinuxSyscall::default();
-    syscall
-        .set_names(rule.calls.split_whitespace().map(str::to_owned).collect())
-        .set_action(action)
-        .set_errno_ret(errno)
-        .set_args(rule.when.map(|argument| vec![oci_argument(argument)]));
-    syscall
-}
-
-fn oci_argument(argument: Argument) -> LinuxSeccompArg {
-    let (operator, value, value_two) = match argument {
-        Argument::Equal(value) => (LinuxSeccompOperator::ScmpCmpEq, value, 0),
-        Argument::Not(value) => (LinuxSeccompOperator::ScmpCmpNe, value, 0),
-        // The OCI spec puts the mask in the first value, but libcontainer 0.7 passes the two to
-        // libseccomp swapped, which would match everything. An integration test covers this.
-        Argument::Without(mask) => (LinuxSeccompOperator::ScmpCmpMaskedEq, 0, mask),
-    };
-    LinuxSeccompArgBuilder::default()
-        .index(0_usize)
-        .op(operator)
-        .value(value)
-        .value_two(value_two)
-        .build()
-        .expect("the builder has no required fields and no validation")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn allowed(profile: &LinuxSeccomp, name: &str) -> bool {
-        profile.syscalls().iter().flatten().any(|rule| {
-            rule.action() == LinuxSeccompAction::ScmpActAllow
-                && rule.args().is_none()
-                && rule.names().iter().any(|listed| listed == name)
+    fn allowed(rules: &[Rule], name: &str) -> bool {
+        rules.iter().any(|rule| {
+            rule.action == Action::Allow
+                && rule.when.is_none()
+                && rule.calls.split_whitespace().any(|listed| listed == name)
         })
     }
 
     #[test]
     fn dangerous_syscalls_require_their_capability() {
-        let plain = profile(&[]);
+        let plain = rules(&[]);
         for name in
             ["mount", "bpf", "unshare", "setns", "reboot", "init_module", "clone", "io_uring_setup"]
         {
             assert!(!allowed(&plain, name), "{name}");
         }
         assert!(allowed(&plain, "execve"));
-        let admin = profile(&["CAP_SYS_ADMIN".to_owned()]);
+        let admin = rules(&["CAP_SYS_ADMIN".to_owned()]);
         assert!(allowed(&admin, "mount") && allowed(&admin, "clone"));
         assert!(!allowed(&admin, "reboot"));
     }

@@ -18,6 +18,32 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::seccomp::{ARCHITECTURES, Action, Argument, rules};
 
+/// Syscall numbers of the secondary ABIs that do not follow the common sequence.
+#[derive(Debug, Clone, Copy)]
+struct Numbering {
+    /// First and last number of a range of old syscalls above the common sequence.
+    private: (u32, u32),
+    /// Bit that selects an ABI and is not part of the number.
+    abi_bit: u32,
+}
+
+/// x32 sets bit 30, and has its own versions of some syscalls from 512.
+const X86_64: Numbering = Numbering { private: (0x4000_0200, 0x4000_0223), abi_bit: 0x4000_0000 };
+/// 32-bit ARM has `set_tls`, `cacheflush` and others from `__ARM_NR_BASE`.
+const AARCH64: Numbering = Numbering { private: (0xf_0001, 0xf_0006), abi_bit: 0 };
+const NUMBERING: Numbering = if cfg!(target_arch = "x86_64") { X86_64 } else { AARCH64 };
+
+/// Classic BPF opcodes.
+const LOAD_WORD: u16 = 0x20;
+const AND: u16 = 0x54;
+const JUMP_IF_GREATER: u16 = 0x25;
+const JUMP_IF_AT_LEAST: u16 = 0x35;
+const RETURN: u16 = 0x06;
+const RETURN_ENOSYS: u32 = libc::SECCOMP_RET_ERRNO | libc::ENOSYS.cast_unsigned();
+
+/// Opcode, jump offsets if true and if false, and operand, as in `struct sock_filter`.
+type Instruction = (u16, u8, u8, u32);
+
 /// A compiled seccomp filter.
 type Program = Arc<[u8]>;
 
@@ -48,8 +74,38 @@ fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
     filter.export_bpf(&file).map_err(io::Error::other)?;
     file.rewind()?;
     let mut program = Vec::new();
+    for (code, if_true, if_false, operand) in enosys_prefix(NUMBERING, newest_syscall(capabilities))
+    {
+        program.extend(code.to_ne_bytes());
+        program.extend([if_true, if_false]);
+        program.extend(operand.to_ne_bytes());
+    }
     file.read_to_end(&mut program)?;
     Ok(program)
+}
+
+/// Returns the highest syscall number in the rules. Since Linux 5.1, a new syscall has the same
+/// number on all architectures.
+fn newest_syscall(capabilities: &[String]) -> u32 {
+    let names = rules(capabilities).into_iter().flat_map(|rule| rule.calls.split_whitespace());
+    let known = names.filter_map(|name| ScmpSyscall::from_name(name).ok());
+    // libseccomp gives negative numbers to syscalls that the native architecture lacks.
+    known.filter_map(|call| u32::try_from(call.as_raw_syscall()).ok()).max().unwrap_or(u32::MAX)
+}
+
+/// Returns instructions that fail syscalls above `newest` with ENOSYS, and continue with the next
+/// instruction otherwise. libseccomp has no rule for a range of syscalls.
+fn enosys_prefix(numbering: Numbering, newest: u32) -> [Instruction; 6] {
+    let (first, last) = numbering.private;
+    [
+        // The syscall number is the first field of `struct seccomp_data`.
+        (LOAD_WORD, 0, 0, 0),
+        (JUMP_IF_AT_LEAST, 0, 1, first),
+        (JUMP_IF_GREATER, 0, 3, last),
+        (AND, 0, 0, !numbering.abi_bit),
+        (JUMP_IF_GREATER, 0, 1, newest),
+        (RETURN, 0, 0, RETURN_ENOSYS),
+    ]
 }
 
 fn build_filter(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> {
@@ -66,7 +122,7 @@ fn build_filter(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompErr
         };
         let argument = rule.when.map(|argument| match argument {
             Argument::Equal(value) => ScmpArgCompare::new(0, ScmpCompareOp::Equal, value),
-            Argument::Not(value) => ScmpArgCompare::new(0, ScmpCompareOp::NotEqual, value),
+            Argument::Below(value) => ScmpArgCompare::new(0, ScmpCompareOp::Less, value),
             Argument::Without(mask) => ScmpArgCompare::new(0, ScmpCompareOp::MaskedEqual(mask), 0),
         });
         for name in rule.calls.split_whitespace() {
@@ -78,8 +134,8 @@ fn build_filter(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompErr
     Ok(filter)
 }
 
-/// Applies the filter to the calling process, irreversibly. `no_new_privileges` must already be
-/// set.
+/// Applies the filter to the calling process, irreversibly. Needs `CAP_SYS_ADMIN` or
+/// `no_new_privs`.
 #[expect(unsafe_code, reason = "seccomp(2) has no safe wrapper")]
 pub(super) fn load(program: &[u8]) -> io::Result<()> {
     let length = u16::try_from(program.len() / size_of::<libc::sock_filter>());
@@ -97,6 +153,43 @@ pub(super) fn load(program: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Interprets the prefix as the kernel would. Returns whether it fails the syscall.
+    fn is_enosys(numbering: Numbering, number: u32) -> bool {
+        let prefix = enosys_prefix(numbering, 456);
+        let (mut at, mut accumulator) = (0, 0);
+        while let Some(&(code, if_true, if_false, operand)) = prefix.get(at) {
+            let jump = |taken| usize::from(if taken { if_true } else { if_false });
+            at += 1;
+            match code {
+                LOAD_WORD => accumulator = number,
+                AND => accumulator &= operand,
+                JUMP_IF_GREATER => at += jump(accumulator > operand),
+                JUMP_IF_AT_LEAST => at += jump(accumulator >= operand),
+                _ => return (code, operand) == (RETURN, RETURN_ENOSYS),
+            }
+        }
+        assert_eq!(at, prefix.len(), "the prefix skips the filter's first instruction");
+        false
+    }
+
+    #[test]
+    fn only_newer_syscalls_fail_with_enosys() {
+        let x32 = X86_64.abi_bit;
+        for number in [0, 456, x32, x32 + 456, x32 + 512, x32 + 547] {
+            assert!(!is_enosys(X86_64, number), "{number:#x}");
+        }
+        for number in [457, 512, 0xf_0005, x32 + 457, x32 + 548, u32::MAX] {
+            assert!(is_enosys(X86_64, number), "{number:#x}");
+        }
+        for number in [0, 456, 0xf_0001, 0xf_0005] {
+            assert!(!is_enosys(AARCH64, number), "{number:#x}");
+        }
+        for number in [457, 0xf_0000, 0xf_0007, x32, u32::MAX] {
+            assert!(is_enosys(AARCH64, number), "{number:#x}");
+        }
+        assert!((449..512).contains(&newest_syscall(&[])));
+    }
 
     #[test]
     fn filter_is_compiled_once_per_capability_set() {

@@ -2,38 +2,40 @@
 //! `config.json`. Runs in the shim.
 
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use nix::fcntl::{OFlag, open};
 use nix::mount::MsFlags;
 use nix::sys::resource::{Resource, getrlimit};
-use nix::sys::stat::{Mode, major, minor};
+use nix::sys::stat::Mode;
 use stead_sys::fs::{Resolve, make_dirs};
 
 use super::chroot::HOST_DIRS;
+use super::dev_mount::DevMount;
+use super::mount_mirror::{self, MirroredBind};
 use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Network, Root, Source};
 use super::rootfs::{self, Access, MountpointKind};
-use super::spec::{self, Bind, DeviceEnforcement, DeviceNode, Input};
-use super::{caps, etc, runtime};
+use super::spec::{self, Bind, DeviceEnforcement, Input};
+use super::{caps, devices, etc, image_volumes, runtime};
 use crate::cgroup::Cgroup;
-use crate::cgroup::devices::{Kind, Rule, STANDARD};
 use crate::cgroup::limits::Limits;
 use crate::container::plan::ContainerFlag;
-use crate::context::{Device, TaskContext};
+use crate::context::TaskContext;
 use crate::error::failed_to;
 use crate::users::{self, UserIds};
 
 /// Log directory, relative to the group's shared directory.
 const LOGS: &str = "logs";
+const DEV: &str = "/dev";
 
 /// A prepared container bundle.
 #[derive(Debug)]
 pub(crate) struct Bundle {
     /// The task's state directory, which contains `memory/config.json`.
     pub dir: PathBuf,
-    pub identity: UserIds,
+    pub dev_mount: Option<DevMount>,
 }
 
 /// Returns the container's cgroup limits.
@@ -72,20 +74,28 @@ pub(crate) fn prepare(
 ) -> Result<Bundle, String> {
     let (plan, state) = (&fit_to_host(plan, context)?, &context.dirs.state);
     rootfs::unshare_mounts().map_err(failed_to("create a mount namespace"))?;
-    let devices = planned_devices(plan, context)?;
-    let device_enforcement = device_enforcement(plan, cgroup, &devices);
+    let devices = devices::planned(plan, context)?;
+    let device_enforcement = devices::enforce(plan, cgroup, &devices);
     let root = mount_root(plan, context, device_enforcement)?;
     let identity = identity(plan, context, &root)?;
     let work_dir = spec::work_dir(plan, context.image.as_ref());
     if plan.root == Root::Image {
-        create_work_dir(&root, Path::new(&work_dir))
-            .map_err(failed_to(format!("create {work_dir}")))?;
+        // The root may be read-only later. The container process tries again after the mounts, and
+        // reports a failure.
+        drop(create_work_dir(&root, Path::new(&work_dir)));
+        rootfs::create_marker_file(&root).map_err(failed_to("create /.dockerenv"))?;
     }
     let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
     let mut binds = Stage::new(state)?;
     binds.task_dirs(plan, context)?;
     binds.etc_files(plan, context, &root, &hostname)?;
     binds.volumes(plan, context, &root)?;
+    if binds.dev.is_some() && !plan.has(ContainerFlag::Privileged) {
+        return Err(
+            "only a privileged container can mount over /dev; hint: use `devices` to add devices"
+                .to_owned(),
+        );
+    }
     binds.prepare_targets(plan, &root)?;
     let is_mounted = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
     // For an image root, a missing working directory was created above.
@@ -93,20 +103,29 @@ pub(crate) fn prepare(
     if plan.root == Root::Host && !is_mounted(Path::new(&work_dir)) && !exists() {
         return Err(format!("work_dir `{work_dir}` does not exist in the task"));
     }
+    let targets = binds.targets(plan);
+    let image_volumes = match &plan.image_volumes {
+        Some(volumes) => image_volumes::prepare(volumes, &targets, &root, &identity)?,
+        None => Vec::new(),
+    };
+    mount_mirror::save(binds.mirrored, &targets, &root, state)
+        .map_err(failed_to("record the read-only `rslave` mounts"))?;
     let config = spec::spec(&Input {
         plan,
         context,
         identity: &identity,
         rootfs: &root,
         binds: &binds.binds,
+        image_volumes: &image_volumes,
         devices: &devices,
         cgroup: &cgroup.absolute(),
         version: cgroup.version(),
         device_enforcement,
         hostname: &hostname,
     })?;
-    runtime::write_config(state, &config).map_err(failed_to("write config.json"))?;
-    Ok(Bundle { dir: state.clone(), identity })
+    runtime::write_config(state, config).map_err(failed_to("write config.json"))?;
+    let nested = targets.into_iter().filter(|target| target.starts_with(DEV)).collect();
+    Ok(Bundle { dir: state.clone(), dev_mount: binds.dev.map(|tree| DevMount { tree, nested }) })
 }
 
 /// Adapts the plan to this process's capabilities and limits, which are reduced when the agent runs
@@ -209,144 +228,14 @@ fn create_work_dir(root: &Path, dir: &Path) -> io::Result<()> {
     make_dirs(fd.as_fd(), dir, Resolve::InRoot)
 }
 
-fn planned_devices(plan: &ContainerPlan, context: &TaskContext) -> Result<Vec<DeviceNode>, String> {
-    let mut devices = Vec::new();
-    for device in &plan.devices {
-        if device.host_path.is_dir() {
-            // As in Docker, a directory such as `/dev/dri` adds every device in it.
-            let before = devices.len();
-            all_devices(device, &mut devices);
-            if devices.len() == before {
-                return Err(format!(
-                    "device {}: the directory contains no devices",
-                    device.host_path.display()
-                ));
-            }
-        } else {
-            devices.push(stat_device(device)?);
-        }
-    }
-    if let Some(raw) = devices.iter().find(|device| exposes_host(device))
-        && !plan.has(ContainerFlag::RawDevices)
-    {
-        return Err(format!(
-            "device {} gives the task full access to the host; hint: set `allow_privileged = \
-             true` in the plugin's config to allow it",
-            raw.path.display()
-        ));
-    }
-    for device in &context.devices {
-        devices.push(stat_device(device)?);
-    }
-    if plan.has(ContainerFlag::Privileged) {
-        let (dev, permissions) = (PathBuf::from("/dev"), "rwm".to_owned());
-        let all = Device { host_path: dev.clone(), container_path: dev, permissions };
-        all_devices(&all, &mut devices);
-    }
-    Ok(devices)
-}
-
-fn device_enforcement(
-    plan: &ContainerPlan,
-    cgroup: &Cgroup,
-    nodes: &[DeviceNode],
-) -> DeviceEnforcement {
-    if plan.has(ContainerFlag::Privileged) {
-        return DeviceEnforcement::Cgroup;
-    }
-    let mut rules = STANDARD.to_vec();
-    rules.extend(
-        nodes.iter().map(|node| Rule::new(node.kind, node.major, node.minor, &node.permissions)),
-    );
-    match cgroup.restrict_devices(&rules) {
-        Ok(()) => DeviceEnforcement::Cgroup,
-        Err(_) => DeviceEnforcement::NoMknod,
-    }
-}
-
-/// Returns whether the device gives control of the host: block devices and their command
-/// interfaces, physical memory and I/O ports (major 1: mem, kmem, port), watchdogs, IPMI and input
-/// devices.
-fn exposes_host(device: &DeviceNode) -> bool {
-    const KINDS: [&str; 8] =
-        ["scsi_generic", "bsg", "nvme", "nvme-generic", "watchdog", "input", "ipmi", "mtd"];
-    const NAMES: [&str; 3] = ["watchdog", "uinput", "uhid"];
-    let DeviceNode { kind, major, minor, .. } = device;
-    if *kind == Kind::Block || (*major == 1 && [1, 2, 4].contains(minor)) {
-        return true;
-    }
-    let known = format!("/sys/dev/char/{major}:{minor}");
-    let link_name_in = |path: String, list: &[&str]| {
-        let path = fs::read_link(path).ok();
-        let name = path.as_deref().and_then(Path::file_name).and_then(|name| name.to_str());
-        name.is_some_and(|name| list.contains(&name))
-    };
-    link_name_in(format!("{known}/subsystem"), &KINDS) || link_name_in(known, &NAMES)
-}
-
-fn stat_device(device: &Device) -> Result<DeviceNode, String> {
-    let path = &device.host_path;
-    let meta = fs::metadata(path).map_err(failed_to(format!("stat device {}", path.display())))?;
-    let kind = match meta.mode() & libc::S_IFMT {
-        libc::S_IFCHR => Kind::Char,
-        libc::S_IFBLK => Kind::Block,
-        _ => return Err(format!("device {}: not a device", path.display())),
-    };
-    Ok(DeviceNode {
-        path: device.container_path.clone(),
-        kind,
-        major: u32::try_from(major(meta.rdev())).unwrap_or(u32::MAX),
-        minor: u32::try_from(minor(meta.rdev())).unwrap_or(u32::MAX),
-        mode: meta.mode() & 0o777,
-        uid: meta.uid(),
-        gid: meta.gid(),
-        permissions: device.permissions.clone(),
-    })
-}
-
-/// Collects all devices under a directory. As in Docker, a privileged container gets all of `/dev`.
-fn all_devices(dir: &Device, found: &mut Vec<DeviceNode>) {
-    // The runtime creates or mounts these in every container.
-    const RUNTIME_MANAGED: [&str; 11] = [
-        "/dev/console",
-        "/dev/fd",
-        "/dev/full",
-        "/dev/mqueue",
-        "/dev/null",
-        "/dev/ptmx",
-        "/dev/pts",
-        "/dev/random",
-        "/dev/shm",
-        "/dev/tty",
-        "/dev/urandom",
-    ];
-    for entry in fs::read_dir(&dir.host_path).into_iter().flatten().flatten() {
-        let path = entry.path();
-        let inside = Device {
-            host_path: path.clone(),
-            container_path: dir.container_path.join(entry.file_name()),
-            permissions: dir.permissions.clone(),
-        };
-        let Ok(kind) = entry.file_type() else { continue };
-        if kind.is_symlink()
-            || path == Path::new("/dev/zero")
-            || RUNTIME_MANAGED.iter().any(|own| path == Path::new(own))
-        {
-            continue;
-        }
-        if kind.is_dir() {
-            all_devices(&inside, found);
-            continue;
-        }
-        let known = found.iter().any(|device| device.path == inside.container_path);
-        found.extend(stat_device(&inside).ok().filter(|_| !known));
-    }
-}
-
 /// Bind mount sources, opened safely and staged in a directory that only root can access.
 struct Stage {
     dir: PathBuf,
     binds: Vec<Bind>,
+    /// Read-only binds that follow the host's mounts.
+    mirrored: Vec<MirroredBind>,
+    /// Detached mount for `/dev`, which is not among `binds`.
+    dev: Option<OwnedFd>,
 }
 
 impl Stage {
@@ -354,7 +243,7 @@ impl Stage {
         let dir = private_dir(state, "binds")?;
         rootfs::mount_staging_tmpfs(&dir)
             .map_err(failed_to("create the mount staging directory"))?;
-        Ok(Self { dir, binds: Vec::new() })
+        Ok(Self { dir, binds: Vec::new(), mirrored: Vec::new(), dev: None })
     }
 
     fn add(
@@ -362,12 +251,29 @@ impl Stage {
         source: &OwnedFd,
         target: &Path,
         access: Access,
-        propagation: MountPropagation,
+        mut propagation: MountPropagation,
     ) -> io::Result<()> {
+        if target == Path::new(DEV) {
+            self.dev = Some(rootfs::detached_bind(source, access, MountPropagation::Private)?);
+            return Ok(());
+        }
+        if (access, propagation) == (Access::ReadOnly, MountPropagation::Slave) {
+            self.mirrored.push(MirroredBind::new(source, target)?);
+            propagation = MountPropagation::Private;
+        }
         let mountpoint = self.dir.join(self.binds.len().to_string());
         rootfs::stage(source, &mountpoint, access, propagation)?;
         self.binds.push(Bind { source: mountpoint, target: target.to_path_buf(), propagation });
         Ok(())
+    }
+
+    /// Returns the targets of the binds and tmpfs mounts, parents first.
+    fn targets(&self, plan: &ContainerPlan) -> Vec<PathBuf> {
+        let fresh = plan.mounts.iter().filter(|mount| matches!(mount.source, Source::Tmpfs { .. }));
+        let bound = self.binds.iter().map(|bind| bind.target.clone());
+        let mut targets: Vec<_> = bound.chain(fresh.map(|mount| mount.target.clone())).collect();
+        targets.sort();
+        targets
     }
 
     /// Checks that each mount point has the same type as its source, and creates the targets of
@@ -386,8 +292,9 @@ impl Stage {
                 Some(existing) if existing.is_dir() != is_dir => {
                     let (source_kind, existing) = (word(is_dir), word(existing.is_dir()));
                     return Err(format!(
-                        "cannot mount a {source_kind} at {}: the path is a {existing} in the container",
-                        target.display()
+                        "cannot mount a {source_kind} at {}: the path is a {existing} in the {}",
+                        target.display(),
+                        plan.root.noun()
                     ));
                 }
                 None if plan.root == Root::Image => {
@@ -493,13 +400,8 @@ impl Stage {
                 .map_err(failed_to(format!("mount {}", mount.source.display())))?;
         }
         for mount in &plan.mounts {
-            if mount.target == Path::new("/dev") {
-                // A privileged container already has every device. Binding the host's `/dev` would
-                // make the runtime write into it.
-                if plan.has(ContainerFlag::Privileged) {
-                    continue;
-                }
-                return Err("cannot mount over /dev; use `devices` to add devices".to_owned());
+            if mount.target == Path::new(DEV) && matches!(mount.source, Source::Tmpfs { .. }) {
+                return Err("cannot mount a tmpfs over /dev, which already is one".to_owned());
             }
             // A missing source would be created as a directory, which cannot be mounted over a
             // file.

@@ -10,14 +10,13 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
 
-use nix::fcntl::OFlag;
 use nix::pty::{OpenptyResult, openpty};
-use nix::unistd::pipe2;
+use nix::unistd::{Uid, fchown};
 
 use super::relay::{Command, Relay, kill_children, relay, winsize};
 use super::state_files::{StateDir, Task, Workload};
 use super::wire::{ExecRequest, FrameHeader, FrameType, TerminalSize};
-use super::{run, spawn};
+use super::{run, spawn, streams};
 use crate::cgroup::Cgroup;
 use crate::container::plan::ContainerPlan;
 use crate::container::runtime;
@@ -98,7 +97,16 @@ fn exec_on_host(task: &Task, plan: &ProcessPlan, request: &ExecRequest) -> Resul
         .map_err(|error| format!("failed to locate the cgroup: {error}"))?;
     let (stdio, helper_ends) = if request.tty { terminal(request.size) } else { pipes() }
         .map_err(failed_to("open the standard streams"))?;
-    let pid = spawn::spawn(&plan, &context, &cgroup, stdio)?;
+    if request.tty
+        && let Some(user) = spawn::host_identity(&context)?
+    {
+        // The terminal is in the host's `/dev/pts`, so only its owner may reopen it.
+        fchown(&stdio.stdout, Some(Uid::from_raw(user.uid)), None)
+            .map_err(|errno| failed_to("change the owner of the terminal")(errno.into()))?;
+    }
+    // The caller already says that the exec failed.
+    let pid = spawn::spawn(&plan, &context, &cgroup, stdio)
+        .map_err(|reason| reason.trim_start_matches("failed to execute ").to_owned())?;
     Ok(Command { pid, ..helper_ends })
 }
 
@@ -114,14 +122,11 @@ fn exec_in_container(
     if request.tty {
         let terminal = runtime::Stdio::Terminal(Some(request.size.unwrap_or(DEFAULT_SIZE)));
         let started = runtime::exec(dir, container, &request.command, env, terminal)?;
-        let stdout = started.terminal.ok_or("the container did not send a terminal")?;
+        let stdout = started.terminal.ok_or("the command did not send a terminal")?;
         let stdin = stdout.try_clone().map_err(failed_to("open the standard streams"))?;
         return Ok(Command { pid: started.pid, stdin, stdout, stderr: None });
     }
-    let pipe = || {
-        pipe2(OFlag::O_CLOEXEC)
-            .map_err(|errno| failed_to("open the standard streams")(errno.into()))
-    };
+    let pipe = || streams::pipe().map_err(failed_to("open the standard streams"));
     let ((child_stdin, stdin), (stdout, child_stdout), (stderr, child_stderr)) =
         (pipe()?, pipe()?, pipe()?);
     let stdio =
@@ -131,7 +136,7 @@ fn exec_in_container(
 }
 
 fn pipes() -> io::Result<(spawn::ChildStdio, Command)> {
-    let pipe = || pipe2(OFlag::O_CLOEXEC);
+    let pipe = streams::pipe;
     let ((child_stdin, stdin), (stdout, child_stdout), (stderr, child_stderr)) =
         (pipe()?, pipe()?, pipe()?);
     let stdio = spawn::ChildStdio {

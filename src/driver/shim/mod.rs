@@ -33,6 +33,7 @@
 //! has read it. If both were gone, Linux 6.15 and later can still report it (see `process.rs`).
 //! On older kernels it is recorded as unknown.
 
+mod diagnosis;
 mod exec;
 pub mod launch;
 pub(crate) mod orphans;

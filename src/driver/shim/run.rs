@@ -13,9 +13,9 @@ use super::relay::kill_children;
 use super::state_files::{RunRecord, StartResult, StateDir, Task, Workload};
 use super::streams::Streams;
 use super::supervise::{Supervised, supervise};
-use super::{spawn, streams, supervise};
-use crate::cgroup::Cgroup;
+use super::{spawn, supervise};
 use crate::cgroup::limits::Limits;
+use crate::cgroup::{Cgroup, scope};
 use crate::container::plan::{ContainerFlag, ContainerPlan};
 use crate::container::runtime::{self, Stdio};
 use crate::container::setup;
@@ -47,6 +47,7 @@ pub(super) fn adopt(dir: &Path) -> io::Result<()> {
     let state_dir = StateDir::new(dir);
     let _lock = state_dir.lock()?;
     let task = state_dir.task()?;
+    leave_agent_unit(&task);
     let previous = state_dir.running()?;
     // Open the FIFOs first: once the task exits, its buffered output survives only while one end is
     // open.
@@ -62,6 +63,7 @@ pub(super) fn adopt(dir: &Path) -> io::Result<()> {
 
 fn start(state_dir: &StateDir) -> Result<Supervised, String> {
     let task = state_dir.task().map_err(failed_to("read task.json"))?;
+    leave_agent_unit(&task);
     let cgroup = cgroup_of(&task).map_err(failed_to("locate the cgroup"))?;
     let started = start_in(&task, &cgroup, state_dir);
     if started.is_err() {
@@ -92,12 +94,7 @@ fn start_in(
     let mut streams = Streams::create(context).map_err(failed_to("open the output FIFOs"))?;
     let pid = match &task.workload {
         Workload::Process(plan) => {
-            let output = streams.take_output()?;
-            if let Some(identity) = spawn::host_identity(context)? {
-                streams::chown_output(&output, identity.uid, identity.gid)
-                    .map_err(failed_to("change the owner of the output FIFOs"))?;
-            }
-            spawn::spawn(plan, context, cgroup, output.into())?
+            spawn::spawn(plan, context, cgroup, streams.take_output()?.into())?
         }
         Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams)?,
     };
@@ -122,18 +119,22 @@ fn start_container(
     let stdio = if plan.has(ContainerFlag::Tty) {
         Stdio::Terminal(None)
     } else {
-        streams::chown_output(&output, bundle.identity.uid, bundle.identity.gid)
-            .map_err(|error| format!("failed to change the owner of the output FIFOs: {error}"))?;
         let stdin = streams
             .input(plan.has(ContainerFlag::Interactive))
             .map_err(|error| format!("failed to open stdin: {error}"))?;
         Stdio::Files { stdin, stdout: output.stdout, stderr: output.stderr }
     };
-    let started = runtime::start(&bundle.dir, plan, stdio)?;
+    let started = runtime::start(bundle, plan, stdio)?;
     if let Some(terminal) = started.terminal {
         streams.read_terminal(terminal);
     }
     Ok(started.pid)
+}
+
+/// Moves this shim into the systemd scope of its task, if there is one.
+fn leave_agent_unit(task: &Task) {
+    // After a failure, `KillMode=process` in the agent's unit still protects the shim.
+    drop(scope::move_shim(&task.context.cgroup_parent, 0));
 }
 
 fn limits(task: &Task) -> Limits {

@@ -116,6 +116,15 @@ impl ExitResult {
     }
 }
 
+/// `exit-notes.json`, written by the shim before `exit.json` if there is anything to report.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExitNotes {
+    /// Number of the task's processes that were OOM-killed.
+    pub oom_kills: u64,
+    /// Probable cause of a failure, for a task event.
+    pub hint: Option<String>,
+}
+
 /// Persistent reference to a task, used for recovery. Available before the task starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredHandle {
@@ -152,6 +161,14 @@ impl StateDir {
 
     pub(crate) fn exited(&self) -> io::Result<ExitResult> {
         self.read("exit.json")
+    }
+
+    pub(crate) fn exit_notes(&self) -> io::Result<ExitNotes> {
+        self.read("exit-notes.json")
+    }
+
+    pub(super) fn write_exit_notes(&self, notes: &ExitNotes) -> io::Result<()> {
+        self.replace("exit-notes.json", notes)
     }
 
     /// Returns the host uptime at which a stopping task is killed.
@@ -228,14 +245,14 @@ impl StateDir {
         Flock::lock(dir, FlockArg::LockSharedNonblock).is_err()
     }
 
-    fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<T> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<T> {
         let bytes = fs::read(self.path(name))?;
         serde_json::from_slice(&bytes).map_err(io::Error::other)
     }
 
     /// Replaces a file atomically, without fsync. The processes it describes do not survive a power
     /// failure either, and a start must not wait for the disk.
-    fn replace(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+    pub(crate) fn replace(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let bytes = serde_json::to_vec(value).map_err(io::Error::other)?;
         let temporary = self.path(&format!("{name}.tmp"));
         write_private(&temporary, &bytes)?;

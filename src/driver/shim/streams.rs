@@ -8,12 +8,18 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl, open};
-use nix::sys::stat::{Mode, SFlag, fstat};
-use nix::unistd::{Gid, Uid, fchown, mkfifo, pipe2};
+use nix::sys::stat::{Mode, fchmod};
+use nix::unistd::{mkfifo, pipe2};
 
 use crate::context::TaskContext;
 use crate::logs::Stream;
 use crate::logs::rotate::{Policy, Writer};
+
+/// Lets a process reopen a pipe as `/dev/stdout`, whichever user it has become. Others cannot reach
+/// the pipe: the state directory is private, and `/proc/<pid>/fd` requires permission to trace.
+const REOPENABLE: Mode = Mode::from_bits_truncate(0o666);
+/// Amount of a stream's latest output that is kept to diagnose a failure.
+const TAIL_BYTES: usize = 512;
 
 /// The write ends passed to the task.
 pub(super) struct Output {
@@ -65,7 +71,7 @@ impl Streams {
         if !stays_open {
             return null();
         }
-        let (input, stdin_writer) = pipe2(OFlag::O_CLOEXEC)?;
+        let (input, stdin_writer) = pipe()?;
         self.stdin_writer = Some(stdin_writer);
         Ok(input)
     }
@@ -78,7 +84,7 @@ impl Streams {
         match self.pumps.first_mut() {
             Some(pump) => pump.fifo = fifo,
             // Read the terminal even with logs disabled, or the task would block on it.
-            None => self.pumps.push(Pump { fifo, log: None }),
+            None => self.pumps.push(Pump { fifo, log: None, tail: Vec::new() }),
         }
     }
 }
@@ -87,17 +93,11 @@ fn null() -> io::Result<OwnedFd> {
     Ok(open("/dev/null", OFlag::O_RDWR | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 
-/// Makes the task's user the owner of the FIFOs, so that it can reopen them as `/dev/stdout` and
-/// `/dev/stderr`.
-pub(super) fn chown_output(output: &Output, uid: u32, gid: u32) -> io::Result<()> {
-    for fd in [&output.stdout, &output.stderr] {
-        let is_fifo =
-            SFlag::from_bits_truncate(fstat(fd)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO;
-        if is_fifo {
-            fchown(fd, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
-        }
-    }
-    Ok(())
+/// Returns the read and write ends of a pipe for a standard stream.
+pub(super) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
+    let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
+    fchmod(&reader, REOPENABLE)?;
+    Ok((reader, writer))
 }
 
 /// Opens read ends for the agent to hold without reading. If the shim and the task die together,
@@ -115,6 +115,8 @@ pub(super) struct Pump {
     /// `None` if the log cannot be written. The output is then discarded so that the task does not
     /// block.
     log: Option<Writer>,
+    /// The last [`TAIL_BYTES`] of output.
+    pub tail: Vec<u8>,
 }
 
 fn fifo_path(state: &Path, stream: Stream) -> PathBuf {
@@ -131,6 +133,7 @@ impl Pump {
         let pump = Self::open(context, stream)?;
         // Open read-write: a writer that is also a reader never gets SIGPIPE.
         let end = open(&path, OFlag::O_RDWR | OFlag::O_CLOEXEC, Mode::empty())?;
+        fchmod(&end, REOPENABLE)?;
         Ok((pump, end))
     }
 
@@ -142,7 +145,7 @@ impl Pump {
             max_file_size: u64::from(context.logs.max_file_size_mb) << 20,
         };
         let log = Writer::open(&context.dirs.logs, &context.task, stream, policy).ok();
-        Ok(Self { fifo: File::from(fifo), log })
+        Ok(Self { fifo: File::from(fifo), log, tail: Vec::new() })
     }
 
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
@@ -154,14 +157,20 @@ impl Pump {
         match self.fifo.read(buffer) {
             Ok(0) => false,
             Ok(count) => {
-                if let Some(log) = &mut self.log {
-                    // Drop output on a full disk instead of failing the task.
-                    drop(log.write(&buffer[..count]));
-                }
+                self.record(&buffer[..count]);
                 true
             }
             Err(error) => matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
         }
+    }
+
+    fn record(&mut self, bytes: &[u8]) {
+        if let Some(log) = &mut self.log {
+            // Drop output on a full disk instead of failing the task.
+            drop(log.write(bytes));
+        }
+        self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(TAIL_BYTES));
     }
 
     /// Copies all output that remains in the pipe.
@@ -169,11 +178,7 @@ impl Pump {
         loop {
             match self.fifo.read(buffer) {
                 Ok(0) => return,
-                Ok(count) => {
-                    if let Some(log) = &mut self.log {
-                        drop(log.write(&buffer[..count]));
-                    }
-                }
+                Ok(count) => self.record(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => return,
             }

@@ -11,9 +11,11 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use stead_sys::clock::{unix_nanos, uptime};
 
-use super::state_files::{ExitResult, RunRecord, StateDir};
+use super::diagnosis;
+use super::state_files::{ExitNotes, ExitResult, RunRecord, StateDir, Workload};
 use super::streams::Streams;
 use crate::cgroup::Cgroup;
+use crate::container::mount_mirror::MountMirror;
 use crate::process::{ExitStatus, Process};
 
 /// A running task and the state needed to supervise it.
@@ -54,7 +56,15 @@ fn watch(
     buffer: &mut [u8],
 ) -> Option<ExitStatus> {
     let mut deadline = supervised.state_dir.deadline().ok();
+    let mut mirror = MountMirror::open(&supervised.state_dir);
+    let mut mounts_changed = true;
     loop {
+        if std::mem::take(&mut mounts_changed)
+            && let (Some(mirror), Some(process)) = (&mut mirror, &supervised.process)
+        {
+            // After a failure, the next change of the mount table retries.
+            drop(mirror.update(process.fd()));
+        }
         if deadline.take_if(|at| *at <= uptime()).is_some()
             && let Some(process) = &supervised.process
         {
@@ -74,6 +84,7 @@ fn watch(
             }
         }
         let mut fds = vec![PollFd::new(children.as_fd(), PollFlags::POLLIN)];
+        fds.extend(mirror.as_ref().map(|mirror| PollFd::new(mirror.fd(), PollFlags::POLLPRI)));
         if let Some(process) = supervised.process.as_ref().filter(|_| !supervised.is_child) {
             fds.push(PollFd::new(process.fd(), PollFlags::POLLIN));
         }
@@ -86,6 +97,7 @@ fn watch(
         }
         let ready: Vec<bool> = fds.iter().map(|fd| fd.any().unwrap_or(true)).collect();
         drop(fds);
+        mounts_changed = mirror.is_some() && ready.get(1) == Some(&true);
         if ready.first() == Some(&true) {
             while let Ok(Some(_)) = children.read_signal() {}
             deadline = supervised.state_dir.deadline().ok();
@@ -136,6 +148,11 @@ fn finish(
         pump.drain(buffer);
     }
     let oom_kills = supervised.cgroup.oom_kills();
+    let notes = ExitNotes { oom_kills, hint: failure_hint(&supervised, exit_status) };
+    if notes != ExitNotes::default() {
+        // The exit status matters more.
+        drop(supervised.state_dir.write_exit_notes(&notes));
+    }
     supervised.state_dir.write_exited(&ExitResult::from_status(
         exit_status,
         oom_kills,
@@ -143,4 +160,12 @@ fn finish(
     ))?;
     killed?;
     supervised.cgroup.remove()
+}
+
+fn failure_hint(supervised: &Supervised, exit_status: Option<ExitStatus>) -> Option<String> {
+    let Some(ExitStatus::Exited(code)) = exit_status else { return None };
+    let mut outputs = supervised.streams.pumps.iter();
+    let hint = outputs.find_map(|pump| diagnosis::net_raw_hint(code, &pump.tail))?;
+    let Workload::Container(plan) = supervised.state_dir.task().ok()?.workload else { return None };
+    plan.capabilities.iter().all(|cap| cap != "CAP_NET_RAW").then_some(hint)
 }

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
 use stead_driver::{Resources, Settings, TaskContext, TaskHandle};
 
@@ -78,7 +77,7 @@ async fn security_defaults_match_docker() {
     for line in [
         "CapEff:\t00000000a80405fb",
         "CapBnd:\t00000000a80405fb",
-        "NoNewPrivs:\t1",
+        "NoNewPrivs:\t0",
         "Seccomp:\t2",
         "sys 1",
         "touch 1",
@@ -94,16 +93,16 @@ async fn security_defaults_match_docker() {
 }
 
 #[tokio::test]
-async fn seccomp_applies_without_no_new_privileges() {
+async fn seccomp_applies_with_no_new_privileges() {
     if !may_run() {
         return;
     }
     let fixture = Fixture::new("c-gain");
     let mut config =
         shell("grep -E '^(NoNewPrivs|Seccomp):' /proc/self/status; unshare -U true; echo $?");
-    config["security_opt"] = json!(["no-new-privileges=false"]);
+    config["security_opt"] = json!(["no-new-privileges"]);
     let text = output(&fixture, config, context(&fixture)).await;
-    assert_eq!(text, "NoNewPrivs:\t0\nSeccomp:\t2\n1\n");
+    assert_eq!(text, "NoNewPrivs:\t1\nSeccomp:\t2\n1\n");
     fixture.assert_nothing_is_left();
 }
 
@@ -133,8 +132,7 @@ async fn devices_that_were_not_given_cannot_be_opened() {
     assert!(text.contains("kmsg 1") && text.contains("dev"), "{text}");
 }
 
-/// The filter must check clone(2)'s flags. libcontainer 0.7 swaps the mask and value of that
-/// comparison.
+/// The filter must check clone(2)'s flags.
 #[tokio::test]
 async fn clone_makes_processes_but_no_namespaces() {
     if !may_run() {
@@ -257,7 +255,7 @@ async fn commands_run_inside_with_and_without_a_terminal() {
     let script = "id -u; pwd; echo $FROM_IMAGE; grep -E 'Seccomp:|NoNewPrivs|CapBnd' /proc/self/status; exit 4";
     let mut session = within(task.exec(&request(&["sh", "-c", script]))).await.unwrap();
     let (out, err, code) = collect(&mut session).await;
-    let expected = "1001\n/srv/made\nyes\nCapBnd:\t00000000a80405fb\nNoNewPrivs:\t1\nSeccomp:\t2\n";
+    let expected = "1001\n/srv/made\nyes\nCapBnd:\t00000000a80405fb\nNoNewPrivs:\t0\nSeccomp:\t2\n";
     assert_eq!((out.as_str(), err.as_str(), code), (expected, "", 4));
     let mut exec_request =
         request(&["sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x; echo err >&2"]);
@@ -282,8 +280,7 @@ async fn failed_exec_does_not_block_container_exit() {
     let task = start(&fixture, "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done").await;
     until("output", || fixture.log("stdout") == "up\n").await;
     let failure = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
-    let expected =
-        "task web: failed to exec `no-such`: `no-such` not found in the container's PATH";
+    let expected = "`no-such` not found in the container's PATH";
     assert_eq!(failure.to_string(), expected);
     let cut_off = within(task.exec(&request(&["sleep", "1000"]))).await.unwrap();
     drop(cut_off);
@@ -407,59 +404,6 @@ async fn volumes_are_mounted_and_symlinks_cannot_escape() {
     let failure =
         fixture.try_start("docker", config, context(&fixture)).await.unwrap_err().to_string();
     assert!(failure.contains("mount local/link"), "{failure}");
-    fixture.assert_nothing_is_left();
-}
-
-/// A host directory with shared mount propagation.
-struct SharedMount(std::path::PathBuf);
-
-impl SharedMount {
-    fn new(path: std::path::PathBuf) -> Self {
-        fs::create_dir_all(path.join("disk")).unwrap();
-        let shared = Self(path);
-        let (here, none) = (shared.0.as_path(), None::<&str>);
-        mount(Some(here), here, none, MsFlags::MS_BIND, none).unwrap();
-        mount(none, here, none, MsFlags::MS_SHARED, none).unwrap();
-        shared
-    }
-
-    /// Simulates mounting a removable disk.
-    fn plug_in(&self) {
-        let (disk, none) = (self.0.join("disk"), None::<&str>);
-        mount(Some("tmpfs"), &disk, Some("tmpfs"), MsFlags::empty(), none).unwrap();
-        fs::write(disk.join("photo"), "cat").unwrap();
-    }
-}
-
-impl Drop for SharedMount {
-    fn drop(&mut self) {
-        for path in [self.0.join("disk"), self.0.clone()] {
-            // The disk may not be mounted.
-            umount2(&path, MntFlags::MNT_DETACH).unwrap_or_default();
-        }
-    }
-}
-
-#[tokio::test]
-async fn rslave_volume_receives_later_host_mounts() {
-    if !may_run() {
-        return;
-    }
-    let fixture = Fixture::with("c-follow", Settings { volumes: true, ..Settings::default() });
-    let media = SharedMount::new(fixture.path("media"));
-    let mut config = shell(
-        "echo ready; until [ -e /follows/disk/photo ]; do sleep 0.05; done; \
-         cat /follows/disk/photo; ls /alone/disk",
-    );
-    let path = media.0.display();
-    config["volumes"] = json!([format!("{path}:/follows:rslave"), format!("{path}:/alone")]);
-    let task = fixture.start("docker", config, context(&fixture)).await;
-    until("the container to start", || fixture.log("stdout").contains("ready")).await;
-    media.plug_in();
-    assert_eq!(within(task.wait()).await.exit_code, 0);
-    assert_eq!(fixture.log("stdout"), "ready\ncat");
-    within(task.destroy()).await.unwrap();
-    drop(media);
     fixture.assert_nothing_is_left();
 }
 

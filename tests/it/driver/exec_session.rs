@@ -42,7 +42,7 @@ async fn a_command_runs_beside_the_task() {
     let expected = format!("b\n{}\n", fixture.path("alloc/web").display());
     assert_eq!((out, err.as_str(), code), (expected, "err\n", 3));
     let failure = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
-    assert!(failure.to_string().contains("exec `no-such`"), "{failure}");
+    assert!(failure.to_string().contains("`no-such` not found"), "{failure}");
     within(task.destroy()).await.unwrap();
     let failure = within(task.exec(&request(&["true"]))).await;
     assert!(failure.is_err());

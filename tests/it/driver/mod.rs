@@ -9,7 +9,9 @@
 
 mod chroot;
 mod container;
+mod docker_parity;
 mod exec_session;
+mod host_mounts;
 mod mock;
 mod raw_exec;
 mod start_errors;

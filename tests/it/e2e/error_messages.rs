@@ -145,12 +145,12 @@ fn a_missing_executable_is_reported_and_does_not_block_shutdown() {
     agent.ok(&["job", "run", "-detach", &agent.job("missing.hcl", &missing)]);
     let failed = agent.alloc_with("missing", "failed");
     let shown = agent.ok(&["alloc", "status", &failed]);
-    assert!(shown.contains("task main: `/no/such` does not exist in the container\n"), "{shown}");
+    assert!(shown.contains("task main: `/no/such` does not exist in the task\n"), "{shown}");
     let text = job("app", "service", "exec", "trap 'exit 0' TERM; while :; do sleep 0.05; done");
     agent.ok(&["job", "run", "-detach", &agent.job("app.hcl", &text)]);
     let alloc = agent.alloc_with("app", "running");
     let out = agent.cli(&["alloc", "exec", &alloc, "no-such"]);
-    let expected = "failed to exec into task: task main: failed to exec `no-such`: `no-such` not found in the container's PATH\n";
+    let expected = "failed to exec into task: `no-such` not found in the task's PATH\n";
     assert_eq!((out.status.code(), stderr(&out).as_str()), (Some(1), expected));
     agent.ok(&["job", "stop", "-detach", "app"]);
     agent.alloc_with("app", "complete");

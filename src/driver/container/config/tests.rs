@@ -28,7 +28,7 @@ fn only_image_is_required() {
 
 #[test]
 fn credentials_come_from_the_auth_block() {
-    let config = json!({"image": "a", "auth": [{"username": "u", "password": "p"}], "force_pull": "true",
+    let config = json!({"image": "a", "auth": [{"username": "u", "password": "p", "email": "e"}], "force_pull": "true",
                         "image_pull_timeout": "10m"});
     let image = plan_with(&config, &Settings::default()).unwrap().image.unwrap();
     assert_eq!(image.auth.unwrap().password, "p");
@@ -113,5 +113,34 @@ fn unsafe_values_are_rejected() {
         json!({"image": "a", "runtime": "nvidia"}),
     ] {
         assert!(error_text(&config).contains("driver `docker`: config key"), "{config}");
+    }
+}
+
+#[test]
+fn security_options_override_the_nodes_defaults() {
+    let resolve = |mut config: Value, no_new_privileges, apparmor| {
+        config["image"] = json!("a");
+        let settings =
+            Settings { allow_privileged: true, no_new_privileges, apparmor, ..Settings::default() };
+        let PlanKind::Container(plan) = plan_with(&config, &settings).unwrap().work else {
+            panic!("not a container")
+        };
+        (plan.has(ContainerFlag::NewPrivileges), plan.apparmor.unwrap_or_default())
+    };
+    let with = |options: &[&str]| json!({"security_opt": options});
+    for (config, is_strict_node, has_profile, expected) in [
+        (json!({}), false, true, (true, "stead-default")),
+        (json!({"cap_add": ["chown"]}), true, false, (false, "")),
+        (json!({"privileged": true}), false, true, (true, "")),
+        (with(&["no-new-privileges:true", "apparmor=own"]), false, true, (false, "own")),
+        (with(&["no-new-privileges=false", "apparmor:unconfined"]), true, true, (true, "")),
+        (with(&["apparmor=docker-default"]), false, false, (true, "stead-default")),
+    ] {
+        let found = resolve(config.clone(), is_strict_node, has_profile);
+        assert_eq!((found.0, found.1.as_str()), expected, "{config}");
+    }
+    for invalid in ["apparmor=", "apparmor=a\nb", "no-new-privileges=maybe"] {
+        let text = error_text(&json!({"image": "a", "security_opt": [invalid]}));
+        assert!(text.contains("is not supported: expected") && !text.contains('\n'), "{text}");
     }
 }

@@ -9,10 +9,9 @@ use oci_spec::runtime::{
     LinuxResources,
 };
 
-use super::{DeviceNode, Input, capabilities};
+use super::{DeviceNode, Input};
 use crate::cgroup::devices::Kind;
-use crate::container::plan::{ContainerFlag, MountPropagation, Network, Root, SeccompTiming};
-use crate::container::seccomp;
+use crate::container::plan::{ContainerFlag, MountPropagation, Network, Root};
 
 const MASKED_PATHS: [&str; 11] = [
     "/proc/acpi",
@@ -37,7 +36,6 @@ pub(super) fn linux(input: &Input<'_>) -> Linux {
         (!plan.has(ContainerFlag::Privileged)).then(|| paths.collect())
     };
     let follows_host = input.binds.iter().any(|bind| bind.propagation == MountPropagation::Slave);
-    let has_seccomp = plan.seccomp_timing() == SeccompTiming::Early;
     let mut resources = LinuxResources::default();
     resources.set_devices(Some(device_rules(input)));
 
@@ -51,7 +49,8 @@ pub(super) fn linux(input: &Input<'_>) -> Linux {
         .set_rootfs_propagation(Some(if follows_host { "slave" } else { "private" }.to_owned()))
         .set_masked_paths(unless_privileged(&MASKED_PATHS))
         .set_readonly_paths(unless_privileged(&READ_ONLY_PATHS))
-        .set_seccomp(has_seccomp.then(|| seccomp::profile(&capabilities(input))));
+        // The executor loads the precompiled filter.
+        .set_seccomp(None);
     linux
 }
 

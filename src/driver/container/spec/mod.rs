@@ -31,6 +31,8 @@ pub(super) struct Input<'a> {
     pub rootfs: &'a Path,
     /// Staged bind mounts, in mount order.
     pub binds: &'a [Bind],
+    /// Bind mounts of the image's volumes, in mount order. None is under another kind of mount.
+    pub image_volumes: &'a [Bind],
     pub devices: &'a [DeviceNode],
     pub cgroup: &'a Path,
     pub version: Version,
@@ -98,8 +100,6 @@ fn process(input: &Input<'_>) -> Result<Process, String> {
         .set_gid(identity.gid)
         .set_additional_gids(Some(identity.groups.clone()));
     let rlimits = plan.limits.ulimits.iter().map(rlimit).collect::<Result<_, _>>()?;
-    let may_gain_privileges =
-        plan.has(ContainerFlag::NewPrivileges) || plan.has(ContainerFlag::Privileged);
     let oom_score_adj = plan.limits.oom_score_adj.unwrap_or(0);
     let oom_score_adj = i32::try_from(oom_score_adj)
         .map_err(|_| format!("invalid oom_score_adj {oom_score_adj}: expected 0 to 1000"))?;
@@ -113,9 +113,8 @@ fn process(input: &Input<'_>) -> Result<Process, String> {
         .set_cwd(work_dir(plan, image).into())
         .set_capabilities(Some(capability_sets(&capabilities(input))?))
         .set_rlimits(Some(rlimits))
-        // Omit the field instead of setting `false`. libcontainer treats any value as `true` and
-        // then loads the filter after dropping the capability it needs.
-        .set_no_new_privileges((!may_gain_privileges).then_some(true))
+        .set_no_new_privileges((!plan.has(ContainerFlag::NewPrivileges)).then_some(true))
+        .set_apparmor_profile(plan.apparmor.clone())
         // Always set, so that the task does not inherit the agent's OOM protection.
         .set_oom_score_adj(Some(oom_score_adj));
     Ok(process)

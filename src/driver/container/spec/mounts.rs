@@ -29,6 +29,7 @@ pub(super) fn mounts(input: &Input<'_>) -> Vec<Mount> {
     task_mounts.sort_by_key(|mount| mount.destination().components().count());
 
     let mut mounts = standard_mounts(input);
+    mounts.extend(input.image_volumes.iter().map(|volume| bind(&volume.source, &volume.target)));
     mounts.append(&mut task_mounts);
     mounts
 }

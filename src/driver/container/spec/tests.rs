@@ -71,6 +71,7 @@ fn with_input<T>(
             target: "/alloc".into(),
             propagation: MountPropagation::Private,
         }],
+        image_volumes: &[],
         devices: &[device("/dev/fuse", Kind::Char, 229), device("/alloc/disk", Kind::Block, 1)],
         cgroup: Path::new("/stead/a.t"),
         version,
@@ -99,6 +100,7 @@ fn privileged() -> ContainerPlan {
     let mut plan = plain();
     plan.flags.extend([
         ContainerFlag::Privileged,
+        ContainerFlag::NewPrivileges,
         ContainerFlag::HostIpc,
         ContainerFlag::HostUts,
         ContainerFlag::Tty,
@@ -140,17 +142,13 @@ fn libcontainer_reads_what_is_written() {
 }
 
 #[test]
-fn spec_has_seccomp_only_without_no_new_privileges() {
-    let filter = |plan: &ContainerPlan| {
-        let value = build(plan, &context(Some(image())), Version::V1);
-        let spec: Spec = serde_json::from_value(value).unwrap();
-        let no_new_privileges = spec.process().as_ref().unwrap().no_new_privileges();
-        (no_new_privileges, spec.linux().as_ref().unwrap().seccomp().is_some())
-    };
-    assert_eq!(filter(&plain()), (Some(true), false));
+fn security_options_reach_the_process() {
     let mut plan = plain();
     plan.flags.insert(ContainerFlag::NewPrivileges);
-    assert_eq!(filter(&plan), (None, true));
+    plan.apparmor = Some("own".into());
+    let value = build(&plan, &context(Some(image())), Version::V1);
+    assert_eq!(value["process"].get("noNewPrivileges"), None);
+    assert_eq!(value["process"]["apparmorProfile"], "own");
 }
 
 #[test]
