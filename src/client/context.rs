@@ -95,6 +95,12 @@ impl ClientContext {
         self.settings.state_dir.join("tasks").join(alloc).join(task)
     }
 
+    /// Returns the directory for the `VOLUME` data of an allocation's images, with a subdirectory
+    /// per task.
+    pub(crate) fn image_volumes_dir(&self, alloc: &AllocId) -> PathBuf {
+        self.settings.state_dir.join("image-volumes").join(alloc.as_str())
+    }
+
     /// Returns the directory for the agent's copies of task secrets. It is outside the allocation
     /// directory, where a task could replace it.
     pub fn private_dir(&self, alloc: &AllocId) -> AllocDir {

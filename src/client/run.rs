@@ -532,7 +532,7 @@ fn declined(alloc: &Allocation) -> Allocation {
 /// died before writing the first row, or if the journal was deleted.
 async fn remove_leftovers(client: &ClientContext, handles: &AllocHandles) {
     let state = &client.settings.state_dir;
-    let state_dirs = ["tasks", "etc", "private"].map(|name| state.join(name));
+    let state_dirs = ["tasks", "etc", "private", "image-volumes"].map(|name| state.join(name));
     for dir in std::iter::once(client.settings.alloc_dir.clone()).chain(state_dirs) {
         let Ok(entries) = std::fs::read_dir(&dir) else { continue };
         for entry in entries.flatten() {

@@ -204,6 +204,7 @@ pub(super) async fn remove(
     let id = row.alloc.id.clone();
     let records = client.settings.state_dir.join("tasks").join(id.as_str());
     let etc = etc_dir(&client, id.as_str());
+    let image_volumes = client.image_volumes_dir(&id);
     if row.alloc.job.is_none() {
         // The task list is lost, so no task runner will stop the processes.
         client.drivers.end_unknown(&client.settings.cgroup_parent, id.as_str()).await;
@@ -212,7 +213,7 @@ pub(super) async fn remove(
     let removed = blocking(move || {
         let mut failures: Vec<String> =
             dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
-        for dir in [records, etc] {
+        for dir in [records, etc, image_volumes] {
             let failed = remove_tree::remove(&dir).err();
             failures.extend(
                 failed.map(|error| format!("failed to remove `{}`: {error}", dir.display())),

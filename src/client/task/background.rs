@@ -5,8 +5,10 @@ use std::time::Duration;
 use stead_driver::{ExitResult, StoredHandle, TaskHandle};
 use stead_model::Allocation;
 use stead_sys::error;
+use tokio::sync::mpsc;
 
 use super::event::TaskEventKind;
+use super::handle::TaskCommand;
 use super::prepare::{PreparedTask, TaskRef};
 use crate::context::ClientContext;
 use crate::journal::TaskRow;
@@ -55,14 +57,31 @@ pub(super) async fn reattach(
     Some(driver.recover(stored).await)
 }
 
-pub(super) async fn wait_for_exit(handle: TaskHandle) -> Completion {
-    Completion::Exited(handle.wait().await)
+/// The task runner's mailbox.
+type Mailbox = mpsc::WeakSender<TaskCommand>;
+
+pub(super) async fn wait_for_exit(handle: TaskHandle, mailbox: Mailbox) -> Completion {
+    Completion::Exited(wait_with_events(&handle, &mailbox).await)
+}
+
+/// Waits for the exit, and turns the driver's notices into task events.
+async fn wait_with_events(handle: &TaskHandle, mailbox: &Mailbox) -> ExitResult {
+    let emit = |message| {
+        if let Some(mailbox) = mailbox.upgrade() {
+            // With a full mailbox, the event is lost.
+            drop(mailbox.try_send(TaskCommand::Emit(TaskEventKind::Driver(message))));
+        }
+    };
+    let exit = handle.wait_with_notices(emit).await;
+    // The runner reads its mailbox first, so the last notices precede the exit event.
+    tokio::task::yield_now().await;
+    exit
 }
 
 /// Like [`wait_for_exit`], for a recovered task. An exit with unknown status is reported as lost,
 /// not as a failure.
-pub(super) async fn wait_for_recovered_exit(handle: TaskHandle) -> Completion {
-    let exit = handle.wait().await;
+pub(super) async fn wait_for_recovered_exit(handle: TaskHandle, mailbox: Mailbox) -> Completion {
+    let exit = wait_with_events(&handle, &mailbox).await;
     match exit.err {
         Some(reason) => Completion::Lost(reason),
         None => Completion::Exited(exit),

@@ -154,7 +154,8 @@ impl Runner {
                 (Lifecycle::new(lifecycle_config, tracker), recovered)
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
-                background.push(Box::pin(wait_for_recovered_exit(recovered.clone())));
+                background
+                    .push(Box::pin(wait_for_recovered_exit(recovered.clone(), mailbox.clone())));
                 let signaled = context::past_to_monotonic(row.asked_at);
                 (
                     Lifecycle::taken_over(lifecycle_config, tracker, row.purpose, signaled),
@@ -360,7 +361,7 @@ impl Runner {
                 Some(Event::NotPrepared { told, hopeless })
             }
             Completion::Started(handle) => {
-                self.background.push(Box::pin(wait_for_exit(handle.clone())));
+                self.background.push(Box::pin(wait_for_exit(handle.clone(), self.mailbox.clone())));
                 self.handle = Some(handle);
                 self.client.crowd_changed.notify_one();
                 Some(Event::Started)
