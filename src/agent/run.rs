@@ -172,6 +172,7 @@ fn host_warnings(config: &Config) -> Vec<String> {
             format!("`host_volume \"{name}\"`: {} does not exist", volume.path.display())
         })
         .collect();
+    found.extend(config.client.iter().flat_map(|client| client.drivers.host_warnings()));
     let Some(network) = &node.network else { return found };
     let subnet = network.settings.subnet_v4;
     let overlaps_subnet = |address: &InterfaceAddress| match address.address {

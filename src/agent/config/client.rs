@@ -111,7 +111,9 @@ impl ClientRole {
             docker_config: plugins.docker_config(),
             way: http_config,
         };
-        Ok(Self { node, drivers: plugins.drivers(), registry, servers: servers(s, o)? })
+        // The profile would stop containers that mount filesystems or write to `/sys`.
+        let drivers = stead_driver::Settings { apparmor: node.safe_defaults, ..plugins.drivers() };
+        Ok(Self { node, drivers, registry, servers: servers(s, o)? })
     }
 }
 

@@ -53,6 +53,8 @@ impl<'a> Plugins<'a> {
             hidden: self.hidden(),
             allow_caps: caps.map(str::to_owned).collect(),
             pids_limit: self.container("pids_limit").and_then(Value::as_u64),
+            no_new_privileges: self.container("no_new_privileges") == Some(&Value::Bool(true)),
+            systemd_scope: self.settings.text("client.cgroup_parent").is_none(),
             ..stead_driver::Settings::default()
         }
     }
@@ -80,8 +82,15 @@ impl<'a> Plugins<'a> {
 
     /// Returns a warning for each plugin setting that has no effect.
     pub(super) fn unknown(&self) -> Vec<String> {
-        const CONTAINER: &[&str] =
-            &["allow_caps", "allow_privileged", "auth", "gc", "pids_limit", "volumes"];
+        const CONTAINER: &[&str] = &[
+            "allow_caps",
+            "allow_privileged",
+            "auth",
+            "gc",
+            "no_new_privileges",
+            "pids_limit",
+            "volumes",
+        ];
         let known = |name: &str| match name {
             "docker" | "container" => CONTAINER,
             "raw_exec" | "mock_driver" => &["enabled"],
