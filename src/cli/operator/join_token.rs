@@ -30,8 +30,10 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let JoinToken { token, expires, address } =
         send(&client, Method::PUT, path, &query, "Error creating join token").await?;
     output::line(token);
+    // `-server` alone would disable the client role, and the new host would run no jobs.
+    let roles = if args.client { "-client" } else { "-server -client" };
     output::note(format!(
-        "The token expires at {expires}. On the new host, run: stead setup -{role} -join \
+        "The token expires at {expires}. On the new host, run: stead setup {roles} -join \
          {address} -token <token>"
     ));
     Ok(0)
