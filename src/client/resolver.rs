@@ -124,13 +124,28 @@ impl ServiceLookup for Backend {
         })
     }
 
-    /// Rereads `resolv.conf` for each query, which takes microseconds and is never stale.
     fn resolvers(&self) -> Vec<SocketAddr> {
-        let host = etc_files::HOST_RESOLV_CONFS
-            .map(|path| std::fs::read_to_string(path).unwrap_or_default());
-        let host = host.each_ref().map(String::as_str);
-        etc_files::nameservers(&host).into_iter().filter_map(parse_nameserver).collect()
+        host_resolvers(Ipv4Addr::LOCALHOST.into())
     }
+
+    fn resolvers_for(&self, client: IpAddr) -> Vec<SocketAddr> {
+        host_resolvers(client)
+    }
+}
+
+/// Returns the upstream resolvers for a query from `client`. Rereads `resolv.conf` each time, which
+/// takes microseconds and is never stale.
+pub(crate) fn host_resolvers(client: IpAddr) -> Vec<SocketAddr> {
+    let host =
+        etc_files::HOST_RESOLV_CONFS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    let host = host.each_ref().map(String::as_str);
+    // A query from the host may come from systemd-resolved itself, and must not return there.
+    let servers = if client.is_loopback() {
+        etc_files::nameservers(&host)
+    } else {
+        etc_files::nameservers_for_tasks(&host)
+    };
+    servers.into_iter().filter_map(parse_nameserver).collect()
 }
 
 /// Parses a nameserver address, which may have a zone: `fe80::1%eth0`.

@@ -43,7 +43,7 @@ pub fn texts(
     TaskFiles {
         hosts: hosts(plan, extra_hosts),
         resolv_conf: resolv_conf(plan, host_resolv_confs, service_domains),
-        hostname: format!("{}\n", plan.hostname),
+        hostname: format!("{}\n", if is_name(&plan.hostname) { &plan.hostname } else { "" }),
     }
 }
 
@@ -57,6 +57,20 @@ pub fn nameservers<'a>(host_resolv_confs: &[&'a str]) -> Vec<&'a str> {
     };
     let found = host_resolv_confs.iter().map(known).find(|servers| !servers.is_empty());
     found.unwrap_or_else(|| FALLBACK_RESOLVERS.to_vec())
+}
+
+/// Returns the resolvers that programs on the host use, for the agent to forward tasks' queries
+/// to. Only systemd-resolved's stub knows which link serves which domain (split DNS), so it comes
+/// first. Its upstream servers follow, for hosts where the stub listener is disabled.
+pub fn nameservers_for_tasks<'a>(host_resolv_confs: &[&'a str]) -> Vec<&'a str> {
+    let first = host_resolv_confs.first().and_then(|text| parse(text).servers.first().copied());
+    let stub = first.filter(|server| SYSTEMD_RESOLVED_STUBS.contains(server));
+    stub.into_iter().chain(nameservers(host_resolv_confs)).collect()
+}
+
+/// Returns whether `address` is a stub address of systemd-resolved.
+pub fn is_resolved_stub(address: IpAddr) -> bool {
+    SYSTEMD_RESOLVED_STUBS.iter().any(|stub| stub.parse() == Ok(address))
 }
 
 /// Returns the host's first IPv4 resolver that tasks can reach, other than `gateway`, which
@@ -80,25 +94,16 @@ fn hosts(plan: &NetworkPlan, extra: &[(String, IpAddr)]) -> String {
          ff02::2\tip6-allrouters\n",
     );
     let mut line = |address: IpAddr, name: &str| {
-        // An allocation without a network may have no hostname. Writing to a `String` cannot fail.
-        if !name.is_empty() {
+        if is_name(name) {
+            // Writing to a `String` cannot fail.
             writeln!(text, "{address}\t{name}").unwrap_or_default();
         }
     };
-    let own = [plan.address().map(IpAddr::V4), plan.address_v6().map(IpAddr::V6)];
-    if own.iter().all(Option::is_none) {
-        line(Ipv4Addr::LOCALHOST.into(), &plan.hostname);
-    }
-    for address in own.into_iter().flatten() {
-        line(address, &plan.hostname);
-    }
+    // The IPv6 address is omitted. Resolvers would sort it first, and a server that binds its own
+    // name would then miss the ports, which are published to the IPv4 address.
+    line(plan.address().unwrap_or(Ipv4Addr::LOCALHOST).into(), &plan.hostname);
     for (name, address) in extra {
-        // Skip names that could inject another line or a comment.
-        if !name.is_empty()
-            && !name.chars().any(|c| c.is_whitespace() || c.is_control() || c == '#')
-        {
-            line(*address, name);
-        }
+        line(*address, name);
     }
     text
 }
@@ -189,6 +194,11 @@ fn is_single_word(word: &str) -> bool {
     !word.is_empty() && !word.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
+/// Returns whether `name` fits in a hosts file without starting another line or a comment.
+fn is_name(name: &str) -> bool {
+    is_single_word(name) && !name.contains('#')
+}
+
 fn format_resolv_conf(servers: &[&str], searches: &[&str], options: &[&str]) -> String {
     let mut text = String::new();
     for server in servers {
@@ -246,6 +256,33 @@ mod tests {
         let hosts = texts(&bridge(None), &extra, &[], &[]).hosts;
         assert!(hosts.starts_with("127.0.0.1\tlocalhost\n::1\tlocalhost"), "{hosts}");
         assert!(hosts.ends_with("172.26.64.2\tweb\n10.0.0.9\tdb\n"), "{hosts}");
+    }
+
+    #[test]
+    fn own_name_has_only_the_ipv4_address() {
+        let mut plan = bridge(None);
+        if let Attachment::Bridge { v6, .. } = &mut plan.attachment {
+            let (address, gateway) = ("fd00::2".parse().unwrap(), "fd00::1".parse().unwrap());
+            *v6 = Some(crate::types::Address6 { address, prefix: 64, gateway });
+        }
+        let hosts = texts(&plan, &[], &[], &[]).hosts;
+        let own: Vec<&str> = hosts.lines().filter(|line| line.ends_with("web")).collect();
+        assert_eq!(own, ["172.26.64.2\tweb"]);
+    }
+
+    #[test]
+    fn hostname_adds_no_line() {
+        let plan = NetworkPlan { hostname: "a\n10.0.0.9 bank".to_owned(), ..bridge(None) };
+        let files = texts(&plan, &[], &[], &[]);
+        assert!(!files.hosts.contains("bank") && !files.hostname.contains("bank"), "{files:?}");
+    }
+
+    #[test]
+    fn tasks_use_the_stub_only_if_the_host_does() {
+        let upstream = "nameserver 192.168.1.1\n";
+        let found = |own| nameservers_for_tasks(&[own, upstream]);
+        assert_eq!(found("nameserver 127.0.0.53\n"), ["127.0.0.53", "192.168.1.1"]);
+        assert_eq!(found("nameserver 100.100.100.100\n"), ["100.100.100.100"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use stead_network::etc_files::is_resolved_stub;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -12,10 +13,15 @@ use super::Transport;
 
 /// Timeout per resolver. Most clients give up after five seconds.
 const RESOLVER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Timeout of systemd-resolved, which tries its own servers in turn.
+const STUB_TIMEOUT: Duration = Duration::from_millis(4500);
 /// Number of resolvers tried, as in resolv.conf(5).
 const MAX_RESOLVERS: usize = 3;
 
 /// Returns the first usable response, or else the last one received.
+///
+/// systemd-resolved is skipped only if it does not listen. After its failure, another resolver
+/// would deny that a name of a private domain exists.
 pub(super) async fn query(
     resolvers: &[SocketAddr],
     packet: &[u8],
@@ -29,8 +35,11 @@ pub(super) async fn query(
                 Transport::Tcp => tcp(*resolver, packet).await,
             }
         };
-        match tokio::time::timeout(RESOLVER_TIMEOUT, attempt).await {
-            Ok(Ok(answer)) if is_final(&answer) => return Some(answer),
+        let is_stub = is_resolved_stub(resolver.ip());
+        let timeout = if is_stub { STUB_TIMEOUT } else { RESOLVER_TIMEOUT };
+        match tokio::time::timeout(timeout, attempt).await {
+            Ok(Ok(answer)) if is_stub || is_final(&answer) => return Some(answer),
+            Err(_) if is_stub => return None,
             Ok(Ok(answer)) => last = Some(answer),
             Ok(Err(error)) => {
                 tracing::debug!(%resolver, %error, "dns: failed to query the upstream resolver");

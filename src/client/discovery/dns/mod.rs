@@ -59,6 +59,11 @@ pub trait ServiceLookup: Debug + Send + Sync {
 
     /// Returns the upstream resolvers for other names, in order of preference.
     fn resolvers(&self) -> Vec<SocketAddr>;
+
+    /// Returns the upstream resolvers for a query from `client`.
+    fn resolvers_for(&self, _client: IpAddr) -> Vec<SocketAddr> {
+        self.resolvers()
+    }
 }
 
 /// Transport of a query, which limits the size of the response.
@@ -81,7 +86,11 @@ pub struct Listener {
 impl Listener {
     /// Binds `port` on loopback for both transports. 0 picks a free port.
     pub async fn bind(port: u16) -> io::Result<Self> {
-        let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).await?;
+        Self::bind_at((Ipv4Addr::LOCALHOST, port).into()).await
+    }
+
+    pub(crate) async fn bind_at(address: SocketAddr) -> io::Result<Self> {
+        let udp = UdpSocket::bind(address).await?;
         let address = udp.local_addr()?;
         Ok(Self { udp, tcp: TcpListener::bind(address).await?, port: address.port() })
     }

@@ -44,7 +44,7 @@ impl Responder {
             Disposition::Noise => return None,
             Disposition::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
             Disposition::Foreign(failure) => {
-                let answer = forward::query(&self.lookup.resolvers(), packet, transport).await;
+                let answer = forward::query(&self.lookup.resolvers_for(from), packet, transport).await;
                 return answer.or_else(|| answer::encode(&failure, u16::MAX));
             }
             Disposition::Own(question) => question,
@@ -68,7 +68,7 @@ impl Responder {
             && let Some(upstream_query) = question.about(&host)
         {
             let upstream_response =
-                forward::query(&self.lookup.resolvers(), &upstream_query, transport).await;
+                forward::query(&self.lookup.resolvers_for(from), &upstream_query, transport).await;
             question.lead(&mut answer, host, upstream_response.as_deref());
         }
         answer::encode(&answer, question.limit(transport))
