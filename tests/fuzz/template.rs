@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use stead_model::{ServiceRegistration, Timestamp, Variable, VariableMetadata};
 use stead_template::data_source::InterfaceAddress;
 use stead_template::go::Limits;
-use stead_template::{DataResult, DataSource, Settings, VariablePath, render};
+use stead_template::{DataResult, DataSource, Settings, VariablePath, find_addresses, render};
 
 /// Data source with one value of each kind; variable listings stay pending.
 struct FixedData;
@@ -61,6 +61,9 @@ impl DataSource for FixedData {
 }
 
 fuzz_target!(|text: &str| {
+    if let DataResult::Known(host) = FixedData.addresses() {
+        assert_eq!(find_addresses("fuzz", text, &host), find_addresses("fuzz", text, &host));
+    }
     let settings = Settings {
         limits: Limits { steps: 20_000, output: 100_000 },
         ..Settings::new(Timestamp(1_800_000_000_000_000_000), [7; 32])

@@ -44,7 +44,8 @@ impl Responder {
             Disposition::Noise => return None,
             Disposition::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
             Disposition::Foreign(failure) => {
-                let answer = forward::query(&self.lookup.resolvers_for(from), packet, transport).await;
+                let answer =
+                    forward::query(&self.lookup.resolvers_for(from), packet, transport).await;
                 return answer.or_else(|| answer::encode(&failure, u16::MAX));
             }
             Disposition::Own(question) => question,

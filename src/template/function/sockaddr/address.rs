@@ -70,7 +70,8 @@ pub(super) fn math(
     let block = block(&one);
     let signed = || {
         let number = operand.parse::<i128>().ok().filter(|_| operand.starts_with(['+', '-']));
-        let invalid = || format!("invalid operand {operand:?}: expected a signed number, such as +1");
+        let invalid =
+            || format!("invalid operand {operand:?}: expected a signed number, such as +1");
         number.map(i128::cast_unsigned).ok_or_else(invalid)
     };
     let (number, prefix) = match operation.to_lowercase().as_str() {
@@ -84,7 +85,9 @@ pub(super) fn math(
             (Block { prefix, ..block }.network(), prefix.min(one.prefix))
         }
         _ => {
-            return Err(format!("unknown operation {operation:?}: expected address, network or mask"));
+            return Err(format!(
+                "unknown operation {operation:?}: expected address, network or mask"
+            ));
         }
     };
     Ok(InterfaceAddress { address: block.address_at(number), prefix, ..one })

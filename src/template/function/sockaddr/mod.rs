@@ -129,7 +129,8 @@ impl Library for Finder {
     }
 
     fn call(&mut self, name: &str, values: &[Value], fuel: &mut Fuel) -> Outcome {
-        let is_long = |value: &Value| matches!(value, Value::Text(t) if t.len() > MAX_ARGUMENT_BYTES);
+        let is_long =
+            |value: &Value| matches!(value, Value::Text(t) if t.len() > MAX_ARGUMENT_BYTES);
         if values.iter().any(is_long) {
             return Err(format!("argument is longer than {MAX_ARGUMENT_BYTES} bytes"));
         }

@@ -15,7 +15,8 @@ pub(super) fn selector(name: &str, argument: &str) -> Result<Selector, String> {
     let in_any = |blocks: Vec<Block>| -> Selector {
         Box::new(move |one| blocks.iter().any(|outer| outer.contains(block(one))))
     };
-    let invalid = |word: &str, expected: &str| format!("invalid {name} {word:?}: expected {expected}");
+    let invalid =
+        |word: &str, expected: &str| format!("invalid {name} {word:?}: expected {expected}");
     let selector: Selector = match name.to_lowercase().as_str() {
         "name" => {
             let pattern = regex::read(argument)?;
