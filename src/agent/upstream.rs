@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::{WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
 use stead_sys::error;
 
+use crate::cluster::bridge_subnets;
 use crate::cluster::rpc::remote_upstream::RemoteUpstream;
 use crate::cluster::rpc::watch_endpoint::watch;
 
@@ -41,19 +43,24 @@ fn upstream_error(error: &ServerError) -> UpstreamError {
 
 impl Upstream for LocalUpstream {
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
+        self.register_with_subnet(node).map(|result| Ok(result?.0)).boxed()
+    }
+
+    fn register_with_subnet(
+        &self,
+        node: Arc<Node>,
+    ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
         async move {
             if let Some(remote) = &self.remote {
                 remote.set_secret(&node);
             }
             if let Some(leader) = self.leader() {
-                return leader.register(node).await;
+                return leader.register_with_subnet(node).await;
             }
-            let lease = self
-                .server
-                .register_node(Node::clone(&node))
+            let (lease, subnet) = bridge_subnets::register(&self.server, Node::clone(&node))
                 .await
                 .map_err(|error| upstream_error(&error))?;
-            Ok(Lease::from(lease))
+            Ok((Lease::from(lease), subnet))
         }
         .boxed()
     }

@@ -76,6 +76,9 @@ pub struct ClientConfig {
     /// Bridge and subnet settings, or `None` if the agent cannot create networks. The IPv6 subnet
     /// defaults to one derived from the node ID.
     pub network: Option<NetworkConfig>,
+    /// Whether the operator chose the bridge's IPv4 subnet. Otherwise the servers may replace the
+    /// default one with a subnet that no other node has.
+    pub has_configured_subnet: bool,
     /// Service DNS settings, or `None` if it is disabled.
     pub dns: Option<DnsConfig>,
     /// Environment of the agent process.
@@ -183,6 +186,7 @@ impl ClientConfig {
             host_volumes: BTreeMap::new(),
             shared_volumes: BTreeSet::new(),
             network: None,
+            has_configured_subnet: false,
             dns: None,
             host_env: BTreeMap::new(),
             version: stead_model::NOMAD_VERSION.to_owned(),

@@ -11,7 +11,7 @@ use super::fingerprint::{self, Fingerprint};
 use super::identity::Identity;
 use super::journal::{self, Journal, Recovered};
 use super::metadata::Metadata;
-use super::{ClientDeps, StartError, context, node};
+use super::{ClientDeps, StartError, bridge_subnet, context, node};
 
 /// A client that is fingerprinted but not yet started.
 #[derive(Debug)]
@@ -32,7 +32,9 @@ impl InitializedClient {
         let meta = load_metadata(&mut config)?;
         let journal = Journal::open(&config.state_dir.join("client.db"));
         let journal = journal.map_err(StartError::Journal)?;
-        let found = fingerprint::detect(&config);
+        let subnet_attributes = bridge_subnet::restore(&mut config, &journal.2);
+        let mut found = fingerprint::detect(&config);
+        found.attributes.extend(subnet_attributes);
         let node = build_node(&config, &identity, &found, &deps.drivers);
         Ok(Self { config, deps, identity, meta, journal, node })
     }

@@ -27,6 +27,7 @@
 
 pub mod alloc;
 pub mod artifact;
+pub mod bridge_subnet;
 pub mod checks;
 pub mod config;
 pub mod context;

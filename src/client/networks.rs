@@ -4,8 +4,9 @@
 //! faster.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use stead_network::ipam::Subnet4;
 use stead_network::types::PortBindings;
 use stead_network::{Network, NetworkConfig, NetworkError, NetworkPlan};
 use stead_sys::error;
@@ -19,6 +20,8 @@ pub struct LazyNetwork {
     /// Current addresses of the node. Never held across an await.
     hosts: Arc<Mutex<Vec<Vec<IpAddr>>>>,
     inner: Arc<OnceCell<Network>>,
+    /// The bridge's subnet, which is settled when the network opens at the latest.
+    subnet: Arc<OnceLock<Subnet4>>,
     /// Whether recovery has finished. All users wait for it, so no allocation fails because of a
     /// failed recovery. In that case the agent exits.
     recovered: Arc<watch::Sender<bool>>,
@@ -31,7 +34,7 @@ impl LazyNetwork {
         let hosts = config.as_ref().map(|config| config.settings.host_networks.clone());
         let hosts = Arc::new(Mutex::new(hosts.unwrap_or_default()));
         let (inner, recovered) = (Arc::default(), Arc::new(watch::channel(false).0));
-        Self { config, hosts, inner, recovered, stop: stop.clone() }
+        Self { config, hosts, inner, subnet: Arc::default(), recovered, stop: stop.clone() }
     }
 
     /// Opens the network if the previous agent left any state behind: `plans`, or networks that it
@@ -40,10 +43,23 @@ impl LazyNetwork {
         if let Some(config) = &self.config
             && (config.is_left() || !plans.is_empty())
         {
-            self.inner.get_or_try_init(|| open(config.clone(), plans, &self.stop)).await?;
+            self.inner.get_or_try_init(|| open(self.settle(config), plans, &self.stop)).await?;
         }
         self.recovered.send_replace(true);
         Ok(())
+    }
+
+    /// Gives the bridge `subnet`, unless its subnet is already settled. Returns whether it has it.
+    pub async fn use_subnet(&self, subnet: Subnet4) -> bool {
+        self.recovered().await;
+        *self.subnet.get_or_init(|| subnet) == subnet
+    }
+
+    /// Returns `config` with the subnet that the bridge keeps from now on.
+    fn settle(&self, config: &NetworkConfig) -> NetworkConfig {
+        let mut config = config.clone();
+        config.settings.subnet_v4 = *self.subnet.get_or_init(|| config.settings.subnet_v4);
+        config
     }
 
     async fn recovered(&self) {
@@ -56,7 +72,7 @@ impl LazyNetwork {
         let Some(config) = &self.config else { return Ok(None) };
         self.recovered().await;
         let open = || {
-            let mut config = config.clone();
+            let mut config = self.settle(config);
             config.settings.host_networks.clone_from(&self.hosts());
             open(config, Vec::new(), &self.stop)
         };

@@ -24,7 +24,7 @@ use super::journal::{AllocRow, Recovered, TaskRow};
 use super::reconcile::{AllocDiff, LocalAlloc, reconcile};
 use super::status::PendingUpdates;
 use super::upstream::{self, DesiredAllocs, Lease, Upstream, UpstreamError};
-use super::{fingerprint, node};
+use super::{bridge_subnet, fingerprint, node};
 
 /// Smallest wall clock jump that is reported. Routine NTP corrections are smaller.
 const MIN_CLOCK_JUMP_SECS: i64 = 30;
@@ -172,7 +172,7 @@ pub(crate) async fn register(
             if known {
                 upstream.heartbeat(&current.id).await
             } else {
-                upstream.register(current).await
+                bridge_subnet::register(&client, current).await
             }
         };
         let response: Result<Lease, UpstreamError> = tokio::select! {

@@ -15,10 +15,20 @@ use stead_model::{
 };
 use stead_sys::error::ErrorKind;
 
+use super::bridge_subnet::Assignment;
+
 /// Server operations that a node uses. Any call may fail, and the client retries it.
 pub trait Upstream: Debug + Send + Sync {
     /// Registers or updates the node. On success, the node is ready for allocations.
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>>;
+
+    /// Like [`Self::register`], and also returns the node's bridge subnet if the servers assign one.
+    fn register_with_subnet(
+        &self,
+        node: Arc<Node>,
+    ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
+        Box::pin(async move { Ok((self.register(node).await?, None)) })
+    }
 
     /// Renews the node's lease. Fails with `ErrorKind::NotFound` if the node must register again.
     fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>>;

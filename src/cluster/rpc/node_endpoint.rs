@@ -3,13 +3,14 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::WatchQuery;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 
-use crate::cluster::RpcError;
 use crate::cluster::rpc::watch_endpoint::watch;
+use crate::cluster::{RpcError, bridge_subnets};
 
 /// Size limit of a registration. A typical node needs a few tens of kilobytes.
 const MAX_REGISTRATION_BYTES: usize = 256 * 1024;
@@ -53,6 +54,9 @@ pub(in crate::cluster) struct HeartbeatResponse {
     /// Whether the servers enforce ACLs.
     #[serde(default)]
     pub has_acl: bool,
+    /// The node's bridge subnet. Only in the response to a registration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet: Option<Assignment>,
 }
 
 /// Blocking query for the node's allocations.
@@ -127,8 +131,9 @@ pub(in crate::cluster) async fn handle(
                 server,
                 &NodeCredentials { node: node.id.clone(), secret: node.secret_id.clone() },
             )?;
-            let lease = server.register_node(node).await.map_err(|error| rpc_error(&error))?;
-            encode(&heartbeat_response(&lease, server))
+            let registered = bridge_subnets::register(server, node).await;
+            let (lease, subnet) = registered.map_err(|error| rpc_error(&error))?;
+            encode(&HeartbeatResponse { subnet, ..heartbeat_response(&lease, server) })
         }
         "heartbeat" => {
             let credentials: NodeCredentials = decode(body)?;
@@ -175,7 +180,7 @@ fn heartbeat_response(lease: &NodeLease, server: &Server) -> HeartbeatResponse {
     let members = server.raft().members().into_iter();
     let servers = members.map(|status| status.member.address).collect();
     let (has_neighbours, has_acl) = (lease.has_neighbours, server.has_acl());
-    HeartbeatResponse { ttl_ms, has_neighbours, reign: lease.reign, servers, has_acl }
+    HeartbeatResponse { ttl_ms, has_neighbours, reign: lease.reign, servers, has_acl, subnet: None }
 }
 
 /// Checks the node's secret against the one it first registered with. An unregistered node passes

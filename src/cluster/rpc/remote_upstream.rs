@@ -7,6 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::{WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
 use stead_model::{Allocation, Index, Node, NodeId};
@@ -76,12 +77,12 @@ impl RemoteUpstream {
         &self,
         path: &str,
         request: &Q,
-    ) -> Result<Lease, UpstreamError> {
-        let HeartbeatResponse { ttl_ms, has_neighbours, reign, servers, has_acl } =
+    ) -> Result<(Lease, Option<Assignment>), UpstreamError> {
+        let HeartbeatResponse { ttl_ms, has_neighbours, reign, servers, has_acl, subnet } =
             self.call(path, request, RPC_TIMEOUT).await?;
         self.picker.on_heartbeat(servers, has_acl);
         let LeaderEpoch { term, since } = reign;
-        Ok(Lease { ttl: Duration::from_millis(ttl_ms), has_neighbours, term, since })
+        Ok((Lease { ttl: Duration::from_millis(ttl_ms), has_neighbours, term, since }, subnet))
     }
 
     fn credentials(&self, node: &NodeId) -> NodeCredentials {
@@ -92,6 +93,13 @@ impl RemoteUpstream {
 
 impl Upstream for RemoteUpstream {
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
+        self.register_with_subnet(node).map(|result| Ok(result?.0)).boxed()
+    }
+
+    fn register_with_subnet(
+        &self,
+        node: Arc<Node>,
+    ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
         async move {
             self.set_secret(&node);
             let request = RegisterRequest { node: Node::clone(&node) };
@@ -102,7 +110,7 @@ impl Upstream for RemoteUpstream {
 
     fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>> {
         let credentials = self.credentials(node);
-        async move { self.lease("/node/heartbeat", &credentials).await }.boxed()
+        async move { Ok(self.lease("/node/heartbeat", &credentials).await?.0) }.boxed()
     }
 
     fn desired(

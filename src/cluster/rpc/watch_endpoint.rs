@@ -9,6 +9,8 @@ use stead_model::{Index, NodeId, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
 
+use crate::cluster::bridge_subnets;
+
 /// Maximum time a query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(5);
 
@@ -23,10 +25,11 @@ pub(crate) async fn watch(
     match query {
         WatchQuery::Service(key) => {
             let read = |state: &State| {
-                Ok(WatchResult::Service(catalog::instances(
-                    state.allocs_by_service(key),
-                    &key.name,
-                )))
+                let mut instances = catalog::instances(state.allocs_by_service(key), &key.name);
+                if let Some(node) = state.node(node) {
+                    bridge_subnets::hide_ambiguous(node, &mut instances);
+                }
+                Ok(WatchResult::Service(instances))
             };
             block_on_topic(server, Topic::Service(key.clone()), Table::Services, after, read).await
         }
