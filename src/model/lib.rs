@@ -25,6 +25,7 @@ pub mod deployment;
 pub mod duration;
 pub mod evaluation;
 pub mod event;
+pub mod exposure;
 pub mod gauge;
 pub mod glob;
 pub mod go_json;
