@@ -62,11 +62,13 @@ impl Bridge<'_> {
         Ok(link)
     }
 
-    /// Removes the bridge and restores the sysctls. Returns every failure.
+    /// Removes the bridge and restores the sysctls. Returns every failure. With `remembers`,
+    /// sysctls that stay changed also stay recorded.
     pub(crate) fn remove(
         &self,
         links: &mut RouteSocket,
         sysctls: &mut Sysctls,
+        remembers: bool,
     ) -> Vec<NetworkError> {
         let mut failures = Vec::new();
         if let Err(source) = links.delete(self.name) {
@@ -78,7 +80,7 @@ impl Bridge<'_> {
             .filter_map(|link| link.kind.as_ref())
             .any(|kind| FORWARDING_LINK_KINDS.contains(&kind.to_string().as_str()));
         let should_restore = |key: &str| !others_forward || !is_needed_for_forwarding(key);
-        if let Err(source) = sysctls.restore(should_restore) {
+        if let Err(source) = sysctls.restore(should_restore, remembers) {
             let key = "all changed by stead".to_owned();
             failures.push(NetworkError::Sysctl { key, action: "restore", source });
         }

@@ -2,9 +2,13 @@
 //!
 //! Docker drops all forwarded traffic but its own, and another table cannot override a drop.
 //! `DOCKER-USER` is evaluated first and is documented for third-party rules, which Docker preserves
-//! across restarts. If the chain exists and the probe finds that packets are dropped, accept rules
-//! are inserted after the operator's rules, which keep precedence, and before the final `RETURN` of
-//! older Docker versions. stead's own `forward` chain still filters traffic to the bridge.
+//! across restarts. If the chain exists and the probe finds that packets are dropped, rules are
+//! inserted after the operator's rules, which keep precedence, and before the final `RETURN` of
+//! older Docker versions.
+//!
+//! An accept here skips every later chain of the table, so the rules are narrow. Traffic to Docker's
+//! own bridges is left to Docker, and connections to published ports are left to ufw if it is
+//! enabled.
 //!
 //! The rules are identified by their comment and are removed with the bridge. Listings use the
 //! format of `iptables -S`.
@@ -12,11 +16,19 @@
 //! Pure: no I/O, clock or randomness.
 
 pub(crate) const CHAIN: &str = "DOCKER-USER";
+const COMMENT: &str = "-m comment --comment stead";
 
-/// Returns the rules that accept traffic from and to the bridge.
-fn rules(bridge: &str) -> [String; 2] {
-    ["-i", "-o"]
-        .map(|direction| format!("{direction} {bridge} -m comment --comment stead -j ACCEPT"))
+/// Returns the desired rules. `with_ports` also accepts connections to published ports.
+fn rules(bridge: &str, with_ports: bool) -> Vec<String> {
+    let inbound = |state| format!("-o {bridge} -m conntrack --ctstate {state} {COMMENT} -j ACCEPT");
+    let mut rules =
+        vec![format!("-i {bridge} {COMMENT} -j ACCEPT"), inbound("RELATED,ESTABLISHED")];
+    rules.extend(with_ports.then(|| inbound("DNAT")));
+    // The bridge's own name may match Docker's pattern.
+    let others = ["docker0", "br-+"].into_iter();
+    let others = others.filter(|name| !bridge.starts_with(name.trim_end_matches('+')));
+    rules.extend(others.map(|name| format!("-i {bridge} -o {name} {COMMENT} -j RETURN")));
+    rules
 }
 
 fn existing(listing: &str) -> Vec<String> {
@@ -24,23 +36,43 @@ fn existing(listing: &str) -> Vec<String> {
     listing.lines().filter_map(rule).collect()
 }
 
+fn is_ours(rule: &str, bridge: &str) -> bool {
+    rule.contains(&format!(" {COMMENT} ")) && rule.split(' ').nth(1) == Some(bridge)
+}
+
 fn arguments(operation: &str, rule: &str) -> Vec<String> {
     operation.split(' ').chain(rule.split(' ')).map(str::to_owned).collect()
 }
 
-/// Returns the iptables arguments that add the rules missing from `listing`.
-pub(crate) fn admit(listing: &str, bridge: &str) -> Vec<Vec<String>> {
-    let existing = existing(listing);
+/// Returns whether `listing` has Docker's chain.
+pub(crate) fn has_chain(listing: &str) -> bool {
+    listing.lines().any(|line| line.strip_prefix("-N ") == Some(CHAIN))
+}
+
+/// Returns whether `listing` has any rule of stead for `bridge`.
+pub(crate) fn has_rules(listing: &str, bridge: &str) -> bool {
+    existing(listing).iter().any(|rule| is_ours(rule, bridge))
+}
+
+/// Returns the iptables arguments that add the missing rules and delete stead's other rules.
+pub(crate) fn admit(listing: &str, bridge: &str, with_ports: bool) -> Vec<Vec<String>> {
+    let (existing, desired) = (existing(listing), rules(bridge, with_ports));
     let returns = existing.last().is_some_and(|rule| rule == "-j RETURN");
-    let position = existing.len() + usize::from(!returns);
-    let missing = rules(bridge).into_iter().filter(|rule| !existing.contains(rule));
-    missing.map(|rule| arguments(&format!("-I {CHAIN} {position}"), &rule)).collect()
+    let end = existing.len() + usize::from(!returns);
+    let first = existing.iter().position(|rule| is_ours(rule, bridge)).map_or(end, |at| at + 1);
+    let insert = |rule: &String| {
+        // The exceptions are inserted last, in front of the accept rules.
+        let position = if rule.ends_with("RETURN") { first } else { end };
+        arguments(&format!("-I {CHAIN} {position}"), rule)
+    };
+    let missing = desired.iter().filter(|rule| !existing.contains(rule)).map(insert);
+    let obsolete = existing.iter().filter(|rule| is_ours(rule, bridge) && !desired.contains(rule));
+    missing.chain(obsolete.map(|rule| arguments(&format!("-D {CHAIN}"), rule))).collect()
 }
 
 /// Returns the iptables arguments that delete stead's rules from `listing`.
 pub(crate) fn withdraw(listing: &str, bridge: &str) -> Vec<Vec<String>> {
-    let ours = rules(bridge);
-    let present = existing(listing).into_iter().filter(|rule| ours.contains(rule));
+    let present = existing(listing).into_iter().filter(|rule| is_ours(rule, bridge));
     present.map(|rule| arguments(&format!("-D {CHAIN}"), &rule)).collect()
 }
 
@@ -48,28 +80,51 @@ pub(crate) fn withdraw(listing: &str, bridge: &str) -> Vec<Vec<String>> {
 mod tests {
     use super::*;
 
-    const IN: &str = "-i stead0 -m comment --comment stead -j ACCEPT";
-    const OUT: &str = "-o stead0 -m comment --comment stead -j ACCEPT";
+    const OPERATOR: &str = "-s 10.0.0.0/8 -j DROP";
 
-    fn joined(commands: &[Vec<String>]) -> Vec<String> {
-        commands.iter().map(|operation| operation.join(" ")).collect()
+    fn listing(chain: &[String]) -> String {
+        let lines: Vec<String> = chain.iter().map(|rule| format!("-A {CHAIN} {rule}")).collect();
+        lines.join("\n")
+    }
+
+    /// Applies `commands` as iptables would.
+    fn apply(chain: &mut Vec<String>, commands: Vec<Vec<String>>) {
+        for command in commands {
+            if command[0] == "-I" {
+                chain.insert(command[2].parse::<usize>().unwrap() - 1, command[3..].join(" "));
+            } else {
+                chain.retain(|rule| *rule != command[2..].join(" "));
+            }
+        }
+    }
+
+    fn admitted(before: &[&str], with_ports: bool) -> Vec<String> {
+        let mut chain: Vec<String> = before.iter().map(|rule| (*rule).to_owned()).collect();
+        let commands = admit(&listing(&chain), "stead0", with_ports);
+        apply(&mut chain, commands);
+        assert!(admit(&listing(&chain), "stead0", with_ports).is_empty(), "{chain:#?}");
+        chain
+    }
+
+    fn targets(chain: &[String]) -> String {
+        chain.iter().filter_map(|rule| rule.rsplit(' ').next()).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn the_bridge_comes_after_the_operators_rules_and_before_the_return() {
-        let with_return =
-            "-N DOCKER-USER\n-A DOCKER-USER -s 10.0.0.0/8 -j DROP\n-A DOCKER-USER -j RETURN\n";
-        let expected = [format!("-I DOCKER-USER 2 {IN}"), format!("-I DOCKER-USER 2 {OUT}")];
-        assert_eq!(joined(&admit(with_return, "stead0")), expected);
-        let empty = [format!("-I DOCKER-USER 1 {IN}"), format!("-I DOCKER-USER 1 {OUT}")];
-        assert_eq!(joined(&admit("-N DOCKER-USER\n", "stead0")), empty);
+        let mut chain = admitted(&[OPERATOR, "-j RETURN"], true);
+        assert_eq!(targets(&chain), "DROP RETURN RETURN ACCEPT ACCEPT ACCEPT RETURN");
+        assert!(withdraw(&listing(&chain), "stead1").is_empty());
+        let commands = withdraw(&listing(&chain), "stead0");
+        apply(&mut chain, commands);
+        assert_eq!(chain, [OPERATOR, "-j RETURN"]);
     }
 
     #[test]
-    fn admit_adds_only_missing_rules_and_withdraw_removes_only_ours() {
-        let listing = format!("-A DOCKER-USER {IN}\n-A DOCKER-USER -i stead0 -j ACCEPT\n");
-        assert_eq!(joined(&admit(&listing, "stead0")), [format!("-I DOCKER-USER 3 {OUT}")]);
-        assert_eq!(joined(&withdraw(&listing, "stead0")), [format!("-D DOCKER-USER {IN}")]);
-        assert!(withdraw(&listing, "stead1").is_empty());
+    fn rule_of_an_earlier_release_that_accepts_all_inbound_traffic_is_replaced() {
+        let old = ["-i", "-o"].map(|direction| format!("{direction} stead0 {COMMENT} -j ACCEPT"));
+        let chain = admitted(&[&old[1], &old[0]], false);
+        assert_eq!(targets(&chain), "RETURN RETURN ACCEPT ACCEPT");
+        assert!(!chain.contains(&old[1]) && !listing(&chain).contains("DNAT"), "{chain:#?}");
     }
 }

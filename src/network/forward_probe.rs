@@ -138,15 +138,17 @@ pub(crate) fn next_mode(
     }
 }
 
-/// Returns instructions for a host firewall that drops the bridge's forwarded packets.
+/// Returns instructions for a host firewall that drops the bridge's forwarded packets. The ufw rule
+/// allows outbound traffic only, so ufw's other rules still decide which ports are open.
 pub(crate) fn advice(bridge: &str) -> String {
     format!(
         "another firewall on this host drops forwarded packets: tasks in bridge mode have no \
          outbound connectivity, and published ports are served by a proxy that hides client \
-         addresses. With ufw: `ufw route allow in on {bridge}; ufw route allow out on \
-         {bridge}`. With firewalld: `firewall-cmd --permanent --zone=trusted \
-         --add-interface={bridge}; firewall-cmd --reload`. Otherwise, accept `iifname \
-         {bridge}` and `oifname {bridge}` in the chain that drops them"
+         addresses. With ufw: `ufw route allow in on {bridge}`. With firewalld: `firewall-cmd \
+         --permanent --zone=trusted --add-interface={bridge}; firewall-cmd --reload`. Otherwise, \
+         accept `iifname {bridge}` and `oifname {bridge} ct status dnat` and established \
+         connections in the chain that drops them. Except with ufw, every port that `stead doctor` \
+         lists as public is then open; see docs/public-server.md"
     )
 }
 

@@ -6,24 +6,26 @@
 //!              ipam, ports               rules (one table, built from all plans)
 //! ```
 //!
-//! - [`plan`], [`ipam`], [`ports`], [`rules`], [`dns`], `types`, `etc_files` and `docker_user` are
-//!   pure.
+//! - [`plan`], [`ipam`], [`ports`], [`rules`], [`dns`], [`access`], `filter`, `types`, `etc_files`,
+//!   `docker_user` and `ufw` are pure.
 //! - `actor` runs on its own thread and owns every kernel object. It acts through the remaining
 //!   modules.
 //!
 //! The bridge (`stead0`) and the veth links (`vs…`) are created in the namespace that
-//! [`Network::open`] is called from. The nftables tables are `inet stead` and, while an agent runs,
-//! `inet dns-stead`. Namespaces are bind-mounted files under the runtime directory. Running
-//! allocations keep their network when the agent stops.
+//! [`Network::open`] is called from. The nftables tables are `inet stead`, `inet filter-stead`
+//! and, while an agent runs, `inet dns-stead`. Namespaces are bind-mounted files under the runtime
+//! directory. Running allocations keep their network when the agent stops.
 //!
 //! Other programs' links, tables and namespaces are never modified, with one exception. If Docker
-//! drops the bridge's traffic, two rules are added to its `DOCKER-USER` chain, and removed with the
+//! drops the bridge's traffic, rules are added to its `DOCKER-USER` chain, and removed with the
 //! bridge.
 //!
 //! This crate does not choose ports (the scheduler does) or write task files, and identifies an
 //! allocation only by its ID. The client calls it.
 
+pub mod access;
 mod actor;
+pub mod audit;
 mod bridge;
 mod bridge_lock;
 mod conntrack;
@@ -31,7 +33,10 @@ pub mod dns;
 mod docker_user;
 mod error;
 pub mod etc_files;
+mod filter;
+pub mod firewall;
 mod forward_probe;
+pub mod host_links;
 pub mod ipam;
 mod iptables;
 mod link;
@@ -47,6 +52,7 @@ pub mod rules;
 mod sysctl;
 pub mod types;
 mod udp;
+mod ufw;
 mod watcher;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -54,8 +60,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
+use access::AllocAccess;
 use actor::{Actor, Request};
 pub use error::NetworkError;
+use firewall::FirewallEffect;
 pub use plan::Settings;
 pub use rules::ForwardingMode;
 use stead_sys::tasks::CancellationToken;
@@ -114,6 +122,16 @@ impl NetworkConfig {
         self.runtime_path("sysctls.json")
     }
 
+    /// Returns the name of the filter table. It is unique to the runtime directory, because agents
+    /// whose tasks use only the host's network may have the same bridge name.
+    fn filter_table(&self) -> String {
+        let directory = self.runtime_dir.file_name().unwrap_or_default().to_string_lossy();
+        if self.bridge == rules::DEFAULT_BRIDGE {
+            return format!("filter-{directory}");
+        }
+        format!("filter-{directory}-{}", self.bridge)
+    }
+
     fn netns_dir(&self) -> PathBuf {
         self.runtime_path("netns")
     }
@@ -126,6 +144,33 @@ impl NetworkConfig {
         }
         self.runtime_dir.join(format!("{}-{name}", self.bridge))
     }
+}
+
+/// Inputs and outputs of the port filter. The default filters nothing.
+#[derive(Debug, Clone)]
+pub struct Exposure {
+    /// Whether forwarding is restricted if stead enables it, and ufw's rules also apply beside
+    /// Docker.
+    pub safe_defaults: bool,
+    /// Audiences of the ports of the recovered allocations.
+    pub allocs: Vec<AllocAccess>,
+    /// Public addresses of the cluster's nodes, or `None` while they are unknown. A change takes
+    /// effect with [`Network::update_access`].
+    pub peers: watch::Receiver<Option<Vec<IpAddr>>>,
+    /// Receives the current effects of the host's firewall.
+    pub firewall: watch::Sender<Vec<FirewallEffect>>,
+}
+
+impl Default for Exposure {
+    fn default() -> Self {
+        let (peers, firewall) = (watch::channel(None).1, watch::channel(Vec::new()).0);
+        Self { safe_defaults: false, allocs: Vec::new(), peers, firewall }
+    }
+}
+
+/// Lists the links of the calling thread's namespace that have a private or public address.
+pub fn host_links() -> std::io::Result<Vec<host_links::HostLink>> {
+    link::RouteSocket::open()?.survey()
 }
 
 /// State of an allocation's network.
@@ -198,6 +243,16 @@ impl Network {
         plans: Vec<NetworkPlan>,
         stop: &CancellationToken,
     ) -> Result<(Self, Restored), NetworkError> {
+        Self::open_with(config, plans, Exposure::default(), stop).await
+    }
+
+    /// Like [`Self::open`], and restricts who reaches the ports.
+    pub async fn open_with(
+        config: NetworkConfig,
+        plans: Vec<NetworkPlan>,
+        exposure: Exposure,
+        stop: &CancellationToken,
+    ) -> Result<(Self, Restored), NetworkError> {
         let (requests, mailbox) = sync_channel(MAILBOX_CAPACITY);
         let requests = Arc::new(requests);
         let (reach_tx, reach) = watch::channel(ForwardingMode::Forwarded);
@@ -206,7 +261,7 @@ impl Network {
         let work = move || {
             // Registering sockets and spawning tasks need a runtime context.
             let _entered = runtime.enter();
-            let opened = Actor::open(config, runtime.clone(), stop, weak, reach_tx);
+            let opened = Actor::open(config, exposure, runtime.clone(), stop, weak, reach_tx);
             serve(opened, plans, ready, &mailbox);
         };
         let thread = std::thread::Builder::new().name("network".to_owned()).spawn(work);
@@ -220,6 +275,25 @@ impl Network {
     pub async fn setup(&self, request: &NetworkRequest) -> Result<NetworkStatus, NetworkError> {
         let request = Box::new(request.clone());
         self.call(|reply| Request::SetUp(request, reply)).await
+    }
+
+    /// Like [`Self::setup`], and restricts each port to its audience in `access`.
+    pub async fn setup_with(
+        &self,
+        request: &NetworkRequest,
+        access: AllocAccess,
+    ) -> Result<NetworkStatus, NetworkError> {
+        self.send(Request::Expect(access))?;
+        self.setup(request).await
+    }
+
+    /// Replaces the audiences of the given allocations, and applies the current peers. Returns the
+    /// allocations whose port is already in use on a new address.
+    pub async fn update_access(
+        &self,
+        changed: Vec<AllocAccess>,
+    ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
+        self.call(|reply| Request::UpdateAccess(changed, reply)).await
     }
 
     /// Moves published ports to the node's current addresses, grouped by interface. Returns the
@@ -242,6 +316,12 @@ impl Network {
     /// before the first setup. Fails while any allocation has a network.
     pub async fn remove_all(&self) -> Result<(), NetworkError> {
         self.call(Request::RemoveAll).await
+    }
+
+    /// Like [`Self::remove_all`], for an agent that will start again. If forwarding stays on for
+    /// other programs, the rules that restrict it stay too.
+    pub async fn release(&self) -> Result<(), NetworkError> {
+        self.call(Request::Release).await
     }
 
     /// Watches whether packets are forwarded, or a host firewall forces published ports onto the

@@ -69,6 +69,22 @@ pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> PortOwnerInfo {
     found.map_or(PortOwnerInfo::Unseen, PortOwnerInfo::Process)
 }
 
+/// Returns the address and port of each listening TCP socket or unconnected UDP socket.
+pub(crate) fn listeners(protocol: Protocol) -> Vec<(IpAddr, u16)> {
+    let state = match protocol {
+        Protocol::Tcp => "0A",
+        Protocol::Udp => "07",
+    };
+    let mut found = Vec::new();
+    for family in ["", "6"] {
+        let path = format!("/proc/thread-self/net/{protocol}{family}");
+        let text = std::fs::read_to_string(path).unwrap_or_default();
+        let lines = text.lines().filter(|line| line.split_whitespace().nth(3) == Some(state));
+        found.extend(lines.filter_map(Row::parse).map(|row| (row.address, row.port)));
+    }
+    found
+}
+
 /// A row of `/proc/net/{tcp,udp}{,6}` (see `proc_net_tcp.txt` in the kernel documentation).
 #[derive(Debug, PartialEq, Eq)]
 struct Row {

@@ -62,9 +62,18 @@ impl Sysctls {
         }
     }
 
+    /// Returns whether stead has changed `key` since boot.
+    pub(crate) fn is_changed(&self, key: &str) -> bool {
+        self.changes.contains_key(key)
+    }
+
     /// Restores each changed sysctl that `should_restore` accepts and that still has the value set
-    /// here. Clears the record.
-    pub(crate) fn restore(&mut self, should_restore: impl Fn(&str) -> bool) -> io::Result<()> {
+    /// here. Clears the record, but with `remembers` keeps the sysctls that stay changed in it.
+    pub(crate) fn restore(
+        &mut self,
+        should_restore: impl Fn(&str) -> bool,
+        remembers: bool,
+    ) -> io::Result<()> {
         let mut result = Ok(());
         for (key, change) in std::mem::take(&mut self.changes).into_iter().rev() {
             // A per-link sysctl is gone if the link is.
@@ -72,7 +81,12 @@ impl Sysctls {
             if still_ours && should_restore(&key) {
                 let written = write(&key, &change.before);
                 result = result.and(written);
+            } else if still_ours && remembers {
+                self.changes.insert(key, change);
             }
+        }
+        if !self.changes.is_empty() {
+            return result.and(self.save());
         }
         let removed = stead_sys::fs::remove_with_temporaries(&self.file);
         result.and(removed)

@@ -1,9 +1,9 @@
-//! Watches nftables notifications and notifies the actor of changes made by other programs. The
+//! Notifies the actor when the host's addresses change, or another program changes nftables. The
 //! actor decides whether to repair.
 
 use std::io;
+use std::sync::Weak;
 use std::sync::mpsc::{SyncSender, TrySendError};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use stead_sys::tasks::TaskSet;
@@ -33,11 +33,42 @@ pub(crate) fn start(
     own: OwnTable,
     mailbox: Weak<SyncSender<Request>>,
 ) -> io::Result<()> {
-    let notifications = readable(Notifications::nftables()?)?;
+    spawn(tasks, Notifications::nftables()?, mailbox, move |socket| {
+        let seen = drain(socket, &own);
+        seen.any.then_some(Request::Changed(seen))
+    })
+}
+
+/// Starts watching the filter table and the addresses that its rules depend on.
+pub(crate) fn start_for_filter(
+    tasks: &TaskSet,
+    own: OwnTable,
+    mailbox: Weak<SyncSender<Request>>,
+) -> io::Result<()> {
+    spawn(tasks, Notifications::nftables()?, Weak::clone(&mailbox), move |socket| {
+        drain(socket, &own).ours.then_some(Request::FilterChanged)
+    })?;
+    spawn(tasks, Notifications::addresses()?, mailbox, |socket| {
+        // The actor lists the addresses itself, so truncated and lost notifications do no harm.
+        let is_transient =
+            |error: io::Error| matches!(error.raw_os_error(), Some(libc::ENOBUFS | libc::EINTR));
+        while socket.next(&mut [0; 16]).map_or_else(is_transient, |next| next.is_some()) {}
+        Some(Request::AddressesChanged)
+    })
+}
+
+/// `read` drains the socket and returns the message for the actor, if any.
+fn spawn(
+    tasks: &TaskSet,
+    notifications: Notifications,
+    mailbox: Weak<SyncSender<Request>>,
+    read: impl Fn(&Notifications) -> Option<Request> + Send + 'static,
+) -> io::Result<()> {
+    let notifications = readable(notifications)?;
     let stop = tasks.stop_token();
     tasks.spawn("watch", async move {
         // Cancel-safe: unread notifications stay in the socket.
-        stop.run_until_cancelled(watch(notifications, own, mailbox)).await.unwrap_or_default();
+        stop.run_until_cancelled(watch(notifications, mailbox, read)).await.unwrap_or_default();
     });
     Ok(())
 }
@@ -52,17 +83,18 @@ fn readable(notifications: Notifications) -> io::Result<AsyncFd<Notifications>> 
 
 async fn watch(
     notifications: AsyncFd<Notifications>,
-    own: OwnTable,
     mailbox: Weak<SyncSender<Request>>,
+    read: impl Fn(&Notifications) -> Option<Request>,
 ) {
     while let Ok(mut ready) = notifications.readable().await {
-        let seen = drain(notifications.get_ref(), &own);
+        let mut unsent = read(notifications.get_ref());
         ready.clear_ready();
-        let is_busy = |mailbox: Arc<SyncSender<Request>>| {
-            matches!(mailbox.try_send(Request::Changed(seen)), Err(TrySendError::Full(_)))
-        };
-        while seen.any && mailbox.upgrade().is_some_and(is_busy) {
-            tokio::time::sleep(DEBOUNCE).await;
+        while let Some(request) = unsent.take() {
+            let sent = mailbox.upgrade().map(|mailbox| mailbox.try_send(request));
+            if let Some(Err(TrySendError::Full(request))) = sent {
+                unsent = Some(request);
+                tokio::time::sleep(DEBOUNCE).await;
+            }
         }
         if mailbox.strong_count() == 0 {
             return;

@@ -9,6 +9,8 @@
 //! continues after failures, and is safe without a prior setup.
 
 mod dns;
+mod exposure;
+mod firewall;
 mod reconcile;
 mod restore;
 mod setup;
@@ -22,11 +24,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use dns::{DnsReachability, ProbeState};
+use exposure::ExposureState;
+use firewall::FirewallState;
 use stead_sys::clock;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
+use super::access::AllocAccess;
 use super::bridge::Bridge;
 use super::bridge_lock::BridgeLock;
 use super::conntrack::ChangedPorts;
@@ -38,7 +43,7 @@ use super::plan::Leases;
 use super::rules::{self, ForwardingMode};
 use super::sysctl::{self, Sysctls};
 use super::types::{NetworkPlan, NetworkRequest, PortBindings};
-use super::{NetworkConfig, NetworkStatus, netns};
+use super::{Exposure, NetworkConfig, NetworkStatus, netns};
 
 /// Interface name inside a namespace, as in Nomad.
 pub(crate) const INTERFACE: &str = "eth0";
@@ -58,6 +63,13 @@ pub(crate) enum Request {
     Follow(Vec<Vec<IpAddr>>, Vec<PortBindings>, Reply<Vec<(String, NetworkError)>>),
     TearDown(String, Reply<()>),
     RemoveAll(Reply<()>),
+    Release(Reply<()>),
+    /// Audiences for the setup that follows.
+    Expect(AllocAccess),
+    UpdateAccess(Vec<AllocAccess>, Reply<Vec<(String, NetworkError)>>),
+    AddressesChanged,
+    /// Another program changed the filter table.
+    FilterChanged,
     Changed(ExternalChange),
     /// Result of a DNS probe: whether the agent responded to a query from a task's namespace.
     DnsProbed(bool),
@@ -107,11 +119,14 @@ pub(crate) struct Actor {
     probed_at: Option<Instant>,
     dns: DnsReachability,
     dns_probe: ProbeState,
+    exposure: ExposureState,
+    firewall: FirewallState,
 }
 
 impl Actor {
     pub(crate) fn open(
         mut config: NetworkConfig,
+        exposure: Exposure,
         runtime: Handle,
         stop: CancellationToken,
         mailbox: Weak<SyncSender<Request>>,
@@ -126,7 +141,10 @@ impl Actor {
             config.settings.subnet_v6 = None;
         }
         let file = config.sysctls_file();
+        let sysctls = Sysctls::open(file).map_err(failed("read the record of changed sysctls"))?;
         Ok(Self {
+            firewall: FirewallState::new(exposure.firewall.clone()),
+            exposure: ExposureState::new(exposure, &sysctls),
             leases: Leases::new(&config.settings),
             runtime,
             stop,
@@ -136,7 +154,7 @@ impl Actor {
             bridge_lock: None,
             nftables: Nftables::open(rules::table_name(&config.bridge))
                 .map_err(failed("open an nfnetlink socket"))?,
-            sysctls: Sysctls::open(file).map_err(failed("read the record of changed sysctls"))?,
+            sysctls,
             allocs: BTreeMap::new(),
             with_v6,
             watching: None,
@@ -178,10 +196,12 @@ impl Actor {
             self.retry_reservations(now);
             self.poll_probe(now);
             self.changed_ports.flush_if_due(now);
+            self.report_firewall();
         }
         let tasks = self.allocs.into_values().filter_map(|alloc| alloc.ports);
         let all = tasks
             .chain(self.watching)
+            .chain(self.exposure.watching)
             .map(|tasks| async move { tasks.shutdown(SOCKET_CLOSE_TIMEOUT).await });
         drop(runtime.block_on(futures::future::join_all(all)));
         self.changed_ports.finish();
@@ -224,14 +244,22 @@ impl Actor {
                     }
                 }
             }
-            Request::Follow(host_networks, published, reply) => {
+            Request::Follow(host_networks, mut published, reply) => {
+                self.exposure.keep_unfiltered(&mut published);
                 self.config.settings.host_networks = host_networks;
                 reply.send(self.follow(&published)).unwrap_or_default();
             }
             Request::TearDown(alloc_id, reply) => {
                 reply.send(self.tear_down(&alloc_id)).unwrap_or_default();
             }
-            Request::RemoveAll(reply) => reply.send(self.remove_all()).unwrap_or_default(),
+            Request::RemoveAll(reply) => reply.send(self.remove_all(false)).unwrap_or_default(),
+            Request::Release(reply) => reply.send(self.remove_all(true)).unwrap_or_default(),
+            Request::Expect(access) => self.exposure.set(access),
+            Request::UpdateAccess(changed, reply) => {
+                reply.send(self.refresh_exposure(changed)).unwrap_or_default();
+            }
+            Request::AddressesChanged => self.on_addresses_changed(),
+            Request::FilterChanged => self.on_filter_changed(),
             Request::Changed(change) => self.on_external_change(change),
             Request::DnsProbed(responded) => self.on_dns_probed(responded),
             Request::Close(_) => {}

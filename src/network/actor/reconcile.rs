@@ -10,12 +10,12 @@ use stead_sys::tasks::TaskSet;
 use super::{Actor, bridge, log};
 use crate::bridge_lock::{self, BridgeLock};
 use crate::error::NetworkError;
-use crate::forward_probe::{self, Probe, ProbeResult};
+use crate::forward_probe::{Probe, ProbeResult};
 use crate::link::Link;
 use crate::nftables::ExternalChange;
-use crate::rules::{self, Element, Family, ForwardingMode, TableInput};
+use crate::rules::{self, Element, Family, TableInput};
 use crate::types::{Attachment, NetworkPlan, PlannedPort, Protocol};
-use crate::{dns, etc_files, iptables, netns, watcher};
+use crate::{dns, etc_files, netns, watcher};
 
 /// Minimum time between forwarding probes triggered by setups.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,6 +24,7 @@ impl Actor {
     /// Ensures that the bridge exists and that the table is installed and watched.
     pub(super) fn ensure_bridge(&mut self) -> Result<Link, NetworkError> {
         self.lock_bridge()?;
+        self.restrict_forwarding()?;
         let Self { config, links, sysctls, .. } = self;
         let link = bridge(config).ensure(self.bridge.as_ref(), links, sysctls)?;
         let is_new = self.bridge.as_ref().is_some_and(|known| known.index != link.index);
@@ -62,12 +63,13 @@ impl Actor {
         &mut self,
         pending: Option<&NetworkPlan>,
     ) -> Result<(), NetworkError> {
-        let table = rules::table(&TableInput {
+        let mut table = rules::table(&TableInput {
             bridge: &self.config.bridge,
             subnet_v4: self.config.settings.subnet_v4,
             subnet_v6: self.config.settings.subnet_v6,
-            reach: *self.reach.borrow(),
+            reach: self.firewall.probed,
         });
+        self.firewall.limit_redirects(&mut table, &self.config.bridge);
         let plans = self.allocs.values().map(|alloc| &alloc.plan).chain(pending);
         let mut elements: Vec<Element> = plans.flat_map(rules::elements).collect();
         elements.extend(self.fallback_dns_elements().into_iter().flatten());
@@ -123,6 +125,7 @@ impl Actor {
             self.replace_table(None).unwrap_or_else(|error| log(&error));
         }
         if change.any {
+            self.firewall.is_stale = true;
             self.probe_forwarding();
             self.probe_dns();
         }
@@ -163,34 +166,14 @@ impl Actor {
             return;
         }
         self.probe = None;
-        // Use Docker's chain for third-party rules. Any drop that remains is the operator's policy
-        // and is left alone.
-        if result == ProbeResult::Dropped && iptables::admit(&self.config.bridge) {
+        if self.on_probed(family, result) {
             self.probe_forwarding();
             return;
         }
-        let mode = forward_probe::next_mode(*self.reach.borrow(), family, result);
-        self.set_forwarding_mode(mode);
         if (family, result) == (Family::V4, ProbeResult::Passed)
             && self.config.settings.subnet_v6.is_some()
         {
             self.probe_family(Family::V6);
         }
-    }
-
-    fn set_forwarding_mode(&mut self, mode: ForwardingMode) {
-        if !self.reach.send_if_modified(|reach| std::mem::replace(reach, mode) != mode) {
-            return;
-        }
-        match mode {
-            ForwardingMode::Forwarded => tracing::info!("network: packet forwarding works again"),
-            ForwardingMode::ForwardedV4 => {
-                tracing::warn!("network: for IPv6, {}", forward_probe::advice(&self.config.bridge));
-            }
-            ForwardingMode::Proxied => {
-                tracing::warn!("network: {}", forward_probe::advice(&self.config.bridge));
-            }
-        }
-        self.replace_table(None).unwrap_or_else(|error| log(&error));
     }
 }

@@ -44,6 +44,7 @@ impl Actor {
                 restored.failures.push(NetworkError::Rules { table, action, source });
             }
         }
+        self.restore_exposure().unwrap_or_else(|error| log(&error));
         if bridged {
             self.ensure_bridge()?;
             self.reserve_recovered_ports(&mut restored);
@@ -197,6 +198,15 @@ impl Actor {
                 moved.push(gained);
             }
         }
+        self.publish_gained(&moved)
+    }
+
+    /// Rebuilds the table and reserves the addresses that plans have gained. Returns the ports that
+    /// are already in use.
+    pub(super) fn publish_gained(
+        &mut self,
+        moved: &[NetworkPlan],
+    ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
         if moved.is_empty() {
             return Ok(Vec::new());
         }

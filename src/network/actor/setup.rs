@@ -31,10 +31,12 @@ impl Actor {
         }
         let mut plan =
             plan::plan(request, &self.leases, &self.config.settings).map_err(NetworkError::Plan)?;
+        self.scope_new(&mut plan)?;
         let ports = match &plan.attachment {
             Attachment::Host => {
                 // The tasks bind the ports themselves. Test them now to report a conflict early.
                 drop(self.bind(&plan)?);
+                self.filter_host_ports(&plan)?;
                 self.sysctls.set_optional(sysctl::TCP_MIGRATE_REQ, "1");
                 None
             }
@@ -55,6 +57,8 @@ impl Actor {
     fn set_up_bridge(&mut self, plan: &mut NetworkPlan) -> Result<TaskSet, NetworkError> {
         let bridge = self.ensure_bridge()?;
         let reserved = self.bind_skipping_loopback(plan)?;
+        // Only now are the ports known to be free, so the filter cannot affect another program.
+        self.sync_filter(Some(plan))?;
         let Some(netns) = plan.netns() else { return Ok(self.port_tasks()) };
         let created = self.create_namespace(netns)?;
         let done = self.attach(plan, &bridge, created).and_then(|()| {

@@ -32,6 +32,7 @@ impl Actor {
             None => self.remove_unknown(alloc_id),
         };
         if failures.is_empty() {
+            self.forget_exposure(alloc_id);
             return Ok(());
         }
         Err(NetworkError::Teardown { alloc_id: alloc_id.to_owned(), failures })
@@ -90,13 +91,14 @@ impl Actor {
         });
     }
 
-    pub(super) fn remove_all(&mut self) -> Result<(), NetworkError> {
+    /// With `will_restart`, forwarding that stays on for other programs also stays restricted.
+    pub(super) fn remove_all(&mut self, will_restart: bool) -> Result<(), NetworkError> {
         if !self.allocs.is_empty() {
             return Err(NetworkError::InUse(self.allocs.len()));
         }
         if !self.may_clean() {
             // The bridge and table are not owned by this agent.
-            return Ok(());
+            return self.remove_filter();
         }
         if let Some(tasks) = self.watching.take() {
             self.runtime.block_on(tasks.shutdown(SOCKET_CLOSE_TIMEOUT));
@@ -115,9 +117,12 @@ impl Actor {
             }
         }
         (self.dns, self.dns_probe) = (DnsReachability::default(), ProbeState::default());
+        let remembers = will_restart && self.restricts_forwarding();
         let Self { config, links, sysctls, .. } = self;
         iptables::withdraw(&config.bridge);
-        failures.extend(bridge(config).remove(links, sysctls));
+        failures.extend(bridge(config).remove(links, sysctls, remembers));
+        failures.extend(self.remove_filter().err());
+        let config = &self.config;
         // Remove only empty directories, because another agent may share the runtime directory.
         for directory in [&config.netns_dir(), &config.runtime_dir] {
             std::fs::remove_dir(directory).unwrap_or_default();

@@ -178,6 +178,15 @@ impl Notifications {
         Ok(Self(bind_socket(group, flags)?))
     }
 
+    /// Subscribes to changes of IPv4 and IPv6 addresses instead.
+    pub(crate) fn addresses() -> io::Result<Self> {
+        let groups = (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned();
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+        bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
+        Ok(Self(fd))
+    }
+
     /// Returns the next datagram, or `None` if none is queued.
     pub(crate) fn next<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
         match recv(self.0.as_raw_fd(), buffer, MsgFlags::empty()) {

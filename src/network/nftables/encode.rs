@@ -7,14 +7,14 @@ use crate::nfnetlink::wire::{Attributes, Message, as_u16};
 use crate::rules::{Chain, Element, Expression, Family, Hook, Map, Table};
 use crate::types::Protocol;
 
-const CREATE: u16 = as_u16(libc::NLM_F_CREATE);
-const APPEND: u16 = as_u16(libc::NLM_F_APPEND);
+pub(super) const CREATE: u16 = as_u16(libc::NLM_F_CREATE);
+pub(super) const APPEND: u16 = as_u16(libc::NLM_F_APPEND);
 const SUBSYSTEM: u16 = as_u16(libc::NFNL_SUBSYS_NFTABLES) << 8;
 /// `NFPROTO_INET`: IPv4 and IPv6 in one table.
 const INET: u8 = 1;
 
 /// Maximum elements per message, which keeps the element list attribute below 64 KiB.
-const MAX_ELEMENTS_PER_MESSAGE: usize = 500;
+pub(super) const MAX_ELEMENTS_PER_MESSAGE: usize = 500;
 
 // `NFTA_*` attribute numbers. The first attribute of every object is its table's name.
 const TABLE_NAME: u16 = 1;
@@ -29,22 +29,27 @@ const COUNTER_OBJECT: u32 = 1;
 const SET_IS_MAP: u32 = 8;
 /// Type IDs of the `nft` tool, so that it can print the maps. A concatenation is
 /// `first << 6 | second`.
-const TYPE_IPV4: u32 = 7;
-const TYPE_IPV6: u32 = 8;
-const TYPE_SERVICE: u32 = 13;
+pub(super) const TYPE_IPV4: u32 = 7;
+pub(super) const TYPE_IPV6: u32 = 8;
+pub(super) const TYPE_SERVICE: u32 = 13;
 
 /// The 16-byte register that holds addresses, followed by the verdict register and two 4-byte
 /// registers.
-const REG_1: u32 = libc::NFT_REG_1 as u32;
-const REG_VERDICT: u32 = libc::NFT_REG_VERDICT as u32;
-const REG32_01: u32 = libc::NFT_REG32_00 as u32 + 1;
-const REG32_04: u32 = libc::NFT_REG32_00 as u32 + 4;
+pub(super) const REG_1: u32 = libc::NFT_REG_1 as u32;
+pub(super) const REG_VERDICT: u32 = libc::NFT_REG_VERDICT as u32;
+pub(super) const REG32_01: u32 = libc::NFT_REG32_00 as u32 + 1;
+pub(super) const REG32_04: u32 = libc::NFT_REG32_00 as u32 + 4;
 
-fn kind(message: i32) -> u16 {
+pub(super) fn kind(message: i32) -> u16 {
     SUBSYSTEM | as_u16(message)
 }
 
-fn object(table: &str, message: i32, flags: u16, fill: impl FnOnce(&mut Attributes)) -> Message {
+pub(super) fn object(
+    table: &str,
+    message: i32,
+    flags: u16,
+    fill: impl FnOnce(&mut Attributes),
+) -> Message {
     let mut attributes = Attributes::default();
     attributes.text(TABLE_NAME, table);
     fill(&mut attributes);
@@ -160,7 +165,7 @@ fn add_map(table: &str, map: Map, id: u32) -> Message {
     })
 }
 
-fn add_chain(table: &str, chain: &Chain) -> Message {
+pub(super) fn add_chain(table: &str, chain: &Chain) -> Message {
     let hook: i32 = match chain.hook {
         Hook::Prerouting => libc::NF_INET_PRE_ROUTING,
         Hook::Forward => libc::NF_INET_FORWARD,
@@ -239,14 +244,14 @@ fn one_element(attributes: &mut Attributes, element: &Element) {
         });
 }
 
-fn address_bytes(address: IpAddr) -> Vec<u8> {
+pub(super) fn address_bytes(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(v4) => v4.octets().to_vec(),
         IpAddr::V6(v6) => v6.octets().to_vec(),
     }
 }
 
-fn encode(list: &mut Attributes, expression: &Expression) {
+pub(super) fn encode(list: &mut Attributes, expression: &Expression) {
     match expression {
         Expression::Family(family) => {
             meta(list, libc::NFT_META_NFPROTO);
@@ -298,7 +303,11 @@ fn encode(list: &mut Attributes, expression: &Expression) {
     }
 }
 
-fn add_expression(list: &mut Attributes, name: &str, fill: impl FnOnce(&mut Attributes)) {
+pub(super) fn add_expression(
+    list: &mut Attributes,
+    name: &str,
+    fill: impl FnOnce(&mut Attributes),
+) {
     list.nested(LIST_ELEMENT, |e| {
         e.text(1, name).nested(2, fill);
     });
@@ -310,7 +319,7 @@ fn meta(list: &mut Attributes, key: i32) {
     });
 }
 
-fn compare(list: &mut Attributes, operator: i32, value: &[u8]) {
+pub(super) fn compare(list: &mut Attributes, operator: i32, value: &[u8]) {
     add_expression(list, "cmp", |d| {
         d.be32(1, REG_1).be32(2, operator.cast_unsigned()).nested(3, |v| {
             v.bytes(DATA_VALUE, value);
@@ -323,7 +332,7 @@ fn equal(list: &mut Attributes, value: &[u8]) {
 }
 
 /// Compares all 16 bytes of the kernel's NUL-padded link name.
-fn compare_link(list: &mut Attributes, key: i32, link: &str, operator: i32) {
+pub(super) fn compare_link(list: &mut Attributes, key: i32, link: &str, operator: i32) {
     let mut name = [0; 16];
     for (to, from) in name[..15].iter_mut().zip(link.bytes()) {
         *to = from;
@@ -333,13 +342,13 @@ fn compare_link(list: &mut Attributes, key: i32, link: &str, operator: i32) {
 }
 
 /// `base` 1 is the network header, 2 the transport header.
-fn payload(list: &mut Attributes, register: u32, base: u32, offset: u32, length: u32) {
+pub(super) fn payload(list: &mut Attributes, register: u32, base: u32, offset: u32, length: u32) {
     add_expression(list, "payload", |d| {
         d.be32(1, register).be32(2, base).be32(3, offset).be32(4, length);
     });
 }
 
-fn destination_port(list: &mut Attributes, register: u32) {
+pub(super) fn destination_port(list: &mut Attributes, register: u32) {
     payload(list, register, 2, 2, 2);
 }
 

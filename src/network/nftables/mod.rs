@@ -7,6 +7,7 @@
 
 mod decode;
 mod encode;
+mod filter;
 #[cfg(test)]
 mod tests;
 

@@ -1,0 +1,74 @@
+//! Lists the ports that answer on the host's public addresses, for `doctor`.
+//!
+//! It reads the kernel's sockets and stead's tables, so it needs no running agent. Other firewalls
+//! are not evaluated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use stead_model::exposure::is_public;
+
+use super::host_links::HostLink;
+use super::nftables::Nftables;
+use super::rules::{self, Family};
+use super::types::Protocol;
+use super::{NetworkConfig, filter, iptables, port_owner};
+
+/// A port that any client can reach.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PublicPort {
+    /// Protocols that it answers for.
+    pub protocols: BTreeSet<Protocol>,
+    /// Public addresses that it answers on.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Whether it is forwarded to an allocation on the bridge.
+    pub is_published: bool,
+}
+
+/// Returns the host's public addresses.
+pub fn public_addresses() -> io::Result<Vec<IpAddr>> {
+    let links = super::host_links()?;
+    Ok(links.iter().flat_map(HostLink::stable_addresses).filter(|ip| is_public(*ip)).collect())
+}
+
+/// Returns the ports that answer on any of the `public` addresses, by number. Needs root.
+pub fn public_ports(
+    config: &NetworkConfig,
+    public: &[IpAddr],
+) -> io::Result<BTreeMap<u16, PublicPort>> {
+    let mut nftables = Nftables::open(rules::table_name(&config.bridge))?;
+    let entries = nftables.filter_entries(&config.filter_table())?;
+    let mut found: BTreeMap<u16, PublicPort> = BTreeMap::new();
+    let mut add = |protocol: Protocol, address: IpAddr, port: u16, is_published: bool| {
+        if filter::admits_anyone(&entries, address, port) {
+            let entry = found.entry(port).or_default();
+            entry.protocols.insert(protocol);
+            entry.addresses.insert(address);
+            entry.is_published |= is_published;
+        }
+    };
+    for element in nftables.redirects()? {
+        let is_v4 = element.map.family == Family::V4;
+        let covers = |ip: &&IpAddr| element.address.map_or(ip.is_ipv4() == is_v4, |at| at == **ip);
+        for address in public.iter().filter(covers) {
+            add(element.map.protocol, *address, element.port, true);
+        }
+    }
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        for (bound, port) in port_owner::listeners(protocol) {
+            let covers = |ip: &&IpAddr| {
+                bound == **ip || (bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4()))
+            };
+            for address in public.iter().filter(covers) {
+                add(protocol, *address, port, false);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the filter tables of all iptables backends, in the format of `iptables -S`.
+pub fn iptables_listings() -> Vec<String> {
+    iptables::listings(true).map(|(_, listing)| listing).collect()
+}
