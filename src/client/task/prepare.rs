@@ -240,7 +240,7 @@ pub(super) async fn prepare(
     let interpolator =
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
     let config = config(task_ref.task, interpolator, &sandbox.given)?;
-    let plan = driver.plan(&TaskConfig { config })?;
+    let mut plan = driver.plan(&TaskConfig { config })?;
     let known = &alloc.allocated_resources.shared.ports;
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
         return Err(PrepareError::NoSuchPort(label.clone()));
@@ -259,6 +259,8 @@ pub(super) async fn prepare(
             return Err(PrepareError::NoStore(requirement.reference.clone()));
         }
     };
+    let volumes = image.iter().flat_map(|image| &image.config.volumes);
+    plan.set_image_volumes(client.image_volumes_dir(&alloc.id).join(task), volumes);
     let root = image.as_ref().map(image::root);
     let kill_signal = match task_ref.task.kill_signal.as_str() {
         "" => root
