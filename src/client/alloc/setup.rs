@@ -52,7 +52,10 @@ pub(super) async fn set_up_alloc(
             row.network = Some(plan.map_err(|error| format!("alloc {}: {error}", row.alloc.id))?);
         }
         sandbox.status = network::reported_status(&row.alloc, &status);
-        sandbox.hostname = (status.netns.is_some()).then(|| status.plan.hostname.clone());
+        sandbox.hostname = match status.netns {
+            Some(_) => Some(status.plan.hostname.clone()),
+            None => nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()),
+        };
         sandbox.is_new_network = status.is_new && status.netns.is_some();
         sandbox.netns = status.netns;
         let searches =

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::caps::{self, CapabilityRequest};
-use super::etc::HOST_GATEWAY;
+use super::etc::{HOST_GATEWAY, invalid_text};
 use super::mounts::{self, HostPaths};
 use super::plan::{ContainerFlag, ContainerPlan, Dns, ExtraLimits, Network, Root, Ulimit};
 use super::security_opt::{self, SecurityOptions};
@@ -155,6 +155,9 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         apparmor: security.apparmor,
         image_volumes: None,
     };
+    if let Some((key, reason)) = invalid_text(&container) {
+        return Err(keys.invalid(key, reason));
+    }
     Ok(Plan {
         image: Some(image(&keys)?),
         network: match container.network {

@@ -30,6 +30,7 @@ mod dev_mount;
 mod devices;
 mod entrypoint;
 mod etc;
+mod etc_sources;
 mod executor;
 mod image_volumes;
 mod init;

@@ -15,10 +15,10 @@ use stead_sys::fs::{Resolve, make_dirs};
 use super::chroot::HOST_DIRS;
 use super::dev_mount::DevMount;
 use super::mount_mirror::{self, MirroredBind};
-use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Network, Root, Source};
+use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Root, Source};
 use super::rootfs::{self, Access, MountpointKind};
 use super::spec::{self, Bind, DeviceEnforcement, Input};
-use super::{caps, devices, etc, image_volumes, runtime};
+use super::{caps, devices, etc_sources, image_volumes, runtime};
 use crate::cgroup::Cgroup;
 use crate::cgroup::limits::Limits;
 use crate::container::plan::ContainerFlag;
@@ -85,7 +85,7 @@ pub(crate) fn prepare(
         drop(create_work_dir(&root, Path::new(&work_dir)));
         rootfs::create_marker_file(&root).map_err(failed_to("create /.dockerenv"))?;
     }
-    let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
+    let hostname = etc_sources::hostname(plan, context);
     let mut binds = Stage::new(state)?;
     binds.task_dirs(plan, context)?;
     binds.etc_files(plan, context, &root, &hostname)?;
@@ -347,26 +347,10 @@ impl Stage {
         hostname: &str,
     ) -> Result<(), String> {
         let files = private_dir(&context.dirs.state, "etc")?;
-        let shares_host = match plan.network {
-            Network::Group => context.netns.is_none(),
-            Network::Host => true,
-            Network::None => false,
-        };
-        let host = |path: &str| Some(PathBuf::from(path)).filter(|_| shares_host);
-        let read = |path: Option<PathBuf>| path.and_then(|path| fs::read_to_string(path).ok());
-        let hosts = read(context.etc.hosts.clone().or_else(|| host("/etc/hosts")));
-        let resolv = context.etc.resolv_conf.clone().unwrap_or_else(|| "/etc/resolv.conf".into());
-        let resolv = read(Some(resolv)).unwrap_or_default();
-        for (name, text) in [
-            ("hosts", etc::hosts(hosts.as_deref(), plan, hostname, context.etc.gateway)),
-            ("resolv.conf", etc::resolv_conf(&resolv, &plan.dns)),
-            ("hostname", format!("{hostname}\n")),
-        ] {
+        for (name, text) in etc_sources::files(plan, context, hostname) {
             let path = files.join(name);
             let target = Path::new("/etc").join(name);
-            if plan.root == Root::Host && !target.exists() {
-                // The host's `/etc` is mounted read-only, so a missing mount point cannot be
-                // created.
+            if plan.root == Root::Host && !etc_sources::ensure_mount_point(root, &target) {
                 continue;
             }
             if plan.root == Root::Image {

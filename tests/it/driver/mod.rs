@@ -10,6 +10,7 @@
 mod chroot;
 mod container;
 mod docker_parity;
+mod etc_files;
 mod exec_session;
 mod host_mounts;
 mod mock;

@@ -1,0 +1,57 @@
+//! Reads the group's or the host's files from which `etc` generates a container's. Runs in the
+//! shim.
+
+use std::path::Path;
+
+use super::etc;
+use super::plan::{ContainerPlan, Network};
+use super::rootfs::{self, MountpointKind};
+use crate::context::TaskContext;
+
+/// Returns the container's hostname.
+pub(super) fn hostname(plan: &ContainerPlan, context: &TaskContext) -> String {
+    let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
+    etc::hostname(plan, context.hostname.as_deref(), host.as_deref(), &context.alloc_id)
+}
+
+/// Returns the name and content of each generated file in `/etc`.
+pub(super) fn files(
+    plan: &ContainerPlan,
+    context: &TaskContext,
+    hostname: &str,
+) -> [(&'static str, String); 3] {
+    let (group, gateway) = (&context.etc, context.etc.gateway);
+    let is_on_host = match plan.network {
+        Network::Group => context.netns.is_none(),
+        Network::Host => true,
+        Network::None => false,
+    };
+    let (hosts, group_name) = match plan.network {
+        _ if is_on_host => (read("/etc/hosts"), None),
+        Network::Group => (group.hosts.as_ref().and_then(read), context.hostname.as_deref()),
+        Network::Host | Network::None => (None, None),
+    };
+    // A container can use the host's network although the rest of its group is on the bridge.
+    let is_usable =
+        |text: &String| !is_on_host || !gateway.is_some_and(|ip| etc::resolves_through(text, ip));
+    let resolv_conf = group.resolv_conf.as_ref().and_then(read).filter(is_usable);
+    let resolv_conf = resolv_conf.or_else(|| read("/etc/resolv.conf")).unwrap_or_default();
+    [
+        ("hosts", etc::hosts(hosts.as_deref(), plan, hostname, group_name, gateway)),
+        ("resolv.conf", etc::resolv_conf(&resolv_conf, &plan.dns)),
+        ("hostname", format!("{hostname}\n")),
+    ]
+}
+
+fn read(path: impl AsRef<Path>) -> Option<String> {
+    Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned())
+}
+
+/// Returns whether a file can be mounted at `target` in a root with the host's read-only `/etc`.
+/// If `target` is a symlink out of the mounted directories, as with systemd-resolved, its
+/// destination is created.
+pub(super) fn ensure_mount_point(root: &Path, target: &Path) -> bool {
+    let exists = || rootfs::file_type(root, target).is_some();
+    exists()
+        || (rootfs::create_symlink_target(root, target, MountpointKind::File).is_ok() && exists())
+}
