@@ -125,8 +125,9 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let tasks = TaskSet::new("agent", stop);
     // Bind and lock first, so that a second agent on the same address or data directory fails
     // early.
-    let listeners = listen(&config.http_bind, config.http_port).await?;
-    let rpc_listeners = listen(rpc_address(&config).as_slice(), config.rpc_port).await?;
+    let listeners = listen(&config.http_bind, config.http_port, &config.data_dir).await?;
+    let rpc_listeners =
+        listen(rpc_address(&config).as_slice(), config.rpc_port, &config.data_dir).await?;
     let data_dir_lock = data_dir_lock(&config)?;
     data_check::log_missing_files(&config);
     cluster::extend_join_addresses(&mut config);
@@ -425,11 +426,11 @@ fn bind_admin_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
-async fn listen(ips: &[IpAddr], port: u16) -> anyhow::Result<Vec<TcpListener>> {
+async fn listen(ips: &[IpAddr], port: u16, data_dir: &Path) -> anyhow::Result<Vec<TcpListener>> {
     let mut listeners = Vec::new();
     for ip in ips {
         let address = SocketAddr::new(*ip, port);
-        let listener = match TcpListener::bind(address).await {
+        let listener = match super::late_address::listen(address, data_dir).await {
             Ok(listener) => listener,
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
                 let owner = port_owner::find(Protocol::Tcp, *ip, port);

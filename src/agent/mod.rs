@@ -24,6 +24,7 @@ mod dev_cleanup;
 mod https;
 mod images;
 mod last_config;
+mod late_address;
 mod logging;
 mod node_api;
 mod notify;

@@ -20,6 +20,7 @@ use super::cluster::SERVERS_FILE;
 use super::config::{self, Config, HostFacts, Options};
 use super::data_check::{self, FileProblem};
 use super::last_config::{self, Fallback};
+use super::late_address::{self, LateAddresses};
 use super::{dev_cleanup, logging, notify, safe_defaults};
 
 #[doc(hidden)]
@@ -64,7 +65,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             tracing::debug!(%error, "failed to store a copy of the configuration");
         }
     };
-    let result = runtime.block_on(run_until_signal(config, options.end_tasks, on_start));
+    let result = runtime.block_on(run_until_signal(config, options, options.end_tasks, on_start));
     let result = if options.end_tasks {
         result.context("failed to stop the tasks of this node (its agent must not be running)")
     } else {
@@ -95,7 +96,7 @@ fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> 
         let stopped = load_config(&dev_options).and_then(|config| {
             // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
             let config = Config { http_port: 0, rpc_port: 0, ..config };
-            runtime.block_on(run_until_signal(config, true, |_| ()))
+            runtime.block_on(run_until_signal(config, &dev_options, true, |_| ()))
         });
         match stopped.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return CleanupOutcome::Interrupted,
@@ -136,18 +137,23 @@ pub fn check(options: &Options) -> anyhow::Result<ConfigReport> {
     Ok(ConfigReport { warnings, obstacles, ports: [http_port, rpc_port], data_dir })
 }
 
-/// Returns an error message for each bind address that this host does not have, such as after an IP
-/// change.
-fn unavailable_addresses(config: &Config) -> Vec<String> {
+/// Returns the bind addresses that this host does not have.
+fn missing_addresses(config: &Config) -> impl Iterator<Item = IpAddr> + use<> {
     let wanted: BTreeSet<IpAddr> =
         config.http_bind.iter().copied().chain(build::rpc_address(config)).collect();
+    wanted.into_iter().filter(|address| is_unavailable(*address))
+}
+
+/// Returns an error message for each missing bind address that the agent has never used.
+fn unavailable_addresses(config: &Config) -> Vec<String> {
     let message = |address| {
         format!(
             "this host has no address {address} to listen on; hint: change `bind_addr` or \
              `addresses`"
         )
     };
-    wanted.into_iter().filter(|address| is_unavailable(*address)).map(message).collect()
+    let is_unknown = |address: &IpAddr| !late_address::was_used(&config.data_dir, *address);
+    missing_addresses(config).filter(is_unknown).map(message).collect()
 }
 
 /// Drops unavailable bind addresses, so that an agent can still stop its tasks after an IP change.
@@ -236,8 +242,17 @@ fn resolve_config(files: &[(String, String)], options: &Options) -> anyhow::Resu
         addresses: LazyCell::new(fingerprint::addresses),
         knows_servers: |data| data.join(SERVERS_FILE).exists(),
     };
-    let mut config =
-        config::resolve_for_data_dir(files, options, &machine, safe_defaults::is_upgraded)?;
+    let mut config = config::resolve_with_history(
+        files,
+        options,
+        &machine,
+        safe_defaults::is_upgraded,
+        late_address::last_used,
+    )?;
+    let late =
+        missing_addresses(&config).filter(|ip| late_address::was_used(&config.data_dir, *ip));
+    let late: Vec<String> = late.map(late_address::warning).collect();
+    config.warnings.extend(late);
     config.warnings.extend(build::certificate_expiry_warnings(&config));
     Ok(config)
 }
@@ -267,9 +282,17 @@ impl Hangup {
     }
 }
 
+/// Restarts the agent in this process, so that it binds and advertises the host's new addresses.
+async fn restart(agent: build::Agent) -> anyhow::Result<()> {
+    tracing::info!("stead is restarting because its addresses changed; tasks keep running");
+    agent.shutdown(SHUTDOWN_GRACE).await;
+    Err(late_address::restart()).context("failed to restart the agent")
+}
+
 /// Starts the agent and runs it. `on_start` is called unless the agent only stops its tasks.
 async fn run_until_signal(
     config: Config,
+    options: &Options,
     end_tasks: bool,
     on_start: impl FnOnce(&Config),
 ) -> anyhow::Result<()> {
@@ -311,12 +334,15 @@ async fn run_until_signal(
     tracing::info!(http = %agent.http_address, "stead is running");
     notify::send("READY=1");
     on_start(&config);
+    let addresses = LateAddresses::track(&config);
+    let mut moved = Box::pin(addresses.changed(|| load_config(options).ok()));
     drop(config);
     notify::spawn_watchdog(&agent.tasks);
     let reason = loop {
         tokio::select! {
             _ = terminate.recv() => break "SIGTERM",
             _ = interrupt.recv() => break "SIGINT",
+            () = &mut moved => return restart(agent).await,
             () = hangup.recv() => {
                 if !is_persistent {
                     // The terminal of a `-dev` agent was closed.

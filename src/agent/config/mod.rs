@@ -7,6 +7,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod address_template;
 pub mod client;
 pub mod error;
 mod hcl1_compat;
@@ -37,6 +38,7 @@ use stead_api::acl::TokenTtlBounds;
 use stead_client::ClientConfig;
 use stead_http::{Acl, Telemetry};
 use stead_network::NetworkConfig;
+use stead_network::rules::DEFAULT_BRIDGE;
 use stead_template::InterfaceAddress;
 pub use syntax::SourceLocation;
 
@@ -158,11 +160,23 @@ pub(crate) fn resolve_for_data_dir(
     host_facts: &HostFacts,
     is_upgraded: fn(&Path) -> bool,
 ) -> Result<Config, ConfigError> {
+    resolve_with_history(files, options, host_facts, is_upgraded, |_| Vec::new())
+}
+
+/// Like [`resolve_for_data_dir`], but an address template that matches nothing on the host is tried
+/// on the `last_used` addresses of the data directory.
+pub(crate) fn resolve_with_history(
+    files: &[(String, String)],
+    options: &Options,
+    host_facts: &HostFacts,
+    is_upgraded: fn(&Path) -> bool,
+    last_used: fn(&Path) -> Vec<InterfaceAddress>,
+) -> Result<Config, ConfigError> {
     let mut settings = Settings::default();
     for (file, text) in files {
         settings.merge(syntax::parse(file, text)?)?;
     }
-    ConfigResolver { settings, options, host_facts, is_upgraded }.config()
+    ConfigResolver { settings, options, host_facts, is_upgraded, last_used }.config()
 }
 
 struct ConfigResolver<'a> {
@@ -170,6 +184,7 @@ struct ConfigResolver<'a> {
     options: &'a Options,
     host_facts: &'a HostFacts,
     is_upgraded: fn(&Path) -> bool,
+    last_used: fn(&Path) -> Vec<InterfaceAddress>,
 }
 
 impl ConfigResolver<'_> {
@@ -458,7 +473,12 @@ impl ConfigResolver<'_> {
         if !text.contains("{{") {
             return Ok(Some(text));
         }
-        let found = stead_template::find_addresses(path, &text, &self.host_facts.addresses);
+        let (s, host) = (&self.settings, &self.host_facts.addresses);
+        let bridge = s.text_or(None, "client.bridge_network_name", DEFAULT_BRIDGE);
+        let configured_dir = || PathBuf::from(s.text_or(None, "data_dir", DATA_DIR));
+        let last_used =
+            || (self.last_used)(&self.options.data_dir.clone().unwrap_or_else(configured_dir));
+        let found = address_template::evaluate(path, &text, host, &bridge, last_used);
         match found.map_err(|error| self.settings.invalid(path, &error.to_string()))? {
             found if found.is_empty() => {
                 Err(self.settings.invalid(path, "this host currently has no such address"))

@@ -10,6 +10,7 @@ mod dns;
 mod forwarding;
 mod harness;
 mod join_tokens;
+mod late_address;
 mod mtls_rejection;
 mod node_down;
 mod quorum_loss;
