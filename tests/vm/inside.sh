@@ -1,44 +1,8 @@
 #!/usr/bin/env bash
 # Runs as root in the VM that run.sh boots. Prints "== passed" at the end, or the checks that failed.
 set -uo pipefail
-failed=0
-say() { printf '== %s\n' "$*"; }
-ok() { # DESCRIPTION COMMAND…
-  local what=$1
-  shift
-  if "$@" >/run/out 2>&1; then say "ok: $what"; else
-    say "FAILED: $what"
-    cat /run/out
-    failed=1
-  fi
-}
-until_ok() { # DESCRIPTION COMMAND… : retries until it succeeds, for up to a minute
-  local what=$1 n
-  shift
-  for n in $(seq 300); do
-    if "$@" >/run/out 2>&1; then say "ok: $what"; return; fi
-    read -rt 0.2 <> <(:)
-  done
-  say "FAILED: $what"
-  cat /run/out
-  failed=1
-}
-still() { # SECONDS DESCRIPTION COMMAND… : must succeed repeatedly for that long
-  local end=$(($(cut -d. -f1 /proc/uptime) + $1)) what=$2
-  shift 2
-  while [ "$(cut -d. -f1 /proc/uptime)" -lt "$end" ]; do
-    if ! "$@" >/run/out 2>&1; then
-      say "FAILED: $what"
-      cat /run/out
-      failed=1
-      return
-    fi
-    read -rt 0.5 <> <(:)
-  done
-  say "ok: $what"
-}
+. /srv/checks.sh
 alloc() { stead job status -verbose machine | awk -v group="$1" 'length($1) == 36 && $5 == group { print $1; exit }'; }
-pid_of() { pgrep -f "$1" | head -1; }
 modules() { cut -d' ' -f1 /proc/modules; }
 is_listed() { # whether modules.conf and its dependencies cover every module loaded for stead
   local listed
@@ -48,7 +12,6 @@ is_listed() { # whether modules.conf and its dependencies cover every module loa
   # nft_objref is part of nf_tables since Linux 6.3, where listing it would cause an error on each boot.
   ! modules | grep -vxF -f /run/modules -e nft_objref
 }
-cgroup_of() { echo "/sys/fs/cgroup$(sed 's/^0:://' "/proc/$1/cgroup")"; }
 
 say "$(uname -r), $(stat -f -c %T /sys/fs/cgroup) at /sys/fs/cgroup"
 ok "the machine has cgroup v2" test "$(stat -f -c %T /sys/fs/cgroup)" = cgroup2fs
@@ -212,9 +175,4 @@ until_ok "the server has another node" has_another
 ok "the join token is deleted" test ! -e /var/lib/stead/join-token
 ok "stead setup -remove -purge" /srv/stead setup -remove -purge -yes
 ok "the purge leaves nothing behind" sh -c '[ -z "$(ls -A /var/lib/stead)" ] && [ ! -e /etc/stead ] && ! systemctl cat stead'
-if [ $failed = 0 ]; then say passed; else
-  journalctl -u stead --no-pager | tail -n 60
-  say "not passed"
-fi
-sync
-exit 0
+finish

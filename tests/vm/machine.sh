@@ -7,9 +7,11 @@
 #   machine_boot [ARG…]            boots with these kernel arguments; sets $qemu to the PID and logs to $work/console
 #
 # Needs root (to create the disk), mmdebstrap, qemu-system-x86_64 and about 2 GiB of disk space. The VM has no network
-# except loopback. Set STEAD_VM_DEBIAN=13 for Debian 13.
+# except loopback. Set STEAD_VM_DEBIAN=13 for Debian 13, STEAD_VM_CPUS for the number of CPUs, and STEAD_VM_SECONDS for the
+# time limit of a boot.
 
-processors=(-smp 2)
+processors=(-smp "${STEAD_VM_CPUS:-2}")
+boot_seconds=${STEAD_VM_SECONDS:-600}
 debian=${STEAD_VM_DEBIAN:-12}
 
 machine_begin() {
@@ -23,7 +25,7 @@ machine_begin() {
   keep=${STEAD_VM_DIR:-target/vm}
   mkdir -p "$keep"
   base=$keep/debian-$debian${more:+-more}.tar
-  packages=systemd-sysv,dbus,linux-image-cloud-amd64,nftables,iproute2,curl,procps,busybox-static${more:+,$more}
+  packages=systemd-sysv,dbus,apparmor,linux-image-cloud-amd64,nftables,iproute2,curl,procps,busybox-static${more:+,$more}
   if [ ! -s "$base" ] || [ "$(cat "$base.packages" 2>/dev/null)" != "$packages" ]; then
     echo "building the Debian $debian base image (cached afterwards)"
     sources=()
@@ -51,15 +53,17 @@ machine_end() {
 
 machine_disk() {
   local root=$work/root name
+  rm -rf "$work/files" "$work/disk"
   mkdir "$root"
   tar --extract --numeric-owner --xattrs --file "$base" --directory "$root"
   install -m 755 "$stead" "$root/srv/stead"
   bash systemd/package.sh "$stead" "$work"
   cp "$work"/stead_*.deb "$root/srv/stead.deb"
   install -m 755 "$1" "$root/usr/local/bin/inside.sh"
-  install -D -m 644 tests/vm/jobs.hcl "$root/srv/jobs.hcl"
+  install -m 644 tests/vm/{checks.sh,containers.hcl,jobs.hcl} "$root/srv/"
   install -D -m 644 tests/vm/agent.hcl "$root/etc/stead/tests.hcl"
   install -m 644 tests/vm/inside.service "$root/etc/systemd/system/"
+  echo "RuntimeMaxSec=$((boot_seconds - 60))" >>"$root/etc/systemd/system/inside.service"
   ln -s /etc/systemd/system/inside.service "$root/etc/systemd/system/multi-user.target.wants/inside.service"
   ln -s /dev/null "$root/etc/systemd/system/serial-getty@ttyS0.service"
   mkdir -p "$work/files/bin" "$work/files/www"
