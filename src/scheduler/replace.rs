@@ -80,6 +80,30 @@ impl PlanBuilder<'_> {
         Ok(Successor::at_once(placed))
     }
 
+    /// Places the successor of a system allocation on the same node, if a handover is possible and
+    /// useful. `old` keeps running.
+    pub(crate) fn select_system_successor(
+        &mut self,
+        job: &Job,
+        group: &TaskGroup,
+        old: &Allocation,
+    ) -> Option<Successor> {
+        let at = self.input.nodes.place(&old.node_id).filter(|_| is_serving(old))?;
+        if shares_static_port(group, old)
+            && self.obstacle(job, group, old).is_none()
+            && let Ok(placed) = self.placer.place_beside(job, group, old, &[])
+        {
+            return Some(successor(placed, old, HandoverPhase::Standby));
+        }
+        let node = self.input.nodes.node(at);
+        if !supports_handover(node) || !needs_pull(group, old, node) {
+            return None;
+        }
+        self.placer.leave(old);
+        let placed = self.placer.place_on(job, group, at).inspect_err(|_| self.placer.stay(old));
+        Some(successor(placed.ok()?, old, HandoverPhase::Pulling))
+    }
+
     /// Selects a node for a canary: one on which its ports are free, or else the node of the
     /// allocation that it will replace.
     pub(crate) fn select_canary(

@@ -14,9 +14,11 @@ use super::generic::PlanBuilder;
 use super::input::Input;
 use super::outcome::Outcome;
 use super::placer::{Placer, SelectOptions};
+use super::reconcile::handover::{HandoverStep, next_step, released};
 use super::reconcile::{
     AllocSet, StopRequest, by_node, has_unconfirmed_stop, ran_successfully, reason,
 };
+use super::replace::Successor;
 use super::system_deployment::{GroupChanges, GroupRollout, SystemDeployment};
 use super::{feasible, inplace};
 
@@ -78,10 +80,57 @@ impl SystemScheduler<'_> {
         self.stop_all(orphans);
         let Some(job) = &job else { return };
         for group in groups {
-            let group_allocs: AllocSet =
+            let mut group_allocs: AllocSet =
                 known.iter().filter(|a| a.task_group == group.name).cloned().collect();
+            self.advance_handovers(job, &mut group_allocs);
             self.group(job, group, &group_allocs);
         }
+    }
+
+    /// Completes or aborts the handovers among `allocs`, and leaves one allocation of each pair.
+    fn advance_handovers(&mut self, job: &Job, allocs: &mut AllocSet) {
+        let input = self.builder.input;
+        let deployment = input.deployment.as_deref().filter(|deployment| {
+            (deployment.job_create_index, deployment.job_version) == (job.create_index, job.version)
+        });
+        let mut decided = BTreeSet::new();
+        for new in allocs.iter().filter(|new| !new.is_server_terminal()) {
+            let Some(from) = new.standby_for() else { continue };
+            let old = input.lookup.alloc(from).filter(|old| !old.is_terminal());
+            match next_step(new, old.as_deref(), deployment, input.lookup) {
+                HandoverStep::Wait | HandoverStep::AwaitPromotion => {}
+                HandoverStep::Abort => {
+                    let sorted = by_node(vec![Arc::clone(new)], input.lookup, self.builder.now);
+                    let status = (!sorted.lost.is_empty()).then_some(ClientStatus::Lost);
+                    self.stop(Arc::clone(new), reason::NOT_NEEDED, status);
+                    decided.insert(new.id.clone());
+                    continue;
+                }
+                HandoverStep::Complete => {
+                    if let Some(old) = old {
+                        self.stop(old, reason::UPDATING, None);
+                    }
+                    if !new.is_terminal() {
+                        self.builder.update(released(new).detached());
+                    }
+                }
+            }
+            decided.insert(from.clone());
+        }
+        allocs.retain(|alloc| !decided.contains(&alloc.id));
+    }
+
+    /// Places a successor that waits while `old` keeps running. Returns whether that was possible.
+    fn begin_handover(&mut self, job: &Arc<Job>, group: &TaskGroup, old: &Allocation) -> bool {
+        let selected = self.builder.select_system_successor(job, group, old);
+        let Some(Successor { placed, handover: Some(handover) }) = selected else { return false };
+        self.builder.keep_until_handover(&handover);
+        let mut alloc = self.builder.allocation(job, &group.name, old.name.clone(), placed);
+        alloc.handover = Some(handover);
+        self.join_deployment(&mut alloc);
+        self.builder.update(alloc);
+        self.count(&group.name, |d| d.destructive_update += 1);
+        true
     }
 
     fn group(&mut self, job: &Arc<Job>, group: &TaskGroup, allocs: &AllocSet) {
@@ -268,6 +317,10 @@ impl SystemScheduler<'_> {
             if budget == 0 {
                 waiting += 1;
                 self.count(&group.name, |d| d.ignore += 1);
+                continue;
+            }
+            if has_rollout && self.begin_handover(job, group, &alloc) {
+                budget -= 1;
                 continue;
             }
             self.builder.placer.leave(&alloc);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use stead_model::handover::{Handover, HandoverPhase};
 use stead_model::hash::HashSet;
-use stead_model::{AllocId, Allocation, ClientStatus, Deployment, NodeStatus, TaskGroup};
+use stead_model::{AllocId, Allocation, ClientStatus, Deployment, JobType, NodeStatus, TaskGroup};
 
 use super::set::{AllocSet, by_node};
 use super::{Reconciler, reason};
@@ -54,7 +54,9 @@ pub(crate) fn next_step(
     }
     let status = new.deployment_status.as_ref();
     let is_promoted = deployment.task_groups.get(&new.task_group).is_some_and(|g| g.promoted);
-    if status.is_some_and(|status| status.canary) && !is_promoted {
+    // A system job's canary replaces the allocation on its node before the promotion, as in Nomad.
+    let is_system = new.job.as_ref().is_some_and(|job| job.kind == JobType::System);
+    if status.is_some_and(|status| status.canary) && !is_promoted && !is_system {
         return HandoverStep::AwaitPromotion;
     }
     let healthy = status.and_then(|status| status.healthy);

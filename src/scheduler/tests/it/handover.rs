@@ -194,6 +194,41 @@ fn a_canary_that_cannot_have_its_port_says_why() {
     assert!(reasons.any(|text| text.contains("canary") && text.contains("host networking")));
 }
 
+#[test]
+fn system_jobs_hand_over_too() {
+    let submit = |harness: &mut Harness, group| {
+        harness.register(job("web", JobType::System, vec![group]));
+        harness.run("web");
+    };
+    let settle = |harness: &mut Harness| {
+        harness.sync_clients();
+        harness.mark_healthy("web");
+        harness.run("web");
+    };
+    let mut harness = one_node(1000);
+    submit(&mut harness, web("app:1", 0));
+    settle(&mut harness);
+    let old = first_alive(&harness, "web").id;
+    submit(&mut harness, web("app:2", 0));
+    assert!(harness.run("web").plan.is_no_op() && runs(&harness, &old));
+    deployment(&mut harness).status = DeploymentStatus::Failed;
+    harness.run("web");
+    assert!(runs(&harness, &old) && harness.alive("web").len() == 1);
+
+    harness.sync_clients();
+    submit(&mut harness, web("app:3", 0));
+    settle(&mut harness);
+    assert_eq!(successor(&harness).handover_phase(), Some(HandoverPhase::Switching));
+    assert!(!runs(&harness, &old));
+
+    harness.sync_clients();
+    submit(&mut harness, on_host(web("app:4", 0)));
+    assert_eq!(successor(&harness).handover_phase(), Some(HandoverPhase::Pulling));
+    report_progress(&mut harness);
+    harness.run("web");
+    assert!(successor(&harness).handover.is_none() && harness.alive("web").len() == 1);
+}
+
 /// Simulates the node's reports of finished pulls and switches.
 fn report_progress(harness: &mut Harness) {
     for alloc in harness.alive("web") {
