@@ -28,6 +28,7 @@ mod actor;
 pub mod audit;
 mod bridge;
 mod bridge_lock;
+mod connections;
 mod conntrack;
 pub mod dns;
 mod docker_user;
@@ -304,6 +305,25 @@ impl Network {
         published: Vec<PortBindings>,
     ) -> Result<Vec<(String, NetworkError)>, NetworkError> {
         self.call(|reply| Request::Follow(host_networks, published, reply)).await
+    }
+
+    /// Changes a bridged allocation to publish exactly the ports of `request`. Ports that allocation
+    /// `from` has are taken over atomically, and its open connections continue. Idempotent.
+    ///
+    /// After a restart, list the plan of `from` before the returned one.
+    pub async fn move_ports(
+        &self,
+        request: &NetworkRequest,
+        from: &str,
+    ) -> Result<NetworkStatus, NetworkError> {
+        let (request, from) = (Box::new(request.clone()), from.to_owned());
+        self.call(|reply| Request::MovePorts(request, from, reply)).await
+    }
+
+    /// Returns the number of open TCP connections to the allocation, or 0 if it has no namespace.
+    pub async fn inbound_connections(&self, alloc_id: &str) -> Result<usize, NetworkError> {
+        let alloc_id = alloc_id.to_owned();
+        self.call(|reply| Request::CountConnections(alloc_id, reply)).await
     }
 
     /// Removes the allocation's network, including a partial setup. Idempotent.

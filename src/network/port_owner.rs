@@ -87,15 +87,15 @@ pub(crate) fn listeners(protocol: Protocol) -> Vec<(IpAddr, u16)> {
 
 /// A row of `/proc/net/{tcp,udp}{,6}` (see `proc_net_tcp.txt` in the kernel documentation).
 #[derive(Debug, PartialEq, Eq)]
-struct Row {
-    address: IpAddr,
-    port: u16,
-    listens: bool,
+pub(crate) struct Row {
+    pub(crate) address: IpAddr,
+    pub(crate) port: u16,
+    pub(crate) listens: bool,
     inode: u64,
 }
 
 impl Row {
-    fn parse(line: &str) -> Option<Self> {
+    pub(crate) fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split_whitespace();
         let (address, port) = fields.nth(1)?.split_once(':')?;
         let state = fields.nth(1)?;

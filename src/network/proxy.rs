@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use stead_sys::tasks::{CancellationToken, TaskSet};
@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
 use super::port_reservation::ReservedPort;
-use super::types::Protocol;
+use super::types::{BindScope, NetworkPlan, Protocol};
 use super::udp::{DatagramAddrs, UdpListener};
 
 /// Maximum concurrent connections or flows per socket. Beyond it, TCP clients wait and UDP
@@ -27,28 +27,116 @@ const UDP_IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
-/// Proxies the reserved port until `tasks` is cancelled. `targets` are the namespace's addresses,
-/// tried in order.
-pub(crate) fn serve(reserved: ReservedPort, targets: &[IpAddr], tasks: &TaskSet) -> io::Result<()> {
-    let targets: Arc<[SocketAddr]> =
-        targets.iter().map(|ip| SocketAddr::new(*ip, reserved.to)).collect();
-    match reserved.protocol {
+/// Handle of the proxy on one reserved socket. It does not keep the socket open.
+#[derive(Debug)]
+pub(crate) struct Relay {
+    /// The allocation that the traffic is relayed to.
+    pub(crate) alloc_id: String,
+    local: SocketAddr,
+    socket: WeakSocket,
+    /// Stops receiving on the socket. Connections that were accepted continue.
+    stop: CancellationToken,
+}
+
+#[derive(Debug)]
+enum WeakSocket {
+    Tcp(Weak<TcpListener>),
+    Udp(Weak<UdpListener>),
+}
+
+impl Relay {
+    /// Returns the host port.
+    pub(crate) fn port(&self) -> u16 {
+        self.local.port()
+    }
+
+    /// Whether `plan` needs this socket.
+    pub(crate) fn serves(&self, plan: &NetworkPlan) -> bool {
+        let protocol = match self.socket {
+            WeakSocket::Tcp(_) => Protocol::Tcp,
+            WeakSocket::Udp(_) => Protocol::Udp,
+        };
+        plan.ports.iter().any(|port| {
+            let has_address = match &port.scope {
+                BindScope::Every => self.local.ip().is_unspecified(),
+                BindScope::At(addresses) => addresses.contains(&self.local.ip()),
+            };
+            has_address
+                && port.host_port == self.port()
+                && port.protocols.each().contains(&protocol)
+        })
+    }
+
+    /// Closes the socket.
+    pub(crate) fn close(self) {
+        self.stop.cancel();
+    }
+
+    /// Relays new traffic to the port of `plan` instead, until `tasks` is cancelled. Returns `None`
+    /// if the socket is already closed.
+    pub(crate) fn pass_on(self, plan: &NetworkPlan, tasks: &TaskSet) -> Option<Self> {
+        let _stop_previous = self.stop.clone().drop_guard();
+        let to = plan.ports.iter().find(|port| port.host_port == self.port())?.to;
+        Self::start(self.socket, self.local, plan, to, tasks)
+    }
+
+    fn start(
+        socket: WeakSocket,
+        local: SocketAddr,
+        plan: &NetworkPlan,
+        to: u16,
+        tasks: &TaskSet,
+    ) -> Option<Self> {
+        // The namespace's addresses, tried in order.
+        let addresses = plan.address().map(IpAddr::V4).into_iter();
+        let addresses = addresses.chain(plan.address_v6().map(IpAddr::V6));
+        let targets = addresses.map(|ip| SocketAddr::new(ip, to)).collect();
+        let (owner, stop) = (tasks.clone(), tasks.stop_token().child_token());
+        match &socket {
+            WeakSocket::Tcp(listener) => {
+                tasks.spawn(
+                    "published tcp port",
+                    tcp(listener.upgrade()?, targets, owner, stop.clone()),
+                );
+            }
+            WeakSocket::Udp(socket) => {
+                tasks.spawn(
+                    "published udp port",
+                    udp(socket.upgrade()?, targets, owner, stop.clone()),
+                );
+            }
+        }
+        Some(Self { alloc_id: plan.alloc_id.clone(), local, socket, stop })
+    }
+}
+
+/// Proxies the reserved port to the namespace of `plan` until `tasks` is cancelled.
+pub(crate) fn serve(
+    reserved: ReservedPort,
+    plan: &NetworkPlan,
+    tasks: &TaskSet,
+) -> io::Result<Relay> {
+    let local = reserved.socket.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?;
+    let start = |socket| Relay::start(socket, local, plan, reserved.to, tasks);
+    let relay = match reserved.protocol {
         Protocol::Tcp => {
-            let listener = TcpListener::from_std(reserved.socket.into())?;
-            let owner = tasks.clone();
-            tasks.spawn("published tcp port", tcp(listener, targets, owner));
+            let listener = Arc::new(TcpListener::from_std(reserved.socket.into())?);
+            start(WeakSocket::Tcp(Arc::downgrade(&listener)))
         }
         Protocol::Udp => {
             let socket = Arc::new(UdpListener::new(reserved.socket.into())?);
-            let owner = tasks.clone();
-            tasks.spawn("published udp port", udp(socket, targets, owner));
+            start(WeakSocket::Udp(Arc::downgrade(&socket)))
         }
-    }
-    Ok(())
+    };
+    relay.ok_or_else(|| io::ErrorKind::NotConnected.into())
 }
 
-async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: TaskSet) {
-    let stop = tasks.stop_token();
+async fn tcp(
+    listener: Arc<TcpListener>,
+    targets: Arc<[SocketAddr]>,
+    tasks: TaskSet,
+    stop: CancellationToken,
+) {
     let permits = Arc::new(Semaphore::new(MAX_FLOWS));
     loop {
         let accepted = tokio::select! {
@@ -64,7 +152,7 @@ async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: TaskSet) 
             pause(&stop).await;
             continue;
         };
-        let (targets, stop) = (Arc::clone(&targets), stop.clone());
+        let (targets, stop) = (Arc::clone(&targets), tasks.stop_token());
         tasks.spawn("proxied connection", async move {
             // Ignore errors. The client sees its connection close in every case.
             drop(stop.run_until_cancelled(relay(client, &targets)).await);
@@ -81,8 +169,12 @@ async fn relay(mut client: TcpStream, targets: &[SocketAddr]) -> io::Result<()> 
     Ok(())
 }
 
-async fn udp(socket: Arc<UdpListener>, targets: Arc<[SocketAddr]>, tasks: TaskSet) {
-    let stop = tasks.stop_token();
+async fn udp(
+    socket: Arc<UdpListener>,
+    targets: Arc<[SocketAddr]>,
+    tasks: TaskSet,
+    stop: CancellationToken,
+) {
     let mut flows = Flows { socket, targets, tasks, open: HashMap::new() };
     // Waiting for readability is cancel-safe.
     while let Some(Ok(())) = stop.run_until_cancelled(flows.socket.readable()).await {

@@ -174,7 +174,12 @@ impl Actor {
 
     /// Returns the scope of a port of `plan`, without the optional addresses that are in use.
     /// `None` keeps the current scope.
-    fn scope(&self, plan: &NetworkPlan, index: usize, is_new: bool) -> Option<BindScope> {
+    pub(super) fn scope(
+        &self,
+        plan: &NetworkPlan,
+        index: usize,
+        is_new: bool,
+    ) -> Option<BindScope> {
         let port = plan.ports.get(index)?;
         let access = self.exposure.of(&plan.alloc_id, &port.label)?;
         let Attachment::Bridge { v4, v6, .. } = &plan.attachment else { return None };

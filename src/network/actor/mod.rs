@@ -11,6 +11,7 @@
 mod dns;
 mod exposure;
 mod firewall;
+mod handover;
 mod reconcile;
 mod restore;
 mod setup;
@@ -40,6 +41,7 @@ use super::forward_probe::Probe;
 use super::link::{Link, RouteSocket};
 use super::nftables::{ExternalChange, Nftables};
 use super::plan::Leases;
+use super::proxy::Relay;
 use super::rules::{self, ForwardingMode};
 use super::sysctl::{self, Sysctls};
 use super::types::{NetworkPlan, NetworkRequest, PortBindings};
@@ -61,6 +63,9 @@ type Reply<T> = oneshot::Sender<Result<T, NetworkError>>;
 pub(crate) enum Request {
     SetUp(Box<NetworkRequest>, Reply<NetworkStatus>),
     Follow(Vec<Vec<IpAddr>>, Vec<PortBindings>, Reply<Vec<(String, NetworkError)>>),
+    /// The ports to publish, and the allocation to take them from.
+    MovePorts(Box<NetworkRequest>, String, Reply<NetworkStatus>),
+    CountConnections(String, Reply<usize>),
     TearDown(String, Reply<()>),
     RemoveAll(Reply<()>),
     Release(Reply<()>),
@@ -103,6 +108,8 @@ pub(crate) struct Actor {
     sysctls: Sysctls,
     leases: Leases,
     allocs: BTreeMap<String, Alloc>,
+    /// The proxies of all reserved sockets.
+    relays: Vec<Relay>,
     with_v6: bool,
     /// Background tasks that watch the table. `Some` while the table is installed.
     watching: Option<TaskSet>,
@@ -156,6 +163,7 @@ impl Actor {
                 .map_err(failed("open an nfnetlink socket"))?,
             sysctls,
             allocs: BTreeMap::new(),
+            relays: Vec::new(),
             with_v6,
             watching: None,
             reach,
@@ -248,6 +256,12 @@ impl Actor {
                 self.exposure.keep_unfiltered(&mut published);
                 self.config.settings.host_networks = host_networks;
                 reply.send(self.follow(&published)).unwrap_or_default();
+            }
+            Request::MovePorts(request, from, reply) => {
+                reply.send(self.move_ports(&request, &from)).unwrap_or_default();
+            }
+            Request::CountConnections(alloc_id, reply) => {
+                reply.send(self.inbound_connections(&alloc_id)).unwrap_or_default();
             }
             Request::TearDown(alloc_id, reply) => {
                 reply.send(self.tear_down(&alloc_id)).unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use stead_sys::clock;
 
-use super::setup::serve_ports;
+use super::handover::resolve_moved_ports;
 use super::{Actor, Alloc, log};
 use crate::error::NetworkError;
 use crate::link::Link;
@@ -19,7 +19,11 @@ const RESERVE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Actor {
     /// Recovers the networks in `plans` and removes orphaned namespaces and links.
-    pub(crate) fn restore(&mut self, plans: Vec<NetworkPlan>) -> Result<Restored, NetworkError> {
+    pub(crate) fn restore(
+        &mut self,
+        mut plans: Vec<NetworkPlan>,
+    ) -> Result<Restored, NetworkError> {
+        resolve_moved_ports(&mut plans);
         let mut restored = Restored::default();
         let links =
             if plans.is_empty() { Vec::new() } else { self.links.all().unwrap_or_default() };
@@ -143,7 +147,7 @@ impl Actor {
         self.serve_reserved(plan, reserved)
     }
 
-    fn schedule_reserve_retry(&mut self, plan: NetworkPlan) {
+    pub(super) fn schedule_reserve_retry(&mut self, plan: NetworkPlan) {
         if !self.unreserved.contains(&plan) {
             self.unreserved.push(plan);
         }
@@ -168,19 +172,13 @@ impl Actor {
         }
     }
 
-    fn serve_reserved(
+    pub(super) fn serve_reserved(
         &mut self,
         plan: &NetworkPlan,
         reserved: Vec<ReservedPort>,
     ) -> Result<(), NetworkError> {
-        let id = &plan.alloc_id;
-        let known = self.allocs.get(id).and_then(|alloc| alloc.ports.clone());
-        let tasks = known.unwrap_or_else(|| self.port_tasks());
-        serve_ports(plan, reserved, &tasks)?;
-        if let Some(alloc) = self.allocs.get_mut(id) {
-            alloc.ports = Some(tasks);
-        }
-        Ok(())
+        let tasks = self.port_tasks_of(&plan.alloc_id);
+        self.serve_ports(plan, reserved, &tasks)
     }
 
     /// Publishes ports on the node's current addresses without interrupting existing connections.

@@ -1,7 +1,6 @@
 //! Sets up one allocation's network, and rolls back on failure.
 
 use std::io;
-use std::net::IpAddr;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl Actor {
             })
         });
         let tasks = self.port_tasks();
-        let served = done.and_then(|()| serve_ports(plan, reserved, &tasks));
+        let served = done.and_then(|()| self.serve_ports(plan, reserved, &tasks));
         if served.is_err() {
             for failure in self.remove_resources(plan) {
                 log(&failure);
@@ -194,20 +193,28 @@ impl Actor {
     pub(super) fn port_tasks(&self) -> TaskSet {
         TaskSet::new("published ports", &self.stop)
     }
-}
 
-pub(super) fn serve_ports(
-    plan: &NetworkPlan,
-    reserved: Vec<ReservedPort>,
-    tasks: &TaskSet,
-) -> Result<(), NetworkError> {
-    let v6 = plan.address_v6().map(IpAddr::V6);
-    let targets: Vec<IpAddr> = plan.address().map(IpAddr::V4).into_iter().chain(v6).collect();
-    for reserved in reserved {
-        let failed = |source| NetworkError::Open { action: "proxy a published port", source };
-        proxy::serve(reserved, &targets, tasks).map_err(failed)?;
+    /// Returns the owner of an existing allocation's sockets, creating it on first use.
+    pub(super) fn port_tasks_of(&mut self, alloc_id: &str) -> TaskSet {
+        let new = self.port_tasks();
+        match self.allocs.get_mut(alloc_id) {
+            Some(alloc) => alloc.ports.get_or_insert(new).clone(),
+            None => new,
+        }
     }
-    Ok(())
+
+    pub(super) fn serve_ports(
+        &mut self,
+        plan: &NetworkPlan,
+        reserved: Vec<ReservedPort>,
+        tasks: &TaskSet,
+    ) -> Result<(), NetworkError> {
+        for reserved in reserved {
+            let failed = |source| NetworkError::Open { action: "proxy a published port", source };
+            self.relays.push(proxy::serve(reserved, plan, tasks).map_err(failed)?);
+        }
+        Ok(())
+    }
 }
 
 /// Derives the MAC address from the IP address. When an address is reused, as happens soon after a

@@ -14,6 +14,7 @@ use crate::{dns, iptables, netns, plan, rules};
 impl Actor {
     pub(super) fn tear_down(&mut self, alloc_id: &str) -> Result<(), NetworkError> {
         self.unreserved.retain(|plan| plan.alloc_id != alloc_id);
+        self.relays.retain(|relay| relay.alloc_id != alloc_id);
         let failures = match self.allocs.remove(alloc_id) {
             Some(alloc) => {
                 let Alloc { plan, ports, is_new } = alloc;

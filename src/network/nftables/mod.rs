@@ -98,6 +98,17 @@ impl Nftables {
         self.commit(by_map(&self.table, elements, encode::delete_elements))
     }
 
+    /// Replaces the map elements `old` with `new` in one transaction.
+    pub(crate) fn exchange(
+        &mut self,
+        old: &BTreeSet<Element>,
+        new: &BTreeSet<Element>,
+    ) -> io::Result<()> {
+        let mut messages = by_map(&self.table, old.difference(new), encode::delete_elements);
+        messages.extend(by_map(&self.table, new.difference(old), encode::add_elements));
+        self.commit(messages)
+    }
+
     /// Deletes a table if it exists.
     pub(crate) fn delete(&mut self, name: &str) -> io::Result<()> {
         self.commit(vec![encode::add_table(name), encode::delete_table(name)])

@@ -142,6 +142,18 @@ pub fn plan(
     Ok(plan)
 }
 
+/// Resolves one more port for the bridged `plan`. The caller checks it against `leases`.
+pub(crate) fn additional_port(
+    port: &PortRequest,
+    plan: &NetworkPlan,
+    leases: &Leases,
+    settings: &Settings,
+) -> Result<PlannedPort, PlanError> {
+    let mut own = Ports::default();
+    own.claim(plan);
+    planned_port(port, Mode::Bridge, [&own, &leases.ports], settings)
+}
+
 pub(crate) fn checked_id(id: &str) -> Result<String, PlanError> {
     let valid_shape = (1..=64).contains(&id.len()) && !id.starts_with('-');
     if valid_shape && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {

@@ -3,6 +3,7 @@
 
 mod dns;
 mod drop_policy;
+mod handover;
 mod harness;
 mod port_reservation;
 mod reachability;
