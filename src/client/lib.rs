@@ -325,8 +325,10 @@ fn networks(
         }
         Some(plan)
     };
-    let rows = recovered.allocs.values().map(|(row, _)| row);
-    let plans = rows.filter(|row| !row.ended && !row.doomed).filter_map(plan).collect();
+    let mut rows: Vec<&AllocRow> = recovered.allocs.values().map(|(row, _)| row).collect();
+    // A port that two plans list belongs to the newer allocation, which has taken it over.
+    rows.sort_by_key(|row| row.alloc.create_index);
+    let plans = rows.into_iter().filter(|row| !row.ended && !row.doomed).filter_map(plan).collect();
     (LazyNetwork::new(network_config, stop), plans)
 }
 

@@ -15,6 +15,7 @@
 //! - `runner` is the event loop, and `background` runs its slow operations.
 //! - `setup` and [`dir`] create and remove the directories and the network.
 //! - `services` runs the checks.
+//! - `switch` takes over the static ports of a predecessor.
 
 mod background;
 pub mod check;
@@ -29,3 +30,4 @@ pub(crate) mod runner;
 mod services;
 mod setup;
 pub mod status;
+mod switch;

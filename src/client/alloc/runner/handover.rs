@@ -5,18 +5,24 @@
 //! interrupted one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, try_join_all};
 use stead_image::Image;
 use stead_model::handover::{Handover, HandoverPhase};
+use stead_network::NetworkPlan;
 use stead_sys::error;
 
 use super::{Action, Event, Runner};
 use crate::alloc::background::{SetupArgs, set_up};
-use crate::alloc::setup;
+use crate::alloc::{setup, switch};
 use crate::context;
 use crate::task::prefetch::prefetch;
 use crate::task::prepare::TaskSandbox;
+
+/// Delay after a failure to move the ports. The predecessor keeps serving meanwhile.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Progress of a handover on this node.
 #[derive(Default)]
@@ -34,6 +40,12 @@ pub(super) struct HandoverState {
 /// Result of a step.
 pub(super) enum StepResult {
     Pulled(Result<Vec<Image>, String>),
+    /// The static ports lead to this allocation.
+    Moved(Result<NetworkPlan, String>),
+    /// The predecessor is drained, and any canary ports are closed.
+    Drained(Result<NetworkPlan, String>),
+    /// The delay after a failed step has passed.
+    Retry,
 }
 
 impl HandoverState {
@@ -83,6 +95,13 @@ impl Runner {
             (self.handover.defers_setup, self.handover.step) = (false, None);
             (self.is_setting_up, self.health_since) = (true, context::monotonic_now());
             self.background.push(Box::pin(set_up(self.setup_args(), false)));
+        } else if self.row.alloc.handover_phase() == Some(HandoverPhase::Switching)
+            && !self.is_setting_up
+            && !self.handover.has_switched()
+            && self.handover.step.is_none()
+        {
+            let moved = switch::move_ports(Arc::clone(&self.client), Arc::clone(&self.row.alloc));
+            self.handover.step = Some(Box::pin(moved.map(StepResult::Moved)));
         }
     }
 
@@ -96,7 +115,33 @@ impl Runner {
             StepResult::Pulled(Err(reason)) => {
                 self.lifecycle.step(Event::NotReady(reason), context::monotonic_now())
             }
+            StepResult::Moved(Ok(plan)) => {
+                self.save_plan(&plan);
+                let drained = switch::drain(Arc::clone(&self.client), Arc::clone(&self.row.alloc));
+                self.handover.step = Some(Box::pin(drained.map(StepResult::Drained)));
+                let message = "Took over the static ports; draining the previous allocation";
+                self.event_for_all_tasks("Handover", message)
+            }
+            StepResult::Drained(Ok(plan)) => {
+                self.save_plan(&plan);
+                self.handover.reached = Some(HandoverPhase::Switched);
+                Vec::new()
+            }
+            StepResult::Moved(Err(reason)) | StepResult::Drained(Err(reason)) => {
+                tracing::warn!(alloc = %self.row.alloc.id, %reason, "failed to take over the static ports; retrying");
+                let delay = tokio::time::sleep(RETRY_INTERVAL);
+                self.handover.step = Some(Box::pin(delay.map(|()| StepResult::Retry)));
+                let message = format!("Failed to take over the static ports, retrying: {reason}");
+                self.event_for_all_tasks("Handover", &message)
+            }
+            StepResult::Retry => Vec::new(),
         }
+    }
+
+    fn save_plan(&mut self, plan: &NetworkPlan) {
+        // A plan contains only strings and numbers, so it is always serializable.
+        self.row.network = serde_json::to_value(plan).ok();
+        self.save();
     }
 
     /// Returns the progress to report to the servers.
