@@ -16,3 +16,4 @@ mod node_down;
 mod quorum_loss;
 mod resize;
 mod server_health;
+mod volume_claims;
