@@ -140,6 +140,17 @@ pub fn find_addresses(
 
 /// Renders a template with the data that is currently available.
 pub fn render(name: &str, text: &str, settings: &Settings, source: &dyn DataSource) -> Rendering {
+    render_metered(name, text, settings, source, &mut 0)
+}
+
+/// Like [`render`], and adds the steps that it took to `steps`.
+pub fn render_metered(
+    name: &str,
+    text: &str,
+    settings: &Settings,
+    source: &dyn DataSource,
+    steps: &mut u64,
+) -> Rendering {
     let mut functions = Functions::new(settings, source);
     let options = Options {
         missing_key: if settings.error_on_missing_key {
@@ -151,8 +162,9 @@ pub fn render(name: &str, text: &str, settings: &Settings, source: &dyn DataSour
         limits: settings.limits,
     };
     let delimiters = (settings.delimiters.0.as_str(), settings.delimiters.1.as_str());
-    let output = Template::parse(name, text, delimiters, &functions)
-        .and_then(|template| template.execute(Value::Absent, &mut functions, options));
+    let output = Template::parse(name, text, delimiters, &functions).and_then(|template| {
+        template.execute_metered(Value::Absent, &mut functions, options, steps)
+    });
     let Functions { files, reads, is_dated, .. } = functions;
     Rendering { output, files, reads, is_dated }
 }

@@ -10,7 +10,7 @@ use stead_model::task::Template;
 use stead_model::{Allocation, Timestamp};
 use stead_sys::text::{self, EncodingError};
 use stead_template::{
-    DataResult, DataSource as _, Dependency, Rendering, Settings, SideFile, render,
+    DataResult, DataSource as _, Dependency, Rendering, Settings, SideFile, render_metered,
 };
 
 use super::data_cache::TaskDataSource;
@@ -25,6 +25,8 @@ use crate::workload::TaskCredentials;
 const MAX_LISTED_MISSING: usize = 3;
 /// Maximum size of all files of one pass, which are held in memory until they are written.
 const MAX_PASS_BYTES: usize = 64 << 20;
+/// Maximum number of evaluation steps of all templates of one pass.
+const MAX_PASS_STEPS: u64 = 25_000_000;
 
 /// Inputs of a render pass.
 #[derive(Debug, Clone, Copy)]
@@ -139,11 +141,15 @@ impl RenderPass {
         context: &RenderContext<'_>,
     ) -> Self {
         let mut pass = Self::default();
+        let mut steps = 0;
         for (number, template) in templates {
-            pass.add(number, template, context);
-            if pass.files.iter().map(|file| file.bytes.len()).sum::<usize>() > MAX_PASS_BYTES {
-                let limit = MAX_PASS_BYTES >> 20;
-                pass.failures.push(format!("the task's templates produce more than {limit} MiB"));
+            pass.add(number, template, context, &mut steps);
+            let bytes: usize = pass.files.iter().map(|file| file.bytes.len()).sum();
+            if bytes > MAX_PASS_BYTES || steps > MAX_PASS_STEPS {
+                pass.failures.push(format!(
+                    "the task's templates together exceed {} MiB or {MAX_PASS_STEPS} steps",
+                    MAX_PASS_BYTES >> 20
+                ));
                 pass.files.clear();
                 break;
             }
@@ -151,7 +157,13 @@ impl RenderPass {
         pass
     }
 
-    fn add(&mut self, number: usize, template: &Template, context: &RenderContext<'_>) {
+    fn add(
+        &mut self,
+        number: usize,
+        template: &Template,
+        context: &RenderContext<'_>,
+        steps: &mut u64,
+    ) {
         let TaskDataSource { environment, dirs, region, node, .. } = context.source;
         let interpolator = Interpolator { node, region, env: environment };
         let destination = interpolator.fill(&template.dest_path);
@@ -170,9 +182,9 @@ impl RenderPass {
                 return;
             }
         };
-        let at = |now: Timestamp| {
+        let mut at = |now: Timestamp| {
             let settings = Settings { now, ..settings(number, template, context) };
-            render(&destination, &text, &settings, &context.source)
+            render_metered(&destination, &text, &settings, &context.source, steps)
         };
         let (mut rendering, mut now) = (at(context.now), context.now);
         if rendering.is_dated
@@ -191,17 +203,7 @@ impl RenderPass {
             self.embedded_reads.extend(reads());
         }
         self.reads.extend(reads());
-        let mut awaited: Vec<String> = rendering.reads.awaited().map(ToString::to_string).collect();
-        if rendering.output.is_err() {
-            // An empty service may have caused the error, as in indexing its first instance. Wait
-            // for it, where Nomad fails the task.
-            awaited.extend(
-                rendering
-                    .reads
-                    .iter()
-                    .filter_map(|(dependency, _)| empty_service(dependency, context)),
-            );
-        }
+        let awaited = awaited(&rendering, context);
         let secrets = Secrets::new(&rendering.reads, context);
         if !awaited.is_empty() {
             self.missing.extend(awaited.iter().map(|name| secrets.redact(name, &text)));
@@ -370,6 +372,18 @@ fn output_files(
         rendered_at,
     });
     Ok(files)
+}
+
+/// Returns the names of the dependencies that a template has to wait for.
+fn awaited(rendering: &Rendering, context: &RenderContext<'_>) -> Vec<String> {
+    let mut awaited: Vec<String> = rendering.reads.awaited().map(ToString::to_string).collect();
+    if rendering.output.is_err() {
+        // An empty service may have caused the error, as in indexing its first instance. Wait for
+        // it, where Nomad fails the task.
+        let reads = rendering.reads.iter();
+        awaited.extend(reads.filter_map(|(dependency, _)| empty_service(dependency, context)));
+    }
+    awaited
 }
 
 /// Returns the name of a service dependency that has no instances.

@@ -29,6 +29,11 @@ impl Fuel {
         Self(steps)
     }
 
+    /// Returns the steps that are left.
+    pub(super) fn remaining(&self) -> u64 {
+        self.0
+    }
+
     /// Charges `steps`, or fails if the budget is exhausted.
     pub fn spend(&mut self, steps: usize) -> Result<(), String> {
         let left = self.0.checked_sub(steps as u64);

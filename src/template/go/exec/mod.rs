@@ -56,6 +56,17 @@ impl Template {
         library: &mut dyn Library,
         options: Options,
     ) -> Result<Vec<u8>, TemplateError> {
+        self.execute_metered(dot, library, options, &mut 0)
+    }
+
+    /// Like [`Template::execute`], and adds the steps that it took to `steps`.
+    pub(crate) fn execute_metered(
+        &self,
+        dot: Value,
+        library: &mut dyn Library,
+        options: Options,
+        steps: &mut u64,
+    ) -> Result<Vec<u8>, TemplateError> {
         let mut run = Run {
             template: self,
             library,
@@ -66,8 +77,9 @@ impl Template {
             depth: 0,
         };
         let dot = if dot.is_nil() { Value::Absent } else { dot };
-        run.template(Span { start: 0, end: 0 }, self.name.as_bytes(), &dot)?;
-        Ok(run.output)
+        let result = run.template(Span { start: 0, end: 0 }, self.name.as_bytes(), &dot);
+        *steps = steps.saturating_add(options.limits.steps - run.fuel.remaining());
+        result.map(|()| run.output)
     }
 }
 

@@ -203,6 +203,15 @@ fn sizes_are_bounded() {
 }
 
 #[test]
+fn steps_are_counted_across_renders() {
+    let (settings, source, mut steps) = (default_settings(), FakeDataSource::default(), 0);
+    for text in ["{{range 1000}}{{end}}", "{{range 1000}}{{end}}{{index nil 1}}"] {
+        stead_template::render_metered("x", text, &settings, &source, &mut steps);
+    }
+    assert!((2_000..2_100).contains(&steps), "{steps}");
+}
+
+#[test]
 fn results_are_bounded_before_they_are_built() {
     let (references, copies) = ("$1".repeat(400), " $s".repeat(2_000));
     let large = "{{$s := sprig_repeat 100000 `x`}}";
