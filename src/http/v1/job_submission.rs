@@ -12,7 +12,7 @@ use stead_model::acl::rules::HostVolumeCapability;
 use stead_state::command::RowTable;
 use stead_sys::error::ErrorKind;
 
-use super::namespaces;
+use super::{job_templates, namespaces};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -107,14 +107,8 @@ fn validate(
             if let Some(reason) = cx.facts.config_error(&task.driver, config) {
                 warnings.ours.push(format!("task \"{}\" will not start: {reason}", task.name));
             }
-            for template in &task.templates {
-                let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
-                let (name, text) = (&template.dest_path, &template.embedded_tmpl);
-                if let Some(reason) = cx.facts.template_error(name, text, delimiters) {
-                    errors.push(format!("task \"{}\": {reason}", task.name));
-                }
-            }
         }
+        job_templates::check(cx, &job, &mut errors, &mut warnings.ours);
         if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
     }))
 }

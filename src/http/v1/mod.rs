@@ -17,6 +17,7 @@ pub(crate) mod job_dispatch;
 pub(crate) mod job_scale;
 pub(crate) mod job_statuses;
 pub(crate) mod job_submission;
+mod job_templates;
 pub(crate) mod job_versions;
 pub(crate) mod job_write;
 pub(crate) mod jobs;
