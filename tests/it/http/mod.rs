@@ -3,6 +3,7 @@
 
 mod acl;
 mod events;
+mod limits;
 
 use std::sync::Arc;
 use std::time::Duration;
