@@ -3,6 +3,9 @@
 use crate::cli::client::{Client, ClientError};
 use crate::cli::frames::Frames;
 
+/// Line length that the first request assumes.
+const FIRST_BYTES_PER_LINE: u64 = 256;
+
 /// Start position, counted back from the end.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TailOffset {
@@ -34,61 +37,90 @@ impl Tail {
         query: &[(&str, &str)],
         print: fn(&[u8]),
     ) -> Result<(), ClientError> {
-        // Like Nomad, assume at most 120 bytes per line when seeking back.
-        let (lines, offset) = match self.begin {
-            TailOffset::Lines(lines) => (Some(lines), lines as u64 * 120),
-            TailOffset::Bytes(bytes) => (None, bytes),
+        let lines = match self.begin {
+            TailOffset::Lines(lines) => lines,
+            TailOffset::Bytes(bytes) => {
+                return self.stream(client, path, query, ("end", bytes), print).await;
+            }
         };
-        let offset = offset.to_string();
-        let near_end = [query, &[("origin", "end"), ("offset", &offset)]].concat();
-        let Some(lines) = lines else {
-            return self.stream(client, path, &near_end, print).await;
+        let (existing, window) = match read_end(client, path, query, lines).await {
+            Ok(end) => end,
+            // The file may appear later.
+            Err(_) if self.follow => (Vec::new(), 0),
+            Err(error) => return Err(error),
         };
-        let mut existing = Vec::new();
-        let once = Self { follow: false, ..self };
-        let read =
-            once.stream(client, path, &near_end, |chunk| existing.extend_from_slice(chunk)).await;
         if !self.follow {
-            read?;
             print(last_lines(&existing, lines));
             return Ok(());
         }
         if existing.is_empty() {
             // The file was empty, so follow from the start to include anything written since.
-            let start = [query, &[("origin", "start"), ("offset", "0")]].concat();
-            return self.stream(client, path, &start, print).await;
+            return self.stream(client, path, query, ("start", 0), print).await;
         }
-        // Stream the same range again and follow it. Buffer until it has arrived, to drop a partial
-        // first line.
-        let mut pending = Some(Vec::new());
-        let print = |chunk: &[u8]| match &mut pending {
+        // Stream the same window again and follow it. Buffer until it has arrived, to drop the
+        // surplus lines.
+        let (length, mut pending) = (existing.len(), Some(Vec::new()));
+        drop(existing);
+        let on_chunk = |chunk: &[u8]| match &mut pending {
             None => print(chunk),
             Some(text) => {
                 text.extend_from_slice(chunk);
-                if text.len() >= existing.len() {
-                    print(last_lines(text, lines));
+                if let Some((old, new)) = text.split_at_checked(length) {
+                    print(last_lines(old, lines));
+                    print(new);
                     pending = None;
                 }
             }
         };
-        self.stream(client, path, &near_end, print).await
+        let streamed = self.stream(client, path, query, ("end", window), on_chunk).await;
+        // Rotation has removed a part of the window.
+        if let Some(text) = pending {
+            print(last_lines(&text, lines));
+        }
+        streamed
     }
 
+    /// Streams from `start`, which holds the API's origin and offset.
     async fn stream(
         self,
         client: &Client,
         path: &str,
         query: &[(&str, &str)],
+        start: (&str, u64),
         mut print: impl FnMut(&[u8]),
     ) -> Result<(), ClientError> {
         let follow = if self.follow { "true" } else { "false" };
-        let query = [query, &[("follow", follow)]].concat();
+        let offset = start.1.min(i64::MAX.cast_unsigned()).to_string();
+        let query =
+            [query, &[("origin", start.0), ("offset", &offset), ("follow", follow)]].concat();
         let mut chunks = client.stream(path, &query).await?;
         let mut frames = Frames::default();
         while let Some(chunk) = chunks.next().await? {
             frames.push(&chunk).iter().for_each(|data| print(data));
         }
         Ok(())
+    }
+}
+
+/// Reads enough from the end to hold the last `lines` lines in full. Returns the data and the size
+/// of the window. The API counts in bytes, so the window grows until it is large enough.
+async fn read_end(
+    client: &Client,
+    path: &str,
+    query: &[(&str, &str)],
+    lines: usize,
+) -> Result<(Vec<u8>, u64), ClientError> {
+    let once = Tail { begin: TailOffset::Lines(lines), follow: false };
+    let mut window = (lines as u64).saturating_add(1).saturating_mul(FIRST_BYTES_PER_LINE);
+    loop {
+        let mut text = Vec::new();
+        once.stream(client, path, query, ("end", window), |chunk| text.extend_from_slice(chunk))
+            .await?;
+        let is_whole_file = (text.len() as u64) < window;
+        if is_whole_file || last_lines(&text, lines).len() < text.len() {
+            return Ok((text, window));
+        }
+        window = window.saturating_mul(4);
     }
 }
 
