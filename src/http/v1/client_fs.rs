@@ -7,12 +7,12 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use serde_json::json;
+use serde_json::{Value, json};
 use stead_api::FAILED;
 use stead_model::AllocId;
 use stead_sys::error::ErrorKind;
 
-use super::client::{alloc_id, call_alloc, node_error};
+use super::client::{alloc_id, node_error};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::node_api::{
@@ -27,13 +27,13 @@ const MAX_FRAME_BYTES: usize = 64 * 1024;
 pub(crate) async fn ls(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let alloc = alloc_id(cx, id)?;
     let path = query.non_empty("path").unwrap_or("/").to_owned();
-    response::plain(query, &call_alloc(cx, &alloc, AllocRequest::Ls { path }).await?)
+    response::plain(query, &inspect(cx, &alloc, AllocRequest::Ls { path }).await?)
 }
 
 pub(crate) async fn stat(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let alloc = alloc_id(cx, id)?;
     let path = file_name(query).map_err(HttpError::bad_request)?;
-    response::plain(query, &call_alloc(cx, &alloc, AllocRequest::Stat { path }).await?)
+    response::plain(query, &inspect(cx, &alloc, AllocRequest::Stat { path }).await?)
 }
 
 pub(crate) async fn cat(cx: &Context, query: &Query, id: &str) -> HandlerResult {
@@ -45,6 +45,36 @@ pub(crate) async fn cat(cx: &Context, query: &Query, id: &str) -> HandlerResult 
 pub(crate) async fn read_at(cx: &Context, query: &Query, id: &str) -> HandlerResult {
     let alloc = alloc_id(cx, id)?;
     read(cx, alloc, byte_range(query)).await
+}
+
+async fn inspect(cx: &Context, alloc: &AllocId, request: AllocRequest) -> Result<Value, HttpError> {
+    let result = cx.local()?.alloc(alloc.clone(), request).await;
+    result.map_err(|error| node_error(&explain_missing(cx, alloc, error)))
+}
+
+async fn open(
+    cx: &Context,
+    alloc: &AllocId,
+    request: ReadRequest,
+) -> Result<NodeApiResult<FileStream>, HttpError> {
+    let result = cx.local()?.read(alloc.clone(), request).await;
+    Ok(result.map_err(|error| explain_missing(cx, alloc, error)))
+}
+
+/// Adds the reason if the node lacks an allocation that the servers have assigned to it.
+fn explain_missing(cx: &Context, id: &AllocId, error: NodeApiError) -> NodeApiError {
+    const HINT: &str = "hint: raise `client.gc_max_allocs` to keep the files of more allocations";
+    if error.text != format!("Unknown allocation \"{id}\"") {
+        return error;
+    }
+    // An agent without a server does not know the allocation's status.
+    let alloc = cx.state().ok().and_then(|state| state.alloc(id).cloned());
+    let reason = match alloc {
+        Some(alloc) if alloc.task_states.is_empty() => "it has not started on its node".to_owned(),
+        Some(_) => format!("its logs and files were garbage-collected on its node; {HINT}"),
+        None => format!("its logs and files were garbage-collected, or it has not started; {HINT}"),
+    };
+    NodeApiError { text: format!("{}: {reason}", error.text), ..error }
 }
 
 fn file_name(query: &Query) -> Result<String, String> {
@@ -79,7 +109,7 @@ async fn read(cx: &Context, alloc: AllocId, request: Result<ReadRequest, String>
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_XSS_PROTECTION, "1; mode=block"),
     ];
-    Ok(match cx.local()?.read(alloc, request).await {
+    Ok(match open(cx, &alloc, request).await? {
         Ok(chunks) => {
             let bytes = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
             (kind, security_headers, Body::from_stream(bytes)).into_response()
@@ -117,7 +147,7 @@ pub(crate) async fn stream(cx: &Context, query: &Query, id: &str) -> HandlerResu
     let path = file_name(query).map_err(HttpError::bad_request)?;
     let follow = follow(query, true)?;
     let request = ReadRequest::Stream { path, origin: origin(query)?, follow };
-    let chunks = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
+    let chunks = open(cx, &alloc, request).await?.map_err(|error| client_error(&error))?;
     Ok(framed(frames(chunks), "text/plain; charset=utf-8"))
 }
 
@@ -148,7 +178,7 @@ pub(crate) async fn logs(cx: &Context, query: &Query, id: &str) -> HandlerResult
         origin: origin(query)?,
         follow: follow(query, false)?,
     };
-    let chunks = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
+    let chunks = open(cx, &alloc, request).await?.map_err(|error| client_error(&error))?;
     if query.flag("plain", false)? {
         let bytes = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
         let kind = [(header::CONTENT_TYPE, "text/plain")];
