@@ -37,6 +37,8 @@ pub(super) enum Completion {
     Removed(Vec<String>),
     /// The services are deregistered, or the wait timed out.
     Deregistered,
+    /// The operation has no result.
+    Nothing,
 }
 
 /// Inputs of setup, teardown and removal.
@@ -82,6 +84,13 @@ pub(super) async fn deregister(
         tracing::warn!(alloc = %alloc.id, "stopping allocation while other tasks' templates still reference it");
     }
     Completion::Deregistered
+}
+
+/// Like [`deregister`], for an allocation that keeps other services. Templates still reference it,
+/// so local ones get the same time as remote ones.
+pub(super) async fn deregister_some(updates: &PendingUpdates) {
+    drop(tokio::time::timeout(DEREGISTER_TIMEOUT, updates.delivered()).await);
+    tokio::time::sleep(REMOTE_RENDER_DELAY).await;
 }
 
 pub(super) async fn tear_down(args: SetupArgs) -> Completion {

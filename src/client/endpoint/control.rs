@@ -62,8 +62,13 @@ impl ClientEndpoint {
             let unknown = || ClientError::UnknownTask(task.to_owned());
             return restart(runner.tasks.get(task).ok_or_else(unknown)?).await;
         }
+        // Restart concurrently, so that the tasks' shutdown delays do not add up.
+        let mut restarts = Vec::new();
         for runner in runner.tasks.values().filter(|runner| runner.snapshot.borrow().running) {
-            match restart(runner).await {
+            restarts.push(restart(runner));
+        }
+        for result in futures::future::join_all(restarts).await {
+            match result {
                 // The task has just exited.
                 Ok(()) | Err(ClientError::NotRunning) => {}
                 Err(error) => return Err(error),

@@ -36,7 +36,7 @@ pub(super) enum Completion {
 }
 
 /// Reattaches to a task of the previous agent. Returns `None` if it was never started.
-pub(super) async fn reattach(
+pub(crate) async fn reattach(
     client: &ClientContext,
     alloc: &Allocation,
     task: &str,

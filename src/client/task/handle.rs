@@ -31,6 +31,8 @@ pub(crate) enum TaskCommand {
     StartOver(String),
     /// Stop and start again.
     Restart { reason: String, counted_as: ExitReason, reply: Reply },
+    /// The services of the restarting task are deregistered.
+    Deregistered,
     /// Send a signal.
     Signal { name: String, number: i32, reply: Reply },
     /// Record the digests of the rendered templates, by destination.
@@ -56,6 +58,8 @@ pub(crate) struct TaskSnapshot {
     pub handle: Option<TaskHandle>,
     /// Whether the task accepts signals, restarts and exec sessions.
     pub running: bool,
+    /// Whether a restart waits for [`TaskCommand::Deregistered`].
+    pub is_deregistering: bool,
     /// Image that the task keeps in use.
     pub image: Option<Digest>,
 }

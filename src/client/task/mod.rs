@@ -11,17 +11,22 @@
 //! - `runner` is the event loop, `handle` its interface, and `background` its slow operations.
 //! - [`prepare`] builds the driver's input, `image` pulls the image, and `artifacts` downloads
 //!   artifacts.
+//! - `policy` reads the restart and kill settings, and `failure` logs failures.
 
 mod artifacts;
 mod background;
 pub mod env;
 pub mod event;
+mod failure;
 pub(crate) mod handle;
 mod image;
 pub mod interpolate;
 pub mod lifecycle;
+mod policy;
 pub(crate) mod prefetch;
 pub mod prepare;
 pub mod restart;
 pub(crate) mod runner;
 pub mod signal;
+
+pub(crate) use background::reattach;

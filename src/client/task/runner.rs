@@ -13,21 +13,21 @@ use futures::stream::FuturesUnordered;
 use stead_driver::TaskHandle;
 use stead_image::Image;
 use stead_model::allocation::TaskPhase;
-use stead_model::{Allocation, JobType, MonotonicTime, Timestamp};
+use stead_model::{Allocation, MonotonicTime, Timestamp};
 use stead_sys::error;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::artifacts;
 use super::background::{
     Completion, clean_up, force_kill, reattach, wait_for_exit, wait_for_recovered_exit,
 };
 use super::event::{Exit, TaskEventKind};
 use super::handle::{Reply, TaskCommand, TaskRunnerHandle, TaskSnapshot};
-use super::lifecycle::{Action, Event, Lifecycle, LifecycleConfig};
-use super::prepare::{self, PreparedTask, TaskRef, TaskSandbox};
-use super::restart::OnSuccess;
-use crate::alloc::lifecycle::{LifecycleHook, TaskReport, TaskStatus};
+use super::lifecycle::{Action, Event, Lifecycle};
+use super::policy::{lifecycle_config, restart_drain};
+use super::prepare::{self, PreparedTask, TaskSandbox};
+use super::{artifacts, failure};
+use crate::alloc::lifecycle::{TaskReport, TaskStatus};
 use crate::context::{self, ClientContext};
 use crate::error::ClientError;
 use crate::journal::{Entry, TaskRow};
@@ -98,32 +98,6 @@ pub(crate) async fn run(start: TaskRunnerConfig, tasks: &TaskSet) -> TaskRunnerH
     TaskRunnerHandle { commands, snapshot, templates, renderer, credentials }
 }
 
-/// Reads the task's restart and kill settings from the job.
-fn lifecycle_config(client: &ClientContext, alloc: &Allocation, task: &str) -> LifecycleConfig {
-    let Ok(task_ref) = TaskRef::find(alloc, task) else {
-        return LifecycleConfig {
-            policy: stead_model::policy::RestartPolicy::default(),
-            on_success: OnSuccess::Complete,
-            kill_timeout: client.settings.max_kill_timeout,
-            shutdown_delay: stead_model::Nanos::ZERO,
-        };
-    };
-    let hook = LifecycleHook::of(task_ref.task);
-    let is_long_running = hook == LifecycleHook::Main || hook.is_sidecar();
-    let on_success = match task_ref.job.kind {
-        JobType::Service | JobType::System if is_long_running => OnSuccess::Restart,
-        JobType::Service | JobType::System | JobType::Batch | JobType::Sysbatch => {
-            OnSuccess::Complete
-        }
-    };
-    LifecycleConfig {
-        policy: task_ref.task.restart_policy.clone(),
-        on_success,
-        kill_timeout: task_ref.task.kill_timeout.min(client.settings.max_kill_timeout),
-        shutdown_delay: task_ref.task.shutdown_delay,
-    }
-}
-
 impl Runner {
     async fn new(
         start: TaskRunnerConfig,
@@ -172,6 +146,7 @@ impl Runner {
             report: TaskReport { stand: TaskStatus::Waiting, rounds: 0 },
             handle: None,
             running: false,
+            is_deregistering: false,
             image: None,
         };
         let mut runner = Self {
@@ -206,6 +181,7 @@ impl Runner {
     /// Resumes a stop that the previous agent began, and records a start that it did not live to
     /// record.
     fn resume(&mut self) {
+        self.lifecycle.set_restart_drain(restart_drain(&self.alloc, &self.task));
         for action in self.lifecycle.resume(context::step_clock()) {
             self.perform(action);
         }
@@ -251,10 +227,7 @@ impl Runner {
             };
             if let Some(event) = event {
                 let actions = self.lifecycle.step(event, context::step_clock());
-                for action in actions {
-                    self.perform(action);
-                }
-                self.sync_row();
+                self.perform_all(actions);
             }
             self.publish();
         }
@@ -265,7 +238,8 @@ impl Runner {
     async fn halt(mut self) {
         // Only one caller can wait for the exit at a time, so drop the existing waiter.
         self.background.clear();
-        let handle = self.handle.as_ref().filter(|_| self.lifecycle.is_running());
+        let is_unsignaled = self.lifecycle.is_running() || self.lifecycle.is_draining();
+        let handle = self.handle.as_ref().filter(|_| is_unsignaled);
         // If the task has just exited on its own, keep that exit.
         let Some(handle) = handle.filter(|one| one.signal(self.row.kill_signal).is_ok()) else {
             return;
@@ -317,6 +291,11 @@ impl Runner {
                 send_reply(reply, if running { Ok(()) } else { Err(ClientError::NotRunning) });
                 running.then_some(Event::Restart { reason, counted_as })
             }
+            TaskCommand::Deregistered => {
+                let actions = self.lifecycle.on_deregistered(context::step_clock());
+                self.perform_all(actions);
+                None
+            }
             TaskCommand::Signal { name, number, reply } => {
                 let sent = self.signal(&name, number);
                 send_reply(reply, sent);
@@ -334,6 +313,7 @@ impl Runner {
             }
             TaskCommand::Update(alloc) => {
                 self.lifecycle.set_terms(lifecycle_config(&self.client, &alloc, &self.task));
+                self.lifecycle.set_restart_drain(restart_drain(&alloc, &self.task));
                 if let Some(templates) = &self.templates {
                     templates.update(&alloc);
                 }
@@ -391,6 +371,14 @@ impl Runner {
             }
             Completion::Nothing => None,
         }
+    }
+
+    fn perform_all(&mut self, actions: Vec<Action>) {
+        failure::log_step(&self.alloc, &self.task, &self.row.state, &actions);
+        for action in actions {
+            self.perform(action);
+        }
+        self.sync_row();
     }
 
     fn perform(&mut self, action: Action) {
@@ -539,6 +527,7 @@ impl Runner {
                 "Tasks are failing to start: the host is out of {resource}"
             ));
         }
+        failure::log_event(&self.alloc, &self.task, task_event);
         let ended = self.ended_at.filter(|_| matches!(task_event, TaskEventKind::Terminated(_)));
         self.row.state.push(task_event.at(ended.unwrap_or_else(context::now)));
     }
@@ -567,6 +556,7 @@ impl Runner {
             report: TaskReport { stand: status, rounds: self.lifecycle.rounds() },
             handle: self.handle.clone(),
             running: self.lifecycle.is_running(),
+            is_deregistering: self.lifecycle.is_deregistering(),
             image: self.image.as_ref().map(|image| image.id),
         };
         self.out.send_replace(snapshot);

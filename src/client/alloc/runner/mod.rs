@@ -7,6 +7,7 @@
 mod deadlines;
 mod handover;
 mod report;
+mod restart;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,6 +80,8 @@ struct Runner {
     /// Whether the row was saved during setup, and therefore without the result of setup.
     saved_during_setup: bool,
     cleanup: CleanupState,
+    /// Restart count of each task at its last deregistration for a restart.
+    deregistered: BTreeMap<String, u64>,
     handover: handover::HandoverState,
     out: watch::Sender<AllocSnapshot>,
 }
@@ -167,6 +170,7 @@ impl Runner {
             is_setting_up: false,
             saved_during_setup: false,
             cleanup: CleanupState::Pending,
+            deregistered: BTreeMap::new(),
             handover: handover::HandoverState::default(),
             out: watch::channel(snapshot).0,
         }
@@ -245,6 +249,7 @@ impl Runner {
             self.perform_all(actions).await;
             self.advance_handover();
             self.update_health().await;
+            self.deregister_restarting_tasks();
             self.publish();
         }
     }
@@ -358,6 +363,7 @@ impl Runner {
         match completion {
             Completion::SetUp(result) => self.on_set_up(result),
             Completion::Deregistered => self.lifecycle.step(Event::Left, context::monotonic_now()),
+            Completion::Nothing => Vec::new(),
             Completion::TornDown(failures) => {
                 self.log_cleanup_errors(&failures);
                 self.row.ended = true;
@@ -413,7 +419,6 @@ impl Runner {
                 actions
             }
             Err(reason) => {
-                tracing::warn!(alloc = %self.row.alloc.id, %reason, "failed to set up the allocation");
                 if let Some(resource) = node::exhausted_resource(&reason) {
                     self.client.emit_node_event(&format!(
                         "Allocations are failing: the host is out of {resource}"

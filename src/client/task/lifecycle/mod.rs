@@ -16,16 +16,21 @@
 //!   any ── StartOver (group restart) ──▶ … stopped if running … ──▶ Waiting
 //! ```
 //!
+//! A restart first waits in `Deregistering` until its services are out of the catalog; see `drain`.
+//!
 //! A kill is recorded in every state and overrides any other outcome. A task that the driver is
 //! still starting cannot be killed, so the kill follows the start.
 //!
 //! Pure: no I/O, clock or randomness.
+
+mod drain;
 
 use serde::{Deserialize, Serialize};
 use stead_model::allocation::TaskPhase;
 use stead_model::policy::RestartPolicy;
 use stead_model::{MonotonicTime, Nanos};
 
+pub(crate) use self::drain::RestartDrain;
 use super::event::{Exit, TaskEventKind};
 use super::restart::{ExitReason, OnSuccess, RestartDecision, RestartTracker};
 
@@ -57,6 +62,7 @@ enum State {
     Preparing,
     Starting,
     Running,
+    Deregistering { deadline: MonotonicTime, delay: Nanos },
     Delaying { until: MonotonicTime },
     Stopping { force_at: MonotonicTime },
     Backoff { until: MonotonicTime },
@@ -170,6 +176,7 @@ pub struct Lifecycle {
     config: LifecycleConfig,
     tracker: RestartTracker,
     rounds: u64,
+    drain: RestartDrain,
     /// Time when the previous agent sent the kill signal. It is not repeated, because many programs
     /// abort their graceful shutdown on a second signal.
     signaled_at: Option<MonotonicTime>,
@@ -185,7 +192,15 @@ impl Lifecycle {
     }
 
     fn at(state: State, config: LifecycleConfig, tracker: RestartTracker) -> Self {
-        Self { state, stop_reason: StopReason::None, config, tracker, rounds: 0, signaled_at: None }
+        Self {
+            state,
+            stop_reason: StopReason::None,
+            config,
+            tracker,
+            rounds: 0,
+            drain: RestartDrain::default(),
+            signaled_at: None,
+        }
     }
 
     /// Creates a task that was running under the previous agent and has been reattached. The driver
@@ -209,7 +224,7 @@ impl Lifecycle {
     pub fn resume(&mut self, now: StepClock) -> Vec<Action> {
         let is_restarting = matches!(self.stop_reason, StopReason::Again(_) | StopReason::Over);
         if self.state == State::Running && is_restarting {
-            self.send_signal(now)
+            self.begin_drain(now)
         } else {
             Vec::new()
         }
@@ -256,7 +271,10 @@ impl Lifecycle {
             State::Waiting | State::Preparing | State::Starting | State::Backoff { .. } => {
                 TaskPhase::Pending
             }
-            State::Running | State::Delaying { .. } | State::Stopping { .. } => TaskPhase::Running,
+            State::Running
+            | State::Deregistering { .. }
+            | State::Delaying { .. }
+            | State::Stopping { .. } => TaskPhase::Running,
             State::Dead { .. } => TaskPhase::Dead,
         }
     }
@@ -346,7 +364,10 @@ impl Lifecycle {
 
     fn on_exited(&mut self, exit: Exit, now: StepClock) -> Vec<Action> {
         match self.state {
-            State::Running | State::Delaying { .. } | State::Stopping { .. } => {}
+            State::Running
+            | State::Deregistering { .. }
+            | State::Delaying { .. }
+            | State::Stopping { .. } => {}
             State::Waiting
             | State::Preparing
             | State::Starting
@@ -391,7 +412,11 @@ impl Lifecycle {
         let abandons = match self.state {
             State::Waiting | State::Backoff { .. } => None,
             State::Preparing => Some(Action::Abandon),
-            State::Starting | State::Running | State::Delaying { .. } | State::Stopping { .. } => {
+            State::Starting
+            | State::Running
+            | State::Deregistering { .. }
+            | State::Delaying { .. }
+            | State::Stopping { .. } => {
                 return self.kill(Some(task_event), ShutdownDelay::Skip, now);
             }
             State::Dead { .. } => return Vec::new(),
@@ -446,8 +471,7 @@ impl Lifecycle {
     ) -> Vec<Action> {
         if self.stop_reason == StopReason::ForGood {
             // A second kill may skip the remaining shutdown delay.
-            let is_delaying = matches!(self.state, State::Delaying { .. });
-            return if is_delaying && delay == ShutdownDelay::Skip {
+            return if self.is_draining() && delay == ShutdownDelay::Skip {
                 self.send_signal(now)
             } else {
                 Vec::new()
@@ -456,7 +480,6 @@ impl Lifecycle {
         if matches!(self.state, State::Dead { .. }) {
             return Vec::new();
         }
-        let stopping = matches!(self.stop_reason, StopReason::Again(_) | StopReason::Over);
         self.stop_reason = StopReason::ForGood;
         let mut actions: Vec<Action> = because.into_iter().map(Action::Tell).collect();
         let timeout = self.config.kill_timeout;
@@ -467,30 +490,16 @@ impl Lifecycle {
                 self.state = State::Dead { failed: false };
                 actions.push(Action::Abandon);
             }
-            State::Starting | State::Dead { .. } => {}
-            State::Delaying { .. } | State::Stopping { .. } | State::Running if stopping => {}
-            State::Running | State::Delaying { .. } | State::Stopping { .. } => {
-                let wait = self.config.shutdown_delay;
-                if delay == ShutdownDelay::Observe && wait.0 > 0 {
-                    let until = now.time.plus(wait);
-                    self.state = State::Delaying { until };
-                    actions.push(Action::Tell(TaskEventKind::WaitingForShutdownDelay(wait)));
-                    actions.push(Action::WakeAt(until));
-                } else {
-                    actions.extend(self.send_signal(now));
-                }
+            State::Starting | State::Dead { .. } | State::Stopping { .. } => {}
+            State::Running | State::Deregistering { .. } | State::Delaying { .. }
+                if delay == ShutdownDelay::Skip =>
+            {
+                actions.extend(self.send_signal(now));
             }
+            // The restart in progress has the same steps.
+            State::Deregistering { .. } | State::Delaying { .. } => {}
+            State::Running => actions.extend(self.signal_after(self.config.shutdown_delay, now)),
         }
-        actions
-    }
-
-    fn restart(&mut self, reason: String, counted_as: ExitReason, now: StepClock) -> Vec<Action> {
-        if self.state != State::Running {
-            return Vec::new();
-        }
-        self.stop_reason = StopReason::Again(counted_as);
-        let mut actions = vec![Action::Tell(TaskEventKind::RestartSignaled(reason))];
-        actions.extend(self.send_signal(now));
         actions
     }
 
@@ -510,42 +519,11 @@ impl Lifecycle {
         vec![Action::Signal, Action::WakeAt(force_at)]
     }
 
-    fn restart_group(&mut self, reason: String, now: StepClock) -> Vec<Action> {
-        if self.stop_reason == StopReason::ForGood && !matches!(self.state, State::Dead { .. }) {
-            return Vec::new();
-        }
-        self.rounds += 1;
-        let task_event = Action::Tell(TaskEventKind::RestartSignaled(reason));
-        match self.state {
-            State::Waiting => Vec::new(),
-            State::Preparing => {
-                self.state = State::Waiting;
-                vec![task_event, Action::Abandon]
-            }
-            State::Starting => {
-                self.stop_reason = StopReason::Over;
-                vec![task_event]
-            }
-            State::Stopping { .. } => {
-                self.stop_reason = StopReason::Over;
-                vec![task_event]
-            }
-            State::Running | State::Delaying { .. } => {
-                self.stop_reason = StopReason::Over;
-                let mut actions = vec![task_event];
-                actions.extend(self.send_signal(now));
-                actions
-            }
-            State::Backoff { .. } | State::Dead { .. } => {
-                self.stop_reason = StopReason::None;
-                self.state = State::Waiting;
-                vec![task_event, Action::CountRestart]
-            }
-        }
-    }
-
     fn tick(&mut self, now: StepClock) -> Vec<Action> {
         match self.state {
+            State::Deregistering { deadline, .. } if now.time >= deadline => {
+                self.on_deregistered(now)
+            }
             State::Delaying { until } if now.time >= until => self.send_signal(now),
             State::Stopping { force_at } if now.time >= force_at => {
                 let retry_at = now.time.plus(FORCE_KILL_RETRY_INTERVAL);
@@ -556,7 +534,8 @@ impl Lifecycle {
                 self.state = State::Preparing;
                 vec![Action::Prepare]
             }
-            State::Delaying { until: at }
+            State::Deregistering { deadline: at, .. }
+            | State::Delaying { until: at }
             | State::Stopping { force_at: at }
             | State::Backoff { until: at } => vec![Action::WakeAt(at)],
             State::Waiting

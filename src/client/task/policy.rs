@@ -1,0 +1,44 @@
+//! Reads a task's restart and kill settings from its job.
+
+use stead_model::policy::RestartPolicy;
+use stead_model::{Allocation, JobType, Nanos};
+
+use super::lifecycle::{LifecycleConfig, RestartDrain};
+use super::prepare::TaskRef;
+use super::restart::OnSuccess;
+use crate::alloc::lifecycle::LifecycleHook;
+use crate::context::ClientContext;
+
+pub(super) fn lifecycle_config(
+    client: &ClientContext,
+    alloc: &Allocation,
+    task: &str,
+) -> LifecycleConfig {
+    let Ok(task_ref) = TaskRef::find(alloc, task) else {
+        return LifecycleConfig {
+            policy: RestartPolicy::default(),
+            on_success: OnSuccess::Complete,
+            kill_timeout: client.settings.max_kill_timeout,
+            shutdown_delay: Nanos::ZERO,
+        };
+    };
+    let hook = LifecycleHook::of(task_ref.task);
+    let is_long_running = hook == LifecycleHook::Main || hook.is_sidecar();
+    let on_success = match task_ref.job.kind {
+        JobType::Service | JobType::System if is_long_running => OnSuccess::Restart,
+        JobType::Service | JobType::System | JobType::Batch | JobType::Sysbatch => {
+            OnSuccess::Complete
+        }
+    };
+    LifecycleConfig {
+        policy: task_ref.task.restart_policy.clone(),
+        on_success,
+        kill_timeout: task_ref.task.kill_timeout.min(client.settings.max_kill_timeout),
+        shutdown_delay: task_ref.task.shutdown_delay,
+    }
+}
+
+pub(super) fn restart_drain(alloc: &Allocation, task: &str) -> RestartDrain {
+    let found = TaskRef::find(alloc, task);
+    found.map(|found| RestartDrain::of(found.group, found.task)).unwrap_or_default()
+}
