@@ -7,21 +7,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use reqwest::header::{HeaderMap, LOCATION};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, NoProxy, Proxy, Response, StatusCode, Url};
+use reqwest::{Client, NoProxy, Proxy, Response, StatusCode, Url};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
-use super::error;
+use super::proxy_env::{self, ProxyRule};
+use super::{error, self_signed, text_file};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_REDIRECTS: u32 = 10;
 
-/// Proxy and TLS settings for outbound requests. The default is no proxy and the system's CA
-/// certificates. Proxy variables in the agent's environment are ignored.
+/// Proxy and TLS settings for outbound requests. The default is the system's CA certificates, and
+/// the proxy in `HTTPS_PROXY` or `HTTP_PROXY`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HttpClientConfig {
-    /// PEM files with CA certificates to trust in addition to the system's.
+    /// PEM files with CA certificates or self-signed server certificates to trust in addition to
+    /// the system's.
     pub ca_certificates: Vec<PathBuf>,
-    /// Proxy URL.
+    /// Proxy URL, which overrides the environment. Empty means no proxy.
     pub proxy: Option<String>,
     /// Comma-separated hosts that bypass the proxy.
     pub no_proxy: Option<String>,
@@ -51,7 +55,7 @@ pub enum ClientBuildError {
     /// A certificate or the proxy URL is invalid.
     #[error("failed to configure TLS or the proxy")]
     Client(#[source] reqwest::Error),
-    /// The blocking task that builds the client panicked or was cancelled.
+    /// The TLS library rejected a certificate, or the task that builds the client was cancelled.
     #[error("failed to build the HTTP client: {0}")]
     Ended(String),
 }
@@ -151,32 +155,54 @@ impl HttpClientConfig {
         Ok(bytes)
     }
 
+    /// Returns the proxy for URLs of `scheme`, which is `http` or `https`.
+    pub fn proxy_for(&self, scheme: &str) -> Option<ProxyRule> {
+        let bypass = self.no_proxy.clone().unwrap_or_default();
+        match self.proxy.as_deref() {
+            Some("") => None,
+            Some(url) => Some(ProxyRule { url: url.to_owned(), bypass }),
+            None => proxy_env::rule(scheme, |name| std::env::var(name).ok())
+                .map(|rule| ProxyRule { bypass: format!("{},{bypass}", rule.bypass), ..rule }),
+        }
+    }
+
+    fn trusted_certificates(&self) -> Result<Vec<CertificateDer<'static>>, ClientBuildError> {
+        let mut trusted = Vec::new();
+        for path in &self.ca_certificates {
+            let failed = |source| ClientBuildError::File { path: path.clone(), source };
+            let pem = text_file::read_pem(path).map_err(failed)?;
+            for certificate in CertificateDer::pem_slice_iter(&pem) {
+                trusted.push(certificate.map_err(|error| failed(io::Error::other(error)))?);
+            }
+        }
+        Ok(trusted)
+    }
+
     fn build(&self, verify: TlsVerify, redirects: Policy) -> Result<Client, ClientBuildError> {
         // An error means that a provider is already installed, which is fine.
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
-        let mut extra = Vec::new();
-        for path in &self.ca_certificates {
-            let pem = std::fs::read(path)
-                .map_err(|source| ClientBuildError::File { path: path.clone(), source })?;
-            extra.extend(Certificate::from_pem_bundle(&pem).map_err(ClientBuildError::Client)?);
-        }
+        let trusted = self.trusted_certificates()?;
         let builder = Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
             .redirect(redirects)
             .no_proxy();
-        let builder = match verify {
-            TlsVerify::Certified => builder.tls_certs_merge(extra),
+        let mut builder = match verify {
+            TlsVerify::Certified if trusted.is_empty() => builder,
+            TlsVerify::Certified => builder.tls_backend_preconfigured(
+                self_signed::client_config(trusted)
+                    .map_err(|error| ClientBuildError::Ended(error.to_string()))?,
+            ),
             TlsVerify::Anybody => builder.tls_danger_accept_invalid_certs(true),
         };
-        let builder = match &self.proxy {
-            Some(proxy) => {
-                let none = self.no_proxy.as_deref().and_then(NoProxy::from_string);
-                builder.proxy(Proxy::all(proxy).map_err(ClientBuildError::Client)?.no_proxy(none))
-            }
-            None => builder,
-        };
+        for scheme in ["http", "https"] {
+            let Some(ProxyRule { url, bypass }) = self.proxy_for(scheme) else { continue };
+            let proxy = if scheme == "http" { Proxy::http(url) } else { Proxy::https(url) };
+            // The URL may contain a password.
+            let proxy = proxy.map_err(|error| ClientBuildError::Client(error.without_url()))?;
+            builder = builder.proxy(proxy.no_proxy(NoProxy::from_string(&bypass)));
+        }
         builder.build().map_err(ClientBuildError::Client)
     }
 }

@@ -11,6 +11,7 @@
 //! - `insecure_tls`: a TLS verifier that accepts any certificate.
 //! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
+//! - `proxy_env`: the proxy variables of the environment.
 //! - `remove_tree`: recursive removal of untrusted directory trees.
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
 //!   token.
@@ -30,7 +31,9 @@ pub mod insecure_tls;
 pub mod node_api_error;
 pub mod nss;
 pub mod open_files;
+pub mod proxy_env;
 pub mod remove_tree;
+mod self_signed;
 pub mod task_socket;
 pub mod tasks;
 pub mod text;

@@ -129,7 +129,7 @@ impl Repository {
             _key: key,
             secrets: secrets.filter(|secret| !secret.is_empty()).collect(),
             reference: options.reference.clone().unwrap_or_else(|| "HEAD".to_owned()),
-            no_proxy: options.http_config.no_proxy.clone(),
+            no_proxy: options.http_config.proxy_for(options.url.scheme()).map(|proxy| proxy.bypass),
             max_bytes: options.max_bytes,
             path,
             stop,
@@ -259,7 +259,8 @@ fn settings(options: &CloneOptions, repository: &Path) -> io::Result<Vec<(String
         setting("http.lowSpeedTime", "60"),
     ];
     let http_config = &options.http_config;
-    settings.extend(http_config.proxy.iter().map(|proxy| setting("http.proxy", proxy)));
+    settings
+        .extend(http_config.proxy_for(url.scheme()).map(|proxy| setting("http.proxy", &proxy.url)));
     settings.extend(options.insecure.then(|| setting("http.sslVerify", "false")));
     let header = |(name, value): (&String, &String)| {
         setting("http.extraHeader", &format!("{name}: {value}"))
