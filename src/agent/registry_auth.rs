@@ -1,8 +1,8 @@
 //! Reads a CLI user's registry credentials from docker's `config.json`, with the same lookup as the
-//! agent. Pure: no I/O, clock or randomness.
+//! agent.
 
 use anyhow::Context as _;
-use stead_image::{Auth, Reference, docker_login};
+use stead_image::{Auth, Login, Reference, docker_login, find_login, helper_login};
 
 /// Registry credentials: a username and password, or a token.
 #[derive(Default)]
@@ -32,7 +32,24 @@ pub fn from_docker_config(
     let reference: Reference = image.parse()?;
     let Reference::Registry(name) = reference else { return Ok(None) };
     let found = docker_login(config, name.registry());
-    Ok(match found.with_context(|| format!("registry {}", name.registry()))? {
+    Ok(credentials(found.with_context(|| format!("registry {}", name.registry()))?))
+}
+
+/// Like [`from_docker_config`], but also runs the credential helper that the file names.
+pub(crate) async fn resolve(
+    config: &[u8],
+    image: &str,
+) -> anyhow::Result<Option<RegistryCredentials>> {
+    let Reference::Registry(name) = image.parse()? else { return Ok(None) };
+    let found = find_login(config, name.registry());
+    Ok(credentials(match found.with_context(|| format!("registry {}", name.registry()))? {
+        Login::Stored(auth) => auth,
+        Login::Helper(helper) => helper_login(&helper, name.registry()).await?,
+    }))
+}
+
+fn credentials(auth: Auth) -> Option<RegistryCredentials> {
+    match auth {
         Auth::Configured | Auth::Anonymous => None,
         Auth::Basic { username, password } => {
             Some(RegistryCredentials { username, password, token: String::new() })
@@ -40,5 +57,5 @@ pub fn from_docker_config(
         Auth::Bearer(token) => {
             Some(RegistryCredentials { token, ..RegistryCredentials::default() })
         }
-    })
+    }
 }

@@ -45,6 +45,10 @@ pub(crate) struct Target {
     /// Digest of the pulled manifest, used to detect that the tag has moved in the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) manifest: Option<Digest>,
+    /// Digest that the registry reported for the tag: that of the index, if there is one. `None` if
+    /// it reports none, in which case a HEAD request cannot detect a change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reported: Option<Digest>,
 }
 
 /// Reason an image could not be removed.
@@ -276,7 +280,7 @@ mod tests {
     }
 
     fn target(id: &str) -> Target {
-        Target { image: digest(id), manifest: None }
+        Target { image: digest(id), manifest: None, reported: None }
     }
 
     fn sorted(mut layers: Vec<Layer>) -> Vec<Digest> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Deserializer};
 
 use super::digest::Digest;
+use super::go_json::{self, Go};
 
 /// Process defaults of an image. Missing and null fields are both read as empty, because builders
 /// differ.
@@ -37,44 +38,33 @@ pub(crate) struct Config {
     pub(crate) diff_ids: Vec<Digest>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct Raw {
-    #[serde(default)]
-    architecture: Option<String>,
-    #[serde(default)]
-    os: Option<String>,
-    #[serde(default)]
-    config: Option<RawProcess>,
-    #[serde(default)]
-    rootfs: Option<RawRootfs>,
+    architecture: String,
+    os: String,
+    config: Go<RawProcess>,
+    rootfs: Go<RawRootfs>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct RawRootfs {
-    #[serde(default, deserialize_with = "or_default")]
     diff_ids: Vec<Digest>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct RawProcess {
-    #[serde(deserialize_with = "or_default")]
-    env: Vec<String>,
-    #[serde(deserialize_with = "or_default")]
+    env: Vec<Option<String>>,
     entrypoint: StringOrArray,
-    #[serde(deserialize_with = "or_default")]
     cmd: StringOrArray,
-    #[serde(deserialize_with = "or_default")]
     working_dir: String,
-    #[serde(deserialize_with = "or_default")]
     user: String,
-    #[serde(deserialize_with = "or_default")]
     exposed_ports: KeySet,
-    #[serde(deserialize_with = "or_default")]
     volumes: KeySet,
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "go_json::string_map")]
     labels: BTreeMap<String, String>,
-    #[serde(deserialize_with = "or_default")]
     stop_signal: String,
 }
 
@@ -88,11 +78,11 @@ impl<'de> Deserialize<'de> for StringOrArray {
         #[serde(untagged)]
         enum Either {
             One(String),
-            Many(Vec<String>),
+            Many(Vec<Option<String>>),
         }
         Ok(match Either::deserialize(deserializer)? {
             Either::One(word) => Self(vec![word]),
-            Either::Many(words) => Self(words),
+            Either::Many(words) => Self(words.into_iter().map(Option::unwrap_or_default).collect()),
         })
     }
 }
@@ -108,21 +98,13 @@ impl<'de> Deserialize<'de> for KeySet {
     }
 }
 
-fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
-}
-
 impl Config {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, serde_json::Error> {
-        let raw: Raw = serde_json::from_slice(bytes)?;
-        let process = raw.config.unwrap_or_default();
+        let raw: Raw = go_json::from_slice(bytes)?;
+        let process = raw.config.0;
         Ok(Self {
             image: ImageConfig {
-                env: process.env,
+                env: process.env.into_iter().flatten().collect(),
                 entrypoint: process.entrypoint.0,
                 cmd: process.cmd.0,
                 working_dir: process.working_dir,
@@ -131,10 +113,10 @@ impl Config {
                 volumes: process.volumes.0,
                 labels: process.labels,
                 stop_signal: process.stop_signal,
-                architecture: raw.architecture.unwrap_or_default(),
-                os: raw.os.unwrap_or_default(),
+                architecture: raw.architecture,
+                os: raw.os,
             },
-            diff_ids: raw.rootfs.map(|rootfs| rootfs.diff_ids).unwrap_or_default(),
+            diff_ids: raw.rootfs.0.diff_ids,
         })
     }
 }
@@ -161,6 +143,17 @@ mod tests {
         assert_eq!(config.image.exposed_ports, BTreeSet::from(["80/tcp".to_owned()]));
         assert_eq!(config.image.volumes, BTreeSet::from(["/data".to_owned()]));
         assert_eq!(config.image.stop_signal, "SIGINT");
+    }
+
+    #[test]
+    fn keys_in_any_case_and_nulls_are_accepted() {
+        let text = br#"{"OS":"linux","Config":{"cmd":["a",null],"ENV":[null,"A=1"],
+            "labels":{"Key":null},"workingdir":"/srv"},"RootFS":null}"#;
+        let image = Config::parse(text).unwrap().image;
+        assert_eq!((image.os.as_str(), image.working_dir.as_str()), ("linux", "/srv"));
+        assert_eq!(image.cmd, ["a", ""]);
+        assert_eq!(image.env, ["A=1"]);
+        assert_eq!(image.labels["Key"], "");
     }
 
     #[test]

@@ -8,6 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
+use super::go_json::{self, Go};
+use super::reference::canonical_registry;
+
+/// Docker's user name for a password that is an OAuth 2 refresh token.
+pub(crate) const IDENTITY_TOKEN_USER: &str = "<token>";
+
 /// Authentication method for a registry.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub enum Auth {
@@ -48,11 +54,22 @@ pub enum CredentialsError {
     IdentityToken(String),
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// Source of the credentials for a registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Login {
+    /// The credentials themselves, or `Anonymous` if there are none.
+    Stored(Auth),
+    /// The name of the credential helper that has them.
+    Helper(String),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 struct Raw {
-    #[serde(default)]
-    auths: BTreeMap<String, Entry>,
+    auths: BTreeMap<String, Option<Go<Entry>>>,
+    #[serde(deserialize_with = "go_json::string_map")]
+    cred_helpers: BTreeMap<String, String>,
+    creds_store: String,
 }
 
 #[derive(Deserialize, Default)]
@@ -65,18 +82,40 @@ struct Entry {
     identitytoken: String,
 }
 
-/// Returns the credentials for `registry` in Docker's `config.json`, or `Anonymous` if there are
-/// none.
+/// Returns the password or bearer token for `registry` in Docker's `config.json`, or `Anonymous` if
+/// there is none. [`find_login`] also supports credential helpers and identity tokens.
 pub fn lookup(config: &[u8], registry: &str) -> Result<Auth, CredentialsError> {
-    let raw: Raw = serde_json::from_slice(config).map_err(CredentialsError::Json)?;
-    let Some((key, entry)) = raw.auths.into_iter().find(|(key, _)| host(key) == registry) else {
-        return Ok(Auth::Anonymous);
-    };
+    match find_login(config, registry)? {
+        Login::Stored(Auth::Basic { username, .. }) if username == IDENTITY_TOKEN_USER => {
+            Err(CredentialsError::IdentityToken(registry.to_owned()))
+        }
+        Login::Stored(auth) => Ok(auth),
+        Login::Helper(_) => Ok(Auth::Anonymous),
+    }
+}
+
+/// Finds the login for `registry` in Docker's `config.json`. As in Nomad, `auths` takes precedence
+/// over `credHelpers`, and that over `credsStore`.
+pub fn find_login(config: &[u8], registry: &str) -> Result<Login, CredentialsError> {
+    let raw: Raw = go_json::from_slice(config).map_err(CredentialsError::Json)?;
+    for (key, entry) in raw.auths.into_iter().filter(|(key, _)| host(key) == registry) {
+        let auth = stored_auth(key, entry.unwrap_or_default().0)?;
+        if auth != Auth::Anonymous {
+            return Ok(Login::Stored(auth));
+        }
+    }
+    let helper = raw.cred_helpers.into_iter().find(|(key, _)| host(key) == registry);
+    let helper = helper.map_or(raw.creds_store, |(_, helper)| helper);
+    Ok(if helper.is_empty() { Login::Stored(Auth::Anonymous) } else { Login::Helper(helper) })
+}
+
+fn stored_auth(key: String, entry: Entry) -> Result<Auth, CredentialsError> {
     if !entry.registrytoken.is_empty() {
         return Ok(Auth::Bearer(entry.registrytoken));
     }
     if !entry.identitytoken.is_empty() {
-        return Err(CredentialsError::IdentityToken(key));
+        let username = IDENTITY_TOKEN_USER.to_owned();
+        return Ok(Auth::Basic { username, password: entry.identitytoken });
     }
     if !entry.auth.is_empty() {
         let decoded =
@@ -96,10 +135,7 @@ pub fn lookup(config: &[u8], registry: &str) -> Result<Auth, CredentialsError> {
 /// Extracts the host from an `auths` key. Older Docker versions wrote URLs as keys.
 fn host(key: &str) -> &str {
     let rest = key.strip_prefix("https://").or_else(|| key.strip_prefix("http://")).unwrap_or(key);
-    match rest.split('/').next().unwrap_or(rest) {
-        "index.docker.io" | "registry-1.docker.io" => "docker.io",
-        host => host,
-    }
+    canonical_registry(rest.split('/').next().unwrap_or(rest))
 }
 
 #[cfg(test)]
@@ -112,7 +148,8 @@ mod tests {
         "token.example":{"registrytoken":"t"},
         "helper.example":{},
         "identity.example":{"identitytoken":"x"},
-        "broken.example":{"auth":"%"}},"credsStore":"pass","HttpHeaders":{"a":"b"}}"#;
+        "broken.example":{"auth":"%"}},"credsStore":"pass",
+        "credHelpers":{"cloud.example":"cloud","host:5000":"unused","public.example":""},"HttpHeaders":{"a":"b"}}"#;
 
     fn basic(username: &str, password: &str) -> Auth {
         Auth::Basic { username: username.to_owned(), password: password.to_owned() }
@@ -126,6 +163,16 @@ mod tests {
         assert_eq!(found("token.example"), Auth::Bearer("t".to_owned()));
         assert_eq!(found("helper.example"), Auth::Anonymous);
         assert_eq!(found("elsewhere.example"), Auth::Anonymous);
+    }
+
+    #[test]
+    fn helpers_cover_registries_without_stored_credentials() {
+        let found = |registry| find_login(CONFIG.as_bytes(), registry).unwrap();
+        assert_eq!(found("host:5000"), Login::Stored(basic("a", "b:c")));
+        assert_eq!(found("identity.example"), Login::Stored(basic("<token>", "x")));
+        assert_eq!(found("cloud.example"), Login::Helper("cloud".to_owned()));
+        assert_eq!(found("helper.example"), Login::Helper("pass".to_owned()));
+        assert_eq!(found("public.example"), Login::Stored(Auth::Anonymous));
     }
 
     #[test]

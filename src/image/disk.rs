@@ -9,6 +9,8 @@
 //!   layers/<diff id>/
 //!     diff/               the unpacked layer, an overlayfs lowerdir
 //!     layer.json          the layer size
+//!     implicit            directories that the archive does not list, separated by NUL
+//!   parents/<id>/         top layer that restores the attributes of such directories
 //!   empty/                lowerdir for images without layers
 //!   tmp/                  data being created or removed; emptied on the next open
 //! ```
@@ -18,9 +20,11 @@
 //! survive a power failure intact. Unreferenced layers may not: they are removed after a reboot,
 //! but kept after a process crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,6 +37,7 @@ use super::catalog::{Layer, Record, Target};
 use super::config::Config;
 use super::digest::Digest;
 use super::error::ImageError;
+use super::parents::{self, LayerDirs};
 
 const FORMAT: u32 = 1;
 
@@ -109,7 +114,7 @@ impl Disk {
             fs::create_dir_all(parent).map_err(failed("create", parent))?;
         }
         create_dir(root, 0o700)?;
-        for name in ["images", "layers", "tmp"] {
+        for name in ["images", "layers", "parents", "tmp"] {
             create_dir(&root.join(name), 0o700)?;
         }
         create_dir(&root.join("empty"), 0o755)?;
@@ -121,6 +126,31 @@ impl Disk {
 
     pub(crate) fn layer(&self, diff_id: &Digest) -> PathBuf {
         self.root.join("layers").join(diff_id.hex()).join("diff")
+    }
+
+    /// Returns the path of an image's additional top layer, which most images do not have.
+    pub(crate) fn parents(&self, id: &Digest) -> PathBuf {
+        self.root.join("parents").join(id.hex())
+    }
+
+    /// Creates the additional top layer if the image needs it. Returns whether it was created.
+    pub(crate) fn write_parents(&self, record: &Record) -> Result<bool, ImageError> {
+        let dirs = |layer: &Layer| {
+            let root = self.layer(&layer.diff_id);
+            let listed = fs::read(root.with_file_name("implicit")).unwrap_or_default();
+            let paths = listed.split(|byte| *byte == 0).filter(|path| !path.is_empty());
+            LayerDirs { root, implicit: paths.map(|path| OsStr::from_bytes(path).into()).collect() }
+        };
+        let plan = parents::plan(&record.layers.iter().map(dirs).collect::<Vec<_>>());
+        let to = self.parents(&record.id);
+        if plan.is_empty() || to.exists() {
+            return Ok(false);
+        }
+        let scratch = self.scratch()?;
+        let from = scratch.path.join("parents");
+        create_dir(&from, 0o755)?;
+        let created = parents::create(&plan, &from).and_then(|()| fs::rename(&from, &to));
+        created.map(|()| true).map_err(failed("create", &to))
     }
 
     pub(crate) fn empty_layer(&self) -> PathBuf {
@@ -153,6 +183,12 @@ impl Disk {
         }
         for layer in contents.records.iter().flat_map(|record| &record.layers) {
             on_disk.remove(&layer.diff_id);
+        }
+        for path in list_dir(&self.root.join("parents"))? {
+            let id = digest_from_file_name(&path);
+            if !contents.records.iter().any(|record| Some(record.id) == id) {
+                self.discard(&path)?;
+            }
         }
         contents.names = self.read_names();
         contents
@@ -231,7 +267,7 @@ impl Disk {
         Ok(Scratch { path })
     }
 
-    /// Atomically moves a directory from `layers` to `tmp`.
+    /// Atomically moves a directory to `tmp`.
     fn discard(&self, path: &Path) -> Result<PathBuf, ImageError> {
         let to = self.tmp().join(stead_sys::ids::uuid());
         fs::rename(path, &to).map_err(failed("remove", path))?;
@@ -243,18 +279,31 @@ impl Disk {
         self.discard(&self.root.join("layers").join(diff_id.hex()))
     }
 
-    /// Removes an image record, but not its layers.
-    pub(crate) fn remove_image(&self, id: &Digest) -> Result<(), ImageError> {
-        let path = self.image(id);
-        fs::remove_file(&path).map_err(failed("remove", &path))
+    /// Removes an image record, but not its layers. Returns a path to be passed to
+    /// [`Disk::sweep`], if the image had an additional top layer.
+    pub(crate) fn remove_image(&self, id: &Digest) -> Result<Option<PathBuf>, ImageError> {
+        let (path, parents) = (self.image(id), self.parents(id));
+        fs::remove_file(&path).map_err(failed("remove", &path))?;
+        parents.exists().then(|| self.discard(&parents)).transpose()
     }
 
     /// Moves a completed [`Staged`] layer into the store. Succeeds if the layer is already there.
-    pub(crate) fn publish_layer(&self, staged: &Staged, layer: &Layer) -> Result<(), ImageError> {
+    pub(crate) fn publish_layer(
+        &self,
+        staged: &Staged,
+        layer: &Layer,
+        implicit_dirs: &BTreeSet<PathBuf>,
+    ) -> Result<(), ImageError> {
         let json = to_json(&LayerFile { format: FORMAT, size: layer.size });
         let from = staged.scratch.path.join("layer");
         let path = from.join("layer.json");
         fs::write(&path, json).map_err(failed("write", &path))?;
+        if !implicit_dirs.is_empty() {
+            let paths: Vec<&[u8]> =
+                implicit_dirs.iter().map(|it| it.as_os_str().as_bytes()).collect();
+            let path = from.join("implicit");
+            fs::write(&path, paths.join(&0)).map_err(failed("write", &path))?;
+        }
         let to = self.root.join("layers").join(layer.diff_id.hex());
         match fs::rename(&from, &to) {
             Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => {

@@ -55,8 +55,8 @@ pub enum ImageError {
     #[error("image archive is larger than {most} bytes")]
     TooLong { most: u64 },
     #[error(
-        "not enough disk space for the image archive in `{path}`: {free} bytes are free, of \
-         which {reserve} are reserved"
+        "not enough disk space for the image in `{path}`: {free} bytes are free, of which \
+         {reserve} are reserved; hint: free disk space, for example with `stead image gc`"
     )]
     NoRoom { path: PathBuf, free: u64, reserve: u64 },
     #[error("pull of image `{image}` was cancelled because the agent is shutting down")]
@@ -76,7 +76,7 @@ impl ImageError {
     /// Classifies the error for the caller.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Registry { source, .. } => match source {
+            Self::Registry { source, .. } => match source.cause() {
                 RegistryError::NotFound { .. } => ErrorKind::NotFound,
                 RegistryError::Unauthorized { .. } => ErrorKind::Denied,
                 RegistryError::Unreachable { .. } | RegistryError::Tls { .. } => {
@@ -89,7 +89,7 @@ impl ImageError {
                 RegistryError::Credentials { .. } | RegistryError::File { .. } => {
                     ErrorKind::Invalid
                 }
-                RegistryError::Client(_) => ErrorKind::Internal,
+                RegistryError::Client(_) | RegistryError::Detailed { .. } => ErrorKind::Internal,
             },
             Self::Local {
                 source: LocalError::Open(..) | LocalError::NoSuchImage { .. }, ..

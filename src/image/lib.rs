@@ -25,29 +25,34 @@ mod credentials;
 mod digest;
 mod disk;
 mod error;
+mod go_json;
 mod layers;
 mod local;
 mod manifest;
 pub mod overlay;
+mod parents;
 mod path;
 mod progress;
 mod pull;
 mod reference;
 mod registry;
+mod reserve;
 mod store;
 pub mod tar;
 mod unpack;
 mod upload;
 
 pub use config::ImageConfig;
-pub use credentials::{Auth, CredentialsError, lookup as docker_login};
+pub use credentials::{Auth, CredentialsError, Login, find_login, lookup as docker_login};
 pub use digest::{Digest, DigestError};
 pub use error::ImageError;
 pub use layers::LayerError;
 pub use manifest::{Platform, PlatformError};
-pub use progress::{Event, Progress};
+pub use progress::{Event, Notice, Progress};
 pub use reference::{Name, Reference, ReferenceError};
-pub use registry::{RegistryConfig, RegistryError};
+pub use registry::{
+    HelperError, Mirror, MirrorError, RegistryConfig, RegistryError, RegistrySources, helper_login,
+};
 pub use store::{Image, PullPolicy, Removed, Request, Store, StoreConfig, Summary};
 pub use unpack::UnpackLimit;
 pub use upload::Upload;

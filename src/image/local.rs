@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
+use std::io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,10 @@ use serde::Deserialize;
 use stead_sys::fs::open_beneath;
 
 use super::digest::Digest;
+use super::go_json::Go;
+use super::layers::zstd_decoder;
 use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
+use super::reserve::DiskReserve;
 use super::upload::create_tmpfile;
 use crate::tar::{Entries, Kind, TarError};
 
@@ -22,6 +25,9 @@ pub(crate) const MAX_JSON_BYTES: u64 = 8 << 20;
 
 /// Maximum number of files in an image archive.
 const MAX_FILES: usize = 100_000;
+
+/// Bytes of a compressed archive that are written per charge to the disk reserve.
+const DECOMPRESS_STEP_BYTES: u64 = 1 << 20;
 
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 const CONTAINERD_NAME: &str = "io.containerd.image.name";
@@ -330,7 +336,9 @@ impl ArchiveSource {
     fn saved(&self) -> Result<Vec<DockerManifestEntry>, LocalError> {
         let path = "manifest.json";
         let bytes = self.bytes(path)?;
-        serde_json::from_slice(&bytes).map_err(|error| LocalError::Json(path.to_owned(), error))
+        let entries: Vec<Go<DockerManifestEntry>> = serde_json::from_slice(&bytes)
+            .map_err(|error| LocalError::Json(path.to_owned(), error))?;
+        Ok(entries.into_iter().map(|Go(entry)| entry).collect())
     }
 
     fn read_docker_image(&self, saved: &DockerManifestEntry) -> Result<LocalImage, LocalError> {
@@ -420,13 +428,20 @@ fn decompress(file: &File, scratch: &Path, max_bytes: u64) -> io::Result<Option<
     let read = file.read_at(&mut magic, 0)?;
     let mut reader: Box<dyn Read + '_> = match magic[..read] {
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(file)),
-        [0x28, 0xb5, 0x2f, 0xfd] => Box::new(zstd::stream::read::Decoder::new(file)?),
+        [0x28, 0xb5, 0x2f, 0xfd] => Box::new(zstd_decoder(BufReader::new(file))?),
         _ => return Ok(None),
     };
     let mut plain = create_tmpfile(scratch)?;
-    let copied = io::copy(&mut reader.by_ref().take(max_bytes), &mut plain)?;
-    if copied == max_bytes && reader.read(&mut [0])? > 0 {
-        return Err(io::Error::other(format!("unpacks to more than {max_bytes} bytes")));
+    let (reserve, mut copied) = (DiskReserve::default(), 0);
+    loop {
+        reserve.charge(&plain, DECOMPRESS_STEP_BYTES)?;
+        match io::copy(&mut reader.by_ref().take(DECOMPRESS_STEP_BYTES), &mut plain)? {
+            0 => break,
+            step => copied += step,
+        }
+        if copied > max_bytes {
+            return Err(io::Error::other(format!("unpacks to more than {max_bytes} bytes")));
+        }
     }
     plain.flush()?;
     Ok(Some(plain))

@@ -1,9 +1,10 @@
 //! OCI and Docker (schema 2) manifests and indexes, and platform selection.
 //! Pure: no I/O, clock or randomness.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::digest::Digest;
+use super::go_json::{self, Go};
 
 pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -24,11 +25,11 @@ pub(crate) struct Descriptor {
     #[serde(default)]
     pub(crate) media_type: String,
     pub(crate) digest: Digest,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "size_or_zero")]
     pub(crate) size: u64,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "go_platform")]
     pub(crate) platform: Option<Platform>,
-    #[serde(default, deserialize_with = "null_is_empty")]
+    #[serde(default, deserialize_with = "go_json::string_map")]
     pub(crate) annotations: std::collections::BTreeMap<String, String>,
 }
 
@@ -102,22 +103,27 @@ pub enum ManifestError {
 struct Raw {
     schema_version: Option<u32>,
     media_type: Option<String>,
-    config: Option<Descriptor>,
-    layers: Option<Vec<Descriptor>>,
-    manifests: Option<Vec<Descriptor>>,
+    config: Option<Go<Descriptor>>,
+    layers: Option<Vec<Go<Descriptor>>>,
+    manifests: Option<Vec<Go<Descriptor>>>,
 }
 
-fn null_is_empty<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: serde::Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+fn go_platform<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Platform>, D::Error> {
+    Go::deserialize(deserializer).map(|Go(platform)| Some(platform))
+}
+
+/// Some tools write -1 for an unknown size.
+fn size_or_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    i64::deserialize(deserializer).map(|size| size.try_into().unwrap_or(0))
+}
+
+fn descriptors(list: Option<Vec<Go<Descriptor>>>) -> Vec<Descriptor> {
+    list.into_iter().flatten().map(|Go(descriptor)| descriptor).collect()
 }
 
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
-        let raw: Raw = serde_json::from_slice(bytes).map_err(ManifestError::Json)?;
+        let raw: Raw = go_json::from_slice(bytes).map_err(ManifestError::Json)?;
         if raw.schema_version == Some(1) {
             return Err(ManifestError::Schema1);
         }
@@ -129,13 +135,13 @@ impl Manifest {
             Some(other) => return Err(ManifestError::MediaType(other.chars().take(128).collect())),
         };
         if is_index {
-            return Ok(Self::Index(raw.manifests.unwrap_or_default()));
+            return Ok(Self::Index(descriptors(raw.manifests)));
         }
-        let layers = raw.layers.unwrap_or_default();
+        let layers = descriptors(raw.layers);
         if layers.len() > MAX_LAYERS {
             return Err(ManifestError::Layers(layers.len()));
         }
-        let config = raw.config.ok_or(ManifestError::NoConfig)?;
+        let Go(config) = raw.config.ok_or(ManifestError::NoConfig)?;
         match config.media_type.as_str() {
             "application/vnd.oci.image.config.v1+json"
             | "application/vnd.docker.container.image.v1+json"
@@ -164,23 +170,35 @@ impl Platform {
         }
     }
 
+    /// Returns the architecture under its Go name, and the number of the variant.
+    fn normalized(&self) -> (&str, Option<u8>) {
+        let level = self.variant.as_deref().and_then(|it| it.trim_start_matches('v').parse().ok());
+        match self.architecture.as_str() {
+            "x86_64" | "x86-64" => ("amd64", level),
+            "i386" => ("386", level),
+            "aarch64" => ("arm64", level),
+            "armhf" => ("arm", Some(7)),
+            "armel" => ("arm", Some(6)),
+            other => (other, level),
+        }
+    }
+
     /// Scores an image built for `other` on this platform. Higher is better; `None` means
-    /// incompatible.
-    fn match_score(&self, other: &Self) -> Option<u8> {
-        if other.os != self.os || other.architecture != self.architecture {
+    /// incompatible. As in Docker, a 64-bit platform falls back to its 32-bit counterpart.
+    fn match_score(&self, other: &Self) -> Option<u16> {
+        if !other.os.eq_ignore_ascii_case(&self.os) {
             return None;
         }
-        let level = |variant: &Option<String>| {
-            variant
-                .as_deref()
-                .and_then(|text| text.strip_prefix('v'))
-                .and_then(|text| text.parse::<u8>().ok())
-        };
-        match (level(&self.variant), level(&other.variant)) {
-            (_, None) => Some(100),
-            (Some(ours), Some(theirs)) if theirs <= ours => Some(100 + theirs),
+        let ((ours, our_level), (theirs, their_level)) = (self.normalized(), other.normalized());
+        if ours != theirs {
+            let is_32_bit = matches!((ours, theirs), ("arm64", "arm") | ("amd64", "386"));
+            return is_32_bit.then(|| 10 + u16::from(their_level.unwrap_or(7)));
+        }
+        match (our_level.map(u16::from), their_level.map(u16::from)) {
+            (_, None) => Some(1000),
+            (Some(ours), Some(theirs)) if theirs <= ours => Some(1000 + theirs),
             // CPU support for higher x86-64 levels is not detected, so prefer the lowest level.
-            (None, Some(theirs)) => Some(100_u8.saturating_sub(theirs)),
+            (None, Some(theirs)) => Some(1000 - theirs),
             (Some(_), Some(_)) => None,
         }
     }
@@ -190,7 +208,7 @@ impl Platform {
         &self,
         entries: &'a [Descriptor],
     ) -> Result<&'a Descriptor, ManifestError> {
-        let mut best: Option<(u8, &Descriptor)> = None;
+        let mut best: Option<(u16, &Descriptor)> = None;
         for entry in entries {
             let match_score = match &entry.platform {
                 Some(platform) => self.match_score(platform),
@@ -286,6 +304,21 @@ mod tests {
             error,
             "index has no image for linux/s390x; available: linux/amd64/v3, windows/amd64"
         );
+    }
+
+    #[test]
+    fn a_64_bit_platform_falls_back_to_32_bits() {
+        let index = [
+            entry("linux", "arm", Some("v6")),
+            entry("linux", "arm", Some("v7")),
+            entry("linux", "386", None),
+            entry("linux", "aarch64", None),
+        ];
+        let arm64 = platform("arm64", Some("v8"));
+        assert_eq!(arm64.choose(&index).unwrap(), &index[3]);
+        assert_eq!(arm64.choose(&index[..3]).unwrap(), &index[1]);
+        assert_eq!(platform("amd64", None).choose(&index).unwrap(), &index[2]);
+        assert!(platform("arm", Some("v7")).choose(&index[2..]).is_err());
     }
 
     #[test]

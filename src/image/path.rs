@@ -39,7 +39,7 @@ pub enum PathError {
 }
 
 /// Splits a path into components. A leading `/` means the layer's root, as in other tar readers.
-/// `..` is rejected instead of resolved, because no legitimate image contains it.
+/// `..` is resolved lexically, as Go's `filepath.Clean` does, and must not leave the root.
 fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathError> {
     if path.is_empty() {
         return Err(PathError::Empty);
@@ -50,12 +50,16 @@ fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathError> {
     if path.contains(&0) {
         return Err(PathError::Zero);
     }
-    let parts = path.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b"."));
-    parts
-        .map(
-            |part| if part == b".." { Err(PathError::Escape) } else { Ok(OsStr::from_bytes(part)) },
-        )
-        .collect()
+    let mut parts = Vec::new();
+    for part in path.split(|byte| *byte == b'/') {
+        match part {
+            b"" | b"." => {}
+            b".." if parts.pop().is_some() || path.starts_with(b"/") => {}
+            b".." => return Err(PathError::Escape),
+            part => parts.push(OsStr::from_bytes(part)),
+        }
+    }
+    Ok(parts)
 }
 
 impl<'a> EntryPath<'a> {
@@ -121,7 +125,9 @@ mod tests {
             (".wh..wh.plnk", Ok(EntryPath::Ignored)),
             (".wh..wh.plnk/1.2", Ok(EntryPath::Ignored)),
             ("", Err(PathError::Empty)),
-            ("a/../b", Err(PathError::Escape)),
+            ("a/../b", entry("", "b")),
+            ("/../a/b/../c", entry("a", "c")),
+            ("a/../../b", Err(PathError::Escape)),
             ("..", Err(PathError::Escape)),
             ("a\0b", Err(PathError::Zero)),
             (".wh.", Err(PathError::Whiteout)),

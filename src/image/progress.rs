@@ -21,22 +21,51 @@ pub enum Event {
     Done(Digest),
 }
 
+/// A step of a pull that transfers no layer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice<'a> {
+    /// The registry or a credential helper has responded without an error.
+    Responded,
+    /// A request failed for this reason and will be retried.
+    Retrying(&'a str),
+    /// The store lacks the image that the reference resolves to, so it will be downloaded.
+    Outdated,
+}
+
+type NoticeListener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
+
 /// A progress callback. It is called from several threads and must not block.
 #[derive(Clone)]
-pub struct Progress(Option<Arc<dyn Fn(Event) + Send + Sync>>);
+pub struct Progress {
+    events: Option<Arc<dyn Fn(Event) + Send + Sync>>,
+    notices: Option<NoticeListener>,
+}
 
 impl Progress {
     /// Returns a `Progress` that discards all events.
     pub fn none() -> Self {
-        Self(None)
+        Self { events: None, notices: None }
     }
 
     pub fn new(listener: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(listener)))
+        Self { events: Some(Arc::new(listener)), notices: None }
+    }
+
+    /// Adds a listener for notices.
+    #[must_use]
+    pub fn with_notices(self, listener: impl Fn(Notice<'_>) + Send + Sync + 'static) -> Self {
+        Self { notices: Some(Arc::new(listener)), ..self }
+    }
+
+    pub(crate) fn notify(&self, notice: Notice<'_>) {
+        if let Some(listener) = &self.notices {
+            listener(notice);
+        }
     }
 
     pub(crate) fn emit(&self, event: Event) {
-        if let Some(listener) = &self.0 {
+        if let Some(listener) = &self.events {
             listener(event);
         }
     }
@@ -44,6 +73,10 @@ impl Progress {
 
 impl fmt::Debug for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Progress(with listener)" } else { "Progress(none)" })
+        f.write_str(if self.events.is_some() {
+            "Progress(with listener)"
+        } else {
+            "Progress(none)"
+        })
     }
 }

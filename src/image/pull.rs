@@ -12,9 +12,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::catalog::{Layer, Record, Target};
 use super::config::Config;
@@ -24,9 +25,10 @@ use super::error::ImageError;
 use super::layers::{self, Expected, LayerError};
 use super::local::{ArchiveSource, FileRange, LocalError, LocalImage, MAX_JSON_BYTES};
 use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
-use super::progress::{Event, Progress};
+use super::progress::{Event, Notice, Progress};
 use super::reference::{Name, Reference};
-use super::registry::{BlobReader, RegistryError, RemoteImage, SanitizedText};
+use super::registry::{BlobReader, RegistryError, RemoteImage};
+use super::reserve::ReserveReached;
 use super::store::{Image, Inner, Lease, Request, Store, blocking};
 
 /// Capacity, in chunks, of the channel between a download and its unpacking thread.
@@ -34,6 +36,8 @@ const CHUNK_CHANNEL_CAPACITY: usize = 32;
 /// Layers of one image that are requested concurrently. The store's semaphore limits the total
 /// across images.
 const MAX_CONCURRENT_LAYERS_PER_IMAGE: usize = 3;
+/// Maximum number of indexes between a tag and its image manifest.
+const MAX_INDEX_DEPTH: usize = 4;
 
 /// Local input that contains images.
 pub(crate) enum LocalInput {
@@ -45,6 +49,8 @@ pub(crate) enum LocalInput {
 /// The config of an image and the sources of its layers.
 struct PullPlan {
     manifest: Option<Digest>,
+    /// The digest that the registry reported for the tag.
+    reported: Option<Digest>,
     config: Vec<u8>,
     /// Base layer first.
     layers: Vec<LayerSource>,
@@ -57,19 +63,23 @@ enum LayerSource {
     Local(Option<Digest>, FileRange),
 }
 
-/// Resolves `request` at its source and pulls the image.
+/// Resolves `request` at its source and pulls the image. `guard` is the name's fetch lock, if the
+/// caller holds it.
 pub(crate) async fn pull(
     inner: &Arc<Inner>,
     request: &Request,
+    mut guard: Option<OwnedMutexGuard<()>>,
     progress: &Progress,
 ) -> Result<(Arc<Record>, Lease), ImageError> {
     let image = request.name();
     let platform = request.platform();
     let plan = match &request.reference {
-        Reference::Registry(name) => match from_registry(inner, &image, name, request).await? {
-            Resolution::Unchanged(record, lease) => return Ok((record, lease)),
-            Resolution::PullPlan(plan) => plan,
-        },
+        Reference::Registry(name) => {
+            match from_registry(inner, name, request, &mut guard, progress).await? {
+                Resolution::Unchanged(record, lease) => return Ok((record, lease)),
+                Resolution::PullPlan(plan) => plan,
+            }
+        }
         Reference::Layout { path, tag } | Reference::OciArchive { path, tag } => {
             let tag = tag.clone();
             let find = move |tree: &ArchiveSource| tree.oci_image(tag.as_deref(), &platform);
@@ -124,7 +134,13 @@ impl From<LocalImage> for PullPlan {
             .into_iter()
             .map(|(digest, range)| LayerSource::Local(digest, range))
             .collect();
-        Self { manifest: found.manifest, config: found.config, layers, loaded: false }
+        Self {
+            manifest: found.manifest,
+            reported: None,
+            config: found.config,
+            layers,
+            loaded: false,
+        }
     }
 }
 
@@ -148,6 +164,7 @@ where
             .map_err(|source| ImageError::Local { image: name, source })
     })
     .await
+    .map_err(|error| prefer_no_room(inner, error))
 }
 
 enum Resolution {
@@ -156,65 +173,83 @@ enum Resolution {
     PullPlan(PullPlan),
 }
 
+/// Resolves a reference in its registry. Takes the name's fetch lock, unless `guard` already holds
+/// it, once a HEAD request shows that the stored image is outdated.
 async fn from_registry(
     inner: &Arc<Inner>,
-    image: &str,
     name: &Name,
     request: &Request,
+    guard: &mut Option<OwnedMutexGuard<()>>,
+    progress: &Progress,
 ) -> Result<Resolution, ImageError> {
-    let to_error = |source: RegistryError| ImageError::Registry { image: image.to_owned(), source };
-    let manifest_error =
-        |source: ManifestError| ImageError::Manifest { image: image.to_owned(), source };
-    let remote = Arc::new(inner.registries.remote(name, &request.auth).await.map_err(to_error)?);
-    let bytes = manifest(&remote, name, name.digest()).await.map_err(to_error)?;
-    let mut digest = Digest::of(&bytes);
-    let mut parsed = Manifest::parse(&bytes).map_err(manifest_error)?;
-    if let Manifest::Index(entries) = &parsed {
-        digest = request.platform().choose(entries).map_err(manifest_error)?.digest;
+    let image = request.name();
+    let to_error = |source: RegistryError| ImageError::Registry { image: image.clone(), source };
+    let manifest_error = |source| ImageError::Manifest { image: image.clone(), source };
+    let remote = inner.registries.remote(name, &request.auth, progress).await.map_err(to_error)?;
+    let supports_head = inner.catalog().name(&image).is_some_and(|it| it.reported.is_some());
+    if supports_head && let Some(current) = remote.current_digest().await.map_err(to_error)? {
+        let unchanged = || find_unchanged(inner, &image, |target| target.reported == Some(current));
+        if guard.is_none() && unchanged().is_none() {
+            progress.notify(Notice::Outdated);
+            *guard = Some(inner.fetch_lock(image.clone()).await);
+        }
+        if let Some((record, lease)) = unchanged() {
+            return Ok(Resolution::Unchanged(record, lease));
+        }
     }
-    if let Some((record, lease)) = find_unchanged(inner, image, &digest) {
-        return Ok(Resolution::Unchanged(record, lease));
+    let fetched = remote.manifest(name.digest()).await.map_err(to_error)?;
+    let (mut digest, reported) = (Digest::of(&fetched.bytes), fetched.reported);
+    let mut parsed = Manifest::parse(&fetched.bytes).map_err(manifest_error)?;
+    for _ in 0..=MAX_INDEX_DEPTH {
+        if let Manifest::Index(entries) = &parsed {
+            digest = request.platform().choose(entries).map_err(manifest_error)?.digest;
+        }
+        let manifest = Some(digest);
+        if let Some((record, lease)) = find_unchanged(inner, &image, |it| it.manifest == manifest) {
+            // The index changes whenever the image of another platform does.
+            inner
+                .catalog()
+                .set_name(image.clone(), Target { image: record.id, manifest, reported });
+            if let Err(error) = inner.save_names().await {
+                tracing::warn!(image, %error, "failed to store the digest of an unchanged image");
+            }
+            return Ok(Resolution::Unchanged(record, lease));
+        }
+        if let Manifest::Image { config, layers } = parsed {
+            progress.notify(Notice::Outdated);
+            let config = remote.blob(&config, MAX_JSON_BYTES).await.map_err(to_error)?;
+            let remote = Arc::new(remote);
+            let layers = layers.into_iter().map(|it| LayerSource::Remote(Arc::clone(&remote), it));
+            let plan =
+                PullPlan { manifest, reported, config, layers: layers.collect(), loaded: false };
+            return Ok(Resolution::PullPlan(plan));
+        }
+        let fetched = remote.manifest(Some(&digest)).await.map_err(to_error)?;
+        parsed = Manifest::parse(&fetched.bytes).map_err(manifest_error)?;
     }
-    if matches!(parsed, Manifest::Index(_)) {
-        let bytes = manifest(&remote, name, Some(&digest)).await.map_err(to_error)?;
-        parsed = Manifest::parse(&bytes).map_err(manifest_error)?;
-    }
-    let Manifest::Image { config, layers } = parsed else {
-        return Err(manifest_error(ManifestError::MediaType("nested index".to_owned())));
-    };
-    let config = remote.blob(&config, MAX_JSON_BYTES).await.map_err(to_error)?;
-    let layers =
-        layers.into_iter().map(|layer| LayerSource::Remote(Arc::clone(&remote), layer)).collect();
-    Ok(Resolution::PullPlan(PullPlan { manifest: Some(digest), config, layers, loaded: false }))
+    Err(manifest_error(ManifestError::MediaType("deeply nested index".to_owned())))
 }
 
-async fn manifest(
-    remote: &RemoteImage,
-    name: &Name,
-    digest: Option<&Digest>,
-) -> Result<Vec<u8>, RegistryError> {
-    let bytes = remote.manifest(digest).await?;
-    let found = Digest::of(&bytes);
-    match digest {
-        Some(digest) if found != *digest => Err(RegistryError::Digest {
-            registry: name.registry().to_owned(),
-            source: SanitizedText::mismatch(digest, &found),
-        }),
-        Some(_) | None => Ok(bytes),
-    }
-}
-
-/// Returns the stored image, already pinned, if its name still resolves to `manifest`.
+/// Returns the stored image, already pinned, if `is_current` accepts the target of its name.
 fn find_unchanged(
     inner: &Arc<Inner>,
     image: &str,
-    manifest: &Digest,
+    is_current: impl Fn(&Target) -> bool,
 ) -> Option<(Arc<Record>, Lease)> {
-    let is_same = |target: &&Target| target.manifest == Some(*manifest);
-    let id = inner.catalog().name(image).filter(is_same)?.image;
+    let id = inner.catalog().name(image).filter(|target| is_current(target))?.image;
     let lease = inner.lease(id);
     let record = inner.catalog().image(&id).map(Arc::clone)?;
     inner.is_intact(&record).then_some((record, lease))
+}
+
+/// Replaces an error whose cause is the disk reserve.
+fn prefer_no_room(inner: &Inner, error: ImageError) -> ImageError {
+    match ReserveReached::find(&error) {
+        Some(ReserveReached { free, reserve }) => {
+            ImageError::NoRoom { path: inner.disk.tmp(), free, reserve }
+        }
+        None => error,
+    }
 }
 
 /// Protects layers from garbage collection until an image references them.
@@ -259,7 +294,10 @@ async fn install(
         let mut catalog = inner.catalog();
         catalog.add_image(Arc::clone(&record), now);
         for name in names {
-            catalog.set_name(name.clone(), Target { image: id, manifest: plan.manifest });
+            catalog.set_name(
+                name.clone(),
+                Target { image: id, manifest: plan.manifest, reported: plan.reported },
+            );
         }
     }
     inner.save_names().await?;
@@ -323,7 +361,7 @@ async fn write_record(
     };
     let (inner, record) = (Arc::clone(inner), Arc::clone(record));
     blocking(image, move || {
-        if must_sync {
+        if inner.disk.write_parents(&record)? || must_sync {
             inner.disk.sync()?;
         }
         inner.disk.write_image(&record, &config)
@@ -379,14 +417,17 @@ async fn unpack<R: Read + Send + 'static>(
 ) -> Result<(), ImageError> {
     let (inner, name, reporter) = (Arc::clone(inner), image.to_owned(), progress.clone());
     blocking(image, move || {
-        let to_error = |source| ImageError::Layer { image: name.clone(), layer: expected.diff_id, source: Box::new(source) };
+        let to_error = |source| {
+            let (image, layer) = (name.clone(), expected.diff_id);
+            prefer_no_room(&inner, ImageError::Layer { image, layer, source: Box::new(source) })
+        };
         let staged = Staged::new(inner.disk.scratch()?)?;
         let clone = |file: &File| file.try_clone().map_err(LayerError::Store).map_err(to_error);
         let (root, discard) = (clone(&staged.root)?, clone(&staged.discard)?);
-        let blob = ProgressReader { reader: blob, layer: expected.diff_id, progress: reporter.clone() };
+        let blob = ProgressReader { reader: blob, layer: expected.diff_id, progress: &reporter, inner: &inner };
         let unpacked = layers::unpack(blob, &expected, root, discard, inner.config.limit).map_err(to_error)?;
         let layer = Layer { diff_id: expected.diff_id, size: unpacked.size };
-        inner.disk.publish_layer(&staged, &layer)?;
+        inner.disk.publish_layer(&staged, &layer, &unpacked.implicit_dirs)?;
         inner.catalog().add_layer(layer);
         tracing::debug!(image = %name, layer = %layer.diff_id, size = layer.size, entries = unpacked.entries, "layer unpacked");
         reporter.emit(Event::Done(layer.diff_id));
@@ -396,15 +437,17 @@ async fn unpack<R: Read + Send + 'static>(
 }
 
 /// A reader that reports the bytes read as progress events.
-struct ProgressReader<R> {
+struct ProgressReader<'a, R> {
     reader: R,
     layer: Digest,
-    progress: Progress,
+    progress: &'a Progress,
+    inner: &'a Inner,
 }
 
-impl<R: Read> Read for ProgressReader<R> {
+impl<R: Read> Read for ProgressReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.reader.read(buffer)?;
+        self.inner.bytes_read.fetch_add(read as u64, Ordering::Relaxed);
         self.progress.emit(Event::Read { layer: self.layer, bytes: read as u64 });
         Ok(read)
     }

@@ -12,12 +12,12 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::digest::{Digest, DigestError};
 
-const DEFAULT_REGISTRY: &str = "docker.io";
+pub(crate) const DEFAULT_REGISTRY: &str = "docker.io";
 const DEFAULT_TAG: &str = "latest";
 
 /// A parsed image reference. `Display` prints the canonical form, so equivalent references print
@@ -89,6 +89,16 @@ impl Name {
 }
 
 impl Reference {
+    /// Returns the file or directory on the host that the reference names, if any.
+    pub fn host_path(&self) -> Option<&Path> {
+        match self {
+            Self::Layout { path, .. }
+            | Self::OciArchive { path, .. }
+            | Self::DockerArchive { path, .. } => Some(path),
+            Self::Registry(_) | Self::Id(_) => None,
+        }
+    }
+
     /// Whether the reference has the tag `latest` and no digest. Nomad always pulls such images
     /// again.
     pub fn is_latest(&self) -> bool {
@@ -193,21 +203,26 @@ fn parse_name(input: &str, text: &str) -> Result<Name, ReferenceError> {
 /// upper-case letter, or is `localhost`.
 fn split_registry(text: &str) -> (&str, &str) {
     match text.split_once('/') {
-        Some(("index.docker.io" | "registry-1.docker.io" | DEFAULT_REGISTRY, rest)) => {
-            (DEFAULT_REGISTRY, rest)
-        }
         Some((first, rest))
             if first.contains(['.', ':', '['])
                 || first == "localhost"
                 || first.chars().any(char::is_uppercase) =>
         {
-            (first, rest)
+            (canonical_registry(first), rest)
         }
         Some(_) | None => (DEFAULT_REGISTRY, text),
     }
 }
 
-fn is_registry(text: &str) -> bool {
+/// Maps the aliases of Docker Hub to its name in references.
+pub(crate) fn canonical_registry(host: &str) -> &str {
+    match host {
+        "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY,
+        host => host,
+    }
+}
+
+pub(crate) fn is_registry(text: &str) -> bool {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, port)) => {
             if address.parse::<std::net::Ipv6Addr>().is_err() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use super::manifest::Platform;
 use super::progress::Progress;
 use super::pull::LocalInput;
 use super::reference::Reference;
-use super::registry::{Registries, RegistryConfig};
+use super::registry::{Registries, RegistryConfig, RegistrySources};
 use super::unpack::UnpackLimit;
 use super::upload::Upload;
 
@@ -106,6 +107,8 @@ pub(crate) struct Inner {
     pub(crate) config: StoreConfig,
     pub(crate) registries: Registries,
     pub(crate) slots: Semaphore,
+    /// Bytes of layer blobs read since the store was opened.
+    pub(crate) bytes_read: AtomicU64,
     /// Never held across an await, or for I/O slower than a rename.
     catalog: Mutex<Catalog>,
     /// One lock per image or layer being fetched, to deduplicate concurrent fetches.
@@ -250,6 +253,15 @@ impl Store {
     /// Opens or creates the store in `dir` and removes files left by a crash. Fails if another
     /// process has it open.
     pub fn open(dir: &Path, config: StoreConfig) -> Result<Self, ImageError> {
+        Self::open_with(dir, config, RegistrySources::default())
+    }
+
+    /// Like [`Store::open`], with mirrors and a credential helper.
+    pub fn open_with(
+        dir: &Path,
+        config: StoreConfig,
+        sources: RegistrySources,
+    ) -> Result<Self, ImageError> {
         let disk = Disk::open(dir)?;
         let contents = disk.load()?;
         let mut catalog = Catalog::default();
@@ -270,13 +282,14 @@ impl Store {
             }
             Ok(_) | Err(_) => Disk::sweep(leftovers),
         }
-        let registries = Registries::new(config.registry.clone());
+        let registries = Registries::new(&config.registry, sources);
         Ok(Self {
             inner: Arc::new(Inner {
                 disk,
                 config,
                 registries,
                 slots: Semaphore::new(MAX_CONCURRENT_LAYERS),
+                bytes_read: AtomicU64::new(0),
                 catalog: Mutex::new(catalog),
                 fetching: Mutex::default(),
                 saved_names: Arc::default(),
@@ -302,14 +315,23 @@ impl Store {
         if request.policy == PullPolicy::Never || matches!(request.reference, Reference::Id(_)) {
             return Err(ImageError::NotPresent { image: name });
         }
-        let _guard = self.inner.fetch_lock(name).await;
+        // Checks of a stored image run concurrently, so that a slow one does not delay the others.
+        let is_check =
+            matches!(request.reference, Reference::Registry(_)) && self.find(request).is_some();
+        let guard = if is_check { None } else { Some(self.inner.fetch_lock(name).await) };
         // A concurrent pull may have finished while this one waited. `Always` still contacts the
         // registry, at the cost of one request.
         if let Some(image) = self.present(request) {
             return Ok(image);
         }
-        let (record, lease) = super::pull::pull(&self.inner, request, progress).await?;
+        let (record, lease) = super::pull::pull(&self.inner, request, guard, progress).await?;
         Ok(self.image(request.reference.clone(), &record, lease))
+    }
+
+    /// Returns the number of layer bytes that all pulls and loads have read. It grows for as long
+    /// as any of them makes progress.
+    pub fn bytes_read(&self) -> u64 {
+        self.inner.bytes_read.load(Ordering::Relaxed)
     }
 
     /// Returns the stored image for `reference` without pulling. Used to inspect an image, or to
@@ -351,6 +373,7 @@ impl Store {
         if layers.is_empty() {
             layers.push(self.inner.disk.empty_layer());
         }
+        layers.extend(Some(self.inner.disk.parents(&record.id)).filter(|path| path.is_dir()));
         Image {
             id: record.id,
             reference,
@@ -520,10 +543,10 @@ fn must_check_source(request: &Request) -> bool {
 /// Deletes image records and moves layers to `tmp`. The caller holds the catalog lock, so nothing
 /// can start using them meanwhile.
 fn apply_removal(disk: &Disk, removal: &Removal) -> Result<(Removed, Vec<PathBuf>), ImageError> {
-    for id in &removal.images {
-        disk.remove_image(id)?;
-    }
     let mut trash = Vec::new();
+    for id in &removal.images {
+        trash.extend(disk.remove_image(id)?);
+    }
     for layer in &removal.layers {
         trash.push(disk.remove_layer(&layer.diff_id)?);
     }

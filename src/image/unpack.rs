@@ -5,6 +5,7 @@
 //! As a result no `..`, absolute path, symlink or hard link target can reach outside the root, in
 //! any order of entries.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Write as _};
@@ -24,7 +25,9 @@ use nix::unistd::{Gid, Uid, fchown, fchownat, linkat, symlinkat};
 use stead_sys::fs::open_in_root;
 use xattr::FileExt as _;
 
+use super::parents::{MAX_IMPLICIT_DEPTH, MAX_IMPLICIT_DIRS};
 use super::path::{EntryPath, PathError};
+use super::reserve::{DiskReserve, INODE_BYTES};
 use crate::tar::{Entry, Extent, Kind};
 
 /// Limits on one layer, as protection against decompression bombs. The defaults are far above real
@@ -116,6 +119,9 @@ pub(crate) struct Unpacker {
     times: Vec<(PathBuf, (i64, u32))>,
     /// Approximate memory used by `times`, in bytes.
     times_bytes: usize,
+    /// Directories that were created as parents and have had no entry of their own.
+    implicit_dirs: BTreeSet<PathBuf>,
+    reserve: DiskReserve,
     buffer: Vec<u8>,
 }
 
@@ -134,7 +140,8 @@ impl Unpacker {
     /// same file system.
     pub(crate) fn new(root: File, discard: File) -> Self {
         let (times, buffer) = (Vec::new(), vec![0; 128 << 10]);
-        Self { root, discard, discarded: 0, times, times_bytes: 0, buffer }
+        let (implicit_dirs, reserve) = (BTreeSet::new(), DiskReserve::default());
+        Self { root, discard, discarded: 0, times, times_bytes: 0, implicit_dirs, reserve, buffer }
     }
 
     fn defer_mtime(&mut self, path: PathBuf, mtime: (i64, u32)) {
@@ -147,6 +154,7 @@ impl Unpacker {
 
     /// Writes one entry. File contents are read from `data`.
     pub(crate) fn entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<()> {
+        self.reserve.charge(&self.root, INODE_BYTES).map_err(EntryError::Create)?;
         match EntryPath::parse(&entry.path).map_err(EntryError::Path)? {
             EntryPath::Ignored => Ok(()),
             EntryPath::Root if entry.kind == Kind::Directory => {
@@ -165,7 +173,9 @@ impl Unpacker {
                 match entry.kind {
                     Kind::File => self.file(&fd, name, entry, data),
                     Kind::Directory => {
-                        self.defer_mtime(parent.join(name), entry.mtime);
+                        let path = parent.join(name);
+                        self.implicit_dirs.remove(&path);
+                        self.defer_mtime(path, entry.mtime);
                         self.create_directory(&fd, name, entry)
                     }
                     Kind::HardLink => self.hard_link(&fd, name, &entry.link),
@@ -177,8 +187,8 @@ impl Unpacker {
         }
     }
 
-    /// Applies the deferred directory mtimes.
-    pub(crate) fn finish(self) -> Result<()> {
+    /// Applies the deferred directory mtimes, and returns the implicit directories.
+    pub(crate) fn finish(self) -> Result<BTreeSet<PathBuf>> {
         for (path, mtime) in self.times.iter().rev() {
             let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
             // A later entry may have replaced the directory.
@@ -187,11 +197,11 @@ impl Unpacker {
                 futimens(&fd, &time, &time).map_err(at).map_err(EntryError::Attributes)?;
             }
         }
-        Ok(())
+        Ok(self.implicit_dirs)
     }
 
     /// Opens the directory `path` below the root, creating missing components.
-    fn directory(&self, path: &Path) -> Result<OwnedFd> {
+    fn directory(&mut self, path: &Path) -> Result<OwnedFd> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY;
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         match open_in_root(&self.root, path, flags, Mode::empty()) {
@@ -200,10 +210,14 @@ impl Unpacker {
         }
         let mut existing = PathBuf::new();
         let mut parent = self.root.as_fd().try_clone_to_owned().map_err(EntryError::Parent)?;
-        for part in path.components() {
+        for (depth, part) in path.components().enumerate() {
             existing.push(part);
             parent = match open_in_root(&self.root, &existing, flags, Mode::empty()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.reserve.charge(&self.root, INODE_BYTES).map_err(EntryError::Create)?;
+                    if depth < MAX_IMPLICIT_DEPTH && self.implicit_dirs.len() < MAX_IMPLICIT_DIRS {
+                        self.implicit_dirs.insert(existing.clone());
+                    }
                     create_parent(&parent, part.as_os_str()).map_err(at)
                 }
                 other => other,
@@ -251,13 +265,21 @@ impl Unpacker {
             openat(parent, name, flags, Mode::from_bits_truncate(0o600))
         })?;
         let mut file = File::from(fd);
+        let charge = |bytes: &[u8]| self.reserve.charge(&self.root, bytes.len() as u64);
         match &entry.map {
-            None => copy(data, &mut self.buffer, |bytes| file.write_all(bytes))?,
+            None => {
+                copy(data, &mut self.buffer, |bytes| {
+                    charge(bytes).and_then(|()| file.write_all(bytes))
+                })?;
+            }
             Some(map) => {
                 for Extent { offset, length } in map {
+                    // A short extent still occupies a block.
+                    self.reserve.charge(&self.root, INODE_BYTES).map_err(EntryError::Write)?;
                     let mut at = *offset;
                     let mut extent_data = data.by_ref().take(*length);
                     copy(&mut extent_data, &mut self.buffer, |bytes| {
+                        charge(bytes)?;
                         let written = file.write_all_at(bytes, at);
                         at += bytes.len() as u64;
                         written

@@ -26,12 +26,13 @@ pub(in crate::cli) struct LoginArgs {
 
 impl LoginArgs {
     /// Returns the request's `Auth` field, or `None` to use the agent's configured credentials.
-    pub(super) fn auth(&self, image: &str) -> Result<Option<Value>, Failure> {
+    pub(super) async fn auth(&self, image: &str) -> Result<Option<Value>, Failure> {
         if let Some(path) = &self.auth {
             let context = format!("failed to read {}", path.display());
             let config =
                 text_file::read(path).map_err(|error| Failure::with_context(&context, &error))?;
-            let found = registry_auth::from_docker_config(config.as_bytes(), image)
+            let found = registry_auth::resolve(config.as_bytes(), image)
+                .await
                 .map_err(|error| Failure::new(format!("{context}: {error:#}")))?;
             let missing = || {
                 Failure::new(format!(

@@ -43,7 +43,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if let Some(platform) = &args.platform {
         request["Platform"] = platform.as_str().into();
     }
-    if let Some(auth) = args.login.auth(&args.image)? {
+    if let Some(auth) = args.login.auth(&args.image).await? {
         connection.warn_if_unencrypted("the registry password");
         request["Auth"] = auth;
     }

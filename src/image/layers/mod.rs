@@ -5,16 +5,21 @@
 //! ```
 //!
 //! Compression is detected from the magic bytes, because media types are unreliable. Each layer
-//! runs on one blocking thread and buffers only a few hundred kilobytes.
+//! runs on one blocking thread and buffers only a few hundred kilobytes and the decoder's window.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::path::PathBuf;
 
 use super::digest::{Digest, HashingReader};
 use super::unpack::{EntryError, UnpackLimit, Unpacker};
 use crate::tar::{Entries, TarError};
 
 const BUFFER_BYTES: usize = 256 << 10;
+
+/// Maximum zstd window, as a power of two: 512 MiB, as in Go's decoder.
+const MAX_ZSTD_WINDOW_LOG: u32 = 29;
 
 /// The compression ratio limit applies only above this uncompressed size.
 const RATIO_CHECK_THRESHOLD_BYTES: u64 = 1 << 30;
@@ -29,11 +34,13 @@ pub(crate) struct Expected {
 }
 
 /// Statistics of an unpacked layer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unpacked {
     /// Uncompressed size in bytes.
     pub(crate) size: u64,
     pub(crate) entries: u64,
+    /// Directories that the archive uses without listing them.
+    pub(crate) implicit_dirs: BTreeSet<PathBuf>,
 }
 
 /// Failure to unpack a layer.
@@ -114,6 +121,15 @@ impl<R: Read> Read for SizeLimitedReader<R> {
     }
 }
 
+/// Returns a decoder that also accepts the large windows of `zstd --long`.
+pub(crate) fn zstd_decoder<R: BufRead>(
+    reader: R,
+) -> io::Result<zstd::stream::read::Decoder<'static, R>> {
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(reader)?;
+    decoder.window_log_max(MAX_ZSTD_WINDOW_LOG)?;
+    Ok(decoder)
+}
+
 impl<R: Read> Decoder<R> {
     fn new(mut blob: HashingReader<SizeLimitedReader<R>>) -> io::Result<Self> {
         let mut head = Vec::with_capacity(4);
@@ -125,7 +141,7 @@ impl<R: Read> Decoder<R> {
             [0x1f, 0x8b, ..] => Self::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(blob))),
             // A zstd frame, or a skippable frame that may precede it.
             [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-                Self::Zstd(Box::new(zstd::stream::read::Decoder::with_buffer(blob)?))
+                Self::Zstd(Box::new(zstd_decoder(blob)?))
             }
             _ => Self::Plain(Box::new(blob)),
         })
@@ -187,13 +203,13 @@ pub(crate) fn unpack<R: Read>(
     let mut entries = Entries::new(BufReader::with_capacity(BUFFER_BYTES, inflated));
     let written = write_all(&mut entries, Unpacker::new(root, discard), limit, stated);
     let stream = entries.get_mut();
-    match written.and_then(|count| {
+    match written.and_then(|written| {
         // Bytes after the end of the archive count towards the digests.
         io::copy(stream, &mut io::sink())
             .map_err(|error| classify_read_error(error, limit, stated))?;
-        Ok(count)
+        Ok(written)
     }) {
-        Ok(count) => {
+        Ok((entries, implicit_dirs)) => {
             let inflated = stream.get_ref();
             verify_blob(&inflated.get_ref().decoder, expected)?;
             if inflated.digest() != expected.diff_id {
@@ -202,7 +218,7 @@ pub(crate) fn unpack<R: Read>(
                     diff_id: expected.diff_id,
                 });
             }
-            Ok(Unpacked { size: inflated.bytes(), entries: count })
+            Ok(Unpacked { size: inflated.bytes(), entries, implicit_dirs })
         }
         Err(error) => Err(prefer_digest_mismatch(error, stream, expected)),
     }
@@ -236,12 +252,13 @@ fn verify_blob<R: Read>(decoder: &Decoder<R>, expected: &Expected) -> Result<(),
     }
 }
 
+/// Returns the number of entries and the implicit directories.
 fn write_all<R: Read>(
     entries: &mut Entries<R>,
     mut unpacker: Unpacker,
     limit: UnpackLimit,
     stated: Option<u64>,
-) -> Result<u64, LayerError> {
+) -> Result<(u64, BTreeSet<PathBuf>), LayerError> {
     let (mut count, mut bytes) = (0, 0_u64);
     let name = |path: &[u8]| {
         String::from_utf8_lossy(&path[..path.len().min(512)]).escape_debug().to_string()
@@ -262,8 +279,8 @@ fn write_all<R: Read>(
             source => LayerError::Entry { path: name(&entry.path), source },
         })?;
     }
-    unpacker.finish().map_err(|source| LayerError::Entry { path: ".".to_owned(), source })?;
-    Ok(count)
+    let finished = unpacker.finish();
+    Ok((count, finished.map_err(|source| LayerError::Entry { path: ".".to_owned(), source })?))
 }
 
 fn classify_tar_error(error: TarError, limit: UnpackLimit, stated: Option<u64>) -> LayerError {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use proptest::prelude::*;
 use stead_sys::error::chain;
@@ -386,7 +386,7 @@ fn digests_and_size_are_verified() {
     for blob in [&plain, &gzip, &zstd] {
         let right = Expected { blob: Some((Digest::of(blob), blob.len() as u64)), diff_id };
         let unpacked = Fixture::new().unpack(blob, &right, UnpackLimit::default()).unwrap();
-        assert_eq!(unpacked, Unpacked { size: plain.len() as u64, entries: 1 });
+        assert_eq!((unpacked.size, unpacked.entries), (plain.len() as u64, 1));
         let wrong = Expected { blob: Some((Digest::of(b"other"), blob.len() as u64)), diff_id };
         let error = Fixture::new().unpack(blob, &wrong, UnpackLimit::default()).unwrap_err();
         assert!(matches!(error, LayerError::Digest { .. }), "{error}");

@@ -6,8 +6,8 @@
 pub(super) enum Challenge {
     /// User name and password.
     Basic,
-    /// A bearer token for `service`, issued at the URL `realm`.
-    Bearer { realm: String, service: Option<String> },
+    /// A bearer token for `service` and `scope`, issued at the URL `realm`.
+    Bearer { realm: String, service: Option<String>, scope: Option<String> },
 }
 
 impl Challenge {
@@ -33,15 +33,16 @@ impl Challenge {
         if !scheme.eq_ignore_ascii_case("bearer") {
             return None;
         }
-        let (mut realm, mut service) = (None, None);
+        let (mut realm, mut service, mut scope) = (None, None, None);
         for (key, value) in parameters(rest) {
             match key.to_ascii_lowercase().as_str() {
                 "realm" => realm = Some(value),
                 "service" => service = Some(value),
+                "scope" => scope = Some(value),
                 _ => {}
             }
         }
-        Some(Self::Bearer { realm: realm?, service })
+        Some(Self::Bearer { realm: realm?, service, scope })
     }
 }
 
@@ -84,17 +85,23 @@ mod tests {
     use super::*;
 
     fn bearer(realm: &str, service: Option<&str>) -> Challenge {
-        Challenge::Bearer { realm: realm.to_owned(), service: service.map(str::to_owned) }
+        Challenge::Bearer {
+            realm: realm.to_owned(),
+            service: service.map(str::to_owned),
+            scope: None,
+        }
     }
 
     #[test]
     fn challenges_are_read_as_registries_send_them() {
         let parse = |text: &str| Challenge::choose([text].into_iter());
         let hub = r#"Bearer realm="https://auth.example/token",service="registry.example",scope="repository:a/b:pull,push""#;
-        assert_eq!(
-            parse(hub),
-            Some(bearer("https://auth.example/token", Some("registry.example")))
-        );
+        let expected = Challenge::Bearer {
+            realm: "https://auth.example/token".to_owned(),
+            service: Some("registry.example".to_owned()),
+            scope: Some("repository:a/b:pull,push".to_owned()),
+        };
+        assert_eq!(parse(hub), Some(expected));
         let bare = r"bearer Realm=https://a.example/t";
         assert_eq!(parse(bare), Some(bearer("https://a.example/t", None)));
         let odd = r#"Bearer realm="a\"b" , service="c, d=e""#;

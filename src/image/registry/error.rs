@@ -3,11 +3,23 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::retry::{Failure, Recovery};
 use crate::credentials::CredentialsError;
 use crate::digest::Digest;
+use crate::go_json::{self, Go};
+
+/// Default messages of the distribution specification, which add nothing to the error.
+const GENERIC_MESSAGES: [&str; 5] = [
+    "authentication required",
+    "blob unknown to registry",
+    "manifest unknown",
+    "repository name not known to registry",
+    "requested access to the resource is denied",
+];
 
 /// Failure of a registry request.
 #[derive(Debug, thiserror::Error)]
@@ -26,8 +38,8 @@ pub enum RegistryError {
         source: SanitizedText,
     },
     #[error(
-        "registry `{registry}` is not trusted: add its CA certificate to the agent, or, if it \
-         has no TLS, set: client {{ insecure_registries = [\"{registry}\"] }}"
+        "registry `{registry}` is not trusted: add its certificate or its CA's to \
+         `client.registry_ca_files`, or, to skip verification or if it has no TLS, set: client {{ insecure_registries = [\"{registry}\"] }}"
     )]
     Tls {
         registry: String,
@@ -64,6 +76,23 @@ pub enum RegistryError {
     },
     #[error("failed to set up TLS")]
     Client(#[source] SanitizedText),
+    /// Another error, followed by the registry's own message or a similar detail.
+    #[error("{error}: {detail}")]
+    Detailed { error: Box<RegistryError>, detail: SanitizedText },
+}
+
+impl RegistryError {
+    /// Returns the error without the details of [`RegistryError::Detailed`].
+    pub fn cause(&self) -> &Self {
+        match self {
+            Self::Detailed { error, .. } => error.cause(),
+            error => error,
+        }
+    }
+
+    pub(super) fn with_detail(self, detail: &str) -> Self {
+        Self::Detailed { error: Box::new(self), detail: SanitizedText::from_text(detail) }
+    }
 }
 
 /// Text from a library or a remote server, truncated and stripped of control characters.
@@ -85,25 +114,49 @@ impl SanitizedText {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct ErrorResponse {
-    errors: Vec<ErrorEntry>,
+    errors: Vec<Go<ErrorEntry>>,
+    /// The message of Docker Hub's token service.
+    details: String,
+    /// The message of API gateways.
+    message: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct ErrorEntry {
-    #[serde(default)]
     code: String,
+    message: String,
 }
 
-/// Converts an error status and its response body to a `RegistryError`.
-pub(super) fn status_error(registry: &str, status: u16, text: &[u8]) -> RegistryError {
+/// Returns the first error of a response body. A body that is neither JSON nor HTML is the message.
+fn error_entry(body: &[u8]) -> ErrorEntry {
+    let message = match go_json::from_slice::<ErrorResponse>(body) {
+        Ok(response) => match response.errors.into_iter().next() {
+            Some(Go(entry)) => return entry,
+            None if response.details.is_empty() => response.message,
+            None => response.details,
+        },
+        Err(_) if body.trim_ascii_start().starts_with(b"<") => String::new(),
+        Err(_) => String::from_utf8_lossy(body).into_owned(),
+    };
+    ErrorEntry { code: String::new(), message }
+}
+
+/// Classifies an error status and its response body.
+pub(super) fn status_failure(
+    registry: &str,
+    status: u16,
+    body: &[u8],
+    retry_after: Option<Duration>,
+) -> Failure {
     let registry = registry.to_owned();
-    let body = serde_json::from_slice::<ErrorResponse>(text).ok();
-    let code = body.and_then(|body| Some(body.errors.into_iter().next()?.code));
-    match (status, code.as_deref().unwrap_or_default()) {
+    let ErrorEntry { code, message } = error_entry(body);
+    let mut error = match (status, code.as_str()) {
         (400..=499, "TOOMANYREQUESTS") => RegistryError::Busy { registry, status: 429 },
-        (429 | 500..=599, _) => RegistryError::Busy { registry, status },
+        (408 | 429 | 500..=599, _) => RegistryError::Busy { registry, status },
         (400..=499, "UNAUTHORIZED" | "DENIED") | (401 | 403, _) => {
             RegistryError::Unauthorized { registry }
         }
@@ -117,28 +170,52 @@ pub(super) fn status_error(registry: &str, status: u16, text: &[u8]) -> Registry
         )
         | (404, _) => RegistryError::NotFound { registry },
         _ => {
-            let text = String::from_utf8_lossy(text);
-            RegistryError::Answer {
-                registry,
-                source: SanitizedText::from_text(&format!("{status} {text}")),
-            }
+            let text = format!("{status} {}", String::from_utf8_lossy(body));
+            let source = SanitizedText::from_text(&text);
+            return RegistryError::Answer { registry, source }.into();
         }
+    };
+    let is_busy = matches!(error, RegistryError::Busy { .. });
+    let message = message.trim();
+    if !message.is_empty() && !GENERIC_MESSAGES.contains(&message) {
+        error = error.with_detail(message);
     }
+    // 501 and 505 report a missing feature, not an overload.
+    if !is_busy || matches!(status, 501 | 505) {
+        return error.into();
+    }
+    if let Some(delay) = retry_after {
+        error = error.with_detail(&format!("retry after {} s", delay.as_secs()));
+    }
+    Failure { error, recovery: Recovery::After(retry_after.unwrap_or_default()) }
 }
 
-/// Converts a transport failure (no response, or a truncated one) to a `RegistryError`.
-pub(super) fn transport_error(registry: &str, error: reqwest::Error) -> RegistryError {
+/// Classifies a transport failure: no response, or a truncated one.
+pub(super) fn transport_failure(registry: &str, error: reqwest::Error) -> Failure {
     let registry = registry.to_owned();
     // The URL may contain a signature.
     let error = error.without_url();
     let source = SanitizedText::new(&error);
-    if is_tls(&error) {
-        RegistryError::Tls { registry, source }
-    } else if error.is_redirect() || error.is_builder() {
-        RegistryError::Answer { registry, source }
-    } else {
-        RegistryError::Unreachable { registry, source }
+    if error.is_builder() {
+        return RegistryError::Answer { registry, source }.into();
     }
+    if error.is_connect() && is_tls(&error) {
+        // An overloaded server can close the connection during the handshake.
+        let error = RegistryError::Tls { registry, source };
+        return Failure { error, recovery: Recovery::IfReachedBefore };
+    }
+    let is_transient = if error.is_connect() { is_reset(&error) } else { !error.is_timeout() };
+    let recovery =
+        if is_transient { Recovery::After(Duration::ZERO) } else { Recovery::IfReachedBefore };
+    Failure { error: RegistryError::Unreachable { registry, source }, recovery }
+}
+
+fn is_reset(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes.filter_map(|error| error.downcast_ref::<io::Error>()).any(|error| {
+        error.kind() == io::ErrorKind::ConnectionReset
+            || error.get_ref().is_some_and(|inner| is_reset(inner))
+    })
 }
 
 /// Whether any error in the chain is a certificate or TLS protocol failure.
@@ -161,4 +238,31 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
         next = error.source();
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn registry_message_is_reported_unless_it_is_generic() {
+        let text = |status, body: &str| {
+            status_failure("r", status, body.as_bytes(), None).error.to_string()
+        };
+        let limit = r#"{"errors":[{"code":"TOOMANYREQUESTS","message":"log in\u001b"}]}"#;
+        assert_eq!(text(403, limit), "registry `r` is busy: HTTP status 429: log in ");
+        assert!(text(401, r#"{"details":"wrong password"}"#).ends_with(": wrong password"));
+        assert!(text(503, "maintenance\n").ends_with("503: maintenance"));
+        assert!(text(502, "<html>Bad Gateway</html>").ends_with("502"));
+        let unknown = r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#;
+        assert_eq!(text(404, unknown), "not found in registry `r`");
+    }
+
+    #[test]
+    fn only_overload_is_retried() {
+        let delay = Duration::from_secs(3);
+        let recovery = |status| status_failure("r", status, b"", Some(delay)).recovery;
+        assert_eq!([408, 429, 500, 503].map(recovery), [Recovery::After(delay); 4]);
+        assert_eq!([400, 401, 404, 501].map(recovery), [Recovery::Never; 4]);
+    }
 }

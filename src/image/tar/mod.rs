@@ -227,14 +227,14 @@ impl<R: Read> Entries<R> {
         Ok(true)
     }
 
-    /// Skips the rest of the current entry.
+    /// Skips the rest of the current entry. As in Go, the archive may end in an entry's padding.
     fn skip(&mut self) -> Result<(), TarError> {
-        let amount = self.remaining.saturating_add(self.padding);
-        self.remaining = 0;
+        let data = std::mem::take(&mut self.remaining);
+        let amount = data.saturating_add(self.padding);
         self.padding = 0;
         let skipped = (self.skip_bytes)(&mut self.reader, amount).map_err(TarError::Read)?;
         self.position = self.position.saturating_add(skipped);
-        if skipped < amount { Err(TarError::Truncated) } else { Ok(()) }
+        if skipped < data { Err(TarError::Truncated) } else { Ok(()) }
     }
 
     fn begin(&mut self, size: u64) {

@@ -122,6 +122,7 @@ fn errors_report_the_offset() {
     let good = block(header(EntryType::Regular, "a", 600), &[1; 600]);
     assert!(matches!(read(&good[..700]), Err(TarError::Truncated)));
     assert!(matches!(read(&good[..100]), Err(TarError::Truncated)));
+    assert_eq!(read(&good[..1112]).unwrap().len(), 1, "the last padding is optional");
     let mut flipped = good.clone();
     flipped[3] ^= 1;
     assert!(matches!(read(&flipped), Err(TarError::Checksum { at: 0 })));

@@ -1,7 +1,7 @@
 //! A scriptable fake registry that can serve wrong content, drop connections, stall and record
 //! requests.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use tokio::io::{
@@ -15,6 +15,7 @@ use super::fixture::{TestImage, digest};
 /// The response for one path.
 #[derive(Clone, Default)]
 pub(super) struct Response {
+    /// 0 closes the connection instead.
     pub(super) status: u16,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Vec<u8>,
@@ -30,11 +31,18 @@ impl Response {
     pub(super) fn ok(body: impl Into<Vec<u8>>) -> Self {
         Self { status: 200, body: body.into(), ..Self::default() }
     }
+
+    /// Closes the connection without a response.
+    pub(super) fn reset() -> Self {
+        Self::default()
+    }
 }
 
 #[derive(Default)]
 struct Shared {
     responses: Mutex<HashMap<String, Response>>,
+    /// Responses that are sent once each, before the one in `responses`.
+    queued: Mutex<HashMap<String, VecDeque<Response>>>,
     /// The requests received so far.
     recorded: Mutex<Vec<RecordedRequest>>,
     /// The required `Authorization` value, and the challenge to send without it.
@@ -43,7 +51,9 @@ struct Shared {
 
 #[derive(Debug, Clone)]
 pub(super) struct RecordedRequest {
+    pub(super) method: String,
     pub(super) path: String,
+    pub(super) body: String,
     pub(super) range: Option<String>,
     pub(super) authorization: Option<String>,
 }
@@ -95,6 +105,18 @@ impl FakeRegistry {
         self.shared.responses.lock().unwrap().insert(path.into(), response);
     }
 
+    /// Queues a response for one request.
+    pub(super) fn respond_once(&self, path: impl Into<String>, response: Response) {
+        self.shared.queued.lock().unwrap().entry(path.into()).or_default().push_back(response);
+    }
+
+    /// Returns the distinct `Authorization` values received.
+    pub(super) fn authorizations(&self) -> Vec<String> {
+        let recorded = self.shared.recorded.lock().unwrap();
+        let values = recorded.iter().filter_map(|request| request.authorization.clone());
+        values.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     /// Serves a correct copy of an image.
     pub(super) fn serve_image(&self, repository: &str, tag: &str, image: &TestImage) {
         let media_type = ("Content-Type", "application/vnd.oci.image.manifest.v1+json".to_owned());
@@ -132,7 +154,9 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: Arc<Shared>
     let mut stream = BufReader::new(stream);
     while let Some(recorded) = head(&mut stream).await {
         shared.recorded.lock().unwrap().push(recorded.clone());
-        let path = recorded.path.split('?').next().unwrap_or_default().to_owned();
+        // A request to a proxy has a whole URL.
+        let start = recorded.path.find("/v2/").unwrap_or(0);
+        let path = recorded.path[start..].split('?').next().unwrap_or_default().to_owned();
         let guard = shared.guard.lock().unwrap().clone();
         let mut response =
             shared.responses.lock().unwrap().get(&path).cloned().unwrap_or_else(|| Response {
@@ -152,7 +176,9 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: Arc<Shared>
         if response.break_after.is_some() {
             shared.responses.lock().unwrap().get_mut(&path).unwrap().break_after = None;
         }
-        if respond(&mut stream, &recorded, response).await.is_err() {
+        let queued = shared.queued.lock().unwrap().get_mut(&path).and_then(VecDeque::pop_front);
+        let response = queued.unwrap_or(response);
+        if response.status == 0 || respond(&mut stream, &recorded, response).await.is_err() {
             return;
         }
     }
@@ -164,20 +190,26 @@ async fn head<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> Option<Recorde
         return None;
     }
     let mut recorded = RecordedRequest {
+        method: line.split(' ').next()?.to_owned(),
         path: line.split(' ').nth(1)?.to_owned(),
+        body: String::new(),
         range: None,
         authorization: None,
     };
+    let mut length = 0;
     loop {
         let mut line = String::new();
         stream.read_line(&mut line).await.ok()?;
-        let Some((name, value)) = line.trim_end().split_once(": ") else { return Some(recorded) };
+        let Some((name, value)) = line.trim_end().split_once(": ") else { break };
         match name.to_ascii_lowercase().as_str() {
             "range" => recorded.range = Some(value.to_owned()),
             "authorization" => recorded.authorization = Some(value.to_owned()),
+            "content-length" => length = value.parse().ok()?,
             _ => {}
         }
     }
+    (&mut *stream).take(length).read_to_string(&mut recorded.body).await.ok()?;
+    Some(recorded)
 }
 
 async fn respond<S>(
@@ -207,6 +239,9 @@ where
         }
     }
     stream.write_all(format!("{head}\r\n").as_bytes()).await?;
+    if recorded.method == "HEAD" {
+        return stream.flush().await;
+    }
     if let Some(length) = response.break_after {
         stream.write_all(&body[..length]).await?;
         stream.flush().await?;

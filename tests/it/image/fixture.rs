@@ -68,9 +68,13 @@ impl Layer {
         self
     }
 
-    pub(super) fn dir(mut self, path: &str) -> Self {
+    pub(super) fn dir(self, path: &str) -> Self {
+        self.dir_with_mode(path, 0o755)
+    }
+
+    pub(super) fn dir_with_mode(mut self, path: &str, mode: u32) -> Self {
         self.0
-            .append_data(&mut Self::header(tar::EntryType::Directory, 0o755), path, [].as_slice())
+            .append_data(&mut Self::header(tar::EntryType::Directory, mode), path, [].as_slice())
             .unwrap();
         self
     }

@@ -4,8 +4,11 @@
 mod commands;
 mod fake;
 mod fixture;
+mod layers;
 mod local;
 mod overlay;
 mod pull;
 mod registry;
+mod resilience;
+mod sources;
 mod store;

@@ -21,7 +21,7 @@ use super::fixture::{
 };
 
 /// Returns an image with incompressible layers, large enough to interrupt halfway.
-fn image(seed: u8, layers: usize) -> TestImage {
+pub(super) fn image(seed: u8, layers: usize) -> TestImage {
     let data = |layer: usize| -> Vec<u8> {
         let mut state = (u64::from(seed) << 32) + layer as u64 + 1;
         let mut byte = || {
@@ -36,7 +36,7 @@ fn image(seed: u8, layers: usize) -> TestImage {
     TestImage::new((0..layers).map(layer).collect())
 }
 
-fn test(body: impl AsyncFnOnce()) {
+pub(super) fn test(body: impl AsyncFnOnce()) {
     if require_root() {
         runtime().block_on(body());
     }
@@ -654,7 +654,7 @@ fn registry_is_trusted_through_a_configured_ca() {
 
 /// Re-runs itself in a child process with proxy variables set.
 #[test]
-fn a_proxy_in_the_environment_is_not_used() {
+fn loopback_bypasses_the_proxy_of_the_environment() {
     if std::env::var_os("http_proxy").is_some() {
         return test(async || {
             let (fake, test_dir, image) =
@@ -681,7 +681,7 @@ fn a_proxy_in_the_environment_is_not_used() {
         });
     }
     let output = command(std::env::current_exe().unwrap())
-        .args(["image::pull::a_proxy_in_the_environment_is_not_used", "--exact"])
+        .args(["image::pull::loopback_bypasses_the_proxy_of_the_environment", "--exact"])
         .envs([
             ("http_proxy", "http://127.0.0.1:1"),
             ("https_proxy", "http://127.0.0.1:1"),
