@@ -1,104 +1,150 @@
 //! Provides the image of a task, pulling it if necessary.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use stead_driver::{ImageRequirement, ImageRoot};
-use stead_image::{Auth, Image, ImageError, Progress, PullPolicy, Reference, Request, Store};
+use stead_image::{
+    Auth, Image, ImageError, Notice, Progress, PullPolicy, Reference, Request, Store,
+};
+use stead_model::Task;
 use stead_sys::error::{self, ErrorKind};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
+use super::event::TaskEventKind;
 use super::prepare::PrepareError;
+use crate::context::ClientContext;
 
-/// Default for `image_pull_timeout`.
-const DEFAULT_PULL_TIMEOUT: Duration = Duration::from_mins(5);
+/// Without `image_pull_timeout`, a pull fails once the node's pulls have read less than
+/// [`MIN_PROGRESS_BYTES`] in this time.
+const STALL_TIMEOUT: Duration = Duration::from_mins(5);
+const MIN_PROGRESS_BYTES: u64 = 1 << 20;
 
-/// Time the registry has to report a newer `latest` before the local copy is used.
-const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time the registry has for each response of the check for a newer `latest`, before the stored
+/// image is used.
+const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Ensures that the required image is in the store. The returned `Image` protects it from garbage
-/// collection. Calls `on_pull` if the registry is contacted.
-pub(super) async fn ensure(
-    store: &Store,
+/// State of the check for a newer image. Every successful response updates it.
+#[derive(Debug, Default)]
+struct UpdateCheck {
+    /// Whether the check is over, and a download follows.
+    is_outdated: bool,
+    /// The reason for the latest retry.
+    failure: Option<String>,
+}
+
+/// Ensures that the image that `task` requires is in the store. The returned `Image` protects it
+/// from garbage collection. Reports a pull, and the use of a stale image, through `emit`.
+pub(crate) async fn ensure(
+    client: &ClientContext,
+    _task: &Task,
     requirement: &ImageRequirement,
-    on_pull: impl FnOnce(),
+    emit: impl Fn(TaskEventKind),
 ) -> Result<Image, PrepareError> {
-    let invalid_reference =
-        |source| PrepareError::Reference { image: requirement.reference.clone(), source };
-    let reference: Reference = requirement.reference.parse().map_err(invalid_reference)?;
+    let image = || requirement.reference.clone();
+    let store = client.images.as_ref().ok_or_else(|| PrepareError::NoStore(image()))?;
+    let reference: Reference = (requirement.reference.parse())
+        .map_err(|source| PrepareError::Reference { image: image(), source })?;
+    let platform = (requirement.platform.as_deref().map(str::parse).transpose())
+        .map_err(|source| PrepareError::Platform { image: image(), source })?;
     let is_latest = reference.is_latest();
-    let platform =
-        requirement.platform.as_deref().map(str::parse).transpose().map_err(|source| {
-            PrepareError::Platform { image: requirement.reference.clone(), source }
-        })?;
-    let request = Request::new(reference.clone()).for_platform(platform);
-    let present = store.find(&request);
-    let policy = if let (Some(_), false) = (&present, requirement.force_pull || is_latest) {
+    let request = Request::new(reference).for_platform(platform);
+    let stored = store.find(&request).filter(|_| !requirement.force_pull);
+    let policy = if stored.is_some() && !is_latest {
         PullPolicy::IfNotPresent
     } else {
-        on_pull();
+        emit(TaskEventKind::Driver("Downloading image".to_owned()));
         PullPolicy::Always
     };
-    let auth = match &requirement.auth {
-        Some(auth) => {
-            Auth::Basic { username: auth.username.clone(), password: auth.password.clone() }
-        }
-        None => Auth::Configured,
-    };
-    let timeout = requirement.pull_timeout.map_or(DEFAULT_PULL_TIMEOUT, Duration::from_secs);
-    let fallback = present.filter(|_| !requirement.force_pull);
-    let is_update_check = fallback.is_some() && is_latest;
-    let progressed = Arc::new(Notify::new());
-    let progress = {
-        let progressed = Arc::clone(&progressed);
-        Progress::new(move |_| progressed.notify_one())
-    };
-    let timed_out = async {
-        // Once a download has started, the full pull timeout applies.
-        if is_update_check
-            && tokio::time::timeout(UPDATE_CHECK_TIMEOUT, progressed.notified()).await.is_err()
-        {
-            return;
-        }
-        tokio::time::sleep(timeout).await;
-    };
+    let auth = requirement.auth.as_ref().map_or(Auth::Configured, |auth| Auth::Basic {
+        username: auth.username.clone(),
+        password: auth.password.clone(),
+    });
+    let (progress, check) = watch_update_check();
     let request = request.auth(auth).policy(policy);
-    let pulled = tokio::select! {
+    let reason = tokio::select! {
+        biased;
         // Cancel safe: completed layers stay in the store.
-        pulled = pull(store, request, requirement.auth_soft_fail, &progress) => Some(pulled),
-        () = timed_out => None,
-    };
-    match pulled {
-        Some(Ok(image)) => Ok(image),
-        // If the registry is unreachable, use the local image, unless `force_pull` is set.
-        Some(Err(error)) => match fallback {
-            Some(image) => {
-                tracing::warn!(image = %reference, error = error::chain(&error), "image pull failed; using the local copy");
-                Ok(image)
-            }
-            None => Err(PrepareError::Image(error)),
+        pulled = pull(store, request, requirement, &progress) => match pulled {
+            Err(error) if stored.is_some() => error::chain(&error),
+            pulled => return pulled,
         },
-        None => fallback.ok_or_else(|| PrepareError::PullTimeout {
-            image: requirement.reference.clone(),
-            seconds: timeout.as_secs(),
-        }),
+        reason = update_check_timeout(check), if stored.is_some() && is_latest => reason,
+    };
+    tracing::warn!(image = %image(), error = %reason, "image update failed; using the stored image");
+    emit(TaskEventKind::Driver(format!("Using the stored image, which may be stale: {reason}")));
+    stored.ok_or_else(|| PrepareError::Image(ImageError::NotPresent { image: image() }))
+}
+
+fn watch_update_check() -> (Progress, watch::Receiver<UpdateCheck>) {
+    let (sender, receiver) = watch::channel(UpdateCheck::default());
+    let progress = Progress::none().with_notices(move |notice| {
+        sender.send_if_modified(|check| {
+            check.is_outdated |= notice == Notice::Outdated;
+            let Notice::Retrying(reason) = notice else { return true };
+            check.failure = Some(reason.to_owned());
+            false
+        });
+    });
+    (progress, receiver)
+}
+
+/// Returns the reason once the registry has been silent or failing for too long. Never completes
+/// after a newer image was found.
+async fn update_check_timeout(mut check: watch::Receiver<UpdateCheck>) -> String {
+    // A registry that alternates between challenges and errors must not extend the check forever.
+    let deadline = tokio::time::Instant::now() + UPDATE_CHECK_TIMEOUT * 4;
+    loop {
+        let silence = deadline.min(tokio::time::Instant::now() + UPDATE_CHECK_TIMEOUT);
+        let changed = tokio::time::timeout_at(silence, check.changed()).await;
+        if check.borrow().is_outdated {
+            return std::future::pending().await;
+        }
+        if !matches!(changed, Ok(Ok(()))) {
+            let failure = check.borrow().failure.clone();
+            return failure.unwrap_or_else(|| "the registry did not respond in time".to_owned());
+        }
     }
 }
 
-/// Pulls an image. With `auth_soft_fail`, retries anonymously if the registry rejects the
-/// credentials.
+/// Pulls an image within its timeout. With `auth_soft_fail`, retries anonymously if the registry
+/// rejects the credentials.
 async fn pull(
     store: &Store,
     request: Request,
-    auth_soft_fail: bool,
+    requirement: &ImageRequirement,
     progress: &Progress,
-) -> Result<Image, ImageError> {
-    match store.ensure(&request, progress).await {
-        Err(error) if auth_soft_fail && error.kind() == ErrorKind::Denied => {
-            tracing::warn!(image = %request.reference, "registry rejected the credentials; retrying anonymously");
-            store.ensure(&request.auth(Auth::Anonymous), progress).await
+) -> Result<Image, PrepareError> {
+    let pulled = async {
+        match store.ensure(&request, progress).await {
+            Err(error) if requirement.auth_soft_fail && error.kind() == ErrorKind::Denied => {
+                tracing::warn!(image = %request.reference, "registry rejected the credentials; retrying anonymously");
+                store.ensure(&request.auth(Auth::Anonymous), progress).await
+            }
+            pulled => pulled,
         }
-        pulled => pulled,
+    };
+    let timeout = requirement.pull_timeout.map(Duration::from_secs);
+    tokio::select! {
+        biased;
+        pulled = pulled => pulled.map_err(PrepareError::Image),
+        waited = pull_timeout(timeout, || store.bytes_read()) => {
+            let image = requirement.reference.clone();
+            Err(PrepareError::PullTimeout { image, seconds: waited.as_secs() })
+        }
+    }
+}
+
+/// Completes after `timeout`, or without one when pulls stall. Returns the time waited. Progress
+/// counts for the whole node, because a pull may be queued behind others.
+async fn pull_timeout(timeout: Option<Duration>, bytes_read: impl Fn() -> u64) -> Duration {
+    let (interval, mut waited) = (timeout.unwrap_or(STALL_TIMEOUT), Duration::ZERO);
+    loop {
+        let before = bytes_read();
+        tokio::time::sleep(interval).await;
+        waited += interval;
+        if timeout.is_some() || bytes_read() - before < MIN_PROGRESS_BYTES {
+            return waited;
+        }
     }
 }
 

@@ -247,18 +247,13 @@ pub(super) async fn prepare(
     }
     let mounts = mounts(task_ref, interpolator, driver.isolation())?;
     let user = interpolator.fill(&task_ref.task.user);
-    let image = match (&plan.image, &client.images) {
-        (None, _) => None,
-        (Some(requirement), Some(store)) => {
-            let on_pull = || emit(TaskEventKind::Driver("Downloading image".to_owned()));
-            let image = image::ensure(store, requirement, on_pull).await?;
-            store.note_task(&image);
-            Some(image)
-        }
-        (Some(requirement), None) => {
-            return Err(PrepareError::NoStore(requirement.reference.clone()));
-        }
+    let image = match &plan.image {
+        Some(requirement) => Some(image::ensure(client, task_ref.task, requirement, &emit).await?),
+        None => None,
     };
+    if let (Some(store), Some(image)) = (&client.images, &image) {
+        store.note_task(image);
+    }
     let volumes = image.iter().flat_map(|image| &image.config.volumes);
     plan.set_image_volumes(client.image_volumes_dir(&alloc.id).join(task), volumes);
     let root = image.as_ref().map(image::root);
