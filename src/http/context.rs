@@ -1,6 +1,7 @@
 //! Dependencies of the handlers: the state, the server, the local node and agent information.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +53,14 @@ pub trait AgentInfoSource: Send + Sync {
     /// Returns whether the safe defaults apply, or the more permissive ones of 0.1.0.
     fn safe_defaults(&self) -> bool {
         true
+    }
+    /// Returns whether other hosts can read `/v1/metrics` without a token.
+    fn has_public_metrics(&self) -> bool {
+        !self.safe_defaults()
+    }
+    /// Returns whether `peer` is an address of this host or of a task on its bridge.
+    fn is_local_peer(&self, _peer: IpAddr) -> bool {
+        false
     }
     /// Returns the configured job limits.
     fn job_limits(&self) -> JobLimits {

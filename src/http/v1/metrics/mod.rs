@@ -3,11 +3,13 @@
 //! Each agent reports its own metrics. Only the leader reports cluster-wide metrics, so that they
 //! are not counted once per server.
 
+mod access;
 mod encode;
 mod process;
 mod servers;
 
-use axum::http::header;
+use axum::body::Bytes;
+use axum::http::{Request, header};
 use axum::response::IntoResponse as _;
 use stead_model::Timestamp;
 use stead_model::gauge::Gauge;
@@ -20,7 +22,8 @@ use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
 /// `GET /v1/metrics`, as JSON or, with `?format=prometheus`, in the Prometheus text format.
-pub(crate) async fn read(cx: &Context, query: &Query) -> HandlerResult {
+pub(crate) async fn read(cx: &Context, query: &Query, request: &Request<Bytes>) -> HandlerResult {
+    access::check(cx, request)?;
     let telemetry = cx.facts.telemetry();
     let is_for_prometheus = query.text("format") == "prometheus";
     if is_for_prometheus && !telemetry.has_prometheus {
