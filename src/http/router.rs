@@ -1,7 +1,7 @@
 //! The request pipeline.
 //!
 //! ```text
-//! redirects, CORS ──▶ route lookup ──▶ buffer body ──▶ forward? ──▶ authorize ──▶ handler
+//! redirects, CORS ──▶ limits ──▶ route lookup ──▶ buffer body ──▶ forward? ──▶ authorize ──▶ handler
 //! ```
 //!
 //! This is the only module that calls both the middleware and the handlers. The decisions for each
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::State;
-use axum::http::{HeaderValue, Request, header};
+use axum::http::{HeaderValue, Request, Version, header};
 use axum::response::{IntoResponse as _, Response};
 use stead_sys::error::ErrorKind;
 use tower::ServiceExt as _;
@@ -21,7 +21,9 @@ use tower_http::compression::CompressionLayer;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::forwarder::{Destination, Hop};
+use crate::middleware::anonymous::{self, AnonymousWaits};
 use crate::middleware::body_budget::{BodyBudget, BodyClass, BodyPermit};
+use crate::middleware::conn_limit::Conn;
 use crate::middleware::forward_target::RequestTarget;
 use crate::middleware::permissions::RouteAuth;
 use crate::middleware::{auth, forward, preflight, reauth};
@@ -37,7 +39,11 @@ pub fn router(cx: Context) -> Router {
         .fallback(handle)
         .layer(CompressionLayer::new().compress_when(CompressUnlessStream))
         // The state is cloned several times per request.
-        .with_state(Arc::new(Pipeline { cx, budget: BodyBudget::default() }))
+        .with_state(Arc::new(Pipeline {
+            cx,
+            budget: BodyBudget::default(),
+            waits: AnonymousWaits::default(),
+        }))
 }
 
 /// Handles a request that another agent forwarded.
@@ -54,8 +60,7 @@ async fn handle(State(pipeline): State<Arc<Pipeline>>, request: Request<Body>) -
     }
     let is_cors_allowed = preflight::is_cors_allowed(&request, &path);
     let disk_problem = pipeline.cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
-    let mut response =
-        pipeline.process(request, &path).await.unwrap_or_else(HttpError::into_response);
+    let mut response = pipeline.limit(request, &path).await;
     let headers = response.headers_mut();
     preflight::add_cors_headers(headers, is_cors_allowed);
     if let Some(disk_problem) = disk_problem {
@@ -68,13 +73,59 @@ async fn handle(State(pipeline): State<Arc<Pipeline>>, request: Request<Body>) -
 struct Pipeline {
     cx: Context,
     budget: BodyBudget,
+    waits: AnonymousWaits,
 }
 
 impl Pipeline {
-    async fn process(&self, request: Request<Body>, path: &str) -> HandlerResult {
+    /// Processes a request within the limits for unauthenticated callers, and records on its
+    /// connection whether the caller is one.
+    async fn limit(&self, request: Request<Body>, path: &str) -> Response {
         let query = Query::parse(request.uri().query().unwrap_or_default());
+        let (parts, body) = request.into_parts();
+        let mut head = Request::from_parts(parts, ());
+        let conn = head.extensions().get::<Conn>().cloned();
+        let has_token = auth::token(head.headers()).is_some();
+        let is_long_lived = anonymous::is_long_lived(path, &query, head.headers());
+        // A short request holds nothing, so its token is resolved only once, for authorization.
+        let is_resolved = !has_token || is_long_lived || !body.is_end_stream();
+        let is_authenticated = is_resolved && auth::is_authenticated(&self.cx, &head).await;
+        // A proxy sends the requests of many callers over one connection, concurrently in HTTP/2.
+        let is_multiplexed = head.version() >= Version::HTTP_2;
+        let record = |is_authenticated: bool| {
+            if let Some(conn) = conn.as_ref().filter(|_| is_authenticated || !is_multiplexed) {
+                conn.set_authenticated(is_authenticated);
+            }
+        };
+        if is_resolved {
+            record(is_authenticated);
+        }
+        let mut slot = None;
+        if is_long_lived && !is_authenticated {
+            slot = self.waits.acquire();
+            // A follower may not know a new token yet. Authorization rejects an invalid one at
+            // once, except for a WebSocket.
+            let is_checked_later = has_token && !head.headers().contains_key(header::UPGRADE);
+            if slot.is_none() && !is_checked_later {
+                return anonymous::rejection();
+            }
+        }
+        let class = if is_authenticated { BodyClass::Authenticated } else { BodyClass::Anonymous };
+        head.extensions_mut().insert(class);
+        let processed = self.process(head.map(|()| body), path, &query).await;
+        let response = processed.unwrap_or_else(HttpError::into_response);
+        if !is_resolved {
+            // The documents outside `/v1/` ignore tokens.
+            record(response.status().is_success() && path.starts_with("/v1/"));
+        }
+        match slot {
+            Some(slot) => self.waits.hold(slot, response),
+            None => response,
+        }
+    }
+
+    async fn process(&self, request: Request<Body>, path: &str, query: &Query) -> HandlerResult {
         if let Some(name) = path.strip_prefix("/.well-known/") {
-            return self.well_known(request, name, &query).await;
+            return self.well_known(request, name, query).await;
         }
         if path.starts_with("/ui") {
             let text = "stead has no web UI yet; run `stead status` to list jobs\n";
@@ -89,8 +140,8 @@ impl Pipeline {
         }
         let route = routes::resolve(request.method(), path);
         match route.handler {
-            Handler::Buffered(handler) => self.buffered(request, &query, &route, handler).await,
-            Handler::Upload(handler) => self.upload(request, &query, &route, handler).await,
+            Handler::Buffered(handler) => self.buffered(request, query, &route, handler).await,
+            Handler::Upload(handler) => self.upload(request, query, &route, handler).await,
         }
     }
 
@@ -178,9 +229,7 @@ impl Pipeline {
     ) -> Result<(Request<Bytes>, BodyPermit), HttpError> {
         let (parts, body) = request.into_parts();
         let head = Request::from_parts(parts, ());
-        let is_empty = body.is_end_stream();
-        let is_authenticated = !is_empty && auth::is_authenticated(&self.cx, &head).await;
-        let class = if is_authenticated { BodyClass::Authenticated } else { BodyClass::Anonymous };
+        let class = head.extensions().get().copied().unwrap_or(BodyClass::Anonymous);
         let (bytes, permit) = self.budget.buffer(body, class).await?;
         Ok((head.map(|()| bytes), permit))
     }

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tower::ServiceExt as _;
 
-use super::middleware::conn_limit::{ConnLimiter, IdleTimeouts, InFlight, TrackedBody};
+use super::middleware::conn_limit::{Conn, ConnLimiter, IdleTimeouts, InFlight, TrackedBody};
 use super::middleware::peer_cred::ConnAddrs;
 
 /// Time that in-flight responses get to finish at shutdown.
@@ -148,7 +148,9 @@ async fn accept_loop<L: Listener>(
                     last_logged = Some(clock::monotonic());
                     tracing::error!(%error, "failed to accept an API connection");
                 }
-                if lacks_descriptors(&error) && spare.spend() {
+                if lacks_descriptors(&error) && limiter.evict() {
+                    tokio::task::yield_now().await;
+                } else if lacks_descriptors(&error) && spare.spend() {
                     reject_out_of_fds(&listener, &stop).await;
                 } else {
                     tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await;
@@ -156,7 +158,7 @@ async fn accept_loop<L: Listener>(
                 continue;
             }
         };
-        let extensions = L::mark(&stream);
+        let mut extensions = L::mark(&stream);
         let Some(permit) = limiter.admit(slot, extensions.get().map(ConnAddrs::address)) else {
             connections.spawn("refusal", async move {
                 drop(
@@ -169,6 +171,7 @@ async fn accept_loop<L: Listener>(
             });
             continue;
         };
+        extensions.insert(permit.conn.clone());
         let (router, stop) = (router.clone(), connections.stop_token());
         let is_overflow = limiter.is_overflow();
         let connection = async move {
@@ -210,7 +213,7 @@ async fn reject_out_of_fds<L: Listener>(listener: &L, stop: &CancellationToken) 
     drop(tokio::time::timeout(OUT_OF_FDS_TIMEOUT, serving).await);
 }
 
-/// Serves one connection until it closes, goes idle or the server stops.
+/// Serves one connection until it closes, goes idle, is evicted or the server stops.
 async fn serve_connection<S>(
     stream: S,
     extensions: Extensions,
@@ -220,6 +223,7 @@ async fn serve_connection<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    let conn = extensions.get::<Conn>().cloned().unwrap_or_default();
     let requests = InFlight::default();
     let idle = requests.idle_timeout(timeouts);
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -237,6 +241,7 @@ async fn serve_connection<S>(
             connection.as_mut().graceful_shutdown();
             drop(tokio::time::timeout(SHUTDOWN_GRACE, connection).await);
         }
+        () = conn.evicted() => {}
         // A client disconnect is not a server error.
         result = connection.as_mut() => drop(result),
         // The connection is idle, so this interrupts no response.

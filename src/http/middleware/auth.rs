@@ -65,7 +65,7 @@ pub(crate) async fn authorize<T: Sync>(
     check_request(cx, request, request.method(), body, route).await
 }
 
-/// Returns whether this agent can authenticate the caller, regardless of permissions.
+/// Returns whether the caller is authenticated, regardless of permissions.
 pub(crate) async fn is_authenticated(cx: &Context, request: &Request<()>) -> bool {
     let hop = request.extensions().get::<Hop>().copied().unwrap_or_default();
     if hop > Hop::First || cx.acl().is_none() {
@@ -77,8 +77,8 @@ pub(crate) async fn is_authenticated(cx: &Context, request: &Request<()>) -> boo
         (None, Some(watch)) => {
             watch.state().access(Some(token), Timestamp(clock::unix_nanos())).is_ok()
         }
-        // Only servers can resolve tokens.
-        (None, None) => false,
+        // Only servers can resolve tokens. This route accepts any valid one.
+        (None, None) => remote_acl(cx, &Uri::from_static("/v1/regions"), token).await.is_ok(),
     }
 }
 

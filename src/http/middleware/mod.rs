@@ -2,6 +2,7 @@
 //!
 //! Middleware never imports a handler or the route table. `router` passes in the matched route.
 
+pub(crate) mod anonymous;
 pub(crate) mod auth;
 pub(crate) mod body_budget;
 pub(crate) mod conn_limit;
