@@ -33,7 +33,7 @@ impl Workload {
         // An allocation without a job has no permissions.
         let access = alloc.job.as_deref().map_or(Acl::nothing(), |job| {
             let paths = implicit_acl::paths(job, group, task).into();
-            let job = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
+            let job = implicit_acl::owner(job);
             state.access_of_task(WorkloadScope { namespace, paths }, [job, group, task])
         });
         Self { alloc, task: task.to_owned(), access }
@@ -90,8 +90,7 @@ impl Workload {
         let Allocation { id, namespace, task_group, job, .. } = &*self.alloc;
         let job = job.as_deref();
         // As in Nomad, a periodic or dispatched job is identified by its parent's ID.
-        let job_id = job.map(|job| if job.parent_id.is_empty() { &job.id } else { &job.parent_id });
-        let job_id = job_id.map_or("", String::as_str);
+        let job_id = job.map_or("", implicit_acl::owner);
         let region = job.map_or("", |job| job.region.as_str());
         let (task, name) = (&self.task, &identity.name);
         let seconds = now.0 / 1_000_000_000;
