@@ -385,7 +385,14 @@ impl Driver {
     /// Returns the driver's attributes and health on this node.
     pub fn fingerprint(&self) -> Fingerprint {
         match self.kind {
-            Kind::Container(_) | Kind::Exec => container::fingerprint(self.name()),
+            Kind::Container(_) | Kind::Exec => {
+                let mut fingerprint = container::fingerprint(self.name());
+                if fingerprint.detected && self.shared.settings.volumes && self.kind != Kind::Exec {
+                    let attribute = stead_model::host_image::HOST_PATHS_ATTRIBUTE.to_owned();
+                    fingerprint.attributes.insert(attribute, "true".to_owned());
+                }
+                fingerprint
+            }
             Kind::RawExec => raw_exec::fingerprint(),
             Kind::Mock => mock::fingerprint(),
         }

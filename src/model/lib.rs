@@ -33,6 +33,7 @@ pub mod group;
 pub mod handover;
 pub mod hash;
 pub mod host_data;
+pub mod host_image;
 pub mod id;
 pub mod job;
 pub mod job_alias;
