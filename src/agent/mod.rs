@@ -25,6 +25,7 @@ mod https;
 mod images;
 mod last_config;
 mod late_address;
+mod local_peer;
 mod logging;
 mod node_api;
 mod notify;

@@ -240,6 +240,15 @@ impl AgentInfoSource for AgentInfo {
         self.config.safe_defaults
     }
 
+    fn has_public_metrics(&self) -> bool {
+        self.config.has_public_metrics
+    }
+
+    fn is_local_peer(&self, peer: std::net::IpAddr) -> bool {
+        let network = self.config.client.as_ref().and_then(|role| role.node.network.as_ref());
+        super::local_peer::is_local(peer, network.map(|network| network.bridge.as_str()))
+    }
+
     fn job_limits(&self) -> JobLimits {
         self.config.server.as_ref().map(|role| role.job_limits).unwrap_or_default()
     }

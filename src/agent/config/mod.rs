@@ -58,6 +58,7 @@ const UPGRADED_WARNING: &str = "this data directory keeps the defaults of stead 
 
 /// Resolved configuration of an agent.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Config {
     /// Region name.
     pub region: String,
@@ -91,6 +92,8 @@ pub struct Config {
     pub join_token: Option<String>,
     /// Selection of the published metrics.
     pub telemetry: Telemetry,
+    /// Whether other hosts can read the metrics without a token.
+    pub has_public_metrics: bool,
     /// Log level: `trace`, `debug`, `info`, `warn`, `error` or `off`.
     pub log_level: String,
     /// Whether logs are written as JSON.
@@ -236,6 +239,7 @@ impl ConfigResolver<'_> {
             rpc_bind,
             rpc_port,
             telemetry: self.telemetry()?,
+            has_public_metrics: false,
             log_level,
             log_json: o.log_json || s.flag("log_json").unwrap_or(false),
             acl,
@@ -248,6 +252,7 @@ impl ConfigResolver<'_> {
             data_dir,
             warnings,
         };
+        self.resolve_public_metrics(&mut config);
         self.add_roles(&mut config)?;
         Ok(config)
     }
@@ -259,6 +264,19 @@ impl ConfigResolver<'_> {
             warnings.extend(is_upgraded.then(|| UPGRADED_WARNING.to_owned()));
             !is_upgraded
         })
+    }
+
+    /// Resolves `telemetry.public_metrics`. Warns if other hosts can read the metrics only because
+    /// `safe_defaults` is off.
+    fn resolve_public_metrics(&self, config: &mut Config) {
+        let explicit = self.settings.flag("telemetry.public_metrics");
+        config.has_public_metrics = explicit.unwrap_or(!config.safe_defaults);
+        let is_reachable = config.http_bind.iter().any(|address| !address.is_loopback());
+        if explicit.is_none() && config.has_public_metrics && is_reachable && config.acl.is_some() {
+            let text = "other hosts can read /v1/metrics without a token; hint: set \
+                `safe_defaults = true`, or `telemetry { public_metrics = true }` to keep this";
+            config.warnings.push(text.to_owned());
+        }
     }
 
     fn add_roles(&self, config: &mut Config) -> Result<(), ConfigError> {

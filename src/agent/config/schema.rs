@@ -227,6 +227,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
         "telemetry.disable_hostname telemetry.use_node_name telemetry.filter_default",
     ),
     (List, Supported, "telemetry.prefix_filter"),
+    (Bool, Supported, "telemetry.public_metrics"),
     // Metrics are collected only when scraped.
     (
         Any,
