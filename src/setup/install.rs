@@ -40,7 +40,11 @@ pub fn inspect(goal: &Goal) -> anyhow::Result<InstalledState> {
     }
     let installed = fs::read(BINARY).ok();
     let text_of = |path: &'static str| Some((path, fs::read_to_string(path).ok()?));
-    let config = fs::read_to_string(CONFIG).ok();
+    let config = fs::read(CONFIG).ok().map(|bytes| {
+        // A file in an unknown encoding must not count as missing, or it would be overwritten.
+        stead_sys::text::normalize(&bytes)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())
+    });
     Ok(InstalledState {
         same_binary: installed.is_some() && installed == fs::read(&own).ok(),
         any_binary: installed.is_some(),
