@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|template|unpack [SECONDS]
+# Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|template|text|unpack [SECONDS]
 # The corpus is stored in $STEAD_FUZZ_DIR (default target/fuzz), and failing inputs below its found/.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -59,6 +59,7 @@ case $target in
   api) find "$conformance/jobspec" "$conformance/plan" -name '*.json' -size -64k -exec cp --backup=numbered -t "$corpus" {} + || true ;;
   dns) questions ;;
   template) templates ;;
+  text) printf '\xef\xbb\xbf# note\r\nexport A="\\u00e9" # note\r\nB=x\r\n' >"$corpus/env" ;;
   unpack) layers ;;
 esac
 # Build a dictionary of the most frequent words in the seeds.
