@@ -94,6 +94,9 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
                 used.join(", ")
             ));
         }
+        for problem in stead_model::handover::invalid_settings(job, group) {
+            warnings.push(format!("group \"{}\": {problem}", group.name));
+        }
         for (service, label) in unknown_ports_of_services(group) {
             warnings.push(format!(
                 "group \"{}\": service \"{service}\" will not be registered: its port \"{label}\" is not in the group's `network`",
