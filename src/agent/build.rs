@@ -365,7 +365,7 @@ fn prepare(config: &Config, data_dir_lock: &File) -> anyhow::Result<Option<Clien
     let work = move || {
         let _lock = lock;
         let store = StoreConfig { registry: role.registry, ..StoreConfig::default() };
-        let images = Some(Store::open(&images, store)?);
+        let images = Some(Store::open_with(&images, store, role.registry_sources)?);
         let parts = ClientDeps { drivers: Drivers::new(role.drivers), images };
         Ok(InitializedClient::new(role.node, parts)?)
     };

@@ -11,7 +11,7 @@ use stead_client::ClientConfig;
 use stead_client::artifact::Limits;
 use stead_client::config::{DnsConfig, HostNetwork, HostVolume, Overrides, Reserved};
 use stead_client::discovery::dns::Domain;
-use stead_image::RegistryConfig;
+use stead_image::{RegistryConfig, RegistrySources};
 use stead_model::Nanos;
 use stead_network::NetworkConfig;
 use stead_network::ipam::Subnet4;
@@ -32,6 +32,8 @@ pub struct ClientRole {
     pub drivers: stead_driver::Settings,
     /// Image registry settings.
     pub registry: RegistryConfig,
+    /// Registry mirrors and the credential helper.
+    pub registry_sources: RegistrySources,
     /// RPC addresses (`host:port`) of the servers to join. Empty if only the local server is used.
     pub servers: Vec<String>,
 }
@@ -114,7 +116,8 @@ impl ClientRole {
         };
         // The profile would stop containers that mount filesystems or write to `/sys`.
         let drivers = stead_driver::Settings { apparmor: node.safe_defaults, ..plugins.drivers() };
-        Ok(Self { node, drivers, registry, servers: servers(s, o)? })
+        let registry_sources = super::registries::sources(s, &plugins)?;
+        Ok(Self { node, drivers, registry, registry_sources, servers: servers(s, o)? })
     }
 }
 

@@ -14,6 +14,7 @@ mod hcl1_compat;
 pub mod options;
 mod plugin;
 pub mod read;
+mod registries;
 mod schema;
 pub mod server;
 mod settings;

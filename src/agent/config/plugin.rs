@@ -135,6 +135,12 @@ impl<'a> Plugins<'a> {
         }
     }
 
+    /// Returns the name of the credential helper, from `auth { helper = "…" }`.
+    pub(super) fn credential_helper(&self) -> Option<String> {
+        let name = self.container("auth")?.get("helper")?.as_str()?;
+        (!name.is_empty()).then(|| name.to_owned())
+    }
+
     /// Returns the path of Docker's `config.json` with registry credentials, from
     /// `auth { config = "…" }`.
     pub(super) fn docker_config(&self) -> Option<PathBuf> {

@@ -188,7 +188,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Int, Supported, "client.artifact.decompression_file_count_limit"),
     // stead extensions.
     (Text, Supported, "client.registry_proxy client.registry_no_proxy"),
-    (List, Supported, "client.registry_ca_files"),
+    (List, Supported, "client.registry_ca_files client.registry_mirrors"),
     (Any, Unimplemented, "client.chroot_env.** client.cni_path client.cni_config_dir"),
     (
         Any,

@@ -12,3 +12,4 @@ mod registry;
 mod resilience;
 mod sources;
 mod store;
+mod tasks;
