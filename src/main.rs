@@ -1,15 +1,19 @@
-//! Entry point. Dispatches to the task shim before any thread or async runtime exists, and
-//! otherwise runs the CLI.
+//! Entry point. Dispatches to the task shim or the DNS standby before any thread or async runtime
+//! exists, and otherwise runs the CLI.
 
 use std::process::ExitCode;
+
+use stead_client::dns_standby;
 
 fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         stead_sys::nss::use_builtin_sources();
     }
     let mut words = std::env::args_os();
-    if words.nth(1).is_some_and(|word| word == "__shim") {
-        return stead_driver::shim::main(words);
+    match words.nth(1) {
+        Some(word) if word == "__shim" => return stead_driver::shim::main(words),
+        Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
+        Some(_) | None => {}
     }
     stead::cli::run(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))
 }

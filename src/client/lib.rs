@@ -33,6 +33,7 @@ pub mod config;
 pub mod context;
 mod cores;
 pub mod discovery;
+pub mod dns_standby;
 pub mod endpoint;
 mod error;
 pub mod fingerprint;
@@ -66,6 +67,7 @@ use std::time::Duration;
 
 pub use config::ClientConfig;
 use context::{ClientContext, Settings};
+use dns_standby::Standby;
 pub use endpoint::ClientEndpoint;
 pub use error::ClientError;
 use heartbeat_stop::LastContact;
@@ -140,6 +142,7 @@ pub struct ClientHandle {
     networks: LazyNetwork,
     halting: Arc<AtomicBool>,
     resolver: Option<Resolver>,
+    standby: Standby,
     writer: journal::Writer,
     grace: Duration,
     sockets: Option<mpsc::Receiver<TaskSocket>>,
@@ -180,22 +183,35 @@ impl ClientHandle {
         self.shutdown().await;
     }
 
+    /// Returns the data for the DNS standby, if tasks keep running that may need it.
+    async fn dns_snapshot(&self) -> Option<dns_standby::Snapshot> {
+        let resolver = self.resolver.as_ref().filter(|_| !self.halting.load(Ordering::Acquire))?;
+        resolver.snapshot(self.networks.standby_bridge()?).await
+    }
+
     /// Stops the background loops and flushes the journal. Tasks keep running.
     pub async fn shutdown(self) {
         if !self.tasks.shutdown(self.grace).await {
             tracing::warn!("client: timed out waiting for background tasks to stop");
         }
-        if let Some(network) = self.networks.opened().await {
+        let mut snapshot = None;
+        let network = self.networks.opened().await;
+        if let Some(network) = network {
             match network.remove_all().await {
                 // Running allocations keep their networks, and therefore the bridge and its rules.
-                Ok(()) | Err(NetworkError::InUse(_)) => {}
+                Err(NetworkError::InUse(_)) => snapshot = self.dns_snapshot().await,
+                Ok(()) => {}
                 Err(error) => {
                     tracing::warn!(error = %stead_sys::error::chain(&error), "failed to remove the network bridge");
                 }
             }
+        }
+        let standby = self.standby.replace(snapshot).await;
+        if let Some(network) = network {
             network.clone().close().await;
         }
-        // Tasks now query the host's resolvers, so the DNS server can stop.
+        drop(standby);
+        // Tasks now query the standby or the host's resolvers, so the DNS server can stop.
         if let Some(resolver) = &self.resolver {
             resolver.shutdown(self.grace).await;
         }
@@ -263,6 +279,7 @@ impl ClientEndpoint {
         tasks.spawn("supervisor", supervisor.run(stop()));
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
         let running = ClientHandle {
+            standby: Standby::take_over(&config.state_dir, &tasks),
             tasks,
             allocs: allocs.clone(),
             updates,

@@ -55,6 +55,11 @@ impl LazyNetwork {
         *self.subnet.get_or_init(|| subnet) == subnet
     }
 
+    /// Returns the bridge, for the DNS standby.
+    pub fn standby_bridge(&self) -> Option<stead_network::dns_standby::Bridge> {
+        Some(stead_network::dns_standby::Bridge::of(&self.settle(self.config.as_ref()?)))
+    }
+
     /// Returns `config` with the subnet that the bridge keeps from now on.
     fn settle(&self, config: &NetworkConfig) -> NetworkConfig {
         let mut config = config.clone();

@@ -54,6 +54,11 @@ impl QueryCache {
         first.ok()?.ok()?.clone()
     }
 
+    /// Returns the queries that are in use.
+    pub(crate) fn queries(&self) -> Vec<WatchQuery> {
+        self.entries().keys().cloned().collect()
+    }
+
     fn subscribe(&self, query: WatchQuery) -> watch::Receiver<Option<Arc<WatchResult>>> {
         let last_used = clock::monotonic();
         let mut entries = self.entries();

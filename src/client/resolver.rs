@@ -1,24 +1,31 @@
 //! Connects the node's DNS server to its data. Service names are resolved through the servers, and
 //! other names are forwarded to the host's resolvers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use stead_model::{Allocation, NodeId, ServiceKey, ServiceRegistration};
+use stead_network::dns_standby::Bridge;
 use stead_network::types::Protocol;
 use stead_network::{dns, etc_files, port_owner};
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
 use super::config::DnsConfig;
+use super::dns_standby::{Services, Snapshot};
 use super::query_cache::QueryCache;
 use super::upstream::{Upstream, WatchQuery, WatchResult};
 use crate::discovery::dns::{Domain, Instance, Listener, ServiceLookup};
 
 /// Namespace for queries that do not come from a task.
 const DEFAULT_NAMESPACE: &str = "default";
+
+/// Time that a stopping agent waits for each of the two rounds of queries for a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of services per namespace whose instances a snapshot has.
+const MAX_SNAPSHOT_SERVICES: usize = 500;
 
 /// The node's DNS server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -87,10 +94,51 @@ impl Resolver {
         self.domain.searches(&alloc.namespace)
     }
 
+    /// Returns the services of the namespaces that tasks run in or have queried. Returns `None` if
+    /// no task uses the bridge or no service is known.
+    pub(crate) async fn snapshot(&self, bridge: Bridge) -> Option<Snapshot> {
+        let known = self.inner.namespaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let namespaces: BTreeMap<IpAddr, String> = known.into_iter().collect();
+        if namespaces.is_empty() {
+            return None;
+        }
+        let queried = self.inner.cache.queries().into_iter().filter_map(|query| match query {
+            WatchQuery::Services { namespace } => Some(namespace),
+            _ => None,
+        });
+        let wanted: BTreeSet<String> = namespaces.values().cloned().chain(queried).collect();
+        let services = join_all(wanted.into_iter().map(|one| self.inner.services(one))).await;
+        let services: BTreeMap<_, _> = services.into_iter().flatten().collect();
+        let (domain, port) = (self.domain.as_str().to_owned(), self.port);
+        let has_services = services.values().any(|services| !services.is_empty());
+        has_services.then_some(Snapshot { domain, port, bridge, namespaces, services })
+    }
+
     pub(crate) async fn shutdown(&self, grace: Duration) {
         if !self.tasks.shutdown(grace).await {
             tracing::warn!("dns: timed out waiting for queries to finish");
         }
+    }
+}
+
+impl Backend {
+    /// Returns `namespace` with its services, or `None` if the servers do not respond in time.
+    async fn services(&self, namespace: String) -> Option<(String, Services)> {
+        let all = self.cache.get(WatchQuery::Services { namespace: namespace.clone() });
+        let all = tokio::time::timeout(SNAPSHOT_TIMEOUT, all).await.ok()??;
+        let WatchResult::Services(all) = &*all else { return None };
+        let mut fetches = Vec::new();
+        for name in all.keys().take(MAX_SNAPSHOT_SERVICES) {
+            let found = self.instances(name.clone(), namespace.clone());
+            fetches.push(async move {
+                let found = tokio::time::timeout(SNAPSHOT_TIMEOUT, found).await.ok()??;
+                Some(found.into_iter().map(|one| (one.address, one.port)).collect::<Vec<_>>())
+            });
+        }
+        let found = join_all(fetches).await;
+        let found = found.into_iter().chain(std::iter::repeat(None));
+        let services = all.keys().cloned().zip(found).collect();
+        Some((namespace, services))
     }
 }
 

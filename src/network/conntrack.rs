@@ -95,7 +95,7 @@ impl ChangedPorts {
 }
 
 /// Deletes every UDP flow whose original destination port is in `ports`.
-fn flush_udp_flows(ports: &BTreeSet<u16>) -> io::Result<()> {
+pub(crate) fn flush_udp_flows(ports: &BTreeSet<u16>) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     // A filtered dump covers only one address family.
     for family in [libc::AF_INET, libc::AF_INET6] {

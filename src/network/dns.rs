@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! task ──► gateway:53 ──┬─► the agent         table `dns-…`, deleted by the kernel when the agent exits
-//!                       └─► a host resolver   the main table, used while no agent is running
+//!                       ├─► the standby       table `standby-dns-…`, between two agents
+//!                       └─► a host resolver   the main table, used while neither is running
 //! ```
 //!
 //! A task has a single resolver, its gateway, which always responds. Listing a second resolver
@@ -35,7 +36,7 @@ pub fn own_table(bridge: &str) -> Table {
     let chain = Chain {
         name: "dns",
         hook: Hook::Prerouting,
-        priority: -101,
+        priority: -102,
         nat: true,
         rules: maps().map(rule).to_vec(),
     };

@@ -31,6 +31,7 @@ mod bridge_lock;
 mod connections;
 mod conntrack;
 pub mod dns;
+pub mod dns_standby;
 mod docker_user;
 mod error;
 pub mod etc_files;

@@ -131,7 +131,8 @@ fn is_full(mailbox: &Weak<SyncSender<Request>>, request: Request) -> bool {
     matches!(sent, Some(Err(TrySendError::Full(_))))
 }
 
-async fn is_answered(socket: &tokio::net::UdpSocket) -> bool {
+/// Returns whether the DNS server that `socket` is connected to responds.
+pub(crate) async fn is_answered(socket: &tokio::net::UdpSocket) -> bool {
     for wait in PROBE_TIMEOUTS_MS {
         let query = async {
             socket.send(&EMPTY_QUERY).await?;

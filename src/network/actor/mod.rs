@@ -24,6 +24,7 @@ use std::sync::Weak;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
+pub(crate) use dns::is_answered as is_dns_answered;
 use dns::{DnsReachability, ProbeState};
 use exposure::ExposureState;
 use firewall::FirewallState;

@@ -77,6 +77,44 @@ fn service_name_resolves_while_the_service_runs() {
     wait_until_resolves(&cluster.server, &asker, "web.default.service.stead.", None);
 }
 
+/// Resolves `web` in a loop, and logs each result.
+fn looping_resolver() -> String {
+    let script = "while :; do getent ahostsv4 web >/dev/null && echo found || echo missing; sleep 0.02; done";
+    RESOLVER
+        .replace("/bin/sleep", "/bin/sh")
+        .replace("[\"1000\"]", &format!("[\"-c\", \"{script}\"]"))
+}
+
+#[test]
+fn service_names_resolve_throughout_an_agent_restart() {
+    let Some(lan) = Lan::new() else { return };
+    // The default heartbeat grace outlasts the restart, unlike that of `Lan::server`.
+    let mut server = lan.agent("server", "server {\n  enabled = true\n}");
+    server.launch();
+    server.wait_for_leader();
+    let mut cluster = Cluster { client: lan.client_of(&server), server };
+    cluster.server.run_job("web.hcl", WEB);
+    cluster.server.run_job("asker.hcl", &looping_resolver());
+    let asker = cluster.server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
+    let log = cluster.client.dir.join("data/alloc").join(asker).join("alloc/logs/main.stdout.0");
+    let read = || std::fs::read_to_string(&log).unwrap_or_default();
+    let first = eventually("web resolves", || read().find("found"));
+    let wait_for_lookups = || {
+        let before = read().len();
+        eventually("the task makes more lookups", || (read().len() > before + 30).then_some(()));
+    };
+
+    cluster.client.terminate();
+    wait_for_lookups();
+    cluster.client.launch();
+    eventually("the standby exits", || {
+        let sockets = cluster.client.on(|| std::fs::read_to_string("/proc/thread-self/net/udp"));
+        (!sockets.unwrap().contains("0200007F:122D")).then_some(())
+    });
+    wait_for_lookups();
+    assert!(!read()[first..].contains("missing"), "{}", cluster.client.log());
+}
+
 /// Renders the instances of `web` to a file, and is signalled on each change.
 const READER: &str = r#"
 job "reader" {

@@ -24,6 +24,10 @@ impl Domain {
         text.split('.').all(is_label).then_some(Self { name, text })
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        &self.text
+    }
+
     /// Returns the search domains for a task in `namespace`, in order of preference.
     pub fn searches(&self, namespace: &str) -> [String; 2] {
         [format!("{namespace}.service.{}", self.text), format!("service.{}", self.text)]
