@@ -282,6 +282,20 @@ impl Hangup {
     }
 }
 
+/// Announces the shutdown, and decides whether the tasks keep running.
+async fn prepare_shutdown(agent: &mut build::Agent, is_persistent: bool, reason: &str) {
+    notify::send("STOPPING=1");
+    let effect = if !is_persistent {
+        "all tasks stop too"
+    } else if notify::is_host_shutting_down().await {
+        agent.decide(ShutdownMode::Pauses);
+        "tasks stop now and restart when the host boots"
+    } else {
+        "tasks keep running"
+    };
+    tracing::info!(reason, "stead is shutting down; {effect}");
+}
+
 /// Restarts the agent in this process, so that it binds and advertises the host's new addresses.
 async fn restart(agent: build::Agent) -> anyhow::Result<()> {
     tracing::info!("stead is restarting because its addresses changed; tasks keep running");
@@ -353,16 +367,7 @@ async fn run_until_signal(
             }
         }
     };
-    notify::send("STOPPING=1");
-    let effect = if !is_persistent {
-        "all tasks stop too"
-    } else if notify::is_host_shutting_down().await {
-        agent.decide(ShutdownMode::Pauses);
-        "tasks stop now and restart when the host boots"
-    } else {
-        "tasks keep running"
-    };
-    tracing::info!(reason, "stead is shutting down; {effect}");
+    prepare_shutdown(&mut agent, is_persistent, reason).await;
     tokio::select! {
         () = agent.shutdown(SHUTDOWN_GRACE) => {}
         _ = terminate.recv() => tracing::warn!("received a second signal; exiting immediately"),
