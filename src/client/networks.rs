@@ -100,6 +100,13 @@ impl LazyNetwork {
         }
     }
 
+    /// Reports that a task of the allocation has started.
+    pub fn task_started(&self, alloc_id: &str) {
+        if let Some(network) = self.inner.get() {
+            network.task_started(alloc_id);
+        }
+    }
+
     /// Returns the network if it is already open.
     pub async fn opened(&self) -> Option<&Network> {
         self.recovered().await;

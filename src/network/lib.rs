@@ -42,6 +42,7 @@ pub mod host_links;
 pub mod ipam;
 mod iptables;
 mod link;
+mod listeners;
 mod netns;
 mod nfnetlink;
 mod nftables;
@@ -325,6 +326,12 @@ impl Network {
     pub async fn inbound_connections(&self, alloc_id: &str) -> Result<usize, NetworkError> {
         let alloc_id = alloc_id.to_owned();
         self.call(|reply| Request::CountConnections(alloc_id, reply)).await
+    }
+
+    /// Reports that a task of the allocation has started, so that its ports may get new listeners.
+    pub fn task_started(&self, alloc_id: &str) {
+        // Best effort: a busy actor keeps the ports' current forwarding.
+        self.send(Request::TaskStarted(alloc_id.to_owned())).unwrap_or_default();
     }
 
     /// Removes the allocation's network, including a partial setup. Idempotent.

@@ -344,6 +344,7 @@ impl Runner {
                 self.background.push(Box::pin(wait_for_exit(handle.clone(), self.mailbox.clone())));
                 self.handle = Some(handle);
                 self.client.crowd_changed.notify_one();
+                self.client.networks.task_started(self.alloc.id.as_str());
                 Some(Event::Started)
             }
             Completion::NotStarted { reason, fatal: hopeless } => {

@@ -86,6 +86,7 @@ impl Actor {
         self.serve_reserved(&gained, bound.reserved).unwrap_or_else(|error| log(&error));
         self.sync_filter(None).unwrap_or_else(|error| log(&error));
         self.schedule_flush(&gained);
+        self.watch_listeners(id);
         Ok(self.status(&after, false))
     }
 
@@ -170,14 +171,23 @@ impl Actor {
         old: &[NetworkPlan],
         new: &[NetworkPlan],
     ) -> Result<(), NetworkError> {
-        let elements =
-            |plans: &[NetworkPlan]| plans.iter().flat_map(rules::elements).collect::<BTreeSet<_>>();
+        let before = self.installed_elements(old);
+        // The successor's listeners decide whether its new ports get IPv6 elements.
+        if let Some(successor) = new.last() {
+            self.read_listeners(successor);
+        }
+        let after = self.installed_elements(new);
         self.store_plans(new);
-        if self.nftables.exchange(&elements(old), &elements(new)).is_ok() {
+        if self.nftables.exchange(&before, &after).is_ok() {
             return Ok(());
         }
         // The table may have been deleted. Rebuild it from the plans.
         self.replace_table(None).inspect_err(|_| self.store_plans(old))
+    }
+
+    fn installed_elements(&self, plans: &[NetworkPlan]) -> BTreeSet<rules::Element> {
+        let elements = plans.iter().flat_map(rules::elements);
+        elements.filter(|element| !self.ipv4_only.withholds(element)).collect()
     }
 
     fn store_plans(&mut self, plans: &[NetworkPlan]) {

@@ -12,6 +12,7 @@ mod dns;
 mod exposure;
 mod firewall;
 mod handover;
+mod ipv4_only;
 mod reconcile;
 mod restore;
 mod setup;
@@ -28,6 +29,7 @@ pub(crate) use dns::is_answered as is_dns_answered;
 use dns::{DnsReachability, ProbeState};
 use exposure::ExposureState;
 use firewall::FirewallState;
+use ipv4_only::Ipv4Only;
 use stead_sys::clock;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::runtime::Handle;
@@ -67,6 +69,7 @@ pub(crate) enum Request {
     /// The ports to publish, and the allocation to take them from.
     MovePorts(Box<NetworkRequest>, String, Reply<NetworkStatus>),
     CountConnections(String, Reply<usize>),
+    TaskStarted(String),
     TearDown(String, Reply<()>),
     RemoveAll(Reply<()>),
     Release(Reply<()>),
@@ -127,6 +130,7 @@ pub(crate) struct Actor {
     probed_at: Option<Instant>,
     dns: DnsReachability,
     dns_probe: ProbeState,
+    ipv4_only: Ipv4Only,
     exposure: ExposureState,
     firewall: FirewallState,
 }
@@ -176,6 +180,7 @@ impl Actor {
             probed_at: None,
             dns: DnsReachability::default(),
             dns_probe: ProbeState::default(),
+            ipv4_only: Ipv4Only::default(),
             config,
         })
     }
@@ -204,6 +209,7 @@ impl Actor {
             self.remove_lingering(now);
             self.retry_reservations(now);
             self.poll_probe(now);
+            self.poll_listeners(now);
             self.changed_ports.flush_if_due(now);
             self.report_firewall();
         }
@@ -231,6 +237,7 @@ impl Actor {
         link.into_iter()
             .chain(probe)
             .chain(self.reserve_retry_at)
+            .chain(self.ipv4_only.due())
             .chain(self.changed_ports.due())
             .min()
     }
@@ -264,6 +271,7 @@ impl Actor {
             Request::CountConnections(alloc_id, reply) => {
                 reply.send(self.inbound_connections(&alloc_id)).unwrap_or_default();
             }
+            Request::TaskStarted(alloc_id) => self.watch_listeners(&alloc_id),
             Request::TearDown(alloc_id, reply) => {
                 reply.send(self.tear_down(&alloc_id)).unwrap_or_default();
             }

@@ -72,6 +72,7 @@ impl Actor {
         self.firewall.limit_redirects(&mut table, &self.config.bridge);
         let plans = self.allocs.values().map(|alloc| &alloc.plan).chain(pending);
         let mut elements: Vec<Element> = plans.flat_map(rules::elements).collect();
+        elements.retain(|element| !self.ipv4_only.withholds(element));
         elements.extend(self.fallback_dns_elements().into_iter().flatten());
         self.nftables.replace(&table, &elements).map_err(|source| NetworkError::Rules {
             table: rules::table_name(&self.config.bridge),

@@ -50,6 +50,7 @@ impl Actor {
         }
         self.restore_exposure().unwrap_or_else(|error| log(&error));
         if bridged {
+            self.restore_listeners();
             self.ensure_bridge()?;
             self.reserve_recovered_ports(&mut restored);
             self.probe_forwarding();

@@ -42,7 +42,9 @@ impl Actor {
     /// Removes everything [`Self::set_up`] created, except the leases and sockets.
     pub(super) fn remove_resources(&mut self, plan: &NetworkPlan) -> Vec<NetworkError> {
         let mut failures = Vec::new();
-        let elements = rules::elements(plan);
+        let mut elements = rules::elements(plan);
+        elements.retain(|element| !self.ipv4_only.withholds(element));
+        self.ipv4_only.remove(plan);
         if self.nftables.remove(&elements).is_err() {
             // Deleting a missing element fails the transaction. Rebuild the table from the plans.
             failures.extend(self.replace_table(None).err());

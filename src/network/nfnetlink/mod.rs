@@ -38,7 +38,13 @@ pub(crate) struct Netlink {
 
 impl Netlink {
     pub(crate) fn open() -> io::Result<Self> {
-        let fd = bind_socket(0, SockFlag::SOCK_CLOEXEC)?;
+        Self::open_for(SockProtocol::NetlinkNetFilter)
+    }
+
+    /// Opens a socket for any netlink protocol.
+    pub(crate) fn open_for(protocol: SockProtocol) -> io::Result<Self> {
+        let fd = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
+        bind(fd.as_raw_fd(), &NetlinkAddr::new(0, 0))?;
         setsockopt(&fd, ReceiveTimeout, &TimeVal::seconds(RESPONSE_TIMEOUT_SECS))?;
         Ok(Self { fd, sequence: 0, is_interrupted: false, buffer: vec![0; RECEIVE_BUFFER_BYTES] })
     }

@@ -5,6 +5,7 @@ mod dns;
 mod drop_policy;
 mod handover;
 mod harness;
+mod ipv4_only;
 mod port_reservation;
 mod reachability;
 mod repair;
