@@ -12,6 +12,7 @@ use stead_model::acl::rules::HostVolumeCapability;
 use stead_state::command::RowTable;
 use stead_sys::error::ErrorKind;
 
+use super::job_ownership::{self, Lineage, Submitter};
 use super::{job_templates, namespaces};
 use crate::body;
 use crate::context::Context;
@@ -93,12 +94,25 @@ pub(crate) fn check_registration_enabled(cx: &Context, query: &Query) -> Result<
 /// never let its task start.
 fn validate(
     cx: &Context,
-    submitted: SubmittedJob,
+    query: &Query,
+    mut submitted: SubmittedJob,
 ) -> Result<Result<(Job, Warnings), AdmissionError>, HttpError> {
     let state = cx.state()?;
+    let submitter = Submitter {
+        is_operator: query.allows(Permission::Management),
+        safe_defaults: cx.facts.safe_defaults(),
+    };
+    let (lineage, ignored) = Lineage::resolve(&state, &mut submitted.job, submitter);
     let admitted = admission::admit(*submitted.job, &submitted.dropped, &admission_context(cx)?);
-    Ok(admitted.and_then(|(job, mut warnings)| {
+    Ok(admitted.and_then(|(mut job, mut warnings)| {
+        lineage.apply(&mut job);
+        if let Some(ignored) = ignored {
+            warnings.ours.push(ignored);
+        }
         let (mut errors, empty) = (MultiError::default(), serde_json::Map::new());
+        for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
+            errors.push(problem);
+        }
         for forbidden in namespaces::forbidden(&state, &job) {
             errors.push(forbidden);
         }
@@ -119,7 +133,7 @@ pub(crate) fn admit(
     query: &Query,
     submitted: SubmittedJob,
 ) -> Result<(Job, String), HttpError> {
-    match validate(cx, submitted)? {
+    match validate(cx, query, submitted)? {
         Ok((job, warnings)) => {
             // Authorize against the job's final namespace, which may differ from the request's.
             query.require(query.principal().row_filter.permission(&job.namespace))?;
@@ -173,8 +187,12 @@ pub(crate) struct ValidationResult {
 }
 
 /// Validates a job and returns its errors as data.
-pub(crate) fn check(cx: &Context, submitted: SubmittedJob) -> Result<ValidationResult, HttpError> {
-    Ok(match validate(cx, submitted)? {
+pub(crate) fn check(
+    cx: &Context,
+    query: &Query,
+    submitted: SubmittedJob,
+) -> Result<ValidationResult, HttpError> {
+    Ok(match validate(cx, query, submitted)? {
         Ok((_, warnings)) => {
             ValidationResult { warnings: warnings.text(), ..ValidationResult::default() }
         }

@@ -207,7 +207,7 @@ pub(crate) fn validate(cx: &Context, query: &Query, body: &Bytes) -> HandlerResu
         return Err(HttpError::bad_request("Job must have a valid ID"));
     }
     let namespace = query.non_empty("namespace").unwrap_or(&request.namespace);
-    let result = job_submission::check(cx, job.in_namespace(namespace))?;
+    let result = job_submission::check(cx, query, job.in_namespace(namespace))?;
     response::plain(
         query,
         &json!({

@@ -14,6 +14,7 @@ pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod images;
 pub(crate) mod job_dispatch;
+pub(crate) mod job_ownership;
 pub(crate) mod job_scale;
 pub(crate) mod job_statuses;
 pub(crate) mod job_submission;
