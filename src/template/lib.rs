@@ -25,6 +25,7 @@ pub mod go;
 pub use data_source::{DataResult, DataSource, InterfaceAddress};
 pub use dependency::{Dependencies, Dependency, DependencyStatus, VariablePath};
 use function::Functions;
+pub use function::availability::{called_functions, unavailable_function};
 use go::{Fuel, Library, Limits, MissingKey, Options, Signature, Template, TemplateError, Value};
 use stead_model::time::Timestamp;
 

@@ -5,6 +5,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub(crate) mod availability;
 mod collection;
 mod consul_vault;
 mod convert;

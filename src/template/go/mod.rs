@@ -16,6 +16,7 @@
 //! Pure: no I/O, clock or randomness.
 
 mod builtin;
+mod calls;
 mod error;
 mod exec;
 mod fuel;
