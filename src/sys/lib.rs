@@ -3,6 +3,7 @@
 //! - `address`: server address parsing.
 //! - `clock`: the only code that reads clocks.
 //! - `command`: the only code that builds subprocess commands.
+//! - `crash`: attribution of panics and aborts to the work that caused them.
 //! - `error`: error classes and cause chain formatting.
 //! - `fs`: atomic writes, and opening untrusted paths.
 //! - `http_client`: the outbound HTTP client.
@@ -22,6 +23,7 @@
 pub mod address;
 pub mod clock;
 pub mod command;
+pub mod crash;
 pub mod error;
 pub mod fs;
 pub mod http_client;

@@ -14,6 +14,8 @@ pub use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
+use crate::crash::{self, Scope};
+
 /// Future returned by `TaskSet::persist`.
 #[expect(missing_debug_implementations, reason = "futures do not implement Debug")]
 pub struct Persistent<'a, F: Future<Output: Send> + Send + 'static> {
@@ -97,6 +99,7 @@ pub fn shut_down(runtime: Runtime, grace: Duration) {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    let work = crash::inherit(work);
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
@@ -129,12 +132,24 @@ pub struct TaskSet {
     owner: Arc<str>,
     tracker: TaskTracker,
     stop: CancellationToken,
+    scope: Option<Scope>,
 }
 
 impl TaskSet {
     /// Creates an empty set that is cancelled together with `parent`.
     pub fn new(owner: &str, parent: &CancellationToken) -> Self {
-        Self { owner: owner.into(), tracker: TaskTracker::new(), stop: parent.child_token() }
+        Self {
+            owner: owner.into(),
+            tracker: TaskTracker::new(),
+            stop: parent.child_token(),
+            scope: None,
+        }
+    }
+
+    /// Returns a handle to this set whose tasks run in `scope`. A panic in one ends them all.
+    #[must_use]
+    pub fn in_scope(&self, scope: Scope) -> Self {
+        Self { scope: Some(scope), ..self.clone() }
     }
 
     /// Returns the cancellation token of this set.
@@ -149,16 +164,20 @@ impl TaskSet {
         F: Future<Output = ()> + Send + 'static,
     {
         let span = tracing::info_span!("task", owner = %self.owner, name = %name);
+        if let Some(scope) = self.scope.clone() {
+            let future: futures::future::BoxFuture<'static, ()> = Box::pin(future);
+            let contained = async move {
+                scope.contain(future).await;
+            };
+            drop(self.tracker.spawn(contained.instrument(span)));
+            return;
+        }
         let (owner, name) = (Arc::clone(&self.owner), name.to_owned());
         let guarded = async move {
             let caught =
                 futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(future)).await;
             if let Err(panic) = caught {
-                let text = panic
-                    .downcast_ref::<&str>()
-                    .map(|s| (*s).to_owned())
-                    .or_else(|| panic.downcast_ref::<String>().cloned())
-                    .unwrap_or_default();
+                let text = crash::panic_message(&*panic);
                 tracing::error!(%owner, %name, panic = %text, "task panicked");
             }
         };
