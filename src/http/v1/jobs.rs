@@ -173,7 +173,9 @@ pub(crate) fn parse(query: &Query, body: &Bytes) -> HandlerResult {
         vec![source("input.hcl-variables", request.variables)]
     };
     let inputs = Inputs { var_files, strict: false, ..Inputs::default() };
-    let job = stead_jobspec::parse(&source("input.hcl", request.job_hcl), &inputs, &NoFiles)
+    let file = source("input.hcl", request.job_hcl);
+    // Evaluation may take seconds, during which this worker must not hold up other requests.
+    let job = stead_sys::tasks::cpu_bound(|| stead_jobspec::parse(&file, &inputs, &NoFiles))
         .map_err(|error| {
             let text = stead_jobspec::format_error(&error);
             HttpError::bad_request(format!("Failed to parse job: {text}"))
