@@ -64,9 +64,13 @@ pub(super) struct Connection {
 /// Spellings of the default agent address.
 const DEFAULT_ADDRESSES: [&str; 2] = ["http://127.0.0.1:4646", "http://localhost:4646"];
 
-/// Returns the first non-empty value of `STEAD_<name>` and `NOMAD_<name>`.
+/// Returns the first non-empty value of `STEAD_<name>` and `NOMAD_<name>`, without the byte order
+/// mark and the CR that a shell keeps when it reads the value from a Windows file.
 pub(super) fn env(name: &str) -> Option<String> {
-    let lookup = |prefix| std::env::var(format!("{prefix}{name}")).ok();
+    let lookup = |prefix| {
+        let value = std::env::var(format!("{prefix}{name}")).ok()?;
+        Some(value.trim_start_matches(stead_sys::text::BOM).trim_end_matches('\r').to_owned())
+    };
     ["STEAD_", "NOMAD_"].into_iter().filter_map(lookup).find(|value| !value.is_empty())
 }
 

@@ -133,10 +133,17 @@ fn commands_read_windows_files_and_print_no_control_characters() {
         stderr(&agent, &["operator", "api", "/v1/client/metadata", &body]).contains("too large")
     );
 
-    // A stream that is followed ends too.
+    let broken = agent.job("broken.hcl", &env_job("broken", "{{ if }}"));
+    let error = stderr(&agent, &["job", "validate", &broken]);
+    assert!(
+        error.contains(r#"task "t", template 1: invalid `data` for secrets/env:1:"#),
+        "{error}"
+    );
+
+    // A stream that is followed ends too. The CR is that of a shell script with CRLF line endings.
     for args in [&["var", "get", "a"][..], &["operator", "api", "/v1/jobs"], &["monitor"]] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
-        command.args(args).env("STEAD_ADDR", agent.address()).stdin(Stdio::null());
+        command.args(args).env("STEAD_ADDR", format!("{}\r", agent.address())).stdin(Stdio::null());
         let out = command.stdout(File::create("/dev/full").unwrap()).output().unwrap();
         assert_eq!(out.status.code(), Some(1), "{args:?}");
         assert!(String::from_utf8_lossy(&out.stderr).contains("No space left"), "{args:?}");
