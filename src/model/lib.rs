@@ -17,6 +17,7 @@
 
 pub mod acl;
 pub mod allocation;
+pub mod bind_mount;
 pub mod constraint;
 pub mod cow_vec;
 pub mod cpuset;

@@ -1,0 +1,65 @@
+//! Reads the bind mounts and devices of a container's `config`, before interpolation.
+//! Pure: no I/O, clock or randomness.
+
+use serde_json::{Map, Value};
+
+/// A bind mount as written in a config.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BindMount<'a> {
+    /// A host path, or a path relative to the task directory. It may contain `${…}`.
+    pub source: &'a str,
+    /// Whether the task cannot write to the mount.
+    pub read_only: bool,
+    /// Whether a missing source is created as a directory. Otherwise the task fails to start.
+    pub creates_source: bool,
+}
+
+/// Returns the bind mounts in `volumes`, `mount` and `mounts`. Malformed entries are skipped.
+pub fn bind_mounts(config: &Map<String, Value>) -> Vec<BindMount<'_>> {
+    let volumes = items(config, "volumes").iter().filter_map(|volume| {
+        let (source, rest) = volume.as_str()?.split_once(':')?;
+        let options = rest.split_once(':').map_or("", |(_, options)| options);
+        let read_only = options.split(',').any(|option| option == "ro");
+        Some(BindMount { source, read_only, creates_source: true })
+    });
+    let blocks = items(config, "mount").iter().chain(items(config, "mounts"));
+    let blocks = blocks.filter(|block| block["type"] == "bind").filter_map(|block| {
+        let (source, read_only) = (block["source"].as_str()?, block["readonly"] == true);
+        Some(BindMount { source, read_only, creates_source: false })
+    });
+    volumes.chain(blocks).collect()
+}
+
+/// Returns the host paths in `devices`.
+pub fn device_paths(config: &Map<String, Value>) -> impl Iterator<Item = &str> {
+    items(config, "devices").iter().filter_map(|device| device["host_path"].as_str())
+}
+
+/// Returns the items of a list. A single value counts as a list of one.
+pub fn items<'a>(config: &'a Map<String, Value>, key: &str) -> &'a [Value] {
+    match config.get(key) {
+        None | Some(Value::Null) => &[],
+        Some(Value::Array(items)) => items,
+        Some(single) => std::slice::from_ref(single),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn bind_mounts_come_from_volumes_and_blocks() {
+        let config = json!({
+            "volumes": ["local/a:/a:z,ro", "malformed"],
+            "mount": [{"type": "bind", "source": "/b"}, {"type": "tmpfs"}, 3],
+        });
+        let expected = [
+            BindMount { source: "local/a", read_only: true, creates_source: true },
+            BindMount { source: "/b", read_only: false, creates_source: false },
+        ];
+        assert_eq!(bind_mounts(config.as_object().unwrap()), expected);
+    }
+}
