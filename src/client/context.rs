@@ -87,6 +87,8 @@ pub struct ClientContext {
     pub crowd_changed: Notify,
     /// Hands Task API sockets to the HTTP server.
     pub sockets: mpsc::Sender<TaskSocket>,
+    /// Whether the defaults that are stricter than in version 0.1.0 apply.
+    pub(crate) safe_defaults: bool,
 }
 
 impl ClientContext {

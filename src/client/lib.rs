@@ -255,6 +255,7 @@ impl ClientEndpoint {
             contact: Arc::new(LastContact::open(config.state_dir.join("contact"))),
             halts: Arc::default(),
             crowd_changed: Notify::new(),
+            safe_defaults: config.safe_defaults,
             sockets,
         });
         let updates = Arc::new(PendingUpdates::default());

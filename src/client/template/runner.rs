@@ -221,7 +221,7 @@ impl Runner {
             written: state.digests(),
             denied: &client.settings.denied_functions,
             credentials: &sandbox.given,
-            safe_defaults: true,
+            safe_defaults: client.safe_defaults,
         };
         let due = || state.templates().iter().enumerate().filter(|(at, _)| indexes.contains(at));
         let render = || cpu_bound(|| RenderPass::render(due(), &context));
