@@ -22,6 +22,7 @@ mod connect;
 mod errors;
 mod implied;
 mod limits;
+mod no_effect;
 mod unsupported;
 mod validate;
 mod warnings;

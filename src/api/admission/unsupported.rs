@@ -107,6 +107,7 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
             task_warnings(group, task, &mut warnings);
         }
     }
+    super::no_effect::warnings(job, &mut warnings);
     warnings
 }
 
@@ -178,10 +179,13 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
          so only one can bind the port)",
     );
     let volumes = || group.volumes.values();
-    flag_if(volumes().any(|volume| volume.kind == "csi"), "CSI volume (no node will fit)");
+    flag_if(
+        volumes().any(|volume| volume.kind == "csi"),
+        "CSI volume (no node will fit; mount the storage on the host and use a host volume)",
+    );
     flag_if(
         volumes().any(|volume| volume.kind != "csi" && (volume.sticky || volume.per_alloc)),
-        "sticky or per_alloc of a host volume (no node will fit)",
+        "sticky or per_alloc of a host volume (no node will fit; remove the option)",
     );
     let has_policy =
         |scaling: &ScalingPolicy| scaling.policy.as_ref().is_some_and(|policy| !policy.is_empty());
@@ -192,7 +196,7 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
     flag_if(group.consul.is_some(), "consul");
     flag_if(
         group.ephemeral_disk.sticky || group.ephemeral_disk.migrate,
-        "ephemeral_disk sticky and migrate",
+        "ephemeral_disk sticky and migrate (an update loses the data; use a host volume)",
     );
     used
 }
@@ -289,7 +293,10 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         "propagation_mode \"bidirectional\" (mounts made by the task do not propagate to the \
          host)",
     );
-    flag_if(!task.resources.devices.is_empty(), "device (no node will fit)");
+    flag_if(
+        !task.resources.devices.is_empty(),
+        "device (no node will fit; list the host's devices in the container's `devices`)",
+    );
     flag_if(!task.scaling_policies.is_empty(), "scaling");
     let is_unsupported = |secret: &Value| secret["Provider"] != "nomad";
     flag_if(task.secrets.iter().any(is_unsupported), "secret with a provider other than \"nomad\"");
@@ -316,7 +323,10 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         );
     }
     flag_if(!task.actions.is_empty(), "action");
-    flag_if(task.csi_plugin_config.is_some(), "csi_plugin");
+    flag_if(
+        task.csi_plugin_config.is_some(),
+        "csi_plugin (stead does not use CSI plugins; use host volumes)",
+    );
     flag_if(task.vault.is_some(), "vault");
     flag_if(task.consul.is_some(), "consul");
     used.dedup();
@@ -333,7 +343,7 @@ fn exposes_secrets(task: &Task) -> bool {
 fn unsupported_in_services(services: &[Service]) -> Vec<&'static str> {
     let mut used = Vec::new();
     if services.iter().any(|service| service.connect.is_some()) {
-        used.push("connect (no node will fit)");
+        used.push("connect (no node will fit; reach services by DNS name or with `nomadService`)");
     }
     used
 }
