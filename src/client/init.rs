@@ -68,10 +68,14 @@ fn build_node(
     found: &Fingerprint,
     drivers: &Drivers,
 ) -> Node {
+    let mut attributes = drivers.attributes();
+    attributes.extend(super::restrictions::attributes(config));
     let drivers: BTreeMap<String, stead_driver::Fingerprint> = drivers
         .names()
         .into_iter()
         .filter_map(|name| Some((name.to_owned(), drivers.get(name).ok()?.fingerprint())))
         .collect();
-    node::node(config, identity, found, &drivers, context::now())
+    let mut node = node::node(config, identity, found, &drivers, context::now());
+    node.attributes.extend(attributes);
+    node
 }

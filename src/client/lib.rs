@@ -50,6 +50,7 @@ mod query_cache;
 pub mod reconcile;
 mod reserved_cores;
 mod resolver;
+pub mod restrictions;
 mod run;
 pub mod status;
 pub mod task;

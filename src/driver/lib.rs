@@ -23,6 +23,7 @@ mod container;
 mod context;
 mod error;
 mod handle;
+pub mod inspect;
 pub mod logs;
 mod mock;
 mod notices;
@@ -202,17 +203,7 @@ impl Kind {
 /// Validates `config` under the most permissive node settings. Returns an error only if no node
 /// could run the task.
 pub fn static_config_error(driver: &str, config: &Map<String, Value>) -> Option<DriverError> {
-    let settings = Settings {
-        allow_privileged: true,
-        volumes: true,
-        allow_caps: vec!["all".to_owned()],
-        ..Settings::default()
-    };
-    let error = Kind::from_name(driver)?.plan(config, &settings).err()?;
-    // A value that contains `${` may become valid after interpolation at task start.
-    let is_certain = !matches!(error, DriverError::InvalidValue { .. })
-        || config.values().all(|value| !value.to_string().contains("${"));
-    is_certain.then_some(error)
+    inspect::config_errors(driver, config, &Settings::permissive()).into_iter().next()
 }
 
 /// Registry of this node's drivers.

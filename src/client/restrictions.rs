@@ -1,0 +1,50 @@
+//! Client settings that restrict jobs, published as node attributes so that the servers can warn
+//! at submission. Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use stead_model::{Nanos, Node, duration};
+
+use crate::config::ClientConfig;
+
+const MAX_KILL_TIMEOUT: &str = "stead.max_kill_timeout";
+const FUNCTION_DENYLIST: &str = "stead.template.function_denylist";
+const DNS_DOMAIN: &str = "stead.dns.domain";
+
+/// The restrictions of one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restrictions<'a> {
+    /// Upper limit on a task's `kill_timeout`.
+    pub max_kill_timeout: Nanos,
+    /// Patterns of the template functions that are disabled.
+    pub denied_functions: Vec<&'a str>,
+    /// Domain of service names, or `None` if DNS is disabled.
+    pub dns_domain: Option<&'a str>,
+}
+
+impl<'a> Restrictions<'a> {
+    /// Reads the node's attributes. Returns `None` for a node of 0.1.0, which does not have them.
+    pub fn of(node: &'a Node) -> Option<Self> {
+        let attribute = |name: &str| node.attributes.get(name).map(String::as_str);
+        Some(Self {
+            max_kill_timeout: duration::parse(attribute(MAX_KILL_TIMEOUT)?).ok()?,
+            denied_functions: attribute(FUNCTION_DENYLIST).unwrap_or_default().split(',').collect(),
+            dns_domain: attribute(DNS_DOMAIN),
+        })
+    }
+}
+
+/// Returns the attributes that [`Restrictions::of`] reads.
+pub fn attributes(config: &ClientConfig) -> BTreeMap<String, String> {
+    let domain = config.dns.as_ref().map(|dns| {
+        let [_, services] = dns.domain.searches("");
+        services.replacen("service.", "", 1)
+    });
+    let attributes = [
+        (MAX_KILL_TIMEOUT, duration::format(config.max_kill_timeout)),
+        (FUNCTION_DENYLIST, config.denied_functions.join(",")),
+        (DNS_DOMAIN, domain.unwrap_or_default()),
+    ];
+    let set = attributes.into_iter().filter(|(_, value)| !value.is_empty());
+    set.map(|(name, value)| (name.to_owned(), value)).collect()
+}

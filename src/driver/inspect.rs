@@ -1,0 +1,167 @@
+//! Examines a task's `config` before interpolation, without starting the task. Job submission uses
+//! it for warnings.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+use stead_model::bind_mount::items;
+
+use super::{DriverError, Drivers, Kind, Settings};
+
+/// Maximum number of errors reported for one config.
+const MAX_ERRORS: usize = 10;
+
+/// Keys whose list items are independent of each other.
+const LISTS: [&str; 7] =
+    ["volumes", "mount", "mounts", "devices", "cap_add", "security_opt", "extra_hosts"];
+
+/// Node attributes that publish the [`Settings`]. The first two are Nomad's, and as in Nomad they
+/// are absent when the feature is disabled.
+const PRIVILEGED: &str = "driver.docker.privileged.enabled";
+const VOLUMES: &str = "driver.docker.volumes.enabled";
+const ALLOW_CAPS: &str = "stead.driver.allow_caps";
+const PIDS_LIMIT: &str = "stead.driver.pids_limit";
+const DENIED_USERS: &str = "stead.driver.denied_users";
+
+/// Returns the errors that `config` has under `settings`, however it is interpolated.
+///
+/// A driver stops at its first error, and that may come from a value with `${…}` that is valid
+/// later. Each key is therefore also checked by itself.
+pub fn config_errors(
+    driver: &str,
+    config: &Map<String, Value>,
+    settings: &Settings,
+) -> Vec<DriverError> {
+    let Some(kind) = Kind::from_name(driver) else { return Vec::new() };
+    let Err(first) = kind.plan(config, settings) else { return Vec::new() };
+    let required = match kind {
+        Kind::Container(_) => Some("image"),
+        Kind::Exec | Kind::RawExec => Some("command"),
+        Kind::Mock => None,
+    };
+    let check = |key: &str, value: Value| {
+        let is_interpolated = value.to_string().contains("${");
+        let mut alone: Map<String, Value> =
+            required.map(|key| (key.to_owned(), "x".into())).into_iter().collect();
+        alone.insert(key.to_owned(), value);
+        let error = kind.plan(&alone, settings).err()?;
+        (!is_interpolated || !matches!(error, DriverError::InvalidValue { .. })).then_some(error)
+    };
+    // A privileged container gets all capabilities, whatever it lists.
+    let is_privileged = config.get("privileged").is_some_and(|flag| *flag != false);
+    let entries = config.iter().filter(|(key, _)| !(is_privileged && key.starts_with("cap_")));
+    let parts = entries.flat_map(|(key, value)| {
+        let values = if LISTS.contains(&key.as_str()) {
+            items(config, key)
+        } else {
+            std::slice::from_ref(value)
+        };
+        values.iter().map(move |value| (key.as_str(), value.clone()))
+    });
+    let missing = required.filter(|key| !config.contains_key(*key)).map(|key| (key, Value::Null));
+    let errors = parts.chain(missing).filter_map(|(key, value)| check(key, value));
+    let mut errors: Vec<DriverError> = errors.take(MAX_ERRORS).collect();
+    errors.dedup_by_key(|error| error.to_string());
+    if errors.is_empty() && config.values().all(|value| !value.to_string().contains("${")) {
+        errors.push(first);
+    }
+    errors
+}
+
+impl Drivers {
+    /// Returns the node attributes that publish the restrictions on tasks.
+    pub fn attributes(&self) -> BTreeMap<String, String> {
+        self.shared.settings.attributes()
+    }
+}
+
+impl Settings {
+    /// Returns settings that allow everything that a node can allow.
+    pub fn permissive() -> Self {
+        Self {
+            allow_privileged: true,
+            volumes: true,
+            denied_users: Vec::new(),
+            allow_caps: vec!["all".to_owned()],
+            ..Self::default()
+        }
+    }
+
+    /// Returns the node attributes that publish the restrictions on tasks.
+    pub fn attributes(&self) -> BTreeMap<String, String> {
+        let list = |names: &[String]| (!names.is_empty()).then(|| names.join(","));
+        let enabled = |is_enabled: bool| is_enabled.then(|| "true".to_owned());
+        let attributes = [
+            (PRIVILEGED, enabled(self.allow_privileged)),
+            (VOLUMES, enabled(self.volumes)),
+            (ALLOW_CAPS, list(&self.allow_caps).or_else(|| Some("default".to_owned()))),
+            (PIDS_LIMIT, self.pids_limit.map(|limit| limit.to_string())),
+            (DENIED_USERS, list(&self.denied_users)),
+        ];
+        attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
+
+    /// Reads the restrictions from a node's attributes. Returns `None` for a node of 0.1.0, which
+    /// does not publish them.
+    pub fn from_attributes(attributes: &BTreeMap<String, String>) -> Option<Self> {
+        let list = |text: &String| text.split(',').map(str::to_owned).collect::<Vec<_>>();
+        let allow_caps = attributes.get(ALLOW_CAPS)?;
+        Some(Self {
+            allow_privileged: attributes.contains_key(PRIVILEGED),
+            volumes: attributes.contains_key(VOLUMES),
+            allow_caps: if allow_caps == "default" { Vec::new() } else { list(allow_caps) },
+            pids_limit: attributes.get(PIDS_LIMIT).and_then(|limit| limit.parse().ok()),
+            denied_users: attributes.get(DENIED_USERS).map(list).unwrap_or_default(),
+            ..Self::permissive()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn errors(config: &Value, settings: &Settings) -> Vec<String> {
+        let errors = config_errors("docker", config.as_object().unwrap(), settings);
+        errors.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn interpolation_hides_only_the_errors_of_its_own_value() {
+        let mut config = json!({"image": "x", "work_dir": "${meta.dir}", "volumes": ["${V}"]});
+        assert_eq!(errors(&config, &Settings::permissive()), [""; 0]);
+        config["volumes"] = json!(["${V}", "/a:/a:rshared"]);
+        config["runtime"] = "nvidia".into();
+        config["prots"] = json!(["${P}"]);
+        let found = errors(&config, &Settings::permissive());
+        for expected in ["shared propagation", "`nvidia`", "`prots`"] {
+            assert_eq!(
+                found.iter().filter(|error| error.contains(expected)).count(),
+                1,
+                "{found:?}"
+            );
+        }
+        assert_eq!(found.len(), 3);
+        let misspelt = errors(&json!({"imaeg": "x"}), &Settings::permissive());
+        assert!(misspelt[1].contains("missing required config key `image`"), "{misspelt:?}");
+    }
+
+    #[test]
+    fn restrictions_survive_the_round_trip_through_attributes() {
+        let config = json!({
+            "image": "x", "volumes": ["/srv:/srv"], "cap_add": ["net_admin"], "pid_mode": "host",
+            "pids_limit": 20,
+        });
+        let strict = Settings { pids_limit: Some(10), ..Settings::default() };
+        for (settings, count) in [(strict, 4), (Settings::permissive(), 0)] {
+            let read = Settings::from_attributes(&settings.attributes()).unwrap();
+            assert_eq!(errors(&config, &read).len(), count);
+            assert_eq!(read.denied_users, settings.denied_users);
+        }
+        assert!(Settings::from_attributes(&BTreeMap::new()).is_none());
+    }
+}
