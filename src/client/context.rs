@@ -14,6 +14,7 @@ use stead_sys::{clock, ids};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::alloc::dir::AllocDir;
+use super::crash::Crashes;
 use super::heartbeat_stop::LastContact;
 use super::journal::Journal;
 use super::networks::LazyNetwork;
@@ -70,6 +71,8 @@ pub struct ClientContext {
     pub mentions: AllocRefs,
     /// State that survives agent restarts.
     pub journal: Journal,
+    /// Jobs that are set aside because they crashed a runner.
+    pub(crate) crashes: Crashes,
     /// Connection to the servers.
     pub upstream: Arc<dyn Upstream>,
     /// Current description of the node.

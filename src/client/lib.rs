@@ -32,11 +32,13 @@ pub mod checks;
 pub mod config;
 pub mod context;
 mod cores;
+mod crash;
 pub mod discovery;
 pub mod dns_standby;
 pub mod endpoint;
 mod error;
 pub mod fingerprint;
+mod gc;
 mod heartbeat_stop;
 pub mod identity;
 mod image_gc;
@@ -250,6 +252,7 @@ impl ClientEndpoint {
             mentions: AllocRefs::default(),
             has_neighbours: AtomicBool::new(false),
             journal,
+            crashes: crash::Crashes::open(&config.state_dir),
             upstream: Arc::clone(&upstream),
             node,
             node_out: node_out.clone(),

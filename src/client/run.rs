@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use stead_model::{AllocId, Allocation, ClientStatus, Node};
 use stead_sys::clock::ClockSample;
+use stead_sys::crash::Scope;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::fs;
 use stead_sys::open_files::OpenFiles;
@@ -20,11 +21,12 @@ use super::alloc::handle::{AllocCommand, AllocHandle};
 use super::alloc::{network, runner};
 use super::config::{ClientConfig, HostNetwork};
 use super::context::{self, ClientContext};
+use super::crash::set_aside;
 use super::journal::{AllocRow, Recovered, TaskRow};
 use super::reconcile::{AllocDiff, LocalAlloc, reconcile};
 use super::status::PendingUpdates;
 use super::upstream::{self, DesiredAllocs, Lease, Upstream, UpstreamError};
-use super::{bridge_subnet, fingerprint, node};
+use super::{bridge_subnet, fingerprint, gc, node};
 
 /// Smallest wall clock jump that is reported. Routine NTP corrections are smaller.
 const MIN_CLOCK_JUMP_SECS: i64 = 30;
@@ -275,7 +277,7 @@ pub(crate) async fn watch_desired(
 /// Limits on retaining terminal allocations for their logs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GcPolicy {
-    /// Maximum number of allocations on the node.
+    /// Maximum number of terminal allocations.
     pub allocs: usize,
     /// Maximum disk usage, in percent.
     pub disk_usage: i64,
@@ -299,6 +301,8 @@ pub(crate) struct AllocSupervisor {
     /// Epoch of the last reconciled server state.
     epoch: Option<u64>,
     changed: Arc<Notify>,
+    /// The scope that contains the runners of each allocation.
+    scopes: BTreeMap<AllocId, Scope>,
 }
 
 impl AllocSupervisor {
@@ -320,6 +324,7 @@ impl AllocSupervisor {
             orphaned_jobs: BTreeSet::new(),
             epoch: None,
             changed: Arc::default(),
+            scopes: BTreeMap::new(),
         }
     }
 
@@ -343,6 +348,7 @@ impl AllocSupervisor {
         let mut node = self.client.node.clone();
         loop {
             self.remove_gone();
+            self.replace_panicked().await;
             self.step().await;
             let has_ended = self.collect_garbage().await;
             tokio::select! {
@@ -398,6 +404,8 @@ impl AllocSupervisor {
         }
         for alloc in diff.update {
             if let Some(handle) = handles.get(&alloc.id) {
+                let is_set_aside = set_aside::is_stripped(&handle.snapshot.borrow().alloc);
+                let alloc = if is_set_aside { set_aside::strip(&alloc) } else { alloc };
                 let alloc = network::with_node_addresses(alloc, &self.client.node.borrow());
                 handle.send(AllocCommand::Update(alloc)).await;
             }
@@ -441,18 +449,50 @@ impl AllocSupervisor {
         self.orphaned_jobs = jobs;
     }
 
-    async fn start(&mut self, mut row: AllocRow, tasks: Option<BTreeMap<String, TaskRow>>) {
-        let id = row.alloc.id.clone();
-        row.alloc = network::with_node_addresses(row.alloc, &self.client.node.borrow());
-        let start = runner::AllocRunnerConfig {
-            client: Arc::clone(&self.client),
-            updates: Arc::clone(&self.updates),
-            row,
-            tasks,
-            changed: Arc::clone(&self.changed),
-        };
-        let handle = runner::run(start, &self.tasks).await;
-        self.handles.send_modify(|handles| drop(handles.insert(id, handle)));
+    /// Starts the runners of an allocation. If it is set aside, or crashes them as they start, they
+    /// run without its job and only report the failure.
+    async fn start(&mut self, mut row: AllocRow, mut tasks: Option<BTreeMap<String, TaskRow>>) {
+        let (id, client) = (row.alloc.id.clone(), &self.client);
+        row.alloc = network::with_node_addresses(row.alloc, &client.node.borrow());
+        loop {
+            if let Some(reason) = client.crashes.verdict(&row.alloc, tasks.is_none()) {
+                set_aside::fail(client, &mut row, tasks.get_or_insert_default(), &reason).await;
+            }
+            let start = runner::AllocRunnerConfig {
+                client: Arc::clone(client),
+                updates: Arc::clone(&self.updates),
+                row: row.clone(),
+                tasks: tasks.clone(),
+                changed: Arc::clone(&self.changed),
+            };
+            let scope = client.crashes.scope(&id, &self.changed);
+            let runners = self.tasks.in_scope(scope.clone());
+            if let Some(handle) = scope.contain(Box::pin(runner::run(start, &runners))).await {
+                self.scopes.insert(id.clone(), scope);
+                self.handles.send_modify(|handles| drop(handles.insert(id, handle)));
+                return;
+            }
+            if !client.crashes.note_panic(&row.alloc, scope.panic_message().unwrap_or_default()) {
+                self.settled.insert(id);
+                return;
+            }
+        }
+    }
+
+    /// Sets aside the allocations whose runners have panicked.
+    async fn replace_panicked(&mut self) {
+        let has_panicked = |_: &AllocId, scope: &mut Scope| scope.panic_message().is_some();
+        let panicked: Vec<(AllocId, Scope)> = self.scopes.extract_if(.., has_panicked).collect();
+        for (id, scope) in panicked {
+            let Some((row, tasks)) = self.handles.borrow().get(&id).map(set_aside::last_rows)
+            else {
+                continue;
+            };
+            if self.client.crashes.note_panic(&row.alloc, scope.panic_message().unwrap_or_default())
+            {
+                self.start(row, Some(tasks)).await;
+            }
+        }
     }
 
     /// Moves published ports and service registrations to the node's current addresses.
@@ -478,6 +518,7 @@ impl AllocSupervisor {
         let ids = gone(&self.handles.borrow());
         if !ids.is_empty() {
             self.settled.extend(ids.iter().cloned());
+            self.scopes.retain(|id, _| !ids.contains(id));
             self.handles.send_modify(|handles| {
                 for id in &ids {
                     drop(handles.remove(id));
@@ -486,35 +527,30 @@ impl AllocSupervisor {
         }
     }
 
-    /// Removes terminal allocations beyond the limits, oldest first, as Nomad does. Returns whether
-    /// any remain.
+    /// Removes terminal allocations beyond the limits. Returns whether any remain.
     async fn collect_garbage(&self) -> bool {
         let handles = self.handles.borrow().clone();
-        let excess = handles.len().saturating_sub(self.gc_policy.allocs);
-        let ended_at = |handle: &AllocHandle| {
-            handle.tasks.values().map(|task| task.snapshot.borrow().state.finished_at).max()
+        let run = |handle: &AllocHandle| {
+            let snapshot = handle.snapshot.borrow();
+            let tasks = handle.tasks.values().map(|task| {
+                let state = &task.snapshot.borrow().state;
+                (state.finished_at, state.failed)
+            });
+            snapshot.ended.then(|| gc::Run::new(&snapshot.alloc, tasks))
         };
-        // Keep an allocation until the servers have its final status. Otherwise the next agent
-        // would run it again.
-        let is_reported = |id: &AllocId| !self.updates.is_unsent(id);
-        let mut ended: Vec<_> = handles
-            .iter()
-            .filter(|(id, handle)| handle.snapshot.borrow().ended && is_reported(id))
-            .map(|(_, handle)| (ended_at(handle), handle))
-            .collect();
-        // Remove one at a time: the freed space is only visible afterwards.
-        let is_full = !ended.is_empty()
+        let ended: Vec<gc::Run> = handles.values().filter_map(run).collect();
+        let mut left = ended.len();
+        let is_full = left > 0
             && fingerprint::disk_usage(&self.client.settings.alloc_dir) > self.gc_policy.disk_usage;
-        let excess = excess.max(usize::from(is_full));
-        ended.sort_by_key(|(at, _)| *at);
-        // Count allocations with unsent status too, because nothing signals when they become
-        // removable.
-        let all = handles.values().filter(|handle| handle.snapshot.borrow().ended).count();
-        let is_left = all > excess.min(ended.len());
-        for (_, handle) in ended.into_iter().take(excess) {
-            handle.send(AllocCommand::Destroy).await;
+        for id in gc::evictions(ended, self.gc_policy.allocs, is_full) {
+            // Keep an allocation until the servers have its final status. Otherwise the next agent
+            // would run it again.
+            if let Some(handle) = handles.get(&id).filter(|_| !self.updates.is_unsent(&id)) {
+                handle.send(AllocCommand::Destroy).await;
+                left -= 1;
+            }
         }
-        is_left
+        left > 0
     }
 }
 

@@ -10,6 +10,7 @@
 //!
 //! The `wait` block debounces changes. `file_watch` watches the files that templates read.
 //! `alloc_refs` delays stopping an allocation until no template on this node references it.
+//! `mounted` overwrites the files that a container has mounted by themselves.
 //!
 //! The digests of the rendered files are journaled after the task has been notified. A restarted
 //! agent renders again, compares the digests, and delivers any change that the task missed.
@@ -20,6 +21,7 @@ mod data_cache;
 mod env_file;
 mod file_watch;
 pub(crate) mod handle;
+pub(crate) mod mounted;
 mod notify;
 pub mod paths;
 mod render;

@@ -15,6 +15,7 @@ use stead_template::{
 
 use super::data_cache::TaskDataSource;
 use super::env_file;
+use super::mounted::MountSources;
 use super::paths::{self, ConfinedPath};
 use super::secrets::Secrets;
 use super::sink::{self, FilePermissions};
@@ -92,8 +93,8 @@ impl RenderedFile {
         })
     }
 
-    pub(super) fn write(&self) -> io::Result<()> {
-        sink::write(&self.location, &self.bytes, self.permissions)?;
+    pub(super) fn write(&self, mounts: &MountSources) -> io::Result<()> {
+        mounts.write(&self.location, &self.bytes, self.permissions)?;
         // The next pass renders again at this time, to detect that only the clock has changed.
         self.rendered_at.map_or(Ok(()), |time| sink::set_modified(&self.location, time))
     }

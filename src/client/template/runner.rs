@@ -20,6 +20,7 @@ use super::alloc_refs::AllocRefGuard;
 use super::data_cache::TaskDataSource;
 use super::file_watch::FileWatcher;
 use super::handle::{RenderResult, TemplateHandle, TemplateStatus};
+use super::mounted::MountSources;
 use super::notify::Notifier;
 use super::render::{RenderContext, RenderPass, RenderedFile};
 use super::state::{self, Action, Event, Inputs, Query, QueryResult, State, WriteResult};
@@ -159,7 +160,9 @@ impl Runner {
                 return Some(self.render(&templates, with_fallback));
             }
             Action::WriteInitial(files) => {
-                return Some(Event::InitialWritten(files.iter().try_for_each(write)));
+                let mounts = self.mount_sources();
+                let written = files.iter().try_for_each(|file| write(file, &mounts));
+                return Some(Event::InitialWritten(written));
             }
             Action::WriteChanged(files) => return Some(self.write_changed(files)),
             Action::Query(query) => {
@@ -224,20 +227,35 @@ impl Runner {
             safe_defaults: client.safe_defaults,
         };
         let due = || state.templates().iter().enumerate().filter(|(at, _)| indexes.contains(at));
-        let render = || cpu_bound(|| RenderPass::render(due(), &context));
-        let mut pass = render();
-        // Render again after adding a watch, because the file may have changed before that.
-        while pass.files_read(&dirs).fold(false, |added, file| files.add(file) | added) {
-            pass = render();
-        }
+        let render = || {
+            let mut pass = RenderPass::render(due(), &context);
+            // Render again after adding a watch, because the file may have changed before that.
+            while pass.files_read(&dirs).fold(false, |added, file| files.add(file) | added) {
+                pass = RenderPass::render(due(), &context);
+            }
+            pass
+        };
+        let pass = match cpu_bound(|| client.crashes.render(alloc, task, render)) {
+            Ok(pass) => pass,
+            Err(failure) => {
+                let pass = RenderPass { failures: vec![failure], ..RenderPass::default() };
+                return Event::Rendered { pass: Box::new(pass), fallback: None };
+            }
+        };
         let fallback = with_fallback.then(|| pass.fallback(state.digests(), &dirs)).flatten();
         Event::Rendered { pass: Box::new(pass), fallback }
     }
 
+    fn mount_sources(&self) -> MountSources {
+        let sandbox = Arc::clone(&self.sandbox.borrow());
+        MountSources::of(&self.client, self.state.alloc(), &sandbox)
+    }
+
     fn write_changed(&self, files: Vec<RenderedFile>) -> Event {
         let (alloc, task) = (&self.state.alloc().id, self.state.task());
+        let mounts = self.mount_sources();
         let results = files.into_iter().map(|file| {
-            let result = write(&file).inspect_err(|error| {
+            let result = write(&file, &mounts).inspect_err(|error| {
                 tracing::warn!(%alloc, task, error, "failed to update a template; retrying");
             });
             WriteResult { file, result }
@@ -246,9 +264,9 @@ impl Runner {
     }
 }
 
-fn write(file: &RenderedFile) -> Result<(), String> {
+fn write(file: &RenderedFile, mounts: &MountSources) -> Result<(), String> {
     let destination = &file.destination;
-    file.write().map_err(|error| format!("failed to write template `{destination}`: {error}"))
+    file.write(mounts).map_err(|error| format!("failed to write template `{destination}`: {error}"))
 }
 
 /// Runs a blocking query, retrying while the servers are unavailable. A rejection is a result.

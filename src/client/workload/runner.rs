@@ -20,6 +20,7 @@ use crate::task::handle::{TaskCommand, TaskSnapshot};
 use crate::task::prepare::{PrepareError, TaskRef, TaskSandbox};
 use crate::task::restart::ExitReason;
 use crate::task::signal;
+use crate::template::mounted::MountSources;
 use crate::template::paths;
 use crate::template::sink::{self, FilePermissions};
 use crate::upstream::{TaskIdentity, UpstreamError, WatchQuery, WatchResult, retry_after};
@@ -329,7 +330,9 @@ impl CredentialsHandle {
         permissions: FilePermissions,
     ) -> Result<(), PrepareError> {
         let failed = |source| PrepareError::Write { path: path.into(), source };
-        sink::write(&self.task_ref(path), text.as_bytes(), permissions).map_err(failed)
+        let sandbox = Arc::clone(&self.shared.borrow());
+        let mounts = MountSources::of(&self.client, &self.alloc, &sandbox);
+        mounts.write(&self.task_ref(path), text.as_bytes(), permissions).map_err(failed)
     }
 
     /// Returns the UID of the task's user, if it can be resolved on the host.

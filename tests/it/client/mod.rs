@@ -2,6 +2,7 @@
 
 mod alloc_lifecycle;
 mod endpoint;
+mod failures;
 mod recovery;
 mod support;
 mod templates;

@@ -21,6 +21,9 @@ use stead_model::{
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::watch;
 
+/// Path of a variable whose query panics, which crashes the runner that sends it.
+pub(super) const PANICS: &str = "query/panics";
+
 /// State of the servers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServerState {
@@ -179,6 +182,7 @@ impl Upstream for Servers {
         query: WatchQuery,
         after: Index,
     ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
+        assert!(!format!("{query:?}").contains(PANICS), "{PANICS}");
         let (mut state, query) = (self.state.subscribe(), without_identity(query));
         let find = move |state: &ServerState| {
             let found = state.results.iter().find(|(known, ..)| *known == query);
