@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use stead_driver::{ImageRequirement, ImageRoot};
+use stead_driver::{DriverError, ImageRequirement, ImageRoot};
 use stead_image::{
     Auth, Image, ImageError, Notice, Progress, PullPolicy, Reference, Request, Store,
 };
-use stead_model::Task;
+use stead_model::{Task, host_image};
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::watch;
 
@@ -36,7 +36,7 @@ struct UpdateCheck {
 /// from garbage collection. Reports a pull, and the use of a stale image, through `emit`.
 pub(crate) async fn ensure(
     client: &ClientContext,
-    _task: &Task,
+    task: &Task,
     requirement: &ImageRequirement,
     emit: impl Fn(TaskEventKind),
 ) -> Result<Image, PrepareError> {
@@ -44,6 +44,9 @@ pub(crate) async fn ensure(
     let store = client.images.as_ref().ok_or_else(|| PrepareError::NoStore(image()))?;
     let reference: Reference = (requirement.reference.parse())
         .map_err(|source| PrepareError::Reference { image: image(), source })?;
+    if reference.host_path().is_some() {
+        check_host_path(client, task, &requirement.reference, &emit)?;
+    }
     let platform = (requirement.platform.as_deref().map(str::parse).transpose())
         .map_err(|source| PrepareError::Platform { image: image(), source })?;
     let is_latest = reference.is_latest();
@@ -73,6 +76,27 @@ pub(crate) async fn ensure(
     tracing::warn!(image = %image(), error = %reason, "image update failed; using the stored image");
     emit(TaskEventKind::Driver(format!("Using the stored image, which may be stale: {reason}")));
     stored.ok_or_else(|| PrepareError::Image(ImageError::NotPresent { image: image() }))
+}
+
+/// Fails unless the task may read the image `reference` from a path on this node.
+fn check_host_path(
+    client: &ClientContext,
+    task: &Task,
+    reference: &str,
+    emit: impl Fn(TaskEventKind),
+) -> Result<(), DriverError> {
+    // The servers have authorized a path that is written in the job.
+    if host_image::written(task) == Some(reference) || host_image::is_open(&client.node.borrow()) {
+        return Ok(());
+    }
+    let what = format!("image `{reference}` from an interpolated host path");
+    let error =
+        DriverError::NotAllowed { driver: "docker", what, setting: "volumes { enabled = true }" };
+    if client.safe_defaults {
+        return Err(error);
+    }
+    emit(TaskEventKind::Driver(format!("With safe_defaults = true this task would fail: {error}")));
+    Ok(())
 }
 
 fn watch_update_check() -> (Progress, watch::Receiver<UpdateCheck>) {
