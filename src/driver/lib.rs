@@ -114,6 +114,8 @@ pub struct Settings {
     /// Puts tasks with the default cgroup parent in a delegated scope, if the agent is a systemd
     /// service on cgroup v2.
     pub systemd_scope: bool,
+    /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
+    pub safe_defaults: bool,
 }
 
 impl Settings {
@@ -140,6 +142,7 @@ impl Default for Settings {
             no_new_privileges: false,
             apparmor: true,
             systemd_scope: false,
+            safe_defaults: true,
         }
     }
 }
@@ -427,12 +430,32 @@ impl Driver {
                 handle::start(&self.shared.program, stored, context, work, None).await
             }
             (Kind::Container(_) | Kind::Exec, plan::PlanKind::Container(work)) => {
+                self.check_host_access(&work, &context)?;
                 let (work, filter) = self.confine(&context.task, work).await?;
                 let work = shim::state_files::Workload::Container(work);
                 handle::start(&self.shared.program, stored, context, work, filter).await
             }
             _ => Err(DriverError::ForeignPlan { driver: self.name() }),
         }
+    }
+
+    /// Requires `allow_privileged` for the options that [`container::host_access`] finds.
+    fn check_host_access(
+        &self,
+        plan: &ContainerPlan,
+        context: &TaskContext,
+    ) -> Result<(), DriverError> {
+        let settings = &self.shared.settings;
+        let found =
+            (!settings.allow_privileged).then(|| container::host_access::find(plan, context));
+        let Some(what) = found.flatten() else { return Ok(()) };
+        let error =
+            DriverError::NotAllowed { driver: self.name(), what, setting: "allow_privileged" };
+        if settings.safe_defaults {
+            return Err(error);
+        }
+        tracing::warn!(task = %context.task, %error, "task will not start with `safe_defaults = true`");
+        Ok(())
     }
 
     /// Enforces the user denylist for `exec` tasks, which run as host users and can read host

@@ -115,7 +115,11 @@ impl ClientRole {
             way: http_config,
         };
         // The profile would stop containers that mount filesystems or write to `/sys`.
-        let drivers = stead_driver::Settings { apparmor: node.safe_defaults, ..plugins.drivers() };
+        let drivers = stead_driver::Settings {
+            apparmor: node.safe_defaults,
+            safe_defaults: node.safe_defaults,
+            ..plugins.drivers()
+        };
         let registry_sources = super::registries::sources(s, &plugins)?;
         Ok(Self { node, drivers, registry, registry_sources, servers: servers(s, o)? })
     }

@@ -32,6 +32,7 @@ mod entrypoint;
 mod etc;
 mod etc_sources;
 mod executor;
+pub(crate) mod host_access;
 mod image_volumes;
 mod init;
 pub(crate) mod mount_mirror;
