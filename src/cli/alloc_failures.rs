@@ -108,14 +108,6 @@ pub(super) fn placement_hints<'a>(
     reasons.filter_map(|reason| hint(reason)).collect()
 }
 
-/// Returns the hint for a job that waits for the node with its host volume data.
-pub(super) fn volume_claim_hint<'a>(
-    metrics: impl Iterator<Item = &'a AllocMetric>,
-) -> Option<String> {
-    let mut reasons = metrics.flat_map(|metric| metric.constraint_filtered.keys());
-    hint(reasons.find(|reason| reason.starts_with(CLAIMED_VOLUME))?)
-}
-
 fn hint(reason: &str) -> Option<String> {
     if reason.starts_with(CLAIMED_VOLUME) {
         return Some(
@@ -132,6 +124,9 @@ fn hint(reason: &str) -> Option<String> {
         ));
     }
     let block = match description {
+        "wrong datacenter" | "wrong node pool" | "node unavailable" => {
+            return Some(unmatched_hint(description, name).to_owned());
+        }
         "missing compatible host volumes" if !name.contains(' ') => {
             format!("client {{ host_volume \"{name}\" {{ path = \"/srv/{name}\" }} }}")
         }
@@ -141,6 +136,21 @@ fn hint(reason: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!("add `{block}` to a node's agent configuration and restart the agent"))
+}
+
+/// Returns the hint for a job that no node was even evaluated for.
+fn unmatched_hint(description: &str, detail: &str) -> &'static str {
+    match (description, detail) {
+        ("wrong datacenter", _) => {
+            "set `datacenters` in the job to that of a node, or remove it to allow any"
+        }
+        ("wrong node pool", _) => {
+            "set `node_pool` in the job to that of a node, or `client { node_pool }` on a node"
+        }
+        (_, "draining") => "end the drain with `stead node drain -disable NODE`",
+        (_, "ineligible") => "allow placements with `stead node eligibility -enable NODE`",
+        _ => "start the node's agent; `stead node status` lists the nodes",
+    }
 }
 
 /// Extracts the path of the variable that a template is blocked on from an event message.

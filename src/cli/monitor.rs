@@ -52,6 +52,10 @@ impl MonitorArgs {
     }
 }
 
+/// Remedy for a job that the scheduler cannot process.
+pub(super) const SET_ASIDE_HINT: &str = "its allocations are neither updated nor replaced; run a \
+    corrected job file, try again with `stead job eval`, or remove it with `stead job stop -purge`";
+
 /// Exit code when all allocations were placed but the deployment did not succeed.
 pub(super) const NOT_DEPLOYED: u8 = 1;
 /// Maximum number of one-second blocking queries spent waiting for a rollback deployment.
@@ -132,7 +136,8 @@ fn report_result(eval: &Evaluation, verbose: bool) -> bool {
     if eval.failed_tg_allocs.is_empty() {
         output::line(finished);
         if status == "failed" {
-            output::note(format!("{}\nhint: run the command again", eval.status_description));
+            let hint = if eval.is_set_aside() { SET_ASIDE_HINT } else { "run the command again" };
+            output::note(format!("{}\nhint: {hint}", eval.status_description));
         }
         return status != "failed";
     }

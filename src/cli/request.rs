@@ -40,6 +40,11 @@ pub(super) async fn try_get<T: DeserializeOwned>(
     decode(client.get_json(path, query).await.ok()?).ok()
 }
 
+/// Whether the agent reports that there is no object at `path`. Any other error gives false.
+pub(super) async fn is_missing(client: &Client, path: &str) -> bool {
+    matches!(client.get(path, &[]).await, Err(ClientError::Status { status: 404, .. }))
+}
+
 /// Sends a blocking query that returns once the result is newer than `index`, and updates `index`.
 ///
 /// Cancel-safe: `index` only changes when a response has arrived.

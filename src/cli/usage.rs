@@ -2,7 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgAction, Command};
 
 const TEMPLATE: &str = "{usage-heading} {usage}\n\n{about-with-newline}\n{all-args}{after-help}";
 
@@ -25,11 +25,23 @@ pub(super) fn with_nomad_usage(command: Command, path: &str) -> Command {
 }
 
 fn positionals(command: &Command) -> String {
-    let names = command.get_positionals().map(positional);
+    let names = command.get_positionals().map(in_usage);
     names.flat_map(|name| [" ".to_owned(), name]).collect()
 }
 
-/// Returns a positional argument as it appears in the usage line, such as `<job>`.
+/// Returns a positional argument with brackets around its optional parts, and `...` if it repeats.
+fn in_usage(arg: &Arg) -> String {
+    let text = positional(arg);
+    let text = match text.split_once("> <") {
+        // Of two values, the first may be omitted, as in `job scale`.
+        Some((first, last)) => format!("[{first}>] <{last}"),
+        None if matches!(arg.get_action(), ArgAction::Append) => format!("{text}..."),
+        None => text,
+    };
+    if arg.is_required_set() { text } else { format!("[{text}]") }
+}
+
+/// Returns a positional argument by its value names, such as `<job>`.
 pub(super) fn positional(arg: &Arg) -> String {
     let names = arg.get_value_names().unwrap_or_default().iter();
     names.map(|name| format!("<{}>", name.to_lowercase())).collect::<Vec<_>>().join(" ")
@@ -57,7 +69,9 @@ mod tests {
 
     #[test]
     fn usage_lines_match_nomads_format() {
-        let stop = Command::new("stop").arg(Arg::new("job").value_name("JOB"));
+        let stop = Command::new("stop")
+            .arg(Arg::new("job").value_name("JOB").required(true))
+            .arg(Arg::new("task").value_name("TASK").action(clap::ArgAction::Append));
         let program = Command::new("stead").subcommand(Command::new("job").subcommand(stop));
         let program = super::with_nomad_usage(program, "");
         let mut job = program.find_subcommand("job").unwrap().clone();
@@ -66,7 +80,10 @@ mod tests {
             "Usage: stead job <subcommand> [options] [args]"
         );
         let mut stop = job.find_subcommand("stop").unwrap().clone();
-        assert_eq!(stop.render_usage().to_string(), "Usage: stead job stop [options] <job>");
+        assert_eq!(
+            stop.render_usage().to_string(),
+            "Usage: stead job stop [options] <job> [<task>...]"
+        );
     }
 
     #[test]

@@ -74,9 +74,14 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     match command {
         Command::Apply(args) => apply(args, connection).await,
         Command::Delete(NameArgs { name }) => {
+            let is_missing = crate::cli::request::is_missing(&client, &path(&name)).await;
             let deleted = client.send(Method::DELETE, &path(&name), &[], None).await;
             deleted.map_err(failed("Error deleting ACL policy"))?;
             output::line(format!("Successfully deleted {name} policy!"));
+            if is_missing {
+                output::note("The policy did not exist");
+                output::note("hint: `stead acl policy list` lists the names");
+            }
             Ok(0)
         }
         Command::Info(NameArgs { name }) => {

@@ -92,12 +92,17 @@ pub(in crate::cli) struct StopArgs {
 pub(in crate::cli) async fn stop(args: StopArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let alloc = resolve::alloc(&client, &args.alloc).await?;
+    if !matches!(alloc.client_status.as_str(), "pending" | "running" | "unknown") {
+        output::note(format!("The allocation is already {}", alloc.client_status));
+        output::note(format!("hint: `stead job allocs {}` lists the others", alloc.job_id));
+    }
     let path = format!("/v1/allocation/{}/stop", escape(&alloc.id));
     let query: &[(&str, &str)] =
         if args.no_shutdown_delay { &[("no_shutdown_delay", "true")] } else { &[] };
     let WriteResult { eval_id, .. } =
         send(&client, Method::PUT, &path, query, "Error stopping allocation").await?;
-    if args.detach {
+    // A purged job gets no evaluation.
+    if args.detach || eval_id.is_empty() {
         output::line(eval_id);
         return Ok(0);
     }

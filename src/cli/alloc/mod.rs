@@ -43,7 +43,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 /// Resolves `name` as an allocation ID prefix, or as a job if `is_job`.
 ///
 /// For a job, returns the newest running allocation (of `group`, if given). If none is running,
-/// returns the newest one, so that a finished batch job can be inspected.
+/// returns the newest one, so that a finished batch job can be inspected. A periodic or
+/// parameterized job stands for its newest launch.
 async fn select_alloc(
     client: &Client,
     name: &str,
@@ -54,8 +55,14 @@ async fn select_alloc(
         return resolve::alloc(client, name).await;
     }
     let job = resolve::job(client, name).await?;
-    let allocs: Vec<Allocation> =
-        job.get(client, "/allocations", "Error fetching allocations").await?;
+    let context = "Error fetching allocations";
+    let mut allocs: Vec<Allocation> = job.get(client, "/allocations", context).await?;
+    if allocs.is_empty()
+        && let Some(launch) = super::job::launches::newest_placed(client, &job).await?
+    {
+        super::output::note(format!("Using launch \"{}\"", launch.id));
+        allocs = launch.get(client, "/allocations", context).await?;
+    }
     let in_group =
         allocs.iter().filter(|alloc| group.is_none_or(|group| alloc.task_group == group));
     let newest = in_group.max_by_key(|alloc| (alloc.is_running(), alloc.create_index));

@@ -10,6 +10,10 @@ use crate::cli::request::{decode, put};
 use crate::cli::response::Deployment;
 use crate::cli::{output, resolve};
 
+/// Remedy for a promotion without canaries.
+pub(in crate::cli) const CANARY_HINT: &str =
+    "canaries are placed when `stead job run` changes a job that sets `update { canary = … }`";
+
 /// Selects one deployment
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
@@ -43,9 +47,20 @@ pub(in crate::cli) async fn promote_one(
     monitor: MonitorArgs,
 ) -> Outcome {
     if deployment.task_groups.values().all(|group| group.placed_canaries.is_empty()) {
-        return Err(Failure::new("Error promoting deployment: no canaries to promote"));
+        return Err(
+            Failure::new("Error promoting deployment: no canaries to promote").hint(CANARY_HINT)
+        );
     }
     let id = &deployment.id;
+    let selected = deployment.task_groups.iter();
+    let mut selected =
+        selected.filter(|(name, _)| groups.is_empty() || groups.contains(*name)).peekable();
+    let is_done = selected.peek().is_some()
+        && selected.all(|(_, group)| group.promoted || group.desired_canaries == 0);
+    if is_done && matches!(deployment.status.as_str(), "running" | "paused") {
+        output::note("The canaries are already promoted");
+        output::note(format!("hint: follow the rest with `stead deployment status -monitor {id}`"));
+    }
     let body = if groups.is_empty() {
         json!({ "DeploymentID": id, "All": true })
     } else {
@@ -71,7 +86,18 @@ pub(in crate::cli) async fn run(
     connection: &Connection,
 ) -> Outcome {
     let client = connection.client();
-    let id = &resolve::deployment(&client, &args.deployment).await?.id;
+    let Deployment { id, status, .. } = &resolve::deployment(&client, &args.deployment).await?;
+    match (action, status.as_str()) {
+        (DeploymentAction::Pause, "paused") => {
+            output::note("The deployment is already paused");
+            output::note(format!("hint: continue it with `stead deployment resume {id}`"));
+        }
+        (DeploymentAction::Resume, "running") => {
+            output::note("The deployment is not paused");
+            output::note(format!("hint: `stead deployment status {id}` shows what it waits for"));
+        }
+        _ => {}
+    }
     let (verb, done, context) = match action {
         DeploymentAction::Fail => ("fail", "failed", "Error failing deployment"),
         DeploymentAction::Pause => ("pause", "paused", "Error pausing deployment"),
@@ -80,7 +106,14 @@ pub(in crate::cli) async fn run(
     };
     let path = format!("/v1/deployment/{verb}/{}", escape(id));
     let body = json!({ "DeploymentID": id, "Pause": matches!(action, DeploymentAction::Pause) });
-    let response = put(&client, &path, &[], &body, context).await?;
+    let response = put(&client, &path, &[], &body, context).await.map_err(|failure| {
+        match (action, status.as_str()) {
+            (DeploymentAction::Resume, "failed") => {
+                failure.hint("try it again by running the same file with `stead job run`")
+            }
+            _ => failure,
+        }
+    })?;
     output::line(format!("Deployment \"{id}\" {done}"));
     args.monitor.follow(&client, &decode(response)?).await
 }

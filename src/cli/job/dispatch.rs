@@ -79,7 +79,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         rows.push(("Evaluation ID", format::id(&eval_id, args.monitor.verbose)));
     }
     output::line(pairs(&rows));
-    if eval_id.is_empty() || args.monitor.detach {
+    let dispatched = JobRef { id: dispatched_job_id, ..job };
+    if eval_id.is_empty() {
+        return without_evaluation(&client, &dispatched, args.wait).await;
+    }
+    if args.monitor.detach {
         return Ok(0);
     }
     output::line("");
@@ -88,7 +92,17 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(code);
     }
     // Wait even if the placement failed: the job runs once there is capacity.
-    wait_until_dead(&client, &JobRef { id: dispatched_job_id, ..job }).await
+    wait_until_dead(&client, &dispatched).await
+}
+
+/// Handles a dispatch that created no evaluation: the job is periodic, or already existed.
+async fn without_evaluation(client: &Client, job: &JobRef, wait: bool) -> Outcome {
+    if !job.get::<Job>(client, "", "").await.is_ok_and(|job| job.periodic.is_none()) {
+        return Ok(0);
+    }
+    output::note("Nothing was dispatched: this job has the same idempotency token");
+    output::note("hint: pass another -idempotency-token to run a new instance");
+    if wait { wait_until_dead(client, job).await } else { Ok(0) }
 }
 
 /// Waits until the job is dead. Returns 2 if any allocation failed or was lost.

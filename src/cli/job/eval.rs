@@ -34,5 +34,6 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         ));
         return Ok(0);
     }
+    super::no_change::report(&client, &job, &eval_id, "The evaluation changed nothing").await;
     monitor::evaluation(&client, &eval_id, args.monitor.verbose).await
 }

@@ -6,6 +6,8 @@ mod dispatch;
 mod eval;
 pub(super) mod init;
 pub(super) mod inspect;
+pub(super) mod launches;
+pub(super) mod no_change;
 mod periodic;
 pub(super) mod plan;
 mod promote;

@@ -23,7 +23,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let job = resolve::job(&client, &args.job).await?;
     let latest: Option<Deployment> =
         job.get(&client, "/deployment", "Error retrieving deployment").await?;
-    let latest = latest
-        .ok_or_else(|| Failure::new(format!("Job \"{}\" has no deployment to promote", job.id)))?;
+    let latest = latest.ok_or_else(|| {
+        Failure::new(format!("Job \"{}\" has no deployment to promote", job.id))
+            .hint(deployment::control::CANARY_HINT)
+    })?;
     deployment::control::promote_one(&client, &latest, &args.group, args.monitor).await
 }

@@ -13,7 +13,7 @@ use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{failed, get, put, watch};
-use crate::cli::response::{Allocation, CheckResult, CheckResults, TaskState};
+use crate::cli::response::{Allocation, CheckResult, CheckResults, Job, TaskState};
 use crate::cli::{format, output, resolve};
 
 /// Maximum time for one allocation to become healthy again.
@@ -107,6 +107,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let mut allocs: Vec<Allocation> =
         job.get(&client, "/allocations", "Error retrieving allocations").await?;
     let task = args.task.as_deref().unwrap_or_default();
+    let is_running = allocs.iter().any(|alloc| alloc.is_running() && alloc.desired_status == "run");
     allocs.retain(|alloc| {
         alloc.is_running()
             && alloc.desired_status == "run"
@@ -115,6 +116,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     });
     if allocs.is_empty() {
         output::line("No allocations to restart");
+        output::note(format!("hint: {}", idle_hint(&client, &job, is_running).await));
         return Ok(0);
     }
     if args.reschedule && allocs.iter().any(|alloc| alloc.job_type == "sysbatch") {
@@ -153,6 +155,31 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     output::line(format!("==> {}: Job restart finished\n\nJob restarted successfully!", now()));
     Ok(0)
+}
+
+/// Returns the hint for a restart that selects nothing. `is_running` is whether the job has running
+/// allocations that were not selected.
+async fn idle_hint(client: &Client, job: &resolve::JobRef, is_running: bool) -> String {
+    let command = |words: &str| super::no_change::command(words, job);
+    if is_running {
+        return format!(
+            "no running allocation matches -group and -task; see {}",
+            command("status")
+        );
+    }
+    let current: Job = job.get(client, "", "").await.unwrap_or_default();
+    if current.stop {
+        format!("the job is stopped; start it with {}", command("start"))
+    } else if current.periodic.is_some() {
+        format!("launch the job now with {}", command("periodic force"))
+    } else if matches!(current.kind.as_str(), "service" | "system") {
+        format!(
+            "{} shows why none runs; `stead job run` tries failed ones again",
+            command("status")
+        )
+    } else {
+        format!("none is running; {} shows the job's runs", command("status"))
+    }
 }
 
 fn aborted(alloc_id: &str, problem: &str) -> Failure {

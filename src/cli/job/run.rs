@@ -5,11 +5,13 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_sys::clock;
 
+use super::no_change;
 use super::source::{self, SourceArgs};
 use crate::cli::client::{ClientError, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{decode, failed, try_get};
+use crate::cli::resolve::JobRef;
 use crate::cli::response::{Job, WriteResult};
 use crate::cli::{format, monitor, output};
 
@@ -17,7 +19,7 @@ use crate::cli::{format, monitor, output};
 ///
 /// Monitors the resulting evaluation and deployment unless -detach is given. Exits with 0 on
 /// success, 2 if an allocation could not be placed, and 1 on any other error, including a failed
-/// deployment.
+/// deployment. If the job is unchanged, its failed deployment or allocations are tried again.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
@@ -69,13 +71,20 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         .send(Method::PUT, "/v1/jobs", &parsed.namespace_query(), Some(body))
         .await
         .map_err(submit_failure)?;
-    let WriteResult { eval_id, warnings, .. } =
-        decode(response.json().map_err(failed("Error submitting job"))?)?;
+    let result: WriteResult = decode(response.json().map_err(failed("Error submitting job"))?)?;
+    let WriteResult { eval_id, warnings, .. } = &result;
     if !warnings.is_empty() {
         output::note(format!("Job Warnings:\n{warnings}\n"));
     }
+    // A sysbatch job that matches no node has no placement failure.
+    if result.is_unchanged() || (parsed.job["Type"] == "sysbatch" && !eval_id.is_empty()) {
+        let [(_, namespace)] = parsed.namespace_query();
+        let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
+        let verdict = if result.is_unchanged() { "is unchanged" } else { "started no allocation" };
+        no_change::report(&client, &job, eval_id, &format!("Job \"{}\" {verdict}", job.id)).await;
+    }
     if !args.detach && !eval_id.is_empty() {
-        return monitor::evaluation(&client, &eval_id, args.verbose).await;
+        return monitor::evaluation(&client, eval_id, args.verbose).await;
     }
     output::line("Job registration successful");
     if !eval_id.is_empty() {

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
+use super::no_change;
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format;
 use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, row, table};
+use crate::cli::request::try_get;
 use crate::cli::resolve::{self, JobRef};
-use crate::cli::response::{GroupScaleStatus, ScaleStatus};
+use crate::cli::response::{GroupScaleStatus, Job, ScaleStatus};
 
 async fn groups(
     client: &Client,
@@ -61,7 +63,26 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         "Message": "submitted using the stead CLI",
         "JobModifyIndex": args.check_index.unwrap_or_default(),
     });
-    let result = job.put(&client, "/scale", &body, "Error scaling job").await?;
+    let result =
+        job.put(&client, "/scale", &body, "Error scaling job").await.map_err(|failure| {
+            if !failure.text.contains("active deployment") {
+                return failure;
+            }
+            let list = no_change::command("deployments", &job);
+            failure.hint(format!(
+                "wait for it, or end it with `stead deployment fail`; {list} lists it"
+            ))
+        })?;
+    if result.is_unchanged() {
+        let subject = format!("Task group \"{group}\" already has the count {count}");
+        no_change::report(&client, &job, &result.eval_id, &subject).await;
+    } else if try_get(&client, &job.path(""), &job.query()).await.is_some_and(|job: Job| job.stop) {
+        let start = no_change::command("start", &job);
+        output::note("No allocation was started: the job is stopped");
+        output::note(format!(
+            "hint: {start} restores the previous count; scale the job after that"
+        ));
+    }
     if args.monitor.detach {
         output::line("Job scale successful");
     }

@@ -140,7 +140,7 @@ pub(in crate::cli) async fn read(
     }
     let submission = submission(args, &source, &inputs);
     let header = stead_api::decode::from_value(job.clone())
-        .map_err(|error| Failure::with_context("Error getting job struct", &error))?;
+        .map_err(|error| Failure::with_context("Error reading the job", &error))?;
     Ok(Parsed { job, header, submission })
 }
 

@@ -8,7 +8,8 @@ use stead_model::job::{ChildrenSummary, JobSummary};
 use stead_model::policy::ParameterizedJobConfig;
 use stead_sys::clock;
 
-use crate::cli::alloc_failures::FailureReporter;
+use super::launches;
+use crate::cli::alloc_failures::{self, FailureReporter};
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
 use crate::cli::deployment::status as deployment;
@@ -68,7 +69,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     super::volumes::print_claims(&client, &target, args.verbose).await;
     let summary: JobSummary = target.get(&client, "/summary", context).await?;
     if job.periodic.is_some() || parameters(&job).is_some() {
-        print_children(&client, &job, &summary.children.unwrap_or_default()).await?;
+        print_children(&client, &job, &summary.children.unwrap_or_default(), args.verbose).await?;
         return Ok(0);
     }
     let all = if args.all_allocs { "true" } else { "false" };
@@ -81,8 +82,15 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if args.evals || args.verbose {
         output::line(format!("\nEvaluations\n{}", evals_table(&evals, args.verbose)));
     }
-    if let Some(text) = placement_failure(&evals) {
-        output::line(format!("\nPlacement Failure\n{text}"));
+    if let Some(eval) = set_aside(&job, &evals) {
+        let error = pairs(&[("Error", eval.status_description.clone())]);
+        output::line(format!("\nScheduler Failure\n{error}"));
+        output::note(format!("hint: {}", monitor::SET_ASIDE_HINT));
+    } else if let Some(eval) = blocked_placement(&evals) {
+        output::line(format!("\nPlacement Failure\n{}", placement_failure(eval)));
+        for hint in alloc_failures::placement_hints(eval.failed_tg_allocs.values()) {
+            output::note(format!("hint: {hint}"));
+        }
     }
     if let Some(text) = rescheduled(&allocs, &evals, args.verbose) {
         output::line(format!("\nFuture Rescheduling Attempts\n{text}"));
@@ -207,7 +215,7 @@ fn jobs_table(jobs: &[JobStub], with_namespace: bool) -> String {
             job.job_summary.namespace.clone(),
             type_text(job),
             job.priority.to_string(),
-            status_text(&job.status, job.stop),
+            launches::status_text(job),
             format::time(job.submit_time),
         ]
     }));
@@ -279,6 +287,7 @@ async fn print_children(
     client: &Client,
     job: &Job,
     counts: &ChildrenSummary,
+    verbose: bool,
 ) -> Result<(), Failure> {
     let (summary, title, none) = if let Some(parameters) = parameters(job) {
         let parameters = pairs(&[
@@ -298,19 +307,16 @@ async fn print_children(
         "\n{summary}\n{}",
         table(&[row(["Pending", "Running", "Dead"]), counts.to_vec()])
     ));
-    let prefix = format!("{}/", job.id);
-    let query = [("namespace", job.namespace.as_str()), ("prefix", &prefix)];
-    let jobs: Vec<JobStub> = get(client, "/v1/jobs", &query, "Error querying jobs").await?;
-    let children = jobs.iter().filter(|child| child.parent_id == job.id);
+    let parent = JobRef { namespace: job.namespace.clone(), id: job.id.clone() };
+    let children = launches::list(client, &parent).await?;
     let mut rows = vec![row(["ID", "Status"])];
-    rows.extend(
-        children.map(|child| vec![child.id.clone(), status_text(&child.status, child.stop)]),
-    );
+    rows.extend(children.iter().map(|child| vec![child.id.clone(), launches::status_text(child)]));
     if rows.len() == 1 {
         output::line(format!("\n{none}"));
     } else {
         output::line(format!("\n{title}\n{}", table(&rows)));
     }
+    launches::report_last_failure(client, &children, verbose).await;
     Ok(())
 }
 
@@ -330,15 +336,26 @@ fn evals_table(evals: &[Evaluation], verbose: bool) -> String {
     table(&rows)
 }
 
-/// Formats the most recent placement failure, if an evaluation is still blocked.
-fn placement_failure(evals: &[Evaluation]) -> Option<String> {
+/// Returns the evaluation that set the current version of the job aside, if it still is.
+fn set_aside<'a>(job: &Job, evals: &'a [Evaluation]) -> Option<&'a Evaluation> {
+    let processed =
+        evals.iter().filter(|eval| matches!(eval.status.as_str(), "complete" | "failed"));
+    let latest = processed.max_by_key(|eval| eval.modify_index)?;
+    (latest.is_set_aside() && latest.job_modify_index == job.job_modify_index).then_some(latest)
+}
+
+/// Returns the most recent evaluation with a placement failure, if an evaluation is still blocked.
+fn blocked_placement(evals: &[Evaluation]) -> Option<&Evaluation> {
     let is_blocked = evals.iter().any(|eval| eval.status == "blocked");
-    let latest = evals
+    evals
         .iter()
         .filter(|eval| !eval.failed_tg_allocs.is_empty())
         .filter(|eval| matches!(eval.status.as_str(), "complete" | "blocked"))
         .max_by_key(|eval| eval.modify_index)
-        .filter(|_| is_blocked)?;
+        .filter(|_| is_blocked)
+}
+
+fn placement_failure(latest: &Evaluation) -> String {
     let groups: Vec<String> = latest
         .failed_tg_allocs
         .iter()
@@ -346,9 +363,7 @@ fn placement_failure(evals: &[Evaluation]) -> Option<String> {
             format!("Task Group \"{group}\":\n{}", monitor::metric(metric, "  "))
         })
         .collect();
-    let hints = crate::cli::alloc_failures::volume_claim_hint(latest.failed_tg_allocs.values());
-    let hints = hints.map(|hint| format!("hint: {hint}"));
-    Some(groups.into_iter().chain(hints).collect::<Vec<_>>().join("\n"))
+    groups.join("\n")
 }
 
 /// Formats a table of allocations, newest first.

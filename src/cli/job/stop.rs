@@ -2,6 +2,8 @@
 
 use http::Method;
 
+use super::launches;
+use super::no_change::command;
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
@@ -12,7 +14,8 @@ use crate::cli::{monitor, output};
 
 /// Stop jobs
 ///
-/// A stopped job keeps its history and can be started again, unless -purge is given.
+/// A stopped job keeps its history and can be started again, unless -purge is given. Purging a
+/// periodic or parameterized job also purges its launches, except those that are running.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
@@ -60,7 +63,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 }
 
 async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
-    let JobRef { namespace, id } = resolve::job(client, prefix).await?;
+    let job = resolve::job(client, prefix).await?;
+    let JobRef { namespace, id } = &job;
     if args.jobs.len() == 1 && id != prefix && !args.yes {
         let prompt = format!("Are you sure you want to stop job \"{id}\"? [y/N]");
         if !output::confirm(&prompt)? {
@@ -83,9 +87,16 @@ async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
         query.push(("eval_priority", &priority));
     }
     let context = "Error deregistering job";
-    let path = format!("/v1/job/{}", escape(&id));
-    let WriteResult { eval_id, .. } = send(client, Method::DELETE, &path, &query, context).await?;
+    let path = format!("/v1/job/{}", escape(id));
+    let result: WriteResult = send(client, Method::DELETE, &path, &query, context).await?;
+    if result.is_unchanged() {
+        let (purge, start) = (command("stop -purge", &job), command("start", &job));
+        output::note(format!("Job \"{id}\" is already stopped"));
+        output::note(format!("hint: delete it with {purge}, or start it with {start}"));
+    }
+    let eval_id = result.eval_id;
     if eval_id.is_empty() {
+        launches::report_remaining(client, &job, args.purge).await;
         return Ok(0);
     }
     if args.detach {

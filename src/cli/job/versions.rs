@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
 
+use super::no_change::{self, command};
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
@@ -151,7 +152,17 @@ pub(in crate::cli) async fn revert(args: RevertArgs, connection: &Connection) ->
 
 async fn revert_to(client: &Client, job: &JobRef, version: i64, monitor: MonitorArgs) -> Outcome {
     let body = json!({ "JobID": job.id, "JobVersion": version });
-    let result = job.put(client, "/revert", &body, "Error reverting job").await?;
+    let result =
+        job.put(client, "/revert", &body, "Error reverting job").await.map_err(|failure| {
+            if !failure.text.contains("current version") && !failure.text.contains("not found") {
+                return failure;
+            }
+            failure.hint(format!("{} lists the versions", command("history", job)))
+        })?;
+    if result.is_unchanged() {
+        let subject = format!("Version {version} is the same as the current one");
+        no_change::report(client, job, &result.eval_id, &subject).await;
+    }
     monitor.follow(client, &result).await
 }
 
@@ -174,7 +185,10 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
         let job = resolve::job(&client, prefix).await?;
         let history = versions(&client, &job, Diffs::None).await?.jobs()?;
         if !history.first().is_some_and(|latest| latest.stop) {
-            return Err(Failure::new(format!("Job \"{}\" is not stopped", job.id)));
+            return Err(Failure::new(format!("Job \"{}\" is not stopped", job.id)).hint(format!(
+                "restart its tasks with {}, or try a failed job again with `stead job run`",
+                command("restart", &job)
+            )));
         }
         let last = history.iter().find(|version| !version.stop).ok_or_else(|| {
             Failure::new(format!("Job \"{}\" has no running version left in its history", job.id))

@@ -1,6 +1,6 @@
 //! The `node drain` command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use stead_sys::clock;
@@ -9,8 +9,8 @@ use super::Target;
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{get, put, watch};
-use crate::cli::response::{Allocation, Node};
+use crate::cli::request::{get, put, try_get, watch};
+use crate::cli::response::{Allocation, JobStub, Node};
 use crate::cli::{format, output};
 
 /// Start or cancel migrating all allocations off a node
@@ -67,7 +67,14 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         ));
     }
     let client = connection.client();
-    let id = args.target.node_id(&client).await?;
+    let node = args.target.node(&client).await?;
+    let (id, short_id) = (node.id.clone(), format::id(&node.id, false));
+    let makes_eligible =
+        args.disable && !args.keep_ineligible && node.scheduling_eligibility != "eligible";
+    if node.drain_strategy.is_none() && (args.monitor || (args.disable && !makes_eligible)) {
+        output::note("The node is not draining");
+        output::note(format!("hint: start a drain with `stead node drain -enable {short_id}`"));
+    }
     if args.monitor {
         return follow(&client, &id).await;
     }
@@ -80,6 +87,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     });
     let path = format!("/v1/node/{}/drain", escape(&id));
     put(&client, &path, &[], &body, "Error updating drain specification").await?;
+    if args.enable && super::is_last_eligible(&client, &id).await {
+        output::note(format!(
+            "warning: no other node is eligible, so the jobs that the drain stops stay down until \
+             `stead node drain -disable {short_id}`"
+        ));
+    }
     if args.disable || args.detach {
         let change = if args.enable { "set" } else { "unset" };
         output::line(format!("Node \"{id}\" drain strategy {change}"));
@@ -126,13 +139,14 @@ async fn follow(client: &Client, id: &str) -> Outcome {
     let node_path = format!("/v1/node/{}", escape(id));
     let allocs_path = format!("{node_path}/allocations");
     let mut statuses: BTreeMap<String, String> = BTreeMap::new();
-    let mut index = 0;
+    let (mut index, mut jobs) = (0, BTreeSet::new());
     loop {
         // The wait is short because the drain can complete without an allocation change, when
         // system jobs remain.
         let allocs: Vec<Allocation> =
             watch(client, &allocs_path, &[("wait", "1s")], &mut index, context).await?;
-        for Allocation { id, client_status: status, .. } in allocs {
+        for Allocation { id, job_id, client_status: status, .. } in allocs {
+            jobs.insert(job_id);
             let before = statuses.insert(id.clone(), status.clone());
             if let Some(before) = before.filter(|before| *before != status) {
                 print_event(&format!("Alloc \"{id}\" status {before} -> {status}"));
@@ -145,7 +159,27 @@ async fn follow(client: &Client, id: &str) -> Outcome {
                 print_event(&format!("All allocations on node \"{id}\" have stopped"));
             }
             print_event(&format!("Drain complete for node {id}"));
+            report_unplaced(client, id, &jobs).await;
             return Ok(0);
         }
+    }
+}
+
+/// Names those of the drained `jobs` that found no other node.
+async fn report_unplaced(client: &Client, node: &str, jobs: &BTreeSet<String>) {
+    let mut all: Vec<JobStub> =
+        try_get(client, "/v1/jobs", &[("namespace", "*")]).await.unwrap_or_default();
+    all.retain(|job| {
+        let is_queued = job.job_summary.summary.values().any(|group| group.queued > 0);
+        is_queued && !job.stop && jobs.contains(&job.id)
+    });
+    if !all.is_empty() {
+        let names: Vec<&str> = all.iter().map(|job| job.id.as_str()).collect();
+        output::note(format!("warning: these jobs wait for placement: {}", names.join(", ")));
+        output::note(format!(
+            "hint: `stead job status JOB` shows why; the node stays ineligible until `stead node \
+             drain -disable {}`",
+            format::id(node, false)
+        ));
     }
 }

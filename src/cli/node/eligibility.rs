@@ -6,8 +6,8 @@ use super::Target;
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
 use crate::cli::request::put;
+use crate::cli::{format, output};
 
 /// Enable or disable scheduling on a node
 ///
@@ -29,11 +29,25 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Err(Failure::new("Either the '-enable' or '-disable' flag must be set"));
     }
     let client = connection.client();
-    let id = args.target.node_id(&client).await?;
+    let node = args.target.node(&client).await?;
+    let (id, short_id) = (&node.id, format::id(&node.id, false));
     let eligibility = if args.enable { "eligible" } else { "ineligible" };
-    let path = format!("/v1/node/{}/eligibility", escape(&id));
+    let path = format!("/v1/node/{}/eligibility", escape(id));
     let body = json!({ "NodeID": id, "Eligibility": eligibility });
     put(&client, &path, &[], &body, "Error updating scheduling eligibility").await?;
     output::line(format!("Node \"{id}\" scheduling eligibility set: {eligibility} for scheduling"));
+    if node.scheduling_eligibility == eligibility {
+        output::note(format!("The node was already {eligibility}"));
+        output::note(if args.enable {
+            "hint: `stead job status JOB` shows why a job is not placed".to_owned()
+        } else {
+            format!("hint: move its allocations away with `stead node drain -enable {short_id}`")
+        });
+    } else if args.disable && super::is_last_eligible(&client, id).await {
+        output::note(format!(
+            "warning: no other node is eligible, so no job is started, updated or rescheduled \
+             until `stead node eligibility -enable {short_id}`"
+        ));
+    }
     Ok(0)
 }

@@ -85,8 +85,17 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             }
             let node = full_node_id(&client, args.node_id.as_deref()).await?;
             let body = json!({ "NodeID": node, "Meta": meta });
+            let query: &[(&str, &str)] = if node.is_empty() { &[] } else { &[("node_id", &node)] };
+            let before = get::<NodeMeta>(&client, "/v1/client/metadata", query, "").await;
             let context = "Error applying dynamic node metadata";
             put(&client, "/v1/client/metadata", &[], &body, context).await?;
+            let is_unchanged = |before: NodeMeta| {
+                meta.iter().all(|(key, value)| before.meta.get(*key).map(String::as_str) == *value)
+            };
+            if before.is_ok_and(is_unchanged) {
+                output::note("The node's metadata is unchanged");
+                output::note("hint: `stead node meta read` lists the keys and values");
+            }
             Ok(0)
         }
         Command::Read(args) => {

@@ -49,12 +49,21 @@ struct Target {
 }
 
 impl Target {
-    async fn node_id(&self, client: &Client) -> Result<String, Failure> {
+    async fn node(&self, client: &Client) -> Result<Node, Failure> {
         let node = match (&self.node, self.own) {
             (Some(prefix), false) => resolve::node_json(client, prefix).await?,
             (None, true) => status::own_node_json(client).await?,
             _ => return Err(Failure::new("Node ID must be specified if -self isn't being used")),
         };
-        Ok(decode::<Node>(node)?.id)
+        decode(node)
     }
+}
+
+/// Whether no node but `id` accepts allocations. False if the nodes cannot be listed.
+async fn is_last_eligible(client: &Client, id: &str) -> bool {
+    let accepts = |node: &super::response::NodeStub| {
+        node.id != id && node.status == "ready" && node.scheduling_eligibility == "eligible"
+    };
+    let nodes: Option<Vec<_>> = super::request::try_get(client, "/v1/nodes", &[]).await;
+    nodes.is_some_and(|nodes| !nodes.iter().any(accepts))
 }

@@ -108,6 +108,10 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
                 return Err(Failure::new(text));
             }
             output::line("Scheduler configuration updated!");
+            if config == response["SchedulerConfig"] {
+                output::note("No setting has changed");
+                output::note("hint: `stead operator scheduler get-config` shows the settings");
+            }
             Ok(0)
         }
     }

@@ -29,6 +29,7 @@ pub(in crate::cli) struct Job {
     pub node_pool: String,
     pub status: String,
     pub stop: bool,
+    pub job_modify_index: u64,
     pub stable: bool,
     pub dispatched: bool,
     pub version: i64,
@@ -73,6 +74,7 @@ pub(in crate::cli) struct JobStub {
     pub parameterized_job: bool,
     pub job_summary: JobSummary,
     pub submit_time: i64,
+    pub create_index: u64,
 }
 
 /// A job's versions, newest first.
@@ -121,6 +123,17 @@ pub(in crate::cli) struct WriteResult {
     /// Only set by a dispatch.
     #[serde(rename = "DispatchedJobID")]
     pub dispatched_job_id: String,
+    /// Index of the last change to the job's specification.
+    pub job_modify_index: u64,
+    /// Index of this write.
+    pub index: u64,
+}
+
+impl WriteResult {
+    /// Whether the write left the job's specification as it was.
+    pub(in crate::cli) fn is_unchanged(&self) -> bool {
+        (1..self.index).contains(&self.job_modify_index)
+    }
 }
 
 /// The result of a scheduler dry run.

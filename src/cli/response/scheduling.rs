@@ -33,6 +33,7 @@ pub(in crate::cli) struct Evaluation {
     #[serde(rename = "FailedTGAllocs")]
     pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
     pub plan_annotations: PlanAnnotations,
+    pub job_modify_index: u64,
     pub create_index: u64,
     pub modify_index: u64,
     pub create_time: i64,
@@ -40,6 +41,11 @@ pub(in crate::cli) struct Evaluation {
 }
 
 impl Evaluation {
+    /// Whether this evaluation set its job aside, because the scheduler cannot process it.
+    pub(in crate::cli) fn is_set_aside(&self) -> bool {
+        self.status_description.starts_with(stead_model::evaluation::SET_ASIDE_PREFIX)
+    }
+
     /// Formats the "Placement Failures" column of evaluation tables.
     pub(in crate::cli) fn placement_failures(&self) -> String {
         if self.status == "blocked" {

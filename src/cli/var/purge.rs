@@ -5,7 +5,7 @@ use http::Method;
 use super::{route, write_failed};
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::output;
+use crate::cli::{output, request};
 
 /// Delete a variable
 #[derive(Debug, clap::Args)]
@@ -20,8 +20,14 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let index = args.check_index.map(|index| index.to_string());
     let query: Vec<(&str, &str)> = index.iter().map(|index| ("cas", index.as_str())).collect();
-    let purged = connection.client().send(Method::DELETE, &route(&args.path), &query, None).await;
+    let client = connection.client();
+    let is_missing = request::is_missing(&client, &route(&args.path)).await;
+    let purged = client.send(Method::DELETE, &route(&args.path), &query, None).await;
     purged.map_err(write_failed("Error purging variable", args.check_index))?;
     output::line(format!("Successfully purged variable \"{}\"!", args.path));
+    if is_missing {
+        output::note("The variable did not exist");
+        output::note("hint: `stead var list` lists the paths");
+    }
     Ok(0)
 }

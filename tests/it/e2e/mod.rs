@@ -18,6 +18,7 @@ mod first_job;
 mod https;
 mod jobs;
 mod killed;
+mod no_change;
 mod prometheus;
 mod recovery;
 mod rerun;
