@@ -19,6 +19,11 @@ pub fn written(task: &Task) -> Option<&str> {
     TRANSPORTS.iter().any(|transport| image.starts_with(transport)).then_some(image)
 }
 
+/// Whether `reference` could name a path on a node, with or without a prefix such as `docker://`.
+pub fn may_be_path(reference: &str) -> bool {
+    TRANSPORTS.iter().any(|transport| reference.contains(&format!("{transport}/")))
+}
+
 /// Whether the node lets every job use its paths.
 pub fn is_open(node: &Node) -> bool {
     node.attributes.get(HOST_PATHS_ATTRIBUTE).is_some_and(|value| value == "true")

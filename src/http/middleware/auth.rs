@@ -12,8 +12,8 @@
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
-use stead_model::Timestamp;
-use stead_model::acl::{Acl, Denied};
+use stead_model::acl::{Acl, Denied, Permission};
+use stead_model::{Timestamp, host_image};
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
@@ -22,6 +22,7 @@ use super::permissions::{self, RequestParts, Requirement, RouteAuth};
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::forwarder::{Destination, Hop};
+use crate::image_api::PullRequest;
 use crate::principal::Principal;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
@@ -62,7 +63,27 @@ pub(crate) async fn authorize<T: Sync>(
     if hop == Hop::Node || (cx.acl().is_none() && !is_task) {
         return Ok(query.with_principal(Principal { acl: Acl::Everything, ..Principal::default() }));
     }
-    check_request(cx, request, request.method(), body, route).await
+    let query = check_request(cx, request, request.method(), body, route).await?;
+    if route.requirement == Requirement::PullImage {
+        check_image_source(cx, &query, body)?;
+    }
+    Ok(query)
+}
+
+/// Requires a management token to pull from a path, which the node reads as root.
+fn check_image_source(cx: &Context, query: &Query, body: &Bytes) -> Result<(), HttpError> {
+    let request = crate::body::decode::<PullRequest>(body);
+    let is_path = request.is_ok_and(|request| host_image::may_be_path(&request.reference));
+    if !is_path || query.allows(Permission::Management) {
+        return Ok(());
+    }
+    if cx.facts.safe_defaults() {
+        return query.require(Permission::Management);
+    }
+    tracing::warn!(
+        "image pull from a path will need a management token with `safe_defaults = true`"
+    );
+    Ok(())
 }
 
 /// Returns whether the caller is authenticated, regardless of permissions.

@@ -61,6 +61,8 @@ pub(crate) enum Requirement {
     NodePool(NodePoolCapability),
     /// A `node` policy level.
     Node(Level),
+    /// `node` write. `auth` also requires a management token for an image at a host path.
+    PullImage,
     /// An `agent` policy level.
     Agent(Level),
     /// An `operator` policy level.
@@ -156,6 +158,7 @@ pub(crate) fn check(
                 .map(|()| RowFilter::AnyOf(&[ListJobs]));
         }
         Requirement::Node(level) => acl.check(Permission::Node(level)),
+        Requirement::PullImage => acl.check(Permission::Node(Level::Write)),
         Requirement::Agent(level) => acl.check(Permission::Agent(level)),
         Requirement::Operator(level) => acl.check(Permission::Operator(level)),
         Requirement::OperatorCapability(capability) => acl.check(Permission::Servers(capability)),

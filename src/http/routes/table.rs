@@ -10,7 +10,7 @@ use crate::middleware::permissions::NamespaceSource::{
 };
 use crate::middleware::permissions::Requirement::{
     Agent, Any, AnyInNamespace, Deregister, Exec, Filtered, Management, Node, NodePool, Open,
-    Operator, OperatorCapability, Plugin, Services, Variable,
+    Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
 };
 use crate::v1::{
     acl, acl_tokens, agent, allocations, autopilot, client, client_fs, deployments, evaluations,
@@ -235,7 +235,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "client/identity/renew", Node(Write), To::Node => unimplemented::node_identity();
     Get "client/images", Node(Read), To::Node => images::list(r.cx, r.query);
     Delete "client/images", Node(Write), To::Node => images::remove(r.cx, r.query).await;
-    Put "client/images/pull", Node(Write), To::Node => images::pull(r.cx, r.query, r.body()).await;
+    Put "client/images/pull", PullImage, To::Node => images::pull(r.cx, r.query, r.body()).await;
     Put "client/images/gc", Node(Write), To::Node => images::gc(r.cx, r.query).await;
     // The request can name a file on the node, which the agent reads as root.
     Put "client/images/load", Management, To::Node
