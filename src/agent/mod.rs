@@ -13,6 +13,7 @@
 //!   loops (tasks keep running), Raft. A second signal exits immediately.
 //! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
 //!   and membership for agents on different hosts.
+//! - `preflight` finds the reasons why a submitted job will not work.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
 mod admin_socket;
@@ -29,6 +30,7 @@ mod local_peer;
 mod logging;
 mod node_api;
 mod notify;
+pub(crate) mod preflight;
 pub mod registry_auth;
 pub mod run;
 mod safe_defaults;

@@ -8,13 +8,14 @@ use futures::stream::BoxStream;
 use serde_json::{Map, Value, json};
 use stead_api::admission::JobLimits;
 use stead_client::ClientEndpoint;
+use stead_http::preflight::{HostResource, Preflight};
 use stead_http::{Acl, AgentInfoSource, LeaderContact, Telemetry};
 use stead_model::{NOMAD_VERSION, NodeId};
 use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
 use stead_server::Server;
 
 use super::config::Config;
-use super::logging;
+use super::{logging, preflight};
 
 /// A server without contact for this long is reported as failed.
 const MEMBER_FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -259,6 +260,14 @@ impl AgentInfoSource for AgentInfo {
 
     fn config_error(&self, driver: &str, config: &Map<String, Value>) -> Option<String> {
         stead_driver::static_config_error(driver, config).map(|error| error.to_string())
+    }
+
+    fn preflight(&self, job: &stead_model::Job, state: Option<&stead_state::State>) -> Preflight {
+        preflight::check(job, state)
+    }
+
+    fn lacks(&self, resource: &HostResource) -> bool {
+        self.config.client.as_ref().is_some_and(|client| preflight::host::lacks(client, resource))
     }
 
     fn region(&self) -> String {

@@ -13,12 +13,14 @@ use futures::stream::BoxStream;
 use serde_json::{Map, Value};
 use stead_api::acl::TokenTtlBounds;
 use stead_api::admission::JobLimits;
+use stead_model::Job;
 use stead_server::Server;
 use stead_state::{State, Watch};
 
 use super::error::HttpError;
 use super::forwarder::{Destination, ForwardError, Forwarder, NO_LEADER};
 use super::node_api::NodeApi;
+use super::preflight::{HostResource, Preflight};
 use super::telemetry::Telemetry;
 
 /// A server's contact with the leader.
@@ -78,6 +80,20 @@ pub trait AgentInfoSource: Send + Sync {
     /// Returns the error in a task's driver `config` that would fail on every node, if any.
     fn config_error(&self, _driver: &str, _config: &Map<String, Value>) -> Option<String> {
         None
+    }
+    /// Returns the reasons why a valid job will not work. Without `state`, the result reveals
+    /// nothing about the cluster. The default reports only [`Self::config_error`].
+    fn preflight(&self, job: &Job, _state: Option<&State>) -> Preflight {
+        let (tasks, empty) = (job.task_groups.iter().flat_map(|group| &group.tasks), Map::new());
+        let warnings = tasks.filter_map(|task| {
+            let error = self.config_error(&task.driver, task.config.as_ref().unwrap_or(&empty))?;
+            Some(format!("task {:?} will not start: {error}", task.name))
+        });
+        Preflight { warnings: warnings.collect(), ..Preflight::default() }
+    }
+    /// Returns whether this node's host certainly lacks `resource`. May block.
+    fn lacks(&self, _resource: &HostResource) -> bool {
+        false
     }
     /// Streams new log lines at the given level or more severe. Empty if the agent has no log.
     fn log(&self, _min_level: tracing::Level) -> BoxStream<'static, Bytes> {

@@ -25,6 +25,7 @@ pub mod image_api;
 mod list;
 pub mod middleware;
 pub mod node_api;
+pub mod preflight;
 mod principal;
 mod query;
 mod request;

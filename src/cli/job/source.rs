@@ -179,7 +179,10 @@ pub(in crate::cli) fn validate_locally(job: Value) -> Result<JobValidation, Fail
             &dropped,
             &stead_api::admission::AdmissionContext::default(),
         ) {
-            Ok((_, warnings)) => {
+            Ok((job, mut warnings)) => {
+                for warning in crate::agent::preflight::check(&job, None).warnings {
+                    warnings.ours.push(warning);
+                }
                 JobValidation { warnings: warnings.text(), ..JobValidation::default() }
             }
             Err(invalid) => {

@@ -42,7 +42,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Any "jobs/statuses", Any(Request, &[ReadJob]), To::State
         => job_statuses::statuses(r.cx, r.request.method(), r.query, r.body()).await;
     Put "validate/job", Any(Job, &[ReadJob]), To::State
-        => job_write::validate(r.cx, r.query, r.body());
+        => job_write::validate(r.cx, r.query, r.body()).await;
     Get "job/**/allocations", Any(Request, &[ReadJob]), To::State
         => jobs::allocations(r.cx, r.query, &r.job()?).await;
     Get "job/**/evaluations", Any(Request, &[ReadJob]), To::State
@@ -66,7 +66,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Delete "job/**/volume-claims", Any(Request, &[SubmitJob]), To::State
         => volume_claims::release(r.cx, r.query, &r.job()?).await;
     Put "job/**/plan", Any(Job, &[SubmitJob, PlanJob]), To::State
-        => job_write::plan(r.cx, r.query, &r.job()?, r.body());
+        => job_write::plan(r.cx, r.query, &r.job()?, r.body()).await;
     Put "job/**/evaluate", Any(Request, &[SubmitJob, EvaluateJob]), To::State
         => job_write::evaluate(r.cx, r.query, &r.job()?, r.body()).await;
     Put "job/**/revert", Any(Request, &[SubmitJob, RevertJob]), To::State
@@ -231,6 +231,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "client/metadata", Node(Read), To::Node => client::metadata(r.cx, r.query).await;
     Put "client/metadata", Node(Write), To::NodeInBody
         => client::set_metadata(r.cx, r.query, r.body()).await;
+    Put "client/preflight", Management, To::Node
+        => crate::v1::job_preflight::lacking(r.cx, r.query, r.body()).await;
     Get "client/identity", Node(Read), To::Node => unimplemented::node_identity();
     Put "client/identity/renew", Node(Write), To::Node => unimplemented::node_identity();
     Get "client/images", Node(Read), To::Node => images::list(r.cx, r.query);

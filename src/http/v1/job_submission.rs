@@ -13,7 +13,7 @@ use stead_state::command::RowTable;
 use stead_sys::error::ErrorKind;
 
 use super::job_ownership::{self, Lineage, Submitter};
-use super::{job_templates, namespaces};
+use super::{job_preflight, job_templates, namespaces};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -109,18 +109,12 @@ fn validate(
         if let Some(ignored) = ignored {
             warnings.ours.push(ignored);
         }
-        let (mut errors, empty) = (MultiError::default(), serde_json::Map::new());
+        let mut errors = MultiError::default();
         for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
             errors.push(problem);
         }
         for forbidden in namespaces::forbidden(&state, &job) {
             errors.push(forbidden);
-        }
-        for task in job.task_groups.iter().flat_map(|group| &group.tasks) {
-            let config = task.config.as_ref().unwrap_or(&empty);
-            if let Some(reason) = cx.facts.config_error(&task.driver, config) {
-                warnings.ours.push(format!("task \"{}\" will not start: {reason}", task.name));
-            }
         }
         job_templates::check(cx, &job, &mut errors, &mut warnings.ours);
         if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
@@ -128,16 +122,17 @@ fn validate(
 }
 
 /// Validates a job and authorizes the caller to run it. Returns the job and its formatted warnings.
-pub(crate) fn admit(
+pub(crate) async fn admit(
     cx: &Context,
     query: &Query,
     submitted: SubmittedJob,
 ) -> Result<(Job, String), HttpError> {
     match validate(cx, query, submitted)? {
-        Ok((job, warnings)) => {
+        Ok((job, mut warnings)) => {
             // Authorize against the job's final namespace, which may differ from the request's.
             query.require(query.principal().row_filter.permission(&job.namespace))?;
             check_volumes(query, &job)?;
+            job_preflight::add_warnings(cx, query, &job, true, &mut warnings).await;
             Ok((job, warnings.text()))
         }
         Err(AdmissionError::SystemScaling) => {
@@ -187,13 +182,15 @@ pub(crate) struct ValidationResult {
 }
 
 /// Validates a job and returns its errors as data.
-pub(crate) fn check(
+pub(crate) async fn check(
     cx: &Context,
     query: &Query,
     submitted: SubmittedJob,
 ) -> Result<ValidationResult, HttpError> {
     Ok(match validate(cx, query, submitted)? {
-        Ok((_, warnings)) => {
+        Ok((job, mut warnings)) => {
+            let may_mount = check_volumes(query, &job).is_ok();
+            job_preflight::add_warnings(cx, query, &job, may_mount, &mut warnings).await;
             ValidationResult { warnings: warnings.text(), ..ValidationResult::default() }
         }
         Err(invalid) => ValidationResult {

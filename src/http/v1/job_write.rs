@@ -8,7 +8,7 @@ use stead_model::plan::PlanAnnotations;
 use stead_model::{EvalId, Index, Job, JobKey, Timestamp};
 use stead_server::{DeregisterJob, ForceReschedule, JobChanged, Preserve, RegisterJob};
 
-use super::job_submission;
+use super::{job_preflight, job_submission};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -78,8 +78,9 @@ pub(crate) async fn register(
         return Err(HttpError::bad_request("Eval priority must be between 1 and 100 inclusively"));
     }
     let namespace = query.non_empty("namespace").unwrap_or(&request.namespace);
-    let (job, warnings) = job_submission::admit(cx, query, job.in_namespace(namespace))?;
+    let (job, warnings) = job_submission::admit(cx, query, job.in_namespace(namespace)).await?;
     job_submission::check_registration_enabled(cx, query)?;
+    job_preflight::protect_running_version(cx, &job)?;
     let registration = RegisterJob {
         job,
         submission: request.submission.filter(|s| !s.source.is_empty()),
@@ -165,7 +166,7 @@ pub(crate) async fn evaluate(
 }
 
 /// `PUT /v1/job/<id>/plan`.
-pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes) -> HandlerResult {
+pub(crate) async fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes) -> HandlerResult {
     let (request, job) = job_submission::read_request::<PlanRequest>(body, |r| r.job.take())?;
     let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
     if job.id().is_empty() {
@@ -176,7 +177,7 @@ pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes) -> H
         return Err(HttpError::bad_request("Job ID does not match"));
     }
     let (job, warnings) =
-        job_submission::admit(cx, query, job.in_namespace(query.text("namespace")))?;
+        job_submission::admit(cx, query, job.in_namespace(query.text("namespace"))).await?;
     let outcome = cx.server()?.plan_job(job).map_err(HttpError::from_server)?;
     let diff = request
         .diff
@@ -200,14 +201,14 @@ pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes) -> H
 }
 
 /// `PUT /v1/validate/job`.
-pub(crate) fn validate(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+pub(crate) async fn validate(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let (request, job) = job_submission::read_request::<RegisterRequest>(body, |r| r.job.take())?;
     let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
     if job.id().is_empty() {
         return Err(HttpError::bad_request("Job must have a valid ID"));
     }
     let namespace = query.non_empty("namespace").unwrap_or(&request.namespace);
-    let result = job_submission::check(cx, query, job.in_namespace(namespace))?;
+    let result = job_submission::check(cx, query, job.in_namespace(namespace)).await?;
     response::plain(
         query,
         &json!({

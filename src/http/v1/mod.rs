@@ -15,6 +15,7 @@ pub(crate) mod exec;
 pub(crate) mod images;
 pub(crate) mod job_dispatch;
 pub(crate) mod job_ownership;
+pub(crate) mod job_preflight;
 pub(crate) mod job_scale;
 pub(crate) mod job_statuses;
 pub(crate) mod job_submission;

@@ -178,3 +178,24 @@ fn a_port_of_a_client_is_reached_from_the_servers_machine() {
     let inside = server.cli(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", "ls /proc"]);
     assert!(inside.status.success(), "{}", String::from_utf8_lossy(&inside.stderr));
 }
+
+#[test]
+fn bind_sources_are_looked_up_on_the_client() {
+    let Some(lan) = Lan::new() else { return };
+    let server = lan.server();
+    let volumes = "\nplugin \"docker\" {\n  config {\n    volumes { enabled = true }\n  }\n}";
+    let mut client = lan.agent("client", &(super::harness::client_of(&server.address) + volumes));
+    client.launch();
+    server.wait_for_nodes("ready", 1);
+    let (file, dir) = (server.dir.join("job.hcl"), client.dir.display());
+    let job = format!(
+        "job \"j\" {{\ntask \"t\" {{\ndriver = \"docker\"\nconfig {{\nimage = \"unused\"\n\
+         volumes = [\"{dir}/agent.hcl:/a\", \"{dir}/missing.hcl:/b\"]\n}}\n}}\n}}\n"
+    );
+    std::fs::write(&file, job).unwrap();
+    let warnings = eventually("the missing source is reported", || {
+        let printed = server.ok(&["job", "validate", &file.to_string_lossy()]);
+        printed.contains("missing.hcl").then_some(printed)
+    });
+    assert!(!warnings.contains("agent.hcl"), "{warnings}");
+}

@@ -1,0 +1,99 @@
+//! Finds the reasons why a valid job will not work, for the warnings at submission.
+//!
+//! A warning about nodes applies only if it holds for every node that the job may use, whether that
+//! node is ready or not. Unknown facts, such as the settings of an older node or a value that is
+//! interpolated later, produce no warning.
+//!
+//! - `placement`: requirements that no node meets.
+//! - `task`: driver options, template functions and timeouts that fail or that the nodes forbid.
+//! - `mounts`: bind sources and devices that do not exist.
+//! - `references`: names and addresses of Consul, Vault and Docker in a task's configuration.
+//! - `host`: the only part with I/O. It looks up resources on this node.
+//!
+//! The admission code of `stead_api` warns about options without effect.
+
+pub(super) mod host;
+mod mounts;
+mod placement;
+mod references;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use stead_http::preflight::{HostCheck, HostResource, Preflight};
+use stead_model::{Job, Node, Task, TaskGroup};
+use stead_state::State;
+use stead_state::command::RowTable;
+
+/// A cluster with more nodes than this is not checked against them.
+const MAX_NODES: usize = 256;
+/// Maximum number of warnings per job.
+const MAX_WARNINGS: usize = 50;
+
+/// The facts about a cluster that the checks use.
+struct Cluster<'a> {
+    nodes: Vec<&'a Arc<Node>>,
+    has_namespace: &'a dyn Fn(&str) -> bool,
+    has_service: &'a dyn Fn(&str) -> bool,
+}
+
+/// A task with its surroundings.
+#[derive(Clone, Copy)]
+struct Subject<'a> {
+    job: &'a Job,
+    group: &'a TaskGroup,
+    task: &'a Task,
+    /// The nodes that the group may use. Empty if they are unknown.
+    nodes: &'a [&'a Arc<Node>],
+}
+
+impl Subject<'_> {
+    /// Returns whether the nodes are known and `holds` is true for all of them.
+    fn on_all_nodes(&self, holds: impl Fn(&Node) -> bool) -> bool {
+        !self.nodes.is_empty() && self.nodes.iter().all(|node| holds(node))
+    }
+
+    /// Builds a check that returns `warning` if all nodes lack `resource`.
+    fn host_check(&self, resource: HostResource, warning: String) -> HostCheck {
+        HostCheck { nodes: self.nodes.iter().copied().cloned().collect(), resource, warning }
+    }
+}
+
+/// Checks `job`. Without `state`, only the checks that need no cluster run.
+pub(crate) fn check(job: &Job, state: Option<&State>) -> Preflight {
+    let mut nodes: Vec<&Arc<Node>> =
+        state.into_iter().flat_map(State::nodes).take(MAX_NODES + 1).collect();
+    if nodes.len() > MAX_NODES {
+        nodes.clear();
+    }
+    let has_namespace =
+        |name: &str| state.is_none_or(|state| state.row(RowTable::Namespaces, name).is_some());
+    let has_service =
+        |name: &str| state.is_none_or(|state| state.services().any(|(key, _)| &*key.name == name));
+    check_in(job, &Cluster { nodes, has_namespace: &has_namespace, has_service: &has_service })
+}
+
+fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {
+    let mut found = Preflight::default();
+    let usable = placement::usable_nodes(job, &cluster.nodes, &mut found.warnings);
+    for (group, nodes) in job.task_groups.iter().zip(&usable) {
+        // Admission generates the Connect tasks, and warns about Connect.
+        for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
+            let subject = Subject { job, group, task, nodes };
+            task::check(subject, &mut found.warnings);
+            mounts::check(subject, &mut found);
+            references::check(subject, cluster, &mut found);
+        }
+        if found.warnings.len() >= MAX_WARNINGS {
+            break;
+        }
+    }
+    let mut seen = BTreeSet::new();
+    found.warnings.retain(|warning| seen.insert(warning.clone()));
+    found.warnings.truncate(MAX_WARNINGS);
+    found.host_checks.retain(|check| !check.nodes.is_empty() && seen.insert(check.warning.clone()));
+    found
+}

@@ -1,0 +1,209 @@
+//! Narrows the nodes to those that each group may use, and warns about requirements that leave
+//! none. Pure: no I/O, clock or randomness.
+
+use std::sync::Arc;
+
+use stead_model::task::DRIVERS;
+use stead_model::{Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup};
+use stead_scheduler::NodeSet;
+use stead_scheduler::constraint::{self, ConstraintCache};
+use stead_scheduler::feasible::{Requirements, has_driver};
+use stead_scheduler::input::may_host;
+
+/// The nodes that are left for one group.
+struct Candidates<'a, 'w> {
+    group: &'w TaskGroup,
+    nodes: Vec<&'a Arc<Node>>,
+    warnings: &'w mut Vec<String>,
+}
+
+impl Candidates<'_, '_> {
+    /// Keeps the nodes that meet a requirement. If none does, warns and keeps them all, so that the
+    /// other requirements are checked too.
+    fn require(
+        &mut self,
+        mut is_met: impl FnMut(&Node) -> bool,
+        reason: impl FnOnce(&[&Arc<Node>]) -> String,
+    ) {
+        let left: Vec<_> = self.nodes.iter().copied().filter(|node| is_met(node)).collect();
+        if !left.is_empty() {
+            self.nodes = left;
+        } else if !self.nodes.is_empty() {
+            let reason = reason(&self.nodes);
+            self.warn(&reason);
+        }
+    }
+
+    fn warn(&mut self, reason: &str) {
+        self.warnings.push(format!("group {:?} cannot be placed: {reason}", self.group.name));
+    }
+}
+
+/// Returns the nodes that each group of `job` may use, in the order of the groups.
+pub(super) fn usable_nodes<'a>(
+    job: &Job,
+    all: &[&'a Arc<Node>],
+    warnings: &mut Vec<String>,
+) -> Vec<Vec<&'a Arc<Node>>> {
+    let in_scope: Vec<&Arc<Node>> =
+        all.iter().copied().filter(|node| may_host(node, job)).collect();
+    if in_scope.is_empty() && !all.is_empty() {
+        warnings.push(format!(
+            "the job cannot be placed: no node is in node pool {:?} and one of the datacenters \
+             {:?}; hint: compare them with `stead node status`, or remove `datacenters` and \
+             `node_pool`",
+            job.node_pool, job.datacenters
+        ));
+    }
+    let mut cache = ConstraintCache::default();
+    let is_selected = |group: &TaskGroup, cache: &mut ConstraintCache| {
+        in_scope.iter().any(|node| constraints(job, group).all(|one| cache.meets(node, one)))
+    };
+    // A system job commonly has one group per kind of node, and a cluster need not have all kinds.
+    let may_skip_groups = matches!(job.kind, JobType::System | JobType::Sysbatch)
+        && job.task_groups.iter().any(|group| is_selected(group, &mut cache));
+    let mut usable = Vec::new();
+    for group in &job.task_groups {
+        let is_idle = group.count == 0 || (may_skip_groups && !is_selected(group, &mut cache));
+        let nodes = if is_idle { Vec::new() } else { in_scope.clone() };
+        let mut candidates = Candidates { group, nodes, warnings };
+        for one in constraints(job, group) {
+            candidates.require(|node| cache.meets(node, one), |nodes| unmet_constraint(one, nodes));
+        }
+        drivers(&mut candidates);
+        networks(&mut candidates, &mut cache);
+        volumes(&mut candidates);
+        usable.push(candidates.nodes);
+    }
+    usable
+}
+
+/// Returns the constraints of a group, without those implied by features that have their own
+/// warning.
+fn constraints<'a>(job: &'a Job, group: &'a TaskGroup) -> impl Iterator<Item = &'a Constraint> {
+    const IMPLIED: [&str; 2] = ["${attr.plugins.secrets.", "${attr.plugins.cni.version.consul-cni"];
+    let of_tasks = group.tasks.iter().flat_map(|task| &task.constraints);
+    let all = job.constraints.iter().chain(&group.constraints).chain(of_tasks);
+    all.filter(|one| !IMPLIED.iter().any(|prefix| one.left.starts_with(prefix)))
+}
+
+fn unmet_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> String {
+    let is_unset = nodes.iter().all(|node| constraint::resolve(&one.left, node).is_none());
+    let hint = match one.left.as_str() {
+        "${attr.os.signals}" => "check the names in `kill_signal` and `change_signal`",
+        "${attr.driver.docker.privileged.enabled}" => {
+            "set `allow_privileged = true` in the agent's `plugin \"docker\"` block"
+        }
+        "${attr.driver.docker.volumes.enabled}" => {
+            "set `volumes { enabled = true }` in the agent's `plugin \"docker\"` block"
+        }
+        left if is_unset && left.starts_with("${meta.") => {
+            "no node has this key; set it with `stead node meta apply`, or remove the constraint"
+        }
+        _ if is_unset => "no node has this attribute; remove the constraint",
+        _ => "compare it with `stead node status -verbose <node>`",
+    };
+    let text = constraint::text(one);
+    format!("no node that it may use meets the constraint {text:?}; hint: {hint}")
+}
+
+fn drivers(candidates: &mut Candidates<'_, '_>) {
+    let group = candidates.group;
+    for driver in group.tasks.iter().map(|task| task.driver.as_str()) {
+        if !DRIVERS.contains(&driver) {
+            let hint = match driver {
+                "podman" | "containerd-driver" | "containerd" | "nerdctl" => {
+                    "use `driver = \"docker\"`, which runs OCI images without a daemon"
+                }
+                "exec2" | "java" => "run the program with `driver = \"exec\"`",
+                "qemu" => "run QEMU with `driver = \"raw_exec\"`",
+                _ => "use `docker`, `exec` or `raw_exec`",
+            };
+            candidates.warn(&format!("stead has no driver {driver:?}; hint: {hint}"));
+            continue;
+        }
+        candidates.require(
+            |node| has_driver(node, driver),
+            |nodes| {
+                let hint = match nodes.iter().find_map(|node| node.drivers.get(driver)) {
+                    Some(info) => format!("{}; run `stead doctor` there", info.health_description),
+                    None if matches!(driver, "raw_exec" | "mock_driver") => format!(
+                        "add `plugin \"{driver}\" {{ config {{ enabled = true }} }}` to the \
+                         agent's configuration"
+                    ),
+                    None => "check the agent's `driver.allowlist` and `driver.denylist`".to_owned(),
+                };
+                format!("driver {driver:?} is available on no node that it may use; hint: {hint}")
+            },
+        );
+    }
+}
+
+fn networks(candidates: &mut Candidates<'_, '_>, cache: &mut ConstraintCache) {
+    let group = candidates.group;
+    for network in &group.networks {
+        if network.mode.starts_with("cni/") {
+            candidates.warn(&format!(
+                "network mode {:?} is not available, because stead runs no CNI plugins; hint: use \
+                 `bridge` with published ports, or `host`",
+                network.mode
+            ));
+        }
+        for port in network.ports().filter(|port| !port.host_network.is_empty()) {
+            let (name, requirements) = (&port.host_network, requirements_of(port));
+            candidates.require(
+                |node| requirements.allow_one(node, cache),
+                |nodes| {
+                    let is_defined = nodes.iter().any(|node| node.host_networks.contains_key(name));
+                    let hint = if is_defined {
+                        "it is defined but has no address; check that its interface is up"
+                    } else {
+                        "define it with `client { host_network }`, or remove `host_network`"
+                    };
+                    format!(
+                        "host network {name:?} of port {:?} is on no node that it may use; hint: \
+                         {hint}",
+                        port.label
+                    )
+                },
+            );
+        }
+    }
+}
+
+/// Returns the scheduler's requirements for a group that has nothing but `port`.
+fn requirements_of(port: &Port) -> Requirements {
+    let network =
+        NetworkResource { dynamic_ports: vec![port.clone()], ..NetworkResource::default() };
+    let group = TaskGroup { networks: vec![network], ..TaskGroup::default() };
+    Requirements::of(&Job::default(), &group, &NodeSet::default())
+}
+
+fn volumes(candidates: &mut Candidates<'_, '_>) {
+    let volumes = candidates.group.volumes.values();
+    for volume in
+        volumes.filter(|volume| volume.kind == "host" && !volume.sticky && !volume.per_alloc)
+    {
+        let name = volume.source.as_str();
+        candidates.require(
+            |node| {
+                node.host_volumes
+                    .get(name)
+                    .is_some_and(|found| volume.read_only || !found.read_only)
+            },
+            |nodes| {
+                if nodes.iter().any(|node| node.host_volumes.contains_key(name)) {
+                    return format!(
+                        "host volume {name:?} is read-only on every node that it may use; hint: \
+                         set `read_only = true` in the job's `volume` block"
+                    );
+                }
+                format!(
+                    "host volume {name:?} is on no node that it may use; hint: create the \
+                     directory, add `client {{ host_volume {name:?} {{ path = … }} }}` to the \
+                     agent's configuration and restart the agent"
+                )
+            },
+        );
+    }
+}

@@ -1,0 +1,98 @@
+//! Driver options, template functions and timeouts that fail everywhere, or that all of the task's
+//! nodes forbid. Pure: no I/O, clock or randomness.
+
+use serde_json::Map;
+use stead_client::restrictions::Restrictions;
+use stead_driver::Settings;
+use stead_driver::inspect::config_errors;
+use stead_model::{Nanos, Node, duration, glob};
+use stead_template::{called_functions, unavailable_function};
+
+use super::Subject;
+
+/// The `kill_timeout` of a task that sets none.
+const DEFAULT_KILL_TIMEOUT: Nanos = Nanos::from_secs(5);
+
+pub(super) fn check(subject: Subject<'_>, warnings: &mut Vec<String>) {
+    let name = &subject.task.name;
+    let errors = config(subject).into_iter().chain(user(subject));
+    warnings.extend(errors.map(|error| format!("task {name:?} will not start: {error}")));
+    templates(subject, warnings);
+    warnings.extend(kill_timeout(subject));
+}
+
+fn config(subject: Subject<'_>) -> Vec<String> {
+    let (task, empty) = (subject.task, Map::new());
+    let errors = |settings: &Settings| -> Vec<String> {
+        let errors = config_errors(&task.driver, task.config.as_ref().unwrap_or(&empty), settings);
+        errors.iter().map(ToString::to_string).collect()
+    };
+    let mut anywhere = errors(&Settings::permissive());
+    let forbidden = |node: &Node| {
+        let mut errors = errors(&Settings::from_attributes(&node.attributes)?);
+        errors.retain(|error| !anywhere.contains(error));
+        (!errors.is_empty()).then_some(errors)
+    };
+    let by_node: Option<Vec<Vec<String>>> =
+        subject.nodes.iter().map(|node| forbidden(node)).collect();
+    // The node that forbids the least needs the smallest fix.
+    let forbidden = by_node.into_iter().flatten().min_by_key(Vec::len).unwrap_or_default();
+    let reworded = |error: &String| error.replace("on this node", "on the nodes that it may use");
+    anywhere.extend(forbidden.iter().map(reworded));
+    anywhere
+}
+
+fn user(subject: Subject<'_>) -> Option<String> {
+    let user = &subject.task.user;
+    let is_denied = |node: &Node| {
+        let denied = Settings::from_attributes(&node.attributes).map(|found| found.denied_users);
+        let matches = |name: &String| name == user || (name == "root" && user == "0");
+        // An explicit group is denied whenever any user is.
+        denied.into_iter().flatten().any(|name| matches(&name) || user.contains(':'))
+    };
+    (subject.task.driver == "exec" && subject.on_all_nodes(is_denied)).then(|| {
+        format!(
+            "driver `exec`: user {user:?} is not allowed on the nodes that it may use; hint: use \
+             another user without a group, or change the agent's `user.denylist` option"
+        )
+    })
+}
+
+fn templates(subject: Subject<'_>, warnings: &mut Vec<String>) {
+    for template in &subject.task.templates {
+        let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
+        for function in called_functions(&template.embedded_tmpl, delimiters) {
+            let is_denied = |node: &Node| {
+                let patterns = Restrictions::of(node).map(|found| found.denied_functions);
+                patterns.into_iter().flatten().any(|pattern| glob::matches(pattern, &function))
+            };
+            let reason = unavailable_function(&function).or_else(|| {
+                subject.on_all_nodes(is_denied).then_some(
+                    "it is denied on the nodes that the task may use; hint: remove it from \
+                     `client.template.function_denylist`",
+                )
+            });
+            warnings.extend(reason.map(|reason| {
+                format!(
+                    "task {:?} will not start: template {:?} cannot call `{function}`: {reason}",
+                    subject.task.name, template.dest_path
+                )
+            }));
+        }
+    }
+}
+
+fn kill_timeout(subject: Subject<'_>) -> Option<String> {
+    let wanted = Some(subject.task.kill_timeout).filter(|time| *time != DEFAULT_KILL_TIMEOUT)?;
+    let limits = subject.nodes.iter().map(|node| Some(Restrictions::of(node)?.max_kill_timeout));
+    let limit = limits.collect::<Option<Vec<Nanos>>>()?.into_iter().max()?;
+    (wanted > limit).then(|| {
+        format!(
+            "task {:?}: `kill_timeout` is {}, but the nodes that it may use kill a task after at \
+             most {}; hint: raise `client {{ max_kill_timeout }}` in the agent's configuration",
+            subject.task.name,
+            duration::format(wanted),
+            duration::format(limit)
+        )
+    })
+}

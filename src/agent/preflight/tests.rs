@@ -1,0 +1,288 @@
+use serde_json::json;
+use stead_api::admission::{self, AdmissionContext};
+use stead_client::config::DnsConfig;
+use stead_client::discovery::dns::Domain;
+use stead_client::{ClientConfig, fingerprint, restrictions};
+use stead_driver::Settings;
+use stead_jobspec::{Inputs, LocalHost, Source};
+
+use super::*;
+
+/// Returns a node with the default configuration, changed by `change`.
+fn node(change: impl FnOnce(&mut ClientConfig, &mut Settings)) -> Arc<Node> {
+    let mut config = ClientConfig::new("/".into(), "/".into());
+    config.dns = Some(DnsConfig { domain: Domain::parse("stead").unwrap(), port: 0 });
+    let mut drivers = Settings::default();
+    change(&mut config, &mut drivers);
+    let mut node: Node = serde_json::from_value(json!({
+        "Datacenter": "dc1",
+        "NodePool": "default",
+        "HostVolumes": {"data": {}, "media": {"ReadOnly": true}},
+        "NodeResources": {"NodeNetworks": [{"Addresses": [{"Alias": "lan"}]}]},
+    }))
+    .unwrap();
+    node.attributes = fingerprint::detect(&config).attributes;
+    node.attributes.extend(restrictions::attributes(&config));
+    node.attributes.extend(drivers.attributes());
+    node.attributes.extend(["docker", "exec"].map(|name| (format!("driver.{name}"), "1".into())));
+    Arc::new(node)
+}
+
+fn default_node() -> Arc<Node> {
+    node(|_, _| {})
+}
+
+fn permissive_node() -> Arc<Node> {
+    node(|config, drivers| {
+        *drivers = Settings::permissive();
+        config.denied_functions.clear();
+        config.max_kill_timeout = stead_model::Nanos::from_secs(600);
+        config.dns = Some(DnsConfig { domain: Domain::parse("consul").unwrap(), port: 0 });
+    })
+}
+
+/// Builds a job with one container. `place` is the block that gets `text`, in which `;;` separates
+/// lines. A `template` gets it as its data, and `driver` as the name of the driver.
+fn job_text(place: &str, text: &str) -> String {
+    let text = text.replace(";;", "\n");
+    let at = |wanted: &str| if place == wanted { text.as_str() } else { "" };
+    let driver = if place == "driver" { text.as_str() } else { "docker" };
+    let program = if driver == "docker" { "image" } else { "command" };
+    let (job, group, task, config, data) =
+        (at("job"), at("group"), at("task"), at("config"), at("template"));
+    format!(
+        "job \"j\" {{\n{job}\ngroup \"g\" {{\n{group}\ntask \"t\" {{\ndriver = \"{driver}\"\n\
+         shutdown_delay = \"1s\"\n{task}\nconfig {{\n{program} = \"x\"\n{config}\n}}\n\
+         template {{\ndestination = \"local/app.conf\"\ndata = <<END\n{data}.\nEND\n}}\n}}\n}}\n}}\n"
+    )
+}
+
+/// Returns stead's warnings for a job, or its errors. All host checks count as failed.
+fn warnings(text: &str, nodes: &[Arc<Node>]) -> Vec<String> {
+    let source = Source::new("job.hcl", text);
+    let parsed = stead_jobspec::parse(&source, &Inputs::default(), &LocalHost);
+    let (job, dropped) = stead_api::job::Job::decode(parsed.expect(text)).unwrap();
+    let (job, admitted) = match admission::admit(job, &dropped, &AdmissionContext::default()) {
+        Ok(admitted) => admitted,
+        Err(error) => return error.list(),
+    };
+    let cluster = Cluster {
+        nodes: nodes.iter().collect(),
+        has_namespace: &|name| name == "default",
+        has_service: &|_| false,
+    };
+    let found = check_in(&job, &cluster);
+    let of_hosts = found.host_checks.into_iter().map(|check| check.warning);
+    admitted.ours.list().iter().cloned().chain(found.warnings).chain(of_hosts).collect()
+}
+
+/// Checks that each row of place, text and expectation gets a warning that contains the latter.
+fn assert_warned(table: &str, nodes: &[Arc<Node>]) {
+    let mut failures = Vec::new();
+    for row in table.trim().lines() {
+        let [place, text, expected] = row.split(" | ").map(str::trim).collect::<Vec<_>>()[..]
+        else {
+            panic!("{row}")
+        };
+        let found = warnings(&job_text(place, text), nodes);
+        if !found.iter().any(|warning| warning.contains(expected)) {
+            failures.push(format!("{row}\n    {found:?}"));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Checks that no row of place and text gets a warning.
+fn assert_silent(table: &str, nodes: &[Arc<Node>]) {
+    let mut failures = Vec::new();
+    for row in table.trim().lines() {
+        let columns: Vec<&str> = row.split(" | ").map(str::trim).collect();
+        let found = warnings(&job_text(columns[0], columns[1]), nodes);
+        if !found.is_empty() {
+            failures.push(format!("{row}\n    {found:?}"));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// The features of real homelab jobs that no configuration of a node provides.
+const UNAVAILABLE: &str = r#"
+    template | {{ with secret "kv/a" }}{{ .Data.a }}{{ end }} | `secret`: it requires Vault
+    task     | vault {} | Vault "default" not enabled
+    task     | env { A = "http://vault.service.consul:8200" } | stead has no Vault
+    group    | volume "v" {;;type = "csi";;source = "s";;access_mode = "single-node-writer";;attachment_mode = "file-system";;} | CSI volume
+    template | {{ key "a" }} | `key`: it requires Consul
+    template | {{ range ls "a" }}{{ end }} | `ls`: it requires Consul
+    template | {{ range tree "a" }}{{ end }} | `tree`: it requires Consul
+    template | {{ range service "a" }}{{ end }} | use `nomadService`
+    template | {{ range services }}{{ end }} | `services`
+    template | {{ range nodes }}{{ end }} | `nodes`
+    template | {{ with node }}{{ end }} | `node`
+    template | {{ sprig_genPrivateKey "rsa" }} | generating keys
+    driver   | podman | use `driver = "docker"`
+    driver   | containerd-driver | no driver "containerd-driver"
+    driver   | qemu | no driver "qemu"
+    driver   | java | no driver "java"
+    driver   | exec2 | no driver "exec2"
+    config   | args = ["--providers.consulcatalog=true"] | Traefik's `nomad` provider
+    template | [providers.consulCatalog] | Traefik's `nomad` provider
+    template | consul_sd_configs: | `nomad_sd_configs`
+    template | address: consul.service.consul:8500 | stead has no Consul
+    config   | args = ["fabiolb/fabio"] | reads Consul's catalog
+    task     | env { CONSUL_HTTP_ADDR = "${attr.unique.network.ip-address}:8500" } | Consul's HTTP API
+    task     | env { A = "master.db.service.consul" } | no lookup by tag
+    task     | env { A = "http://nomad.service.consul:4646" } | api.sock
+    task     | env { A = "box.node.consul" } | no nodes or datacenters
+    template | server=/consul/127.0.0.1#8600 | port 8600
+    group    | network { mode = "bridge" };;service {;;name = "s";;port = "80";;connect {;;sidecar_service {};;};;} | connect (no node will fit
+    task     | csi_plugin {;;id = "p";;type = "node";;} | csi_plugin
+    config   | volumes = ["/var/run/docker.sock:/var/run/docker.sock"] | does not serve Docker's API
+    config   | dns_servers = ["172.17.0.1"] | Docker's bridge address
+    group    | network {;;dns { servers = ["${attr.driver.docker.bridge_ip}"] };;} | bridge_ip` is not set
+    config   | volumes = ["pgdata:/data"] | inside the allocation directory
+    config   | mount {;;type = "volume";;source = "v";;target = "/v";;} | Docker volumes are not available
+    config   | mount {;;target = "/v";;volume_options { no_copy = true };;} | Docker volumes are not available
+    group    | network { mode = "cni/macvlan" } | stead runs no CNI plugins
+    config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | invalid value `macvlan`
+    group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky
+    config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshared"] | shared propagation
+    config   | runtime = "nvidia";;args = ["${NOMAD_PORT_a}"] | runtime `nvidia`
+    task     | resources {;;device "nvidia/gpu" {};;} | device (no node will fit
+    job      | constraint {;;attribute = "${attr.consul.datacenter}";;value = "dc1";;} | no node has this attribute
+    task     | env { A = "${attr.consul.datacenter}" } | is not replaced
+    task     | action "a" { command = "x" } | action
+    config   | prots = ["http"] | unknown config key `prots`
+    job      | datacenters = ["home"] | one of the datacenters ["home"]
+    task     | kill_signal = "SIGNOPE" | `kill_signal`
+    driver   | raw_exec | enabled = true
+    group    | network {;;port "p" { host_network = "tailnet" };;} | host network "tailnet" of port "p"
+    group    | volume "v" {;;type = "host";;source = "photos";;} | host volume "photos" is on no node
+    group    | volume "v" {;;type = "host";;source = "media";;} | host volume "media" is read-only
+    config   | mount {;;type = "bind";;source = "/srv/a";;target = "/a";;} | will not start: bind source "/srv/a"
+    config   | volumes = ["/srv/app.yml:/app.yml"] | will get an empty directory
+    config   | volumes = ["/srv/media:/media:ro"] | will get an empty directory
+    config   | volumes = ["local/ap.conf:/app.conf"] | is not in the task directory
+    config   | devices = [{ host_path = "/dev/ttyUSB0" }] | device "/dev/ttyUSB0"
+"#;
+
+/// The features that depend on a node's configuration.
+const RESTRICTED: &str = r#"
+    config   | volumes = ["/srv/data:/data"] | `volumes { enabled = true }`
+    config   | privileged = true | `allow_privileged`
+    config   | pid_mode = "host" | `allow_privileged`
+    config   | cap_add = ["net_admin"] | `allow_caps`
+    task     | kill_timeout = "2m" | at most 30s
+    template | {{ writeToFile "local/a" "" "" "" "x" }} | function_denylist
+    template | {{ define "a" }}{{ end }}{{ executeTemplate "a" }} | function_denylist
+    task     | env { A = "db.service.consul" } | domain = "consul"
+    config   | dns_servers = ["192.0.2.53"];;args = ["db.service.consul"] | domain = "consul"
+    job      | constraint {;;attribute = "${attr.driver.docker.privileged.enabled}";;value = "true";;} | `allow_privileged = true`
+"#;
+
+#[test]
+fn unavailable_features_get_a_warning() {
+    assert_warned(UNAVAILABLE, &[permissive_node()]);
+}
+
+#[test]
+fn restrictions_get_a_warning_only_if_they_apply_on_every_node() {
+    assert_warned(RESTRICTED, &[default_node(), default_node()]);
+    assert_silent(RESTRICTED, &[default_node(), permissive_node()]);
+    assert_silent(RESTRICTED, &[]);
+}
+
+#[test]
+fn node_that_publishes_no_restrictions_is_assumed_to_have_none() {
+    let mut old = Node::clone(&default_node());
+    old.attributes.retain(|name, _| !name.starts_with("stead."));
+    let (without_constraint, _) = RESTRICTED.trim().rsplit_once('\n').unwrap();
+    assert_silent(without_constraint, &[Arc::new(old)]);
+}
+
+#[test]
+fn constraints_select_the_nodes_that_are_checked() {
+    let mut strict = Node::clone(&default_node());
+    strict.meta.insert("role".to_owned(), "edge".to_owned());
+    let row = r#"task | kill_timeout = "2m";;constraint {;;attribute = "${meta.role}";;value = "edge";;} | at most 30s"#;
+    assert_warned(row, &[Arc::new(strict), permissive_node()]);
+}
+
+#[test]
+fn exec_task_of_a_denied_user_gets_a_warning() {
+    let text =
+        job_text("driver", "exec").replace("shutdown_delay", "user = \"root\"\nshutdown_delay");
+    assert!(warnings(&text, &[default_node()]).concat().contains("`user.denylist`"));
+    assert_eq!(warnings(&text, &[permissive_node()]), [""; 0]);
+}
+
+#[test]
+fn options_without_effect_get_a_warning() {
+    let table = r#"
+        job    | type = "sysbatch";;spread { attribute = "${node.datacenter}" } | `spread` has no effect
+        group  | volume "v" {;;type = "host";;source = "data";;access_mode = "single-node-writer";;} | `access_mode` has no effect
+        group  | network {;;mode = "bridge";;cni { args = { a = "b" } };;} | `cni` block has no effect
+        group  | network { ip = "192.0.2.1" } | `ip` has no effect
+        group  | service {;;meta { a = "b" };;} | `meta` has no effect
+        group  | service {;;weights { passing = 2 };;} | `weights` has no effect
+        group  | service { enable_tag_override = true } | `enable_tag_override` has no effect
+        group  | service {;;port = "80";;check {;;type = "tcp";;path = "/";;interval = "5s";;timeout = "1s";;};;} | `path` has no effect
+        task   | dispatch_payload { file = "a" } | `dispatch_payload` has no effect
+        task   | identity { name = "a" } | `identity` has no effect
+        task   | template {;;destination = "local/b";;data = "b";;change_signal = "SIGHUP";;} | `change_signal` has no effect
+        config | labels { a = "b" } | `labels` has no effect
+        config | logging { type = "journald" } | logging
+        config | healthchecks { disable = true } | `healthchecks` has no effect
+        config | container_exists_attempts = 3 | `container_exists_attempts` has no effect
+        config | runtime = "runc" | `runtime` has no effect
+        config | userns_mode = "host" | `userns_mode` has no effect
+        config | cpu_cfs_period = 1000 | `cpu_cfs_period` has no effect
+        config | volumes = ["local:/l:ro,Z"] | `Z` has no effect
+    "#;
+    assert_warned(table, &[default_node()]);
+    let mapped = job_text("driver", "exec")
+        .replace("task \"t\"", "network {\nport \"p\" { to = 80 }\n}\ntask \"t\"");
+    assert!(warnings(&mapped, &[default_node()]).concat().contains("`to` has no effect"));
+}
+
+#[test]
+fn jobs_that_work_get_no_warning() {
+    let table = r#"
+        driver   | exec
+        job      | datacenters = ["other", "dc*"]
+        job      | constraint {;;attribute = "${attr.kernel.name}";;value = "linux";;}
+        group    | count = 0;;volume "v" {;;type = "host";;source = "later";;}
+        group    | volume "v" {;;type = "host";;source = "media";;read_only = true;;}
+        group    | network {;;mode = "bridge";;port "p" {;;to = 80;;host_network = "lan";;};;}
+        group    | service {;;provider = "nomad";;tags = ["traefik.http.routers.a.rule=Host(`a.service.consul`)"];;}
+        task     | kill_timeout = "30s"
+        task     | env { A = "${attr.kernel.name} 172.17.0.10 172.17.0.1/16 localhost:8500" }
+        task     | env { CONSUL_HTTP_ADDR = "consul.example.com:8500" }
+        config   | volumes = ["/srv/new:/data", "local/app.conf:/etc/app.conf", "local/cache:/cache"]
+        config   | mount {;;type = "bind";;source = "local";;target = "/l";;}
+        config   | work_dir = "${NOMAD_TASK_DIR}";;cap_add = ["chown"]
+        config   | cpu_hard_limit = true;;cpu_cfs_period = 1000
+        template | {{ range nomadService "key" }}{{ .Address }}{{ end }} key secret service
+        template | {{ if env "USE_CONSUL" }}{{ key "a" }}{{ end }}
+        template | # consul_sd_configs: db.service.consul
+    "#;
+    assert_silent(table, &[node(|_, drivers| drivers.volumes = true)]);
+}
+
+#[test]
+fn source_that_an_earlier_task_may_create_is_not_checked() {
+    let prestart = "task \"init\" {\ndriver = \"docker\"\nlifecycle { hook = \"prestart\" }\n\
+                    config {\nimage = \"x\"\nvolumes = [\"/srv:/srv\"]\n}\n}\ntask \"t\"";
+    let text = job_text("config", r#"volumes = ["/srv/app.yml:/app.yml"]"#);
+    assert_eq!(warnings(&text.replace("task \"t\"", prestart), &[permissive_node()]), [""; 0]);
+}
+
+#[test]
+fn system_job_may_have_groups_for_other_kinds_of_node() {
+    let other = "group \"other\" {\nconstraint {\nattribute = \"${attr.kernel.name}\"\nvalue = \"plan9\"\n}\n\
+                 task \"t\" {\ndriver = \"exec\"\nconfig { command = \"x\" }\n}\n}";
+    let count = |kind: &str| {
+        let text = job_text("job", &format!("type = \"{kind}\"\n{other}"));
+        warnings(&text, &[default_node()]).len()
+    };
+    assert_eq!((count("system"), count("service")), (0, 1));
+}

@@ -1,0 +1,162 @@
+//! Warns at submission about jobs that cannot work, and keeps such a job from replacing a version
+//! that does.
+//!
+//! A warning must not reveal more than its caller could learn anyway. Checks against the nodes
+//! therefore need the permission to plan the job, and checks of their hosts the permission to run
+//! it. A node also reports only on paths that its configuration lets jobs mount.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::Request;
+use stead_api::admission::Warnings;
+use stead_model::acl::{Capability, Permission};
+use stead_model::{ClientStatus, Job, Node, NodeId, NodeStatus, TaskGroup};
+use stead_sys::tasks::blocking;
+use tokio::sync::Semaphore;
+
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::forwarder::Destination;
+use crate::preflight::{HostCheck, HostResource};
+use crate::query::Query;
+use crate::response::{self, HandlerResult};
+
+/// Maximum number of host checks per job.
+const MAX_HOST_CHECKS: usize = 64;
+/// Maximum number of nodes queried per job.
+const MAX_QUERIED_NODES: usize = 16;
+/// Time that a node has to respond. Without a response, its resources are assumed to exist.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Limits the threads that an unresponsive network file system can block.
+static HOST_LOOKUPS: Semaphore = Semaphore::const_new(2);
+
+/// Adds the warnings for an admitted job. `may_mount` is whether the caller may mount its volumes.
+pub(crate) async fn add_warnings(
+    cx: &Context,
+    query: &Query,
+    job: &Job,
+    may_mount: bool,
+    warnings: &mut Warnings,
+) {
+    let allows =
+        |any: &[Capability]| may_mount && query.allows(Permission::In(&job.namespace, any));
+    let may_run = allows(&[Capability::SubmitJob, Capability::RegisterJob]);
+    let state = cx.state().ok().filter(|_| may_run || allows(&[Capability::PlanJob]));
+    let mut found = cx.facts.preflight(job, state.as_deref());
+    drop(state);
+    found.host_checks.truncate(if may_run { MAX_HOST_CHECKS } else { 0 });
+    for warning in found.warnings.into_iter().chain(failed_checks(cx, found.host_checks).await) {
+        warnings.ours.push(warning);
+    }
+}
+
+/// Queries the nodes, and returns the warnings of the checks that fail on all their nodes.
+async fn failed_checks(cx: &Context, checks: Vec<HostCheck>) -> Vec<String> {
+    let mut queries: BTreeMap<&NodeId, (&Arc<Node>, Vec<HostResource>)> = BTreeMap::new();
+    for check in &checks {
+        for node in &check.nodes {
+            queries
+                .entry(&node.id)
+                .or_insert_with(|| (node, Vec::new()))
+                .1
+                .push(check.resource.clone());
+        }
+    }
+    let mut responses = Vec::new();
+    for (node, resources) in queries.into_values().take(MAX_QUERIED_NODES) {
+        let node = Arc::clone(node);
+        responses.push(async move {
+            let lacking = tokio::time::timeout(QUERY_TIMEOUT, query_node(cx, &node, resources));
+            (node.id.clone(), lacking.await.ok().flatten().unwrap_or_default())
+        });
+    }
+    let lacking: BTreeMap<NodeId, Vec<HostResource>> =
+        futures::future::join_all(responses).await.into_iter().collect();
+    let has_failed = |check: &HostCheck| {
+        let lacks = |node: &Arc<Node>| {
+            lacking.get(&node.id).is_some_and(|lacking| lacking.contains(&check.resource))
+        };
+        !check.nodes.is_empty() && check.nodes.iter().all(lacks)
+    };
+    checks.into_iter().filter(has_failed).map(|check| check.warning).collect()
+}
+
+/// Returns those of `resources` that the node lacks, or `None` if that is unknown.
+async fn query_node(
+    cx: &Context,
+    node: &Arc<Node>,
+    resources: Vec<HostResource>,
+) -> Option<Vec<HostResource>> {
+    if cx.local.as_ref().is_some_and(|own| own.is(&node.id)) {
+        return lacking_here(cx, resources).await;
+    }
+    if node.status != NodeStatus::Ready {
+        return None;
+    }
+    let body = serde_json::to_vec(&resources).ok()?;
+    let limit = 2 * body.len();
+    let request = Request::put("/v1/client/preflight").body(Body::from(body)).ok()?;
+    let response = cx.forward(Destination::Node(Arc::clone(node)), request).await.ok()?;
+    let body = axum::body::to_bytes(response.into_body(), limit).await.ok()?;
+    serde_json::from_slice(&body).ok()
+}
+
+async fn lacking_here(cx: &Context, mut resources: Vec<HostResource>) -> Option<Vec<HostResource>> {
+    let (permit, facts) = (HOST_LOOKUPS.acquire().await.ok()?, Arc::clone(&cx.facts));
+    let looked_up = blocking(move || {
+        resources.truncate(MAX_HOST_CHECKS);
+        resources.retain(|resource| facts.lacks(resource));
+        drop(permit);
+        Ok(resources)
+    });
+    looked_up.await.ok()
+}
+
+/// `PUT /v1/client/preflight`: returns those of the listed resources that this node lacks.
+pub(crate) async fn lacking(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
+    super::client::check_node(cx, query)?;
+    cx.local()?;
+    let resources = serde_json::from_slice(body)
+        .map_err(|error| HttpError::bad_request(format!("invalid list of resources: {error}")))?;
+    let lacking = tokio::time::timeout(QUERY_TIMEOUT, lacking_here(cx, resources)).await;
+    response::plain(query, &lacking.ok().flatten().unwrap_or_default())
+}
+
+/// Fails if registering `job` would stop a working group in favour of one that no node can start.
+/// A job that replaces nothing is accepted with a warning.
+pub(crate) fn protect_running_version(cx: &Context, job: &Job) -> Result<(), HttpError> {
+    let (state, key, empty) = (cx.state()?, job.key(), serde_json::Map::new());
+    let Some(old) = state.job(&key).filter(|old| !old.stop && !job.stop) else { return Ok(()) };
+    let config_error = |group: &TaskGroup| {
+        group.tasks.iter().find_map(|task| {
+            let error =
+                cx.facts.config_error(&task.driver, task.config.as_ref().unwrap_or(&empty))?;
+            Some(format!("task {:?} cannot start: {error}", task.name))
+        })
+    };
+    let works = |group: &&TaskGroup| {
+        let mut allocs = state.allocs_by_job_non_terminal(&key);
+        let is_running = allocs.any(|alloc| {
+            alloc.task_group == group.name && alloc.client_status == ClientStatus::Running
+        });
+        is_running || (old.is_parent() && config_error(group).is_none())
+    };
+    for group in job.task_groups.iter().filter(|group| group.count > 0) {
+        let Some(error) = config_error(group) else { continue };
+        // A group that the new version lacks may have been renamed to this one.
+        let is_replaced =
+            |old: &&TaskGroup| old.name == group.name || job.group(&old.name).is_none();
+        if old.task_groups.iter().filter(is_replaced).any(|old| works(&old)) {
+            return Err(HttpError::bad_request(format!(
+                "version {} of the job was not replaced, because {error}; hint: correct the \
+                 task's `config`, or stop the job first to submit it anyway",
+                old.version
+            )));
+        }
+    }
+    Ok(())
+}
