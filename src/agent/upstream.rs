@@ -1,5 +1,6 @@
 //! `Upstream` for a client whose agent also runs a server: direct calls instead of RPC.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
@@ -13,7 +14,7 @@ use stead_sys::error;
 
 use crate::cluster::bridge_subnets;
 use crate::cluster::rpc::remote_upstream::RemoteUpstream;
-use crate::cluster::rpc::watch_endpoint::watch;
+use crate::cluster::rpc::watch_endpoint::{peers, watch};
 
 /// Calls the server in this process, and forwards writes to the leader when that server is a
 /// follower.
@@ -106,6 +107,14 @@ impl Upstream for LocalUpstream {
             result.map_err(|error| upstream_error(&error))
         }
         .boxed()
+    }
+
+    fn peers(
+        &self,
+        _node: &NodeId,
+        known: Vec<IpAddr>,
+    ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
+        async move { Ok(peers(&self.server, &known).await) }.boxed()
     }
 
     fn update(

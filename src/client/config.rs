@@ -2,10 +2,12 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use stead_model::Nanos;
+use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, DefaultScope};
 use stead_network::NetworkConfig;
 use stead_sys::http_client::HttpClientConfig;
 
@@ -37,8 +39,11 @@ pub struct ClientConfig {
     pub alloc_dir: PathBuf,
     /// Advertised address of this agent's HTTP API.
     pub http_addr: String,
-    /// Interface whose addresses are advertised. Empty selects the interface of the default route.
+    /// Interface whose addresses are advertised, or a go-sockaddr template that yields its name.
+    /// Empty selects a private interface, or else the interface of the default route.
     pub network_interface: String,
+    /// Exposure of the ports that name no host network.
+    pub ports: PortSettings,
     /// Overrides for fingerprinted resources.
     pub overrides: Overrides,
     /// Resources withheld from tasks.
@@ -96,6 +101,25 @@ pub struct ClientConfig {
     pub grace: Duration,
     /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
     pub safe_defaults: bool,
+}
+
+/// Exposure of the ports that name no host network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PortSettings {
+    /// Addresses that they are published on.
+    pub default_scope: DefaultScope,
+    /// Static ports that are published on the public addresses too.
+    pub public: Vec<u16>,
+    /// RPC addresses of this agent and of its servers. The private interface that leads to them is
+    /// preferred for advertising.
+    pub cluster_addresses: Vec<IpAddr>,
+}
+
+impl Default for PortSettings {
+    fn default() -> Self {
+        let public = DEFAULT_PUBLIC_PORTS.to_vec();
+        Self { default_scope: DefaultScope::Private, public, cluster_addresses: Vec::new() }
+    }
 }
 
 /// Settings of the service DNS server.
@@ -169,6 +193,7 @@ impl ClientConfig {
             alloc_dir,
             http_addr: String::new(),
             network_interface: String::new(),
+            ports: PortSettings::default(),
             overrides: Overrides::default(),
             reserved: Reserved::default(),
             min_dynamic_port: 20_000,

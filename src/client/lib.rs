@@ -37,6 +37,7 @@ pub mod discovery;
 pub mod dns_standby;
 pub mod endpoint;
 mod error;
+mod exposure;
 pub mod fingerprint;
 mod gc;
 mod heartbeat_stop;
@@ -175,7 +176,7 @@ impl ClientHandle {
         if tokio::time::timeout(STOP_TASKS_TIMEOUT, gone).await.is_err() {
             tracing::warn!("client: timed out waiting for allocations to be removed");
         }
-        self.shutdown().await;
+        self.stop(false).await;
     }
 
     /// Stops all tasks for a host shutdown, then shuts down. The next agent restarts them in the
@@ -194,13 +195,19 @@ impl ClientHandle {
 
     /// Stops the background loops and flushes the journal. Tasks keep running.
     pub async fn shutdown(self) {
+        self.stop(true).await;
+    }
+
+    async fn stop(self, will_restart: bool) {
         if !self.tasks.shutdown(self.grace).await {
             tracing::warn!("client: timed out waiting for background tasks to stop");
         }
         let mut snapshot = None;
         let network = self.networks.opened().await;
         if let Some(network) = network {
-            match network.remove_all().await {
+            let removed =
+                if will_restart { network.release().await } else { network.remove_all().await };
+            match removed {
                 // Running allocations keep their networks, and therefore the bridge and its rules.
                 Err(NetworkError::InUse(_)) => snapshot = self.dns_snapshot().await,
                 Ok(()) => {}
@@ -338,7 +345,8 @@ fn networks(
         network_config.dns_port = resolver.map(Resolver::port);
     }
     let plan = |row: &AllocRow| {
-        let mut plan: NetworkPlan = serde_json::from_value(row.network.clone()?).ok()?;
+        let Some(stored) = &row.network else { return network::shared_ports_plan(&row.alloc) };
+        let mut plan: NetworkPlan = serde_json::from_value(stored.clone()).ok()?;
         // The host's addresses may have changed while no agent was running.
         let published =
             network::port_bindings(&network::with_node_addresses(Arc::clone(&row.alloc), node));
@@ -350,11 +358,14 @@ fn networks(
     let mut rows: Vec<&AllocRow> = recovered.allocs.values().map(|(row, _)| row).collect();
     // A port that two plans list belongs to the newer allocation, which has taken it over.
     rows.sort_by_key(|row| row.alloc.create_index);
-    let plans = rows.into_iter().filter(|row| !row.ended && !row.doomed).filter_map(plan).collect();
-    (LazyNetwork::new(network_config, stop), plans)
+    rows.retain(|row| !row.ended && !row.doomed);
+    let plans = rows.iter().copied().filter_map(plan).collect();
+    let allocs = rows.iter().map(|row| network::with_node_addresses(Arc::clone(&row.alloc), node));
+    let access = allocs.map(|alloc| exposure::access(&alloc, node)).collect();
+    (LazyNetwork::new(network_config, stop).with_exposure(config.safe_defaults, access), plans)
 }
 
-/// Spawns the loops that manage shared resources: reserved cores and images.
+/// Spawns the loops that manage shared resources: ports, reserved cores and images.
 fn spawn_maintenance(
     client: &Arc<ClientContext>,
     allocs: watch::Receiver<AllocHandles>,
@@ -362,6 +373,7 @@ fn spawn_maintenance(
     tasks: &TaskSet,
 ) {
     let stop = || tasks.stop_token();
+    exposure::spawn(client, allocs.clone(), tasks);
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
     if let (Some(store), Some(delay)) = (&client.images, image_delay) {
         tasks.spawn("image gc", image_gc::collect(store.clone(), delay, stop()));

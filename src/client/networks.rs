@@ -6,9 +6,11 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use stead_network::access::AllocAccess;
+use stead_network::firewall::FirewallEffect;
 use stead_network::ipam::Subnet4;
 use stead_network::types::PortBindings;
-use stead_network::{Network, NetworkConfig, NetworkError, NetworkPlan};
+use stead_network::{Exposure, Network, NetworkConfig, NetworkError, NetworkPlan};
 use stead_sys::error;
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::{OnceCell, watch};
@@ -25,6 +27,9 @@ pub struct LazyNetwork {
     /// Whether recovery has finished. All users wait for it, so no allocation fails because of a
     /// failed recovery. In that case the agent exits.
     recovered: Arc<watch::Sender<bool>>,
+    /// Settings of the port filter, with the audiences of the recovered allocations.
+    exposure: Arc<Exposure>,
+    peers: watch::Sender<Option<Vec<IpAddr>>>,
     stop: CancellationToken,
 }
 
@@ -34,7 +39,38 @@ impl LazyNetwork {
         let hosts = config.as_ref().map(|config| config.settings.host_networks.clone());
         let hosts = Arc::new(Mutex::new(hosts.unwrap_or_default()));
         let (inner, recovered) = (Arc::default(), Arc::new(watch::channel(false).0));
-        Self { config, hosts, inner, subnet: Arc::default(), recovered, stop: stop.clone() }
+        let (peers, subnet) = (watch::channel(None).0, Arc::default());
+        let exposure = Arc::new(Exposure { peers: peers.subscribe(), ..Exposure::default() });
+        Self { config, hosts, inner, subnet, recovered, exposure, peers, stop: stop.clone() }
+    }
+
+    /// Configures the port filter. `allocs` are the audiences of the recovered allocations.
+    pub(crate) fn with_exposure(mut self, safe_defaults: bool, allocs: Vec<AllocAccess>) -> Self {
+        let exposure = Arc::make_mut(&mut self.exposure);
+        (exposure.safe_defaults, exposure.allocs) = (safe_defaults, allocs);
+        self
+    }
+
+    /// Watches the effects of the host's firewall on tasks.
+    pub(crate) fn firewall(&self) -> watch::Receiver<Vec<FirewallEffect>> {
+        self.exposure.firewall.subscribe()
+    }
+
+    /// Sets the public addresses of the cluster's nodes.
+    pub(crate) async fn set_peers(&self, peers: Vec<IpAddr>) {
+        self.peers.send_replace(Some(peers));
+        self.update_access(Vec::new()).await;
+    }
+
+    /// Replaces the audiences of the given allocations.
+    pub(crate) async fn update_access(&self, changed: Vec<AllocAccess>) {
+        let Some(inner) = self.opened().await else { return };
+        match inner.update_access(changed).await {
+            Ok(failures) => log_bind_failures(failures),
+            Err(error) => {
+                tracing::warn!(error = %error::chain(&error), "failed to update the port filter");
+            }
+        }
     }
 
     /// Opens the network if the previous agent left any state behind: `plans`, or networks that it
@@ -43,7 +79,9 @@ impl LazyNetwork {
         if let Some(config) = &self.config
             && (config.is_left() || !plans.is_empty())
         {
-            self.inner.get_or_try_init(|| open(self.settle(config), plans, &self.stop)).await?;
+            self.inner
+                .get_or_try_init(|| open(self.settle(config), plans, &self.exposure, &self.stop))
+                .await?;
         }
         self.recovered.send_replace(true);
         Ok(())
@@ -79,7 +117,7 @@ impl LazyNetwork {
         let open = || {
             let mut config = self.settle(config);
             config.settings.host_networks.clone_from(&self.hosts());
-            open(config, Vec::new(), &self.stop)
+            open(config, Vec::new(), &self.exposure, &self.stop)
         };
         self.inner.get_or_try_init(open).await.map(Some)
     }
@@ -117,9 +155,10 @@ impl LazyNetwork {
 async fn open(
     config: NetworkConfig,
     plans: Vec<NetworkPlan>,
+    exposure: &Exposure,
     stop: &CancellationToken,
 ) -> Result<Network, NetworkError> {
-    let (network, restored) = Network::open(config, plans, stop).await?;
+    let (network, restored) = Network::open_with(config, plans, exposure.clone(), stop).await?;
     for alloc in restored.missing {
         tracing::info!(%alloc, "allocation network is missing; recreating it");
     }

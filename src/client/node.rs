@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use stead_model::exposure::{Filtering, NodeExposure, is_private, is_public};
 use stead_model::node::{
     DriverInfo, HostNetworkInfo, HostVolumeInfo, NodeAddress, NodeCpu, NodeDisk, NodeEvent,
     NodeMemory, NodeNetwork, NodeProcessors, NodeReservedCpu, NodeReservedNetworks,
@@ -61,7 +62,7 @@ pub(crate) fn with_addresses(node: &Node, interfaces: &[Interface]) -> Option<No
     // A briefly missing default route must not move the node to loopback.
     let lost_default_route =
         known.iter().any(has_default_route) && !networks.iter().any(has_default_route);
-    if *known == networks || lost_default_route {
+    if *known == networks || lost_default_route || loses_private_address(node, interfaces) {
         return None;
     }
     let mut node = node.clone();
@@ -71,6 +72,17 @@ pub(crate) fn with_addresses(node: &Node, interfaces: &[Interface]) -> Option<No
     let address = first.map(|address| address.ip.to_string()).unwrap_or_default();
     node.attributes.insert(ADDRESS_ATTRIBUTE.to_owned(), address);
     Some(node)
+}
+
+/// Whether the node would move from a private to a public address. A VPN that restarts must not send
+/// the traffic between tasks over the internet in the meantime.
+fn loses_private_address(node: &Node, interfaces: &[Interface]) -> bool {
+    let exposure = NodeExposure::of(node);
+    let mut addresses = interfaces.iter().flat_map(|interface| &interface.addresses);
+    let next = addresses.find(|address| address.network == "default");
+    exposure.policy().filtering == Filtering::All
+        && exposure.addresses("default").first().is_some_and(|ip| is_private(*ip))
+        && next.is_some_and(|address| is_public(address.ip))
 }
 
 /// Returns `node` with `free_mb` of allocatable disk, or `None` if that is not significantly more

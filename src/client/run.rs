@@ -19,7 +19,7 @@ use tokio::sync::{Notify, watch};
 use super::alloc::dir::AllocDir;
 use super::alloc::handle::{AllocCommand, AllocHandle};
 use super::alloc::{network, runner};
-use super::config::{ClientConfig, HostNetwork};
+use super::config::ClientConfig;
 use super::context::{self, ClientContext};
 use super::crash::set_aside;
 use super::journal::{AllocRow, Recovered, TaskRow};
@@ -40,8 +40,7 @@ pub(crate) type AllocHandles = imbl::OrdMap<AllocId, AllocHandle>;
 /// Detects host changes between heartbeats: addresses, free disk space, clock jumps and file
 /// descriptor exhaustion.
 pub(crate) struct HostMonitor {
-    pub interface: String,
-    pub networks: BTreeMap<String, HostNetwork>,
+    pub addresses: fingerprint::AddressSelection,
     /// Directory whose free space is advertised, or `None` if `disk_free_mb` is configured.
     pub disk: Option<PathBuf>,
     pub node: watch::Sender<Arc<Node>>,
@@ -58,8 +57,7 @@ pub(crate) struct HostMonitor {
 impl HostMonitor {
     pub(crate) fn new(config: &ClientConfig, node: watch::Sender<Arc<Node>>) -> Self {
         Self {
-            interface: config.network_interface.clone(),
-            networks: config.host_networks.clone(),
+            addresses: fingerprint::AddressSelection::of(config),
             disk: (config.overrides.disk_free_mb == 0).then(|| config.alloc_dir.clone()),
             node,
             alloc_dir: config.alloc_dir.clone(),
@@ -73,7 +71,7 @@ impl HostMonitor {
     fn poll(&mut self, client: &ClientContext) -> bool {
         let has_events =
             self.check_open_files(client) | self.check_clock(client) | self.check_disk(client);
-        let found = fingerprint::interfaces(&self.interface, &self.networks);
+        let found = self.addresses.interfaces();
         let free = self.disk.as_ref().map_or(0, |dir| fingerprint::free_mb(dir));
         let has_grown = self.node.send_if_modified(|node| {
             let Some(grown) = node::with_more_disk(node, free) else { return false };

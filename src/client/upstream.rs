@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,16 @@ pub trait Upstream: Debug + Send + Sync {
         query: WatchQuery,
         after: Index,
     ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>>;
+
+    /// Returns the sorted public addresses of the cluster's nodes. Blocks for up to several minutes
+    /// until they differ from `known`. The default never returns.
+    fn peers(
+        &self,
+        _node: &NodeId,
+        _known: Vec<IpAddr>,
+    ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
+        Box::pin(std::future::pending())
+    }
 
     /// Uploads allocation statuses. The servers read only the fields that the client owns.
     fn update(

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use stead_model::allocation::AllocNetworkStatus;
+use stead_model::exposure::{Audience, Filtering, NodeExposure, is_private, is_public};
 use stead_model::network::DnsConfig;
-use stead_model::node::NodeNetwork;
 use stead_model::resources::AllocatedPort;
 use stead_model::{Allocation, NetworkResource, Node};
 use stead_network::types::{Attachment, Dns, PortBindings};
@@ -90,21 +90,27 @@ pub fn is_bridged(alloc: &Allocation) -> bool {
 /// Moves the allocation's ports to addresses that the node currently has. The addresses may have
 /// changed since scheduling, for example through DHCP after a reboot.
 pub fn with_node_addresses(alloc: Arc<Allocation>, node: &Node) -> Arc<Allocation> {
+    let exposure = NodeExposure::of(node);
     let addresses = || node.node_resources.node_networks.iter().flat_map(|one| &one.addresses);
+    let has_bridge =
+        is_bridged(&alloc) || group_network(&alloc).is_some_and(|n| n.mode == "bridge");
     let moved = |port: &AllocatedPort| {
         let old: IpAddr = port.host_ip.parse().ok()?;
-        if old.is_unspecified() || addresses().any(|one| one.address == port.host_ip) {
+        let network = host_network(&alloc, &port.label)?;
+        let current = exposure.addresses(network);
+        // A task in the host's network may listen on the old address only.
+        let is_bound = !has_bridge && addresses().any(|one| one.address == port.host_ip);
+        if old.is_unspecified() || current.contains(&old) || (is_bound && !old.is_loopback()) {
             return None;
         }
-        let networks =
-            alloc.group()?.networks.iter().chain(&alloc.allocated_resources.shared.networks);
-        let mut requested = networks.flat_map(NetworkResource::ports);
-        let network = requested.find(|one| one.label == port.label)?.host_network.as_str();
-        let network = if network.is_empty() { "default" } else { network };
-        // While the interface is still down, only loopback is left. Do not move to it.
-        let is_candidate = |new: &IpAddr| new.is_ipv4() == old.is_ipv4() && !new.is_loopback();
-        let of_network = addresses().filter(|one| one.alias == network);
-        of_network.filter_map(|one| one.address.parse().ok()).find(is_candidate)
+        // While the interface is still down, only loopback or a public address is left. Do not move
+        // to either.
+        let stays_private =
+            is_private(old) && exposure.audience(network, None) == Audience::Private;
+        current.into_iter().find(|new| {
+            let is_exposed = stays_private && is_public(*new);
+            new.is_ipv4() == old.is_ipv4() && !new.is_loopback() && !is_exposed
+        })
     };
     let ports = &alloc.allocated_resources.shared.ports;
     let moved: Vec<Option<IpAddr>> = ports.iter().map(moved).collect();
@@ -127,13 +133,21 @@ pub fn port_bindings(alloc: &Allocation) -> PortBindings {
     PortBindings { alloc_id: alloc.id.to_string(), ports: ports.collect() }
 }
 
-/// Returns the node's addresses, grouped by interface.
+/// Returns the name of the host network that the job requests for the port `label`.
+pub(crate) fn host_network<'a>(alloc: &'a Allocation, label: &str) -> Option<&'a str> {
+    let requested = alloc.group().into_iter().flat_map(|group| &group.networks);
+    let networks = alloc.allocated_resources.shared.networks.iter().chain(requested);
+    let port = networks.flat_map(NetworkResource::ports).find(|port| port.label == label)?;
+    Some(port.host_network.as_str())
+}
+
+/// Returns the addresses that unfiltered ports share, grouped by interface.
 pub fn host_networks(node: &Node) -> Vec<Vec<IpAddr>> {
-    let networks = node.node_resources.node_networks.iter().filter(|one| one.mode == "host");
-    let addresses = |one: &NodeNetwork| {
-        one.addresses.iter().filter_map(|address| address.address.parse().ok()).collect()
-    };
-    networks.map(addresses).collect()
+    let exposure = NodeExposure::of(node);
+    if exposure.policy().filtering == Filtering::All {
+        return Vec::new();
+    }
+    exposure.interface_groups()
 }
 
 /// Returns the status directly if the request needs no setup: host mode without ports.
@@ -155,6 +169,17 @@ pub fn without_setup(request: &NetworkRequest) -> Option<NetworkStatus> {
         address_v6: None,
         netns: None,
         is_new: false,
+    })
+}
+
+/// Returns the plan of an allocation in the host's network whose ports are all shared. Such a plan
+/// is not journaled, but its ports are filtered.
+pub(crate) fn shared_ports_plan(alloc: &Allocation) -> Option<NetworkPlan> {
+    let ports = &alloc.allocated_resources.shared.ports;
+    let is_host = !is_bridged(alloc) && matches!(group_network(alloc)?.mode.as_str(), "" | "host");
+    (is_host && !ports.is_empty() && ports.iter().all(|port| port.ignore_collision)).then(|| {
+        let (alloc_id, attachment) = (alloc.id.to_string(), Attachment::Host);
+        NetworkPlan { alloc_id, attachment, hostname: String::new(), dns: None, ports: Vec::new() }
     })
 }
 
@@ -186,7 +211,7 @@ mod tests {
 
     use serde_json::json;
     use stead_model::network::Port;
-    use stead_model::node::NodeAddress;
+    use stead_model::node::{NodeAddress, NodeNetwork};
     use stead_model::{Job, Task, TaskGroup};
 
     use super::*;

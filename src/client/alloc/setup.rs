@@ -113,14 +113,17 @@ async fn set_up_network(
     let interpolator = Interpolator { node: &node, region, env: &env };
     let alloc = super::handover::for_setup(&row.alloc);
     let request = network::request(&alloc, &interpolator).map_err(|error| error::chain(&error))?;
-    if let Some(status) = network::without_setup(&request) {
+    let access = crate::exposure::access(&row.alloc, &node);
+    if let Some(status) = network::without_setup(&request).filter(|_| access.ports.is_empty()) {
         return Ok(Some(status));
     }
     let subsystem = client.networks.get().await.map_err(|error| error::chain(&error))?;
     match subsystem {
-        Some(subsystem) => {
-            subsystem.setup(&request).await.map(Some).map_err(|error| error::chain(&error))
-        }
+        Some(subsystem) => subsystem
+            .setup_with(&request, access)
+            .await
+            .map(Some)
+            .map_err(|error| error::chain(&error)),
         None if request.mode == Mode::Host || network::is_bridged(&row.alloc) => Ok(None),
         None => Err("network: this agent cannot create networks; hint: run it as root".to_owned()),
     }

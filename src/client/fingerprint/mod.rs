@@ -6,6 +6,7 @@
 
 mod cpu;
 mod network;
+mod selection;
 mod system;
 mod volumes;
 
@@ -14,6 +15,7 @@ use std::path::Path;
 
 pub use cpu::Cpu;
 pub use network::{Address, Interface, addresses};
+pub use selection::AddressSelection;
 
 use super::config::{ClientConfig, HostNetwork, HostVolume};
 
@@ -79,7 +81,12 @@ pub fn detect(config: &ClientConfig) -> Fingerprint {
     put(&mut found, storage);
     found.host_volumes = available_volumes(&config.host_volumes);
     found.attributes.extend(volumes::attributes(config, &found.host_volumes));
-    found.interfaces = network::detect(&config.network_interface, &config.host_networks);
+    let selection = AddressSelection::of(config);
+    for warning in selection.warnings() {
+        tracing::warn!("{warning}");
+    }
+    found.interfaces = selection.interfaces();
+    put(&mut found, crate::exposure::policy(config).to_attributes());
     let address = found.interfaces.first().and_then(|first| first.addresses.first());
     let address = address.map(|address| address.ip.to_string()).unwrap_or_default();
     put(&mut found, vec![("unique.network.ip-address", address)]);
@@ -115,7 +122,7 @@ pub fn disk_usage(path: &Path) -> i64 {
     (disk.total - disk.free).saturating_mul(100) / disk.total.max(1)
 }
 
-/// Returns the current interfaces for published ports, the default interface first.
+/// Like [`AddressSelection::interfaces`], without templates and predefined host networks.
 pub fn interfaces(
     default_interface: &str,
     networks: &BTreeMap<String, HostNetwork>,

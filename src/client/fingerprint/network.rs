@@ -69,7 +69,7 @@ pub(super) fn detect(configured: &str, networks: &BTreeMap<String, HostNetwork>)
     list
 }
 
-fn addresses_by_interface() -> BTreeMap<String, Vec<IpAddr>> {
+pub(super) fn addresses_by_interface() -> BTreeMap<String, Vec<IpAddr>> {
     let mut found: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let Ok(addresses) = getifaddrs() else { return found };
     let short_lived = short_lived(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
@@ -142,7 +142,7 @@ fn ip(address: SockaddrStorage) -> Option<IpAddr> {
 }
 
 /// Returns the interface of the default route with the lowest metric.
-fn default_route() -> Option<String> {
+pub(super) fn default_route() -> Option<String> {
     let v4 = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let route = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();

@@ -195,6 +195,12 @@ impl Journal {
 /// disk, where checkpoints fail, it can still record the exits of many tasks.
 const WAL_BYTES: u64 = 2 << 20;
 
+/// Reads the journal without changing it. Its agent may be running.
+pub fn inspect(path: &Path) -> Option<Recovered> {
+    let flags = rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY;
+    read(&Connection::open_with_flags(path, flags).ok()?).ok()
+}
+
 fn prepare(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch(
         "PRAGMA journal_mode = WAL;

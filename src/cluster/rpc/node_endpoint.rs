@@ -1,6 +1,8 @@
 //! RPCs that nodes send to the servers: register, heartbeat, get and update allocations, and watch.
 //! Followers forward them to the leader.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stead_client::bridge_subnet::Assignment;
@@ -9,7 +11,7 @@ use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 
-use crate::cluster::rpc::watch_endpoint::watch;
+use crate::cluster::rpc::watch_endpoint::{peers, watch};
 use crate::cluster::{RpcError, bridge_subnets};
 
 /// Size limit of a registration. A typical node needs a few tens of kilobytes.
@@ -87,6 +89,13 @@ pub(in crate::cluster) struct WatchRequest {
     pub after: Index,
 }
 
+/// Blocking query for the public addresses of the nodes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::cluster) struct PeersRequest {
+    pub proof: NodeCredentials,
+    pub known: Vec<IpAddr>,
+}
+
 /// Allocation status updates.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct UpdateAllocsRequest {
@@ -155,6 +164,11 @@ pub(in crate::cluster) async fn handle(
             authenticate(server, &credentials)?;
             let result = watch(server, &credentials.node, &question, after).await;
             encode(&result.map_err(|error| rpc_error(&error))?)
+        }
+        "peers" => {
+            let PeersRequest { proof: credentials, known } = decode(body)?;
+            authenticate(server, &credentials)?;
+            encode(&peers(server, &known).await)
         }
         "update" => {
             let UpdateAllocsRequest { proof: credentials, allocs } = decode(body)?;

@@ -1,5 +1,6 @@
 //! `Upstream` over RPC, for a client that does not run in the leader's process.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use stead_server::{AllocCursor, LeaderEpoch};
 use stead_sys::error::ErrorKind;
 
 use super::node_endpoint::{
-    GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials, RegisterRequest,
-    UpdateAllocsRequest, WatchRequest,
+    GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials, PeersRequest,
+    RegisterRequest, UpdateAllocsRequest, WatchRequest,
 };
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
@@ -139,6 +140,15 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<(Index, WatchResult), UpstreamError>> {
         let request = WatchRequest { proof: self.credentials(node), question: request, after };
         async move { self.call("/node/learn", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    }
+
+    fn peers(
+        &self,
+        node: &NodeId,
+        known: Vec<IpAddr>,
+    ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
+        let request = PeersRequest { proof: self.credentials(node), known };
+        async move { self.call("/node/peers", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn update(

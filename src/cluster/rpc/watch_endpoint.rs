@@ -1,10 +1,12 @@
 //! Server side of the blocking queries that nodes make for their tasks: healthy service instances,
 //! variables and workload identities.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use stead_client::discovery::catalog;
 use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
+use stead_model::exposure::peer_addresses;
 use stead_model::{Index, NodeId, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
@@ -73,6 +75,16 @@ pub(crate) async fn watch(
             Ok((after.max(1), WatchResult::Identity(token)))
         }
     }
+}
+
+/// Returns the public addresses of the nodes once they differ from `known`, or after `MAX_WAIT`.
+pub(crate) async fn peers(server: &Server, known: &[IpAddr]) -> Vec<IpAddr> {
+    // Comparing values instead of indexes ignores other node changes, and survives a restore.
+    let read = |state: &State| {
+        let addresses = peer_addresses(state.nodes().map(|node| &**node));
+        (if addresses == known { 1 } else { 2 }, addresses)
+    };
+    server.watch().block(&[Topic::Table(Table::Nodes)], 1, MAX_WAIT, read).await.2
 }
 
 /// Blocks until `topic` changes past `after`, then evaluates `read` on the state.

@@ -1,0 +1,144 @@
+//! Connects the port filter to the node: derives each port's audience, follows the addresses of the
+//! cluster's nodes, and reports the effects of the host's firewall.
+//!
+//! `stead_model::exposure` holds the rules, and `stead_network` enforces them.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use stead_model::exposure::{FIREWALL_ATTRIBUTE, Filtering, NodeExposure, PortPolicy};
+use stead_model::resources::AllocatedPort;
+use stead_model::{Allocation, Node};
+use stead_network::access::{AllocAccess, PortAccess};
+use stead_network::firewall::FirewallEffect;
+use stead_sys::error;
+use stead_sys::tasks::TaskSet;
+use tokio::sync::watch;
+
+use super::alloc::network;
+use super::config::ClientConfig;
+use super::context::ClientContext;
+use super::run::AllocHandles;
+use super::upstream::retry_after;
+
+/// Returns the port policy that the node publishes.
+pub(crate) fn policy(config: &ClientConfig) -> PortPolicy {
+    let filtering = match (&config.network, config.safe_defaults) {
+        (None, _) => Filtering::Unavailable,
+        (Some(_), true) => Filtering::All,
+        (Some(_), false) => Filtering::Predefined,
+    };
+    let ports = &config.ports;
+    PortPolicy { filtering, default_scope: ports.default_scope, public_ports: ports.public.clone() }
+}
+
+/// Returns the audiences of all ports of `alloc`, including those that it shares with others.
+pub(crate) fn access(alloc: &Allocation, node: &Node) -> AllocAccess {
+    let exposure = NodeExposure::of(node);
+    let access = |port: &AllocatedPort| {
+        let is_static = alloc.static_ports().any(|other| other.label == port.label);
+        let host_network = network::host_network(alloc, &port.label).unwrap_or_default();
+        PortAccess {
+            label: port.label.clone(),
+            host_ip: port.host_ip.parse().unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into()),
+            host_port: port.value,
+            audience: exposure.audience(host_network, is_static.then_some(port.value)),
+        }
+    };
+    let ports = alloc.allocated_resources.shared.ports.iter().map(access).collect();
+    AllocAccess { alloc_id: alloc.id.to_string(), ports }
+}
+
+/// Spawns the loops of this module. None of them wakes up while nothing changes, except for the
+/// blocking query of a node with a public address.
+pub(crate) fn spawn(
+    client: &Arc<ClientContext>,
+    allocs: watch::Receiver<AllocHandles>,
+    tasks: &TaskSet,
+) {
+    let (client, stop) = (Arc::clone(client), tasks.stop_token());
+    tasks.spawn("exposure", async move {
+        let loops = async {
+            tokio::join!(
+                follow_node(&client, &allocs),
+                follow_peers(&client),
+                report_firewall(&client)
+            );
+        };
+        // Cancel-safe: the next agent derives everything again.
+        stop.run_until_cancelled(loops).await.unwrap_or_default();
+    });
+}
+
+/// Updates the audiences when the node's addresses change.
+async fn follow_node(client: &ClientContext, allocs: &watch::Receiver<AllocHandles>) {
+    let mut changes = client.node.clone();
+    while changes.changed().await.is_ok() {
+        let node = Arc::clone(&changes.borrow_and_update());
+        let handles = allocs.borrow().clone();
+        let current: Vec<AllocAccess> = handles
+            .values()
+            .map(|handle| {
+                let alloc = Arc::clone(&handle.snapshot.borrow().alloc);
+                access(&network::with_node_addresses(alloc, &node), &node)
+            })
+            .collect();
+        client.networks.update_access(current).await;
+    }
+}
+
+fn needs_peers(node: &Node) -> bool {
+    let exposure = NodeExposure::of(node);
+    exposure.policy().filtering == Filtering::All && exposure.has_public_address()
+}
+
+/// Admits the other nodes to the ports that are advertised at a public address.
+async fn follow_peers(client: &ClientContext) {
+    let (mut node, mut known, mut failures) = (client.node.clone(), Vec::new(), 0);
+    while node.wait_for(|node| needs_peers(node)).await.is_ok() {
+        let id = node.borrow().id.clone();
+        match client.upstream.peers(&id, known.clone()).await {
+            Ok(peers) => {
+                failures = 0;
+                // A server that has applied this node's registration lists at least one address.
+                if peers != known && !peers.is_empty() {
+                    client.networks.set_peers(peers.clone()).await;
+                }
+                known = peers;
+            }
+            Err(error) => {
+                tracing::debug!(error = %error::chain(&error), "failed to fetch the addresses of other nodes");
+                failures += 1;
+                tokio::time::sleep(retry_after(failures)).await;
+            }
+        }
+    }
+}
+
+/// Publishes the firewall's effects as a node attribute, and raises an event if tasks are blocked.
+async fn report_firewall(client: &ClientContext) {
+    let mut changes = client.networks.firewall();
+    // Recovery may already have probed the firewall.
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let effects = changes.borrow_and_update().clone();
+        let summary: Vec<&str> = effects.iter().map(|effect| effect.summary()).collect();
+        let summary = summary.join("; ");
+        let is_changed = client.node_out.send_if_modified(|node| {
+            if node.attributes.get(FIREWALL_ATTRIBUTE).map_or("", String::as_str) == summary {
+                return false;
+            }
+            let attributes = &mut Arc::make_mut(node).attributes;
+            attributes.remove(FIREWALL_ATTRIBUTE);
+            if !summary.is_empty() {
+                attributes.insert(FIREWALL_ATTRIBUTE.to_owned(), summary.clone());
+            }
+            true
+        });
+        if is_changed && effects.into_iter().any(FirewallEffect::is_blocking) {
+            client.emit_node_event(&format!(
+                "The host's firewall {summary}; run `stead doctor` on the node for the fix"
+            ));
+        }
+    }
+}
