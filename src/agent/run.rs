@@ -179,6 +179,7 @@ fn host_warnings(config: &Config) -> Vec<String> {
         })
         .collect();
     found.extend(config.client.iter().flat_map(|client| client.drivers.host_warnings()));
+    found.extend(fingerprint::AddressSelection::of(node).warnings());
     let Some(network) = &node.network else { return found };
     let subnet = network.settings.subnet_v4;
     let overlaps_subnet = |address: &InterfaceAddress| match address.address {
@@ -224,7 +225,8 @@ fn config_for_end_tasks(
     Ok(Some(config))
 }
 
-fn load_config(options: &Options) -> anyhow::Result<Config> {
+/// Reads and resolves the configuration.
+pub(crate) fn load_config(options: &Options) -> anyhow::Result<Config> {
     resolve_config(&config::read::read(&options.config)?, options)
 }
 

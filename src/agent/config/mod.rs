@@ -13,6 +13,7 @@ pub mod error;
 mod hcl1_compat;
 pub mod options;
 mod plugin;
+mod ports;
 pub mod read;
 mod registries;
 mod schema;
@@ -288,7 +289,8 @@ impl ConfigResolver<'_> {
             return Err(ConfigError::Settled(text.to_owned()));
         }
         if is_client {
-            let client = ClientRole::resolve(self.node(config), s, o)?;
+            let mut client = ClientRole::resolve(self.node(config), s, o)?;
+            config.warnings.extend(ports::resolve(&mut client, s, &config.rpc_advertise)?);
             let has_known_servers = || (self.host_facts.knows_servers)(&config.data_dir);
             if !is_server && client.servers.is_empty() && !has_known_servers() {
                 return Err(ConfigError::Settled(

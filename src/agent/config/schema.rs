@@ -169,6 +169,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
     ),
     (List, Supported, "client.insecure_registries"),
     (Bool, Supported, "client.dns.enabled client.list_unhealthy_services"),
+    (Bool, Supported, "client.bind_wildcard_default_host_network"),
+    (Any, Supported, "client.public_ports"),
     (Text, Supported, "client.dns.domain"),
     (Int, Supported, "client.dns.port"),
     (
@@ -207,11 +209,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Ignored,
         "client.no_host_uuid client.network_speed client.cpu_disable_dmidecode client.client_min_port",
     ),
-    (
-        Any,
-        Ignored,
-        "client.client_max_port client.bridge_network_hairpin_mode client.bind_wildcard_default_host_network",
-    ),
+    (Any, Ignored, "client.client_max_port client.bridge_network_hairpin_mode"),
     (Any, Ignored, "client.fingerprint.*.** client.fingerprint.*.retry_interval"),
     // Other blocks
     (Bool, Supported, "acl.enabled"),

@@ -61,7 +61,7 @@ impl Settings {
     }
 
     /// Returns a setting's value. Null counts as unset.
-    fn get(&self, path: &str) -> Option<&Value> {
+    pub(super) fn get(&self, path: &str) -> Option<&Value> {
         self.entries.get(path).map(|(value, _)| value).filter(|value| !value.is_null())
     }
 
