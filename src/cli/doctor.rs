@@ -8,8 +8,9 @@ use crate::setup::doctor::{Severity, examine};
 
 /// Check this host for problems that affect stead
 ///
-/// Checks the kernel, cgroups, ports, clock, disk, DNS, firewall and agent configuration, and
-/// suggests a fix for each problem. Run it as root. Exits with 1 if any check reports an error;
+/// Checks the kernel, cgroups, ports, clock, disk, DNS, firewall and agent configuration, lists
+/// the ports that the internet can reach, and suggests a fix for each problem.
+/// Run it as root. Exits with 1 if any check reports an error;
 /// warnings do not affect the exit code.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

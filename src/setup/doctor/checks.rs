@@ -290,8 +290,8 @@ fn config(result: &Result<Vec<String>, String>) -> Finding {
         Ok(warnings) => warning(
             "config",
             warnings.join("; "),
-            "the agent can still start; create any missing paths and remove settings that \
-             have no effect",
+            "the agent can still start; follow the hints above, create any missing paths and \
+             remove settings that have no effect",
         ),
         Err(error) => {
             bad("config", error.clone(), "fix the configuration; the agent cannot start with it")

@@ -14,7 +14,7 @@ use stead_sys::clock::monotonic;
 use stead_sys::command::command;
 use stead_sys::open_files::OpenFiles;
 
-use super::checks::{Facts, PortUse, tables_dropping_forwarded};
+use super::checks::{Facts, PortUse};
 use crate::agent;
 use crate::setup::plan::{CONFIG_DIR, DATA};
 
@@ -55,8 +55,9 @@ pub(super) fn collect(named: Option<&Path>) -> Facts {
         sync_ms: is_root.then(|| sync_ms(&disk)),
         space: space(&disk),
         resolvers: resolvers().into_iter().map(|one| (one.clone(), dns_responds(&one))).collect(),
-        firewalls: firewalls(),
-        firewall_advice: stead_network::firewall_advice(),
+        // Root can read the rules, which the `firewall` check evaluates instead.
+        firewalls: if is_root { Vec::new() } else { firewalls() },
+        firewall_advice: "run `sudo stead doctor` to check its rules".to_owned(),
         config: config.map(|config| config.and_then(warnings)),
     }
 }
@@ -133,17 +134,9 @@ fn sync_ms(dir: &Path) -> Result<f64, String> {
     Ok(latencies.get(latencies.len() / 2).copied().unwrap_or_default())
 }
 
-/// Returns the active firewall services, or else the nftables tables that drop forwarded traffic.
+/// Returns the active firewall services.
 fn firewalls() -> Vec<String> {
-    let named = ["ufw", "firewalld"].into_iter().filter(|name| is_active(name));
-    let named: Vec<String> = named.map(str::to_owned).collect();
-    if !named.is_empty() {
-        return named;
-    }
-    let listing = command("nft").args(["list", "chains"]).output();
-    listing
-        .map(|listing| tables_dropping_forwarded(&String::from_utf8_lossy(&listing.stdout)))
-        .unwrap_or_default()
+    ["ufw", "firewalld"].into_iter().filter(|name| is_active(name)).map(str::to_owned).collect()
 }
 
 /// Whether `server` responds to an NS query for the root zone (RFC 1035, section 4.1).

@@ -1,0 +1,132 @@
+//! Lists the ports that the internet can reach.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use stead_client::journal;
+use stead_model::exposure::is_public;
+use stead_network::audit::{self, PublicPort};
+use stead_network::port_owner;
+use stead_network::types::Protocol;
+
+use super::checks::{Finding, Severity};
+use crate::agent::config::Config;
+
+const CHECK: &str = "internet";
+
+/// Returns one finding for each port that answers on a public address.
+pub(super) fn findings(config: &Config) -> Vec<Finding> {
+    let public = audit::public_addresses().unwrap_or_default();
+    if public.is_empty() {
+        return vec![good(
+            "this host has no public address; a port forward or a provider's NAT can still expose \
+             its private ports"
+                .to_owned(),
+        )];
+    }
+    let node = config.client.as_ref().map(|client| &client.node);
+    let network = node.and_then(|node| node.network.clone());
+    let network = network.unwrap_or_else(|| stead_network::NetworkConfig::new("/run/stead".into()));
+    let mut ports = match audit::public_ports(&network, &public) {
+        Ok(ports) => ports,
+        Err(error) => {
+            let found = format!("failed to list the public ports: {error}");
+            return vec![warning(found, "run `sudo stead doctor` on a kernel with nftables")];
+        }
+    };
+    let own = agent_ports(config, &public, &mut ports);
+    let jobs = job_ports(config);
+    let mut findings: Vec<Finding> = Vec::new();
+    for (number, port) in &ports {
+        let (text, owner) = (describe(*number, port), own.get(number).or_else(|| jobs.get(number)));
+        let owner = owner.cloned().unwrap_or_else(|| other_owner(*number, port));
+        let found = format!("{text} is public: {owner}");
+        let is_api = *number == config.http_port && own.contains_key(number);
+        findings.push(if is_api && (config.acl.is_none() || config.https.is_none()) {
+            warning(found, "set `addresses { http = \"127.0.0.1\" }`, or enable ACLs and HTTPS")
+        } else if jobs.contains_key(number) && !config.safe_defaults {
+            warning(
+                found,
+                "set `safe_defaults = true` to keep ports private; see docs/public-server.md",
+            )
+        } else {
+            good(found)
+        });
+    }
+    let addresses = join(&public);
+    findings.push(good(match ports.len() {
+        0 => format!("no port answers on {addresses}"),
+        _ => format!("no other port answers on {addresses}; a firewall may close the ports above"),
+    }));
+    findings
+}
+
+/// Returns the agent's listeners on public addresses by port. Adds them to `ports`, because the
+/// agent may not be running yet.
+fn agent_ports(
+    config: &Config,
+    public: &[IpAddr],
+    ports: &mut BTreeMap<u16, PublicPort>,
+) -> BTreeMap<u16, String> {
+    let acl = if config.acl.is_some() { "with ACLs" } else { "WITHOUT ACLs" };
+    let tls = if config.https.is_some() { "over TLS" } else { "unencrypted" };
+    let api = format!("the agent's HTTP API, {acl}, {tls}");
+    let http = config.http_bind.iter().map(|bind| (*bind, config.http_port, api.clone()));
+    let rpc = crate::agent::build::rpc_address(config)
+        .map(|bind| (bind, config.rpc_port, "the agent's RPC, with mutual TLS".to_owned()));
+    let mut own = BTreeMap::new();
+    for (bind, number, name) in http.chain(rpc) {
+        let is_wildcard = |ip: &IpAddr| bind.is_unspecified() && (bind.is_ipv6() || ip.is_ipv4());
+        for address in
+            public.iter().filter(|ip| (is_public(bind) && bind == **ip) || is_wildcard(ip))
+        {
+            let port = ports.entry(number).or_default();
+            port.protocols.insert(Protocol::Tcp);
+            port.addresses.insert(*address);
+            own.insert(number, name.clone());
+        }
+    }
+    own
+}
+
+/// Returns the job and label of each host port of the node's running allocations.
+fn job_ports(config: &Config) -> BTreeMap<u16, String> {
+    let journal = config.client.as_ref().map(|client| client.node.state_dir.join("client.db"));
+    let recovered = journal.and_then(|path| journal::inspect(&path)).unwrap_or_default();
+    let mut ports: BTreeMap<u16, String> = BTreeMap::new();
+    for (row, _) in recovered.allocs.values().filter(|(row, _)| !row.ended) {
+        for port in &row.alloc.allocated_resources.shared.ports {
+            let name = format!("port `{}` of job `{}`", port.label, row.alloc.job_id);
+            // Jobs can use the same number in different host networks.
+            let names = ports.entry(port.value).or_default();
+            *names = if names.is_empty() { name } else { format!("{names} or {name}") };
+        }
+    }
+    ports
+}
+
+fn other_owner(number: u16, port: &PublicPort) -> String {
+    match (port.protocols.first(), port.addresses.first()) {
+        (Some(protocol), Some(address)) if !port.is_published => {
+            port_owner::find(*protocol, *address, number).to_string()
+        }
+        _ => "a published port of a job".to_owned(),
+    }
+}
+
+fn describe(number: u16, port: &PublicPort) -> String {
+    let protocols: Vec<String> = port.protocols.iter().map(ToString::to_string).collect();
+    format!("{number}/{} on {}", protocols.join("+"), join(&port.addresses))
+}
+
+fn join<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> String {
+    addresses.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn good(found: String) -> Finding {
+    Finding { check: CHECK, state: Severity::Good, found, cure: None }
+}
+
+fn warning(found: String, hint: &str) -> Finding {
+    Finding { check: CHECK, state: Severity::Warning, found, cure: Some(hint.to_owned()) }
+}
