@@ -36,6 +36,7 @@ mod node;
 mod operator;
 mod output;
 mod output_format;
+mod port_access;
 #[cfg(test)]
 mod reference;
 mod request;

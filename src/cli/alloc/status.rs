@@ -49,6 +49,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(text);
         return Ok(0);
     }
+    let job = json.get("Job").cloned().unwrap_or_default();
     let alloc: Allocation = decode(json)?;
     if args.short {
         output::line(short(&alloc));
@@ -56,6 +57,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     output::line(header(&alloc, args.verbose));
     if let Some(text) = addresses(&alloc) {
+        output::line(format!("\n{text}"));
+    }
+    if let Some(text) = crate::cli::port_access::of_alloc(&client, &alloc, &job).await {
         output::line(format!("\n{text}"));
     }
     // Usage and checks come from the node and exist only while the allocation runs. They are omitted

@@ -71,6 +71,9 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         );
         output::line(format!("Preemptions:\n\n{}\n", table(&rows)));
     }
+    if let Some(text) = crate::cli::port_access::of_job(&client, &parsed.job).await {
+        output::line(format!("{text}\n"));
+    }
     if !plan.warnings.is_empty() {
         output::line(format!("Job Warnings:\n{}\n", plan.warnings));
     }

@@ -76,6 +76,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if !warnings.is_empty() {
         output::note(format!("Job Warnings:\n{warnings}\n"));
     }
+    if let Some(text) = crate::cli::port_access::of_job(&client, &parsed.job).await {
+        output::note(format!("{text}\n"));
+    }
     // A sysbatch job that matches no node has no placement failure.
     if result.is_unchanged() || (parsed.job["Type"] == "sysbatch" && !eval_id.is_empty()) {
         let [(_, namespace)] = parsed.namespace_query();

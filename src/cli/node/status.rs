@@ -192,6 +192,9 @@ fn detail(node: &Node, stats: Option<&HostStats>, args: &Args) -> String {
         ("CSI Controllers", names(&node.csi_controller_plugins)),
         ("CSI Drivers", names(&node.csi_node_plugins)),
     ];
+    if let Some(effects) = node.attributes.get(stead_model::exposure::FIREWALL_ATTRIBUTE) {
+        rows.push(("Firewall", effects.clone()));
+    }
     if let Some(stats) = stats.filter(|_| !args.short) {
         rows.push(("Uptime", duration::format(Nanos(stats.uptime.saturating_mul(1_000_000_000)))));
     }

@@ -1,0 +1,139 @@
+//! Shows who can reach the ports of a job or an allocation.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use stead_model::exposure::{NodeExposure, Reach};
+use stead_model::{Job, NetworkResource, Port, TaskGroup, glob};
+
+use super::client::{Client, escape};
+use super::output::{row, table};
+use super::request::try_get;
+use super::response::{Allocation, Node, NodeStub};
+
+/// Maximum number of nodes whose settings are read for one job.
+const MAX_NODES: usize = 16;
+const UNKNOWN: &str = "unknown (the token cannot read nodes)";
+const HINT: &str = "hint: to open a port to everyone, set `host_network = \"public\"` in its block";
+
+/// Formats who would reach each port of `job`, given as API JSON, on the nodes that may run it.
+/// Returns `None` if it has no ports or no such node.
+pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
+    let job = decode_job(job)?;
+    if job.task_groups.iter().all(|group| group_ports(group).is_empty()) {
+        return None;
+    }
+    let nodes = candidate_nodes(client, &job).await;
+    if nodes.as_ref().is_some_and(Vec::is_empty) {
+        return None;
+    }
+    let mut rows = vec![row(["Group", "Label", "Host Port", "Reachable From"])];
+    let mut is_withheld = false;
+    for group in job.task_groups.iter() {
+        for (port, number) in group_ports(group) {
+            let mut found: BTreeMap<Reach, Vec<&str>> = BTreeMap::new();
+            for node in nodes.iter().flatten() {
+                let (exposure, network) = (exposure(node), port.host_network.as_str());
+                let is_default = matches!(network, "" | "default");
+                if is_default || !exposure.addresses(network).is_empty() {
+                    let reach = exposure.reach(network, number, is_bridged(group));
+                    is_withheld |= is_default
+                        && number.is_some()
+                        && matches!(reach, Reach::Private | Reach::Cluster)
+                        && exposure.has_public_address();
+                    found.entry(reach).or_default().push(&node.name);
+                }
+            }
+            let reach = if nodes.is_some() { describe(&found) } else { UNKNOWN.to_owned() };
+            let number = number.map_or_else(|| "dynamic".to_owned(), |number| number.to_string());
+            rows.push(vec![group.name.clone(), port.label.clone(), number, reach]);
+        }
+    }
+    let hint = if is_withheld { format!("\n{HINT}") } else { String::new() };
+    Some(format!("Port Access:\n{}{hint}", table(&rows)))
+}
+
+/// Formats who reaches each port of `alloc`. `job` is its job as API JSON.
+pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -> Option<String> {
+    let ports = ports(alloc.allocated_resources.shared.networks.iter());
+    if ports.is_empty() {
+        return None;
+    }
+    let is_bridged = decode_job(job).is_some_and(|job| {
+        job.task_groups.iter().any(|group| group.name == alloc.task_group && is_bridged(group))
+    });
+    let path = format!("/v1/node/{}", escape(&alloc.node_id));
+    let node: Option<Node> = try_get(client, &path, &[]).await;
+    let mut rows = vec![row(["Label", "Reachable From"])];
+    for (port, number) in ports {
+        let reach = match &node {
+            Some(node) => exposure(node).reach(&port.host_network, number, is_bridged).to_string(),
+            None => UNKNOWN.to_owned(),
+        };
+        rows.push(vec![port.label.clone(), reach]);
+    }
+    Some(format!("Port Access:\n{}", table(&rows)))
+}
+
+fn decode_job(json: &Value) -> Option<Job> {
+    // The priority is not used here.
+    Some(stead_api::job::Job::decode(json.clone()).ok()?.0.canonical(50))
+}
+
+fn exposure(node: &Node) -> NodeExposure<'_> {
+    let networks = &node.node_resources.node_networks;
+    NodeExposure::new(&node.attributes, networks, |name| node.host_networks.contains_key(name))
+}
+
+/// Returns the ready nodes in the job's datacenters and pool, or `None` if they cannot be listed.
+async fn candidate_nodes(client: &Client, job: &Job) -> Option<Vec<Node>> {
+    let mut stubs: Vec<NodeStub> = try_get(client, "/v1/nodes", &[]).await?;
+    stubs.retain(|node| {
+        let datacenters = &job.datacenters;
+        node.status == "ready"
+            && (matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == node.node_pool)
+            && (datacenters.is_empty()
+                || datacenters.iter().any(|pattern| glob::matches(pattern, &node.datacenter)))
+    });
+    let mut nodes = Vec::new();
+    for stub in stubs.into_iter().take(MAX_NODES) {
+        let path = format!("/v1/node/{}", escape(&stub.id));
+        nodes.extend(try_get::<Node>(client, &path, &[]).await);
+    }
+    Some(nodes)
+}
+
+/// Names the nodes only if they differ, the widest reach first.
+fn describe(found: &BTreeMap<Reach, Vec<&str>>) -> String {
+    let one = |(reach, nodes): (&Reach, &Vec<&str>)| {
+        if found.len() == 1 {
+            reach.to_string()
+        } else {
+            format!("{reach} on {}", nodes.join(", "))
+        }
+    };
+    if found.is_empty() {
+        return "nowhere (no node has its host network)".to_owned();
+    }
+    found.iter().rev().map(one).collect::<Vec<_>>().join("; ")
+}
+
+fn group_ports(group: &TaskGroup) -> Vec<(&Port, Option<u16>)> {
+    ports(group.networks.iter().chain(group.tasks.iter().flat_map(|task| &task.resources.networks)))
+}
+
+/// Returns each published port, with its number if it is static.
+fn ports<'a>(networks: impl Iterator<Item = &'a NetworkResource>) -> Vec<(&'a Port, Option<u16>)> {
+    let mut ports = Vec::new();
+    for network in networks.filter(|network| network.mode != "none") {
+        let fixed = network.reserved_ports.iter();
+        ports.extend(fixed.map(|port| (port, u16::try_from(port.value).ok())));
+        ports.extend(network.dynamic_ports.iter().map(|port| (port, None)));
+    }
+    ports
+}
+
+fn is_bridged(group: &TaskGroup) -> bool {
+    let mode = group.networks.first().map_or("", |network| network.mode.as_str());
+    mode == "bridge" || group.tasks.iter().all(|task| task.is_bridged(mode))
+}
