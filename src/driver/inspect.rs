@@ -20,8 +20,9 @@ const LISTS: [&str; 7] =
 /// Node attributes that publish the [`Settings`]. The first two are Nomad's, and as in Nomad they
 /// are absent when the feature is disabled.
 const PRIVILEGED: &str = "driver.docker.privileged.enabled";
-const VOLUMES: &str = "driver.docker.volumes.enabled";
+const VOLUMES: &str = stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 const ALLOW_CAPS: &str = "stead.driver.allow_caps";
+const SAFE_DEFAULTS: &str = "stead.driver.safe_defaults";
 const PIDS_LIMIT: &str = "stead.driver.pids_limit";
 const DENIED_USERS: &str = "stead.driver.denied_users";
 
@@ -97,6 +98,7 @@ impl Settings {
             (PRIVILEGED, enabled(self.allow_privileged)),
             (VOLUMES, enabled(self.volumes)),
             (ALLOW_CAPS, list(&self.allow_caps).or_else(|| Some("default".to_owned()))),
+            (SAFE_DEFAULTS, (!self.safe_defaults).then(|| "false".to_owned())),
             (PIDS_LIMIT, self.pids_limit.map(|limit| limit.to_string())),
             (DENIED_USERS, list(&self.denied_users)),
         ];
@@ -112,6 +114,7 @@ impl Settings {
             allow_privileged: attributes.contains_key(PRIVILEGED),
             volumes: attributes.contains_key(VOLUMES),
             allow_caps: if allow_caps == "default" { Vec::new() } else { list(allow_caps) },
+            safe_defaults: attributes.get(SAFE_DEFAULTS).is_none_or(|value| value != "false"),
             pids_limit: attributes.get(PIDS_LIMIT).and_then(|limit| limit.parse().ok()),
             denied_users: attributes.get(DENIED_USERS).map(list).unwrap_or_default(),
             ..Self::permissive()

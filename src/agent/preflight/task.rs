@@ -1,10 +1,11 @@
 //! Driver options, template functions and timeouts that fail everywhere, or that all of the task's
 //! nodes forbid. Pure: no I/O, clock or randomness.
 
-use serde_json::Map;
+use serde_json::{Map, Value};
 use stead_client::restrictions::Restrictions;
 use stead_driver::Settings;
 use stead_driver::inspect::config_errors;
+use stead_model::bind_mount::items;
 use stead_model::{Nanos, Node, duration, glob};
 use stead_template::{called_functions, unavailable_function};
 
@@ -15,7 +16,7 @@ const DEFAULT_KILL_TIMEOUT: Nanos = Nanos::from_secs(5);
 
 pub(super) fn check(subject: Subject<'_>, warnings: &mut Vec<String>) {
     let name = &subject.task.name;
-    let errors = config(subject).into_iter().chain(user(subject));
+    let errors = config(subject).into_iter().chain(user(subject)).chain(host_sysctl(subject));
     warnings.extend(errors.map(|error| format!("task {name:?} will not start: {error}")));
     templates(subject, warnings);
     warnings.extend(kill_timeout(subject));
@@ -54,6 +55,30 @@ fn user(subject: Subject<'_>) -> Option<String> {
         format!(
             "driver `exec`: user {user:?} is not allowed on the nodes that it may use; hint: use \
              another user without a group, or change the agent's `user.denylist` option"
+        )
+    })
+}
+
+/// Reports a network sysctl that would change the host, because the task has no network of its own.
+fn host_sysctl(subject: Subject<'_>) -> Option<String> {
+    let (config, mode) = (subject.task.config.as_ref()?, subject.group.network_mode());
+    let is_bridged = !matches!(mode, "" | "host")
+        || subject.group.tasks.iter().all(|task| task.is_bridged(mode));
+    let is_host = match config.get("network_mode").and_then(Value::as_str) {
+        Some("host") => true,
+        None | Some("" | "default" | "bridge") => !is_bridged,
+        Some(_) => false,
+    };
+    let mut names = items(config, "sysctl").iter().filter_map(Value::as_object).flat_map(Map::keys);
+    let name = names.find(|name| is_host && name.starts_with("net."))?;
+    let is_denied = |node: &Node| {
+        let settings = Settings::from_attributes(&node.attributes);
+        settings.is_some_and(|found| found.safe_defaults && !found.allow_privileged)
+    };
+    subject.on_all_nodes(is_denied).then(|| {
+        format!(
+            "sysctl {name:?} on the host's network is not allowed on the nodes that it may use; \
+             hint: use bridge mode, or set `allow_privileged` in the agent's `plugin \"docker\"` block"
         )
     })
 }

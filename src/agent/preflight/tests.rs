@@ -170,6 +170,7 @@ const RESTRICTED: &str = r#"
     config   | volumes = ["/srv/data:/data"] | `volumes { enabled = true }`
     config   | privileged = true | `allow_privileged`
     config   | pid_mode = "host" | `allow_privileged`
+    config   | network_mode = "host";;sysctl = { "net.core.somaxconn" = "9" } | `allow_privileged`
     config   | cap_add = ["net_admin"] | `allow_caps`
     task     | kill_timeout = "2m" | at most 30s
     template | {{ writeToFile "local/a" "" "" "" "x" }} | function_denylist
