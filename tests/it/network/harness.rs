@@ -27,7 +27,7 @@ pub(super) const CLIENT_V6: &str = "fd77::2";
 pub(super) struct Namespace(Arc<File>);
 
 impl Namespace {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let thread = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             Self(Arc::new(File::open("/proc/thread-self/ns/net").unwrap()))
@@ -37,6 +37,14 @@ impl Namespace {
 
     pub(super) fn open(path: &Path) -> Self {
         Self(Arc::new(File::open(path).unwrap()))
+    }
+
+    /// Connects this namespace to `other` with a veth pair, and brings both ends up.
+    pub(super) fn connect(&self, link: &str, other: &Self, peer: &str) {
+        let fd = std::os::fd::AsRawFd::as_raw_fd(&*other.0);
+        let path = format!("/proc/{}/fd/{fd}", std::process::id());
+        self.sh(&format!("ip link add {link} up type veth peer name {peer} netns {path}"));
+        other.sh(&format!("ip link set {peer} up"));
     }
 
     /// Runs `work` on a thread that has entered the namespace.

@@ -3,10 +3,12 @@
 
 mod dns;
 mod drop_policy;
+mod exposure;
 mod handover;
 mod harness;
 mod ipv4_only;
 mod port_reservation;
+mod public_server;
 mod reachability;
 mod repair;
 mod restart;

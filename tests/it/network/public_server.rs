@@ -1,0 +1,313 @@
+//! Real agents on hosts with a public address, each in its own network namespace.
+
+use std::fs::{self, File};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use stead_sys::command::command;
+use tempfile::TempDir;
+
+use super::harness::Namespace;
+use crate::e2e::eventually;
+
+/// A network with a switch, whose own address ends in `.1`.
+struct Segment {
+    namespace: Namespace,
+    prefix: &'static str,
+}
+
+impl Segment {
+    fn new(prefix: &'static str) -> Self {
+        let namespace = Namespace::new();
+        namespace.sh(&format!("ip link add br0 up type bridge; ip addr add {prefix}.1/24 dev br0"));
+        Self { namespace, prefix }
+    }
+
+    fn attach(&self, host: &Namespace, link: &str, number: u8) {
+        host.connect(link, &self.namespace, &format!("port{number}"));
+        self.namespace.sh(&format!("ip link set port{number} master br0"));
+        host.sh(&format!("ip addr add {}.{number}/24 dev {link}", self.prefix));
+    }
+}
+
+fn connects(from: &Namespace, address: &str) -> bool {
+    let address: SocketAddr = address.parse().unwrap();
+    from.run(move || TcpStream::connect_timeout(&address, Duration::from_millis(500)).is_ok())
+}
+
+fn reaches(from: &Namespace, address: &str) {
+    eventually(&format!("{address} answers"), || connects(from, address).then_some(()));
+}
+
+/// A host with the address 203.0.113.`number`. Dropping it stops its agent and tasks.
+struct Host {
+    namespace: Namespace,
+    dir: TempDir,
+    agent: Option<Child>,
+}
+
+impl Host {
+    fn new(internet: &Segment, number: u8) -> Self {
+        let namespace = Namespace::new();
+        internet.attach(&namespace, "eth0", number);
+        namespace.sh("ip link set lo up; ip route add default via 203.0.113.1");
+        let dir = tempfile::Builder::new().prefix("stead-test-").tempdir().unwrap();
+        fs::create_dir(dir.path().join("data")).unwrap();
+        Self { namespace, dir, agent: None }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = command(env!("CARGO_BIN_EXE_stead"));
+        let socket = format!("unix://{}", self.path("data/api.sock").display());
+        command.args(args).current_dir(self.dir.path()).env("STEAD_ADDR", socket);
+        command
+    }
+
+    /// Returns stdout and stderr of a CLI command.
+    fn cli(&self, args: &[&str]) -> String {
+        let mut command = self.command(args);
+        let output = self.namespace.run(move || command.output().unwrap());
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    fn start(&mut self, name: &str, config: &str) {
+        self.stop();
+        let data = self.path("data");
+        let config = format!(
+            "name = \"{name}\"\ndata_dir = {:?}\n{config}\n\
+             plugin \"raw_exec\" {{\n  config {{ enabled = true }}\n}}\n",
+            data.to_str().unwrap()
+        );
+        fs::write(self.path("agent.hcl"), config).unwrap();
+        let log = File::create(self.path("log")).unwrap();
+        let mut command = self.command(&["agent", "-config", "agent.hcl"]);
+        command.stdout(log.try_clone().unwrap()).stderr(log);
+        self.agent = Some(self.namespace.run(move || command.spawn().unwrap()));
+    }
+
+    fn await_node(&self, name: &str) {
+        eventually(&format!("node {name} is ready"), || {
+            let is_ready =
+                |line: &str| line.contains(&format!(" {name} ")) && line.ends_with("ready");
+            self.cli(&["node", "status"]).lines().any(is_ready).then_some(())
+        });
+    }
+
+    fn stop(&mut self) {
+        let Some(mut agent) = self.agent.take() else { return };
+        kill(Pid::from_raw(agent.id().cast_signed()), Signal::SIGTERM).unwrap();
+        agent.wait().unwrap();
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.path("log")).unwrap()
+    }
+
+    /// Runs a web server on node `a` with a static port, and returns the output of `job run`.
+    fn run(&self, name: &str, mode: &str, number: u16, port: &str) -> String {
+        let job = format!(
+            r#"job "{name}" {{
+              constraint {{
+                attribute = "${{node.unique.name}}"
+                value     = "a"
+              }}
+              group "g" {{
+                network {{
+                  mode = "{mode}"
+                  port "p" {{
+                    static = {number}
+                    {port}
+                  }}
+                }}
+                service {{
+                  name     = "{name}"
+                  port     = "p"
+                  provider = "nomad"
+                }}
+                task "t" {{
+                  driver = "raw_exec"
+                  config {{
+                    command = "/bin/busybox"
+                    args    = ["httpd", "-f", "-p", "{number}", "-h", "local"]
+                  }}
+                  resources {{
+                    cpu    = 20
+                    memory = 32
+                  }}
+                }}
+              }}
+            }}"#
+        );
+        fs::write(self.path("job.hcl"), job).unwrap();
+        let output = self.cli(&["job", "run", "-detach", "job.hcl"]);
+        reaches(&self.namespace, &format!("127.0.0.1:{number}"));
+        output
+    }
+
+    fn await_service(&self, name: &str, address: &str) {
+        eventually(&format!("{name} is advertised at {address}"), || {
+            self.cli(&["service", "info", name]).contains(address).then_some(())
+        });
+    }
+
+    fn doctor(&self) -> String {
+        self.cli(&["doctor", "-config", "agent.hcl"])
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", fs::read_to_string(self.path("log")).unwrap_or_default());
+        }
+        self.stop();
+        self.cli(&["agent", "-config", "agent.hcl", "-end-tasks"]);
+    }
+}
+
+/// Returns the internet, a private network, and a host with the number 2 in both.
+fn world() -> Option<(Segment, Segment, Host)> {
+    stead_testkit::require_root().then(|| {
+        let (internet, private) = (Segment::new("203.0.113"), Segment::new("10.0.0"));
+        let host = Host::new(&internet, 2);
+        private.attach(&host.namespace, "eth1", 2);
+        (internet, private, host)
+    })
+}
+
+#[test]
+fn only_requested_ports_are_public_and_every_command_shows_it() {
+    let Some((internet, private, mut host)) = world() else { return };
+    host.start("a", "");
+    host.await_node("a");
+    let output = host.run("db", "bridge", 5432, "");
+    assert!(output.contains("5432       this host and private networks"), "{output}");
+    let plan = host.cli(&["job", "plan", "job.hcl"]);
+    assert!(plan.contains("this host and private networks"), "{plan}");
+    host.run("shared", "host", 9100, "ignore_collision = true");
+    assert!(host.run("web", "bridge", 80, "").contains("the internet"));
+    assert!(host.run("game", "host", 7777, "host_network = \"public\"").contains("the internet"));
+    assert!(host.run("admin", "bridge", 9000, "host_network = \"loopback\"").contains("host only"));
+    host.await_service("db", "10.0.0.2:5432");
+    host.await_service("game", "203.0.113.2:7777");
+    let alloc = host.cli(&["job", "allocs", "-t", "{{ (index . 0).ID }}", "web"]);
+    let status = host.cli(&["alloc", "status", alloc.trim()]);
+    assert!(status.contains("the internet (public)"), "{status}");
+
+    // A restart must not open anything.
+    host.start("a", "");
+    host.await_node("a");
+    for number in [5432, 9100, 80] {
+        reaches(&private.namespace, &format!("10.0.0.2:{number}"));
+    }
+    assert!(!connects(&private.namespace, "10.0.0.2:9000"));
+    let is_public = |number: &u16| connects(&internet.namespace, &format!("203.0.113.2:{number}"));
+    reaches(&internet.namespace, "203.0.113.2:80");
+    reaches(&internet.namespace, "203.0.113.2:7777");
+    assert_eq!([5432, 9100, 9000, 4646].into_iter().find(is_public), None);
+    let doctor = host.doctor();
+    let listed: Vec<&str> = doctor.lines().filter(|line| line.contains(" is public: ")).collect();
+    assert_eq!(listed.len(), 2, "{doctor}");
+    assert!(listed[0].contains("job `web`") && listed[1].contains("job `game`"), "{doctor}");
+}
+
+#[test]
+fn upgraded_host_keeps_public_ports_until_safe_defaults_are_set() {
+    let Some((internet, private, mut host)) = world() else { return };
+    host.start("a", "safe_defaults = false");
+    host.await_node("a");
+    assert!(host.run("db", "bridge", 5432, "").contains("the internet"));
+    host.run("metrics", "host", 9100, "");
+    fs::remove_file(host.path("data/safe-defaults")).unwrap();
+    host.start("a", "");
+    host.await_node("a");
+    reaches(&internet.namespace, "203.0.113.2:5432");
+    reaches(&internet.namespace, "203.0.113.2:9100");
+    let doctor = host.doctor();
+    assert!(host.log().contains("safe_defaults = true"), "{}", host.log());
+    assert!(doctor.contains("safe_defaults = true") && doctor.contains("job `db`"), "{doctor}");
+
+    host.start("a", "safe_defaults = true");
+    host.await_service("db", "10.0.0.2:5432");
+    for number in [5432, 9100] {
+        reaches(&private.namespace, &format!("10.0.0.2:{number}"));
+        assert!(!connects(&internet.namespace, &format!("203.0.113.2:{number}")));
+    }
+}
+
+#[test]
+fn explicit_interface_and_wildcard_are_obeyed() {
+    let Some((internet, private, mut host)) = world() else { return };
+    let interface = r#"{{ GetAllInterfaces | include \"name\" \"eth0\" | attr \"name\" }}"#;
+    host.start("a", &format!("client {{ network_interface = \"{interface}\" }}"));
+    host.await_node("a");
+    host.run("db", "bridge", 5432, "");
+    host.await_service("db", "203.0.113.2:5432");
+    reaches(&internet.namespace, "203.0.113.2:5432");
+    assert!(!connects(&private.namespace, "10.0.0.2:5432"));
+
+    host.start("a", "client { network_interface = \"eht1\" }");
+    host.await_node("a");
+    for text in [host.log(), host.doctor(), host.cli(&["config", "validate", "agent.hcl"])] {
+        assert!(text.contains("this host has no interface `eht1`"), "{text}");
+    }
+    assert!(!connects(&internet.namespace, "203.0.113.2:5432"));
+
+    host.start("a", "client { bind_wildcard_default_host_network = true }");
+    reaches(&private.namespace, "10.0.0.2:5432");
+    reaches(&internet.namespace, "203.0.113.2:5432");
+}
+
+#[test]
+fn nodes_with_only_public_addresses_admit_each_other() {
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let internet = Segment::new("203.0.113");
+    let (mut server, mut client) = (Host::new(&internet, 2), Host::new(&internet, 3));
+    server.start("a", "addresses { rpc = \"203.0.113.2\" }\ntls { rpc = true }");
+    server.await_node("a");
+    assert!(server.run("db", "bridge", 5432, "").contains("cluster nodes only"));
+    server.run("metrics", "host", 9100, "");
+    assert!(!connects(&client.namespace, "203.0.113.2:5432"));
+    let doctor = server.doctor();
+    assert!(doctor.contains("4647/tcp on 203.0.113.2 is public: the agent's RPC"), "{doctor}");
+    assert!(!doctor.contains("5432") && !doctor.contains("9100"), "{doctor}");
+
+    let mut token = server.command(&["operator", "join-token", "-client"]);
+    fs::write(client.path("data/join-token"), token.output().unwrap().stdout).unwrap();
+    client.start("b", "client {\n  enabled = true\n  servers = [\"203.0.113.2\"]\n}");
+    server.await_node("b");
+    for address in ["203.0.113.2:5432", "203.0.113.2:9100"] {
+        reaches(&client.namespace, address);
+        assert!(!connects(&internet.namespace, address));
+    }
+}
+
+#[test]
+fn blocking_firewall_is_shown_until_it_accepts_the_bridge() {
+    let Some((_internet, _private, mut host)) = world() else { return };
+    let policy =
+        "table inet mine { chain f { type filter hook forward priority 0; policy drop; }; }";
+    host.namespace.sh(&format!("echo '{policy}' | nft -f -"));
+    host.start("a", "client { bridge_network_name = \"jobs0\" }");
+    host.await_node("a");
+    host.run("db", "bridge", 5432, "");
+    let is_shown = || {
+        let status = host.cli(&["node", "status", "-self"]);
+        status.lines().any(|line| line.starts_with("Firewall") && line.contains("blocks outbound"))
+    };
+    eventually("the firewall is shown", || is_shown().then_some(()));
+    assert!(host.doctor().contains("`inet mine` drops traffic from tasks on `jobs0`"));
+    host.namespace.sh("nft add rule inet mine f iifname jobs0 accept");
+    eventually("the firewall is no longer shown", || (!is_shown()).then_some(()));
+    assert!(!host.doctor().contains("drops traffic"));
+}
