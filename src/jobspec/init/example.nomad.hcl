@@ -14,7 +14,8 @@ job "example" {
     count = 1
 
     # In bridge mode the group has its own network. Port 6379 inside it is
-    # published on a dynamic host port. Set `static` for a fixed one:
+    # published on a dynamic host port, which private networks can reach but the
+    # internet cannot. Set `static` for a fixed one:
     #
     #   port "redis" {
     #     static = 6379
