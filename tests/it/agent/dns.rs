@@ -1,5 +1,10 @@
 //! Tests of service DNS, queried from a task with the C library's resolver.
 
+use std::net::UdpSocket;
+use std::time::Duration;
+
+use nix::sched::{CloneFlags, unshare};
+
 use super::harness::{Agent, Cluster, Lan, client_of};
 use crate::e2e::eventually;
 
@@ -75,6 +80,49 @@ fn service_name_resolves_while_the_service_runs() {
 
     cluster.server.ok(&["job", "stop", "-detach", "web"]);
     wait_until_resolves(&cluster.server, &asker, "web.default.service.stead.", None);
+}
+
+/// Gives the calling thread and its children the files of a host with systemd-resolved. Nothing
+/// listens at the upstream address.
+const RESOLVED_FILES: &str = "mount --make-rslave /; mount -t tmpfs none /run
+    mkdir -p /run/upper /run/work /run/systemd/resolve
+    mount -t overlay none -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work /etc
+    echo 'nameserver 127.0.0.53' >/run/systemd/resolve/stub-resolv.conf
+    echo 'nameserver 127.0.0.9' >/run/systemd/resolve/resolv.conf
+    ln -sfn ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf";
+
+/// Answers each query with the address 100.64.0.99, until none arrives for a minute or an empty
+/// datagram arrives.
+fn serve_stub(socket: &UdpSocket) {
+    const RECORD: [u8; 16] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 100, 64, 0, 99];
+    socket.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
+    let mut query = [0; 512];
+    while let Ok((12.., from)) = socket.recv_from(&mut query) {
+        let end = 12 + query[12..].iter().position(|byte| *byte == 0).unwrap() + 5;
+        let header = [query[0], query[1], 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];
+        socket.send_to(&[&header, &query[12..end], &RECORD].concat(), from).unwrap();
+    }
+}
+
+#[test]
+fn exec_task_resolves_names_that_only_systemd_resolved_knows() {
+    let Some(lan) = Lan::new() else { return };
+    let test = std::thread::spawn(move || {
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        let mounted = stead_sys::command::command("sh").args(["-ec", RESOLVED_FILES]).output();
+        assert!(mounted.as_ref().unwrap().status.success(), "{mounted:?}");
+        let cluster = Cluster::new(&lan);
+        let socket = cluster.client.on(|| UdpSocket::bind("127.0.0.53:53").unwrap());
+        let sender = socket.try_clone().unwrap();
+        let stub = std::thread::spawn(move || serve_stub(&socket));
+        cluster.server.run_job("asker.hcl", RESOLVER);
+        let asker = cluster.server.alloc_with("asker", "running");
+        let asker = asker["ID"].as_str().unwrap();
+        wait_until_resolves(&cluster.server, asker, "nas.tailnet.example.", Some("100.64.0.99"));
+        sender.send_to(&[], "127.0.0.53:53").unwrap();
+        stub.join().unwrap();
+    });
+    test.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }
 
 /// Resolves `web` in a loop, and logs each result.

@@ -36,8 +36,11 @@ fn join_token_is_enough_to_join() {
     first.launch();
     first.wait_for_leader();
     let token = |role: &[&str]| {
-        let token = first.ok(&[&["operator", "join-token"], role].concat());
-        token.trim().to_owned()
+        let out = first.cli(&[&["operator", "join-token"], role].concat());
+        let hint = String::from_utf8_lossy(&out.stderr);
+        assert!(hint.contains(" -client -join "), "the new host must run jobs: {hint}");
+        assert_eq!(hint.contains("-server"), role.is_empty(), "{hint}");
+        String::from_utf8(out.stdout).unwrap().trim().to_owned()
     };
 
     let mut client = lan.agent("client", "");
