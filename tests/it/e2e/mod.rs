@@ -21,6 +21,7 @@ mod https;
 mod job_warnings;
 mod jobs;
 mod killed;
+mod least_privilege;
 mod no_change;
 mod prometheus;
 mod recovery;
