@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
+use super::bind_mount::{bind_mounts, device_paths};
 use super::group::TaskGroup;
 use super::task::Task;
 
@@ -27,19 +26,9 @@ pub fn writable_volumes(group: &TaskGroup) -> BTreeSet<&str> {
 pub fn writable_paths(group: &TaskGroup) -> impl Iterator<Item = &str> {
     // A relative source is inside the allocation. A variable may expand to an absolute path.
     let is_on_host = |source: &&str| source.starts_with('/') || source.starts_with("${");
-    group.tasks.iter().flat_map(writable_sources).filter(is_on_host)
-}
-
-fn writable_sources(task: &Task) -> impl Iterator<Item = &str> {
-    let volumes = config_items(task, "volumes").filter_map(|volume| {
-        let mut parts = volume.as_str()?.splitn(3, ':');
-        let source = parts.next()?;
-        let options = parts.nth(1).unwrap_or_default();
-        options.split(',').all(|option| option != "ro").then_some(source)
-    });
-    let mounts = config_items(task, "mount").chain(config_items(task, "mounts"));
-    let writable = mounts.filter(|mount| mount["readonly"] != true && mount["readonly"] != "true");
-    volumes.chain(writable.filter_map(|mount| mount["source"].as_str()))
+    let configs = group.tasks.iter().filter_map(|task| task.config.as_ref());
+    let writable = configs.flat_map(bind_mounts).filter(|mount| !mount.read_only);
+    writable.map(|mount| mount.source).filter(is_on_host)
 }
 
 /// Whether a task has no file system isolation, and can therefore write any host path.
@@ -50,19 +39,9 @@ pub fn is_unconfined(group: &TaskGroup) -> bool {
 /// Whether a task is given a host device, which may not support two users.
 pub fn uses_devices(group: &TaskGroup) -> bool {
     let uses = |task: &Task| {
-        !task.resources.devices.is_empty() || config_items(task, "devices").next().is_some()
+        !task.resources.devices.is_empty() || task.config.iter().flat_map(device_paths).count() > 0
     };
     group.tasks.iter().any(uses)
-}
-
-/// Returns the elements of a list in the driver configuration. A single value counts as a list.
-fn config_items<'a>(task: &'a Task, key: &str) -> std::slice::Iter<'a, Value> {
-    let items: &[Value] = match task.config.as_ref().and_then(|config| config.get(key)) {
-        None | Some(Value::Null) => &[],
-        Some(Value::Array(items)) => items,
-        Some(single) => std::slice::from_ref(single),
-    };
-    items.iter()
 }
 
 #[cfg(test)]
@@ -75,7 +54,7 @@ mod tests {
     fn only_writable_sources_outside_the_allocation_count() {
         let config = json!({
             "volumes": ["/a:/x", "/b:/x:z,ro", "local/c:/x", "${meta.disk}/d:/x:rw"],
-            "mount": [{"type": "bind", "source": "/e"}, {"source": "/f", "readonly": true}],
+            "mount": [{"type": "bind", "source": "/e"}, {"type": "bind", "source": "/f", "readonly": true}],
             "mounts": [{"type": "tmpfs", "target": "/g"}],
         });
         let group: TaskGroup =
