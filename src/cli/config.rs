@@ -22,7 +22,13 @@ pub(super) struct ValidateArgs {
 pub(super) fn run(command: Command) -> Outcome {
     let Command::Validate(ValidateArgs { config }) = command;
     let options = agent::Options { config, ..agent::Options::default() };
-    let report = agent::check(&options).map_err(|error| Failure::new(format!("{error:#}")))?;
+    let report = agent::check(&options).or_else(|error| {
+        // As in Nomad, files without server addresses are valid: `-servers` or `-join` may add them.
+        let with_flag = agent::Options { servers: vec!["127.0.0.1".to_owned()], ..options };
+        let report = agent::check(&with_flag).map_err(|_| Failure::new(format!("{error:#}")))?;
+        output::note(format!("WARNING: the agent will not start without -servers: {error:#}"));
+        Ok::<_, Failure>(report)
+    })?;
     for warning in report.warnings.iter().chain(&report.obstacles) {
         output::note(format!("WARNING: {warning}"));
     }

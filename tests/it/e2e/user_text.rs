@@ -151,6 +151,22 @@ fn commands_read_windows_files_and_print_no_control_characters() {
 }
 
 #[test]
+fn a_configuration_directory_may_hold_windows_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let validate = |json: &str| {
+        std::fs::write(dir.path().join("CLIENT.JSON"), utf16(json)).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+        let out = command.args(["config", "validate"]).arg(dir.path()).output().unwrap();
+        (out.status.success(), String::from_utf8(out.stderr).unwrap())
+    };
+    let (is_valid, warning) =
+        validate(r#"{"data_dir": "\/nonexistent\/stead", "client": {"enabled": true}}"#);
+    assert!(is_valid && warning.contains("will not start without -servers"), "{warning}");
+    let (is_valid, error) = validate("{\n\"nmae\": \"a\"\n}");
+    assert!(!is_valid && error.contains("CLIENT.JSON:2:1"), "{error}");
+}
+
+#[test]
 fn a_closed_pipe_is_not_an_error() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
