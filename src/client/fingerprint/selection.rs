@@ -20,6 +20,8 @@ pub struct AddressSelection {
     /// Whether a private interface is preferred to that of the default route.
     prefers_private: bool,
     cluster_addresses: Vec<IpAddr>,
+    /// Name of the agent's own bridge.
+    bridge: String,
 }
 
 impl AddressSelection {
@@ -30,6 +32,7 @@ impl AddressSelection {
             networks: config.host_networks.clone(),
             prefers_private: config.safe_defaults && config.network_interface.is_empty(),
             cluster_addresses: config.ports.cluster_addresses.clone(),
+            bridge: config.network.as_ref().map(|own| own.bridge.clone()).unwrap_or_default(),
         }
     }
 
@@ -43,13 +46,14 @@ impl AddressSelection {
         let mut networks = predefined(&links, private, default_route.as_deref());
         for (name, network) in &self.networks {
             // A template without a result must select nothing, not every interface.
-            let interface = evaluate(&network.interface).unwrap_or_else(|_| "/".to_owned());
+            let interface =
+                evaluate(&network.interface, &self.bridge).unwrap_or_else(|_| "/".to_owned());
             networks.insert(name.clone(), HostNetwork { interface, ..network.clone() });
         }
         let advertised = private.filter(|_| self.prefers_private);
         let default = match advertised {
             Some(link) => link.name.clone(),
-            None => evaluate(&self.interface).unwrap_or_else(|_| "lo".to_owned()),
+            None => evaluate(&self.interface, &self.bridge).unwrap_or_else(|_| "lo".to_owned()),
         };
         let mut interfaces = network::detect(&default, &networks);
         if advertised.is_some() {
@@ -76,7 +80,7 @@ impl AddressSelection {
         }
         let existing: Vec<String> = network::addresses_by_interface().into_keys().collect();
         let warning = |(setting, text, effect): (String, String, &str)| {
-            let problem = match evaluate(&text) {
+            let problem = match evaluate(&text, &self.bridge) {
                 Ok(name) if existing.contains(&name) => return None,
                 Ok(name) => format!("this host has no interface `{name}` with an address"),
                 Err(problem) => problem,
@@ -88,12 +92,15 @@ impl AddressSelection {
     }
 }
 
-/// Returns the interface name in `text`, which may be a go-sockaddr template.
-fn evaluate(text: &str) -> Result<String, String> {
+/// Returns the interface name in `text`, which may be a go-sockaddr template. A template selects
+/// the agent's `bridge` only by name, or the result would change when the first task starts.
+fn evaluate(text: &str, bridge: &str) -> Result<String, String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
-    let found = stead_template::find_addresses("interface", text, &network::addresses());
+    let mut host = network::addresses();
+    host.retain(|one| one.interface != bridge || text.contains(bridge));
+    let found = stead_template::find_addresses("interface", text, &host);
     let found = found.map_err(|error| format!("the template failed ({error})"))?;
     let name = found.split_whitespace().next().map(str::to_owned);
     name.ok_or_else(|| "the template selects no interface".to_owned())
