@@ -15,6 +15,9 @@ pub(super) fn read(
 ) -> Result<Value, Failure> {
     let text = input::text(path)?;
     let context = format!("Error parsing {path}");
+    if text.trim().is_empty() {
+        return Err(Failure::new(format!("{context}: the file is empty")));
+    }
     if is_json {
         return serde_json::from_str(&text)
             .map_err(|error| Failure::with_context(&context, &error));

@@ -105,6 +105,9 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
 
 async fn apply(args: ApplyArgs, connection: &Connection) -> Outcome {
     let rules = input::text(&args.file)?;
+    if rules.trim().is_empty() {
+        output::note(format!("warning: {} is empty, so the policy grants nothing", args.file));
+    }
     let namespace = connection.namespace().unwrap_or_else(|| "default".to_owned());
     let tasks = args.job.map(|job| {
         json!({ "Namespace": namespace, "JobID": job, "Group": args.group, "Task": args.task })

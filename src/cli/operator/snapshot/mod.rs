@@ -49,7 +49,8 @@ fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(file) = file else { return Ok(env("SNAPSHOT_PASSPHRASE")) };
     let context = format!("Error reading {}", file.display());
     let text = text_file::read(file).map_err(|error| Failure::with_context(&context, &error))?;
-    let text = text.trim_end_matches('\n');
+    // HTTP drops the spaces around a header value, so they were never part of a passphrase.
+    let text = text.trim_matches(['\n', ' ', '\t']);
     if text.is_empty() || text.contains(char::is_control) {
         return Err(Failure::new(format!(
             "{context}: expected a single non-empty line containing the passphrase"
