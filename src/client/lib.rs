@@ -33,6 +33,7 @@ pub mod config;
 pub mod context;
 mod cores;
 mod crash;
+mod desired;
 pub mod discovery;
 pub mod dns_standby;
 pub mod endpoint;
@@ -49,6 +50,7 @@ pub mod metadata;
 mod networks;
 mod node;
 mod ordering;
+mod pacing;
 mod query_cache;
 pub mod reconcile;
 mod reserved_cores;
@@ -394,7 +396,7 @@ fn spawn_server_sync(
     let register = run::register(Arc::clone(client), host_monitor, seen, registered_out, stop());
     tasks.spawn("register", register);
     let watching =
-        run::watch_desired(Arc::clone(client), upstream, registered.clone(), desired, stop());
+        desired::watch_desired(Arc::clone(client), upstream, registered.clone(), desired, stop());
     tasks.spawn("alloc watch", watching);
     registered
 }

@@ -1,5 +1,5 @@
-//! The node's main loops: registration and heartbeats, the watch on assigned allocations, and the
-//! supervisor that reconciles them.
+//! The node's main loops: registration and heartbeats, and the supervisor that reconciles the
+//! assigned allocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,9 +23,10 @@ use super::config::ClientConfig;
 use super::context::{self, ClientContext};
 use super::crash::set_aside;
 use super::journal::{AllocRow, Recovered, TaskRow};
+use super::pacing::Pacer;
 use super::reconcile::{AllocDiff, LocalAlloc, reconcile};
 use super::status::PendingUpdates;
-use super::upstream::{self, DesiredAllocs, Lease, Upstream, UpstreamError};
+use super::upstream::{self, DesiredAllocs, Lease, UpstreamError};
 use super::{bridge_subnet, fingerprint, gc, node};
 
 /// Smallest wall clock jump that is reported. Routine NTP corrections are smaller.
@@ -223,55 +224,6 @@ pub(crate) async fn register(
     }
 }
 
-/// Follows the node's assigned allocations with a blocking query.
-pub(crate) async fn watch_desired(
-    client: Arc<ClientContext>,
-    upstream: Arc<dyn Upstream>,
-    mut registered: watch::Receiver<u64>,
-    desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
-    stop: CancellationToken,
-) {
-    let node = client.node.borrow().id.clone();
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => return,
-        _ = registered.wait_for(|times| *times > 0) => {}
-    }
-    let (mut index, mut failures, mut epoch) = (0, 0, 0);
-    loop {
-        let response = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            // The servers lost the node or rolled back, so their indexes start over.
-            Ok(()) = registered.changed() => {
-                (index, epoch) = (0, epoch + 1);
-                continue;
-            }
-            // Cancel safe: the query is read-only.
-            response = upstream.desired(&node, index) => response,
-        };
-        match response {
-            Ok(response) => {
-                failures = 0;
-                // A response from a lagging server must not replace a newer one.
-                if response.index >= index {
-                    index = response.index;
-                    desired.send_replace(Some(Arc::new(DesiredAllocs { epoch, ..response })));
-                }
-            }
-            Err(error) => {
-                tracing::debug!(error = %error::chain(&error), "failed to fetch assigned allocations");
-                failures += 1;
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return,
-                    () = tokio::time::sleep(upstream::retry_after(failures)) => {}
-                }
-            }
-        }
-    }
-}
-
 /// Limits on retaining terminal allocations for their logs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GcPolicy {
@@ -343,18 +295,27 @@ impl AllocSupervisor {
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut node = self.client.node.clone();
+        let (mut node, mut pacer) = (self.client.node.clone(), Pacer::default());
+        let runners = Arc::clone(&self.changed);
         loop {
             self.remove_gone();
             self.replace_panicked().await;
             self.step().await;
             let has_ended = self.collect_garbage().await;
+            let pause = pacer.after_pass(self.handles.borrow().len(), context::monotonic_now());
+            // Cancel safe: every other branch leads to a pass too, or ends the loop.
+            let runner_changed = async {
+                runners.notified().await;
+                if !pause.is_zero() {
+                    tokio::time::sleep(pause).await;
+                }
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 Ok(()) = node.changed() => self.republish().await,
                 Ok(()) = self.desired.changed() => {}
-                () = self.changed.notified() => {}
+                () = runner_changed => {}
                 () = tokio::time::sleep(GC_POLL_INTERVAL), if has_ended => {}
             }
         }
@@ -516,7 +477,9 @@ impl AllocSupervisor {
         let ids = gone(&self.handles.borrow());
         if !ids.is_empty() {
             self.settled.extend(ids.iter().cloned());
-            self.scopes.retain(|id, _| !ids.contains(id));
+            for id in &ids {
+                self.scopes.remove(id);
+            }
             self.handles.send_modify(|handles| {
                 for id in &ids {
                     drop(handles.remove(id));

@@ -52,6 +52,25 @@ impl State {
         self.jobs.values()
     }
 
+    /// Returns the jobs whose ID starts with `prefix`, sorted by namespace and ID. Visits no others.
+    pub fn jobs_by_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Job>> + 'a {
+        let namespace_from = move |name: String| {
+            self.jobs.range(JobKey::new(name, "")..).next().map(|(key, _)| &key.namespace)
+        };
+        let next = move |previous: &&Arc<str>| namespace_from(format!("{previous}\0"));
+        std::iter::successors(namespace_from(String::new()), next).flat_map(move |namespace| {
+            self.jobs
+                .range(JobKey::new(namespace, prefix)..)
+                .take_while(move |(key, _)| {
+                    key.namespace == *namespace && key.id.starts_with(prefix)
+                })
+                .map(|(_, job)| job)
+        })
+    }
+
     /// Returns the jobs launched or dispatched from `parent`.
     pub fn children<'a>(&'a self, parent: &JobKey) -> impl Iterator<Item = &'a Arc<Job>> + use<'a> {
         let namespace = Arc::clone(&parent.namespace);

@@ -164,12 +164,27 @@ impl AllocDir {
 
     /// Unmounts and removes everything. Fails if a mount remains. Idempotent.
     pub fn remove(&self) -> Result<(), DirError> {
+        // The mount table grows with every task, so it is read only if the usual mounts were not
+        // all. The removal never enters a mount point; it fails there.
+        if self.unmount_usual().is_ok() && remove_tree::remove(&self.root).is_ok() {
+            return Ok(());
+        }
         let failed = |source| DirError { path: self.root.clone(), doing: "list mounts", source };
         for point in mounts_below(&self.root).map_err(failed)? {
             unmount(&point)?;
         }
         let failed = |source| DirError { path: self.root.clone(), doing: "remove", source };
         remove_tree::remove(&self.root).map_err(failed)
+    }
+
+    /// Unmounts what [`Self::build`] and [`Self::build_private`] mount.
+    fn unmount_usual(&self) -> Result<(), DirError> {
+        let entries = std::fs::read_dir(&self.root).into_iter().flatten().flatten();
+        for task in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
+            unmount(&task.path().join("secrets"))?;
+            unmount(&task.path())?;
+        }
+        Ok(())
     }
 
     /// Returns whether the directory exists.
@@ -378,6 +393,23 @@ mod tests {
         assert!(dir.build(&group()).is_err());
         dir.remove().unwrap();
         assert!(outside.path().exists());
+    }
+
+    #[test]
+    fn unexpected_mount_is_unmounted_and_keeps_its_files() {
+        if !stead_testkit::require_root() {
+            return;
+        }
+        let (base, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::fs::write(data.path().join("file"), "kept").unwrap();
+        let dir = RemoveOnDrop(AllocDir::new(base.path(), &"a1".into()));
+        dir.0.build(&group()).unwrap();
+        for point in ["main/tmp", "main/local/a/b"].map(|point| dir.0.root().join(point)) {
+            std::fs::create_dir_all(&point).unwrap();
+            mount(Some(data.path()), &point, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+        }
+        dir.0.remove().unwrap();
+        assert!(!dir.0.exists() && data.path().join("file").exists());
     }
 
     #[test]

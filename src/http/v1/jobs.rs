@@ -37,9 +37,9 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();
     let tables = [Table::Jobs, Table::JobSummaries];
     let find = |state: &State| {
-        let jobs = state.jobs().filter(|job| query.includes_namespace(&job.namespace));
-        let rows = jobs
-            .filter(|job| job.id.starts_with(&prefix))
+        let rows = state
+            .jobs_by_prefix(&prefix)
+            .filter(|job| query.includes_namespace(&job.namespace))
             .map(|job| (format!("{}.{}", job.namespace, job.id), Arc::clone(job)));
         (state.tables_index(&tables), rows.collect())
     };

@@ -328,3 +328,17 @@ fn plain_rows_enforce_the_check_index() {
     harness.ok(Operation::SetClusterId("two".into()));
     assert_eq!(harness.state.cluster_id(), Some("one"));
 }
+
+#[test]
+fn prefix_selects_jobs_in_every_namespace() {
+    let mut state = crate::State::new();
+    let keys = [("a", "web"), ("a", "x"), ("ab", "db"), ("b", "api"), ("b", "web"), ("b", "web/1")];
+    for (namespace, id) in keys {
+        state.insert_job(Job { namespace: namespace.into(), ..job(id) });
+    }
+    let found = |prefix: &str| -> Vec<String> {
+        state.jobs_by_prefix(prefix).map(|job| format!("{}:{}", job.namespace, job.id)).collect()
+    };
+    assert_eq!(found("we"), ["a:web", "b:web", "b:web/1"]);
+    assert_eq!(found("").len(), keys.len());
+}

@@ -1,0 +1,62 @@
+//! Watches the allocations that the servers assign to this node.
+
+use std::sync::Arc;
+
+use stead_sys::error;
+use stead_sys::tasks::CancellationToken;
+use tokio::sync::watch;
+
+use super::context::{self, ClientContext};
+use super::pacing::Pacer;
+use super::upstream::{self, DesiredAllocs, Upstream};
+
+/// Follows the node's assigned allocations with a blocking query.
+pub(crate) async fn watch_desired(
+    client: Arc<ClientContext>,
+    upstream: Arc<dyn Upstream>,
+    mut registered: watch::Receiver<u64>,
+    desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
+    stop: CancellationToken,
+) {
+    let node = client.node.borrow().id.clone();
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => return,
+        _ = registered.wait_for(|times| *times > 0) => {}
+    }
+    let (mut index, mut failures, mut epoch) = (0, 0, 0);
+    let mut pacer = Pacer::default();
+    loop {
+        let response = tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            // The servers lost the node or rolled back, so their indexes start over.
+            Ok(()) = registered.changed() => {
+                (index, epoch) = (0, epoch + 1);
+                continue;
+            }
+            // Cancel safe: the query is read-only.
+            response = upstream.desired(&node, index) => response,
+        };
+        let pause = match response {
+            Ok(response) => {
+                failures = 0;
+                let pause = pacer.after_pass(response.allocs.len(), context::monotonic_now());
+                // A response from a lagging server must not replace a newer one.
+                if response.index >= index {
+                    index = response.index;
+                    desired.send_replace(Some(Arc::new(DesiredAllocs { epoch, ..response })));
+                }
+                pause
+            }
+            Err(error) => {
+                tracing::debug!(error = %error::chain(&error), "failed to fetch assigned allocations");
+                failures += 1;
+                upstream::retry_after(failures)
+            }
+        };
+        if !pause.is_zero() && stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            return;
+        }
+    }
+}
