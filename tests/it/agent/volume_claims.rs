@@ -40,9 +40,11 @@ fn a_purged_job_waits_for_the_node_with_its_data_until_it_is_released() {
     let status = eventually("the job says why it waits", || {
         Some(server.ok(&["job", "status", "sleeper"])).filter(|text| text.contains("Failure"))
     });
-    for expected in [&format!("`data` on {name}"), "Host Volume Claims", "job release-volumes"] {
+    for expected in [&format!("`data` on {name}"), "Host Volume Claims"] {
         assert!(status.contains(expected), "{status}");
     }
+    let hints = server.cli(&["job", "status", "sleeper"]).stderr;
+    assert!(String::from_utf8_lossy(&hints).contains("job release-volumes"));
 
     let other = server.cli(&["job", "release-volumes", "-volume", "other", "sleeper"]);
     assert!(String::from_utf8_lossy(&other.stderr).contains("nothing was released"));
