@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_model::handover::HandoverPhase;
 use stead_model::{AllocId, Allocation, Node, host_data};
 
 use super::alloc::handle::AllocSnapshot;
@@ -64,7 +63,8 @@ pub(crate) fn postpone(
 /// Whether `new` is still moving the ports of `old` or draining it.
 fn takes_over(new: &Allocation, old: &AllocId, local: &BTreeMap<AllocId, AllocSnapshot>) -> bool {
     let handover = new.handover.as_ref();
-    handover.is_some_and(|one| one.from == *old && one.phase == HandoverPhase::Switching)
+    handover.is_some_and(|one| one.from == *old)
+        && new.is_taking_over()
         && !new.is_terminal()
         && local.get(&new.id).is_some_and(|one| !one.stopping && !one.has_switched)
 }
@@ -90,7 +90,7 @@ fn writable_paths<'a>(alloc: &'a Allocation, node: &'a Node) -> Vec<&'a Path> {
 mod tests {
     use serde_json::json;
     use stead_model::DesiredStatus;
-    use stead_model::handover::Handover;
+    use stead_model::handover::{Handover, HandoverPhase};
     use stead_model::node::HostVolumeInfo;
 
     use super::*;

@@ -1,12 +1,12 @@
 //! Replacement of an allocation that keeps running until its successor is ready.
 //!
 //! ```text
-//! The two may overlap:      Standby ──healthy, or promoted──▶ Switching ──▶ Switched ──▶ (removed)
-//! The two must not overlap: Pulling ──▶ Pulled ──the old one is stopped──▶ (removed)
+//! The two may overlap:      Standby ──healthy or promoted──▶ Switching ──▶ Draining ──▶ Switched
+//! The two must not overlap: Pulling ──▶ Pulled ──the old one is stopped──▶ (ends)
 //! ```
 //!
-//! The node reports `Pulled` and `Switched`. The scheduler makes the other transitions, in the plan
-//! that stops the old allocation.
+//! The node reports `Pulled`, `Draining` and `Switched`, which ends the handover. The scheduler makes
+//! the other transitions, in the plan that stops the old allocation.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -58,8 +58,10 @@ pub enum HandoverPhase {
     Pulled,
     /// The tasks run, and the static ports still lead to the old allocation.
     Standby,
-    /// The node moves the static ports and drains the old allocation.
+    /// The node moves the static ports.
     Switching,
+    /// The ports have moved, and connections to the old allocation are finishing.
+    Draining,
     /// The ports have moved and the old allocation is drained.
     Switched,
 }
@@ -73,6 +75,11 @@ impl Allocation {
     /// Whether the tasks must not start yet, because the predecessor still runs.
     pub fn is_prefetching(&self) -> bool {
         matches!(self.handover_phase(), Some(HandoverPhase::Pulling | HandoverPhase::Pulled))
+    }
+
+    /// Whether the node is moving the predecessor's ports or waiting for its connections.
+    pub fn is_taking_over(&self) -> bool {
+        matches!(self.handover_phase(), Some(HandoverPhase::Switching | HandoverPhase::Draining))
     }
 
     /// Returns the predecessor, until the scheduler has decided to stop it.

@@ -14,7 +14,7 @@ use super::generic::PlanBuilder;
 use super::input::Input;
 use super::outcome::Outcome;
 use super::placer::{Placer, SelectOptions};
-use super::reconcile::handover::{HandoverStep, next_step, released};
+use super::reconcile::handover::{HandoverStep, awaits_ports, next_step, released};
 use super::reconcile::{
     AllocSet, StopRequest, by_node, has_unconfirmed_stop, ran_successfully, reason,
 };
@@ -118,6 +118,7 @@ impl SystemScheduler<'_> {
             decided.insert(from.clone());
         }
         allocs.retain(|alloc| !decided.contains(&alloc.id));
+        self.deployment.is_unfinished |= allocs.iter().any(|alloc| awaits_ports(alloc));
     }
 
     /// Places a successor that waits while `old` keeps running. Returns whether that was possible.

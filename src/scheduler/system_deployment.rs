@@ -34,7 +34,7 @@ pub(crate) struct SystemDeployment {
     /// The active or new deployment, with this evaluation's changes.
     planned: Option<Deployment>,
     /// Whether any group still has work to do.
-    is_unfinished: bool,
+    pub(crate) is_unfinished: bool,
     /// Whether any allocation of the deployment has become healthy.
     has_healthy: bool,
 }

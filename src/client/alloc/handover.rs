@@ -12,7 +12,7 @@ use super::registration::{RegistrationContext, ResolvedService};
 use crate::checks::Probe;
 
 fn lacks_static_ports(alloc: &Allocation) -> bool {
-    matches!(alloc.handover_phase(), Some(HandoverPhase::Standby | HandoverPhase::Switching))
+    alloc.handover_phase() == Some(HandoverPhase::Standby) || alloc.is_taking_over()
 }
 
 fn is_canary(alloc: &Allocation) -> bool {

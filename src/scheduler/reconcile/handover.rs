@@ -63,10 +63,22 @@ pub(crate) fn next_step(
     let is_ready = match new.handover_phase() {
         Some(HandoverPhase::Pulled) => healthy != Some(false),
         Some(HandoverPhase::Standby) => healthy == Some(true),
-        Some(HandoverPhase::Pulling | HandoverPhase::Switching | HandoverPhase::Switched)
+        Some(
+            HandoverPhase::Pulling
+            | HandoverPhase::Switching
+            | HandoverPhase::Draining
+            | HandoverPhase::Switched,
+        )
         | None => false,
     };
     if is_ready && !new.is_terminal() { HandoverStep::Complete } else { HandoverStep::Wait }
+}
+
+/// Whether the static ports do not lead to `alloc` yet. Its deployment is then incomplete, so that a
+/// successful deployment means that the new version is being served.
+pub(crate) fn awaits_ports(alloc: &Allocation) -> bool {
+    matches!(alloc.handover_phase(), Some(HandoverPhase::Standby | HandoverPhase::Switching))
+        && !alloc.is_terminal()
 }
 
 /// Returns `new` as it is once its predecessor is stopped.
@@ -123,7 +135,7 @@ impl Reconciler<'_, '_> {
         if !decided.is_empty() {
             all.retain(|alloc| !decided.contains(&alloc.id));
         }
-        waits
+        waits || all.iter().any(|alloc| awaits_ports(alloc))
     }
 
     /// Stops an allocation, as lost if its node cannot confirm the stop.

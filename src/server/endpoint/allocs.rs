@@ -154,9 +154,13 @@ fn eval_trigger(current: &Allocation, reported: &Allocation) -> Option<EvalTrigg
     {
         return Some(EvalTrigger::Reconnect);
     }
-    if current.handover_phase() == Some(HandoverPhase::Pulling)
-        && reported.handover_phase() == Some(HandoverPhase::Pulled)
-    {
+    if matches!(
+        current.handover_phase().zip(reported.handover_phase()),
+        Some(
+            (HandoverPhase::Pulling, HandoverPhase::Pulled)
+                | (HandoverPhase::Switching, HandoverPhase::Draining | HandoverPhase::Switched)
+        )
+    ) {
         return Some(EvalTrigger::DeploymentWatcher);
     }
     let ended = reported.client_status.is_terminal() && !current.is_terminal();

@@ -83,13 +83,15 @@ fn merge(tx: &Transaction<'_>, existing: &Allocation, reported: &Allocation) -> 
     updated
 }
 
-/// Applies the two transitions of a handover that the node decides.
+/// Applies the transitions of a handover that the node decides.
 fn merge_handover(tx: &Transaction<'_>, alloc: &mut Allocation, reported: &Allocation) {
-    let Some(handover) = &mut alloc.handover else { return };
-    let transition = (handover.phase, reported.handover_phase());
-    if transition == (HandoverPhase::Pulling, Some(HandoverPhase::Pulled)) {
-        handover.phase = HandoverPhase::Pulled;
-    } else if transition == (HandoverPhase::Switching, Some(HandoverPhase::Switched)) {
+    use HandoverPhase::{Draining, Pulled, Pulling, Switched, Switching};
+    let (Some(handover), Some(phase)) = (&mut alloc.handover, reported.handover_phase()) else {
+        return;
+    };
+    if matches!((handover.phase, phase), (Pulling, Pulled) | (Switching, Draining)) {
+        handover.phase = phase;
+    } else if matches!((handover.phase, phase), (Switching | Draining, Switched)) {
         alloc.handover = None;
         alloc.remove_canary_ports();
         alloc.alloc_modify_index = tx.index;

@@ -183,7 +183,12 @@ fn no_request_fails_during_twenty_updates() {
     let report = during(&web.address(), || {
         for version in 1..=20 {
             web.submit(version, "web:1", &[]);
-            web.wait_until_served(version);
+            eventually("the deployment is successful", || {
+                let deployment = web.agent.api("/v1/job/web/deployment");
+                (deployment["JobVersion"] == version && deployment["Status"] == "successful")
+                    .then_some(())
+            });
+            assert_eq!(get(&web.address()), Some(web.body(version)));
             assert!(web.instances().iter().any(|instance| instance["Port"] == web.port));
         }
         web.wait_until_settled(20);
@@ -238,8 +243,7 @@ fn the_port_moves_after_health_and_open_connections_finish_across_agent_restarts
 fn no_request_fails_when_the_agent_is_killed_in_any_phase() {
     let Some(mut web) = Web::start(&[]) else { return };
     let report = during(&web.address(), || {
-        let moments =
-            [("standby", 0), ("standby", 40), ("switching", 0), ("switching", 40), ("", 0)];
+        let moments = [("standby", 0), ("standby", 40), ("switching", 0), ("draining", 0), ("", 0)];
         for (version, (phase, delay_ms)) in (1..).zip(moments) {
             web.submit(version, "web:1", &[]);
             eventually("the phase is reached or has passed", || {

@@ -95,7 +95,7 @@ impl Runner {
             (self.handover.defers_setup, self.handover.step) = (false, None);
             (self.is_setting_up, self.health_since) = (true, context::monotonic_now());
             self.background.push(Box::pin(set_up(self.setup_args(), false)));
-        } else if self.row.alloc.handover_phase() == Some(HandoverPhase::Switching)
+        } else if self.row.alloc.is_taking_over()
             && !self.is_setting_up
             && !self.handover.has_switched()
             && self.handover.step.is_none()
@@ -117,6 +117,7 @@ impl Runner {
             }
             StepResult::Moved(Ok(plan)) => {
                 self.save_plan(&plan);
+                self.handover.reached = Some(HandoverPhase::Draining);
                 let drained = switch::drain(Arc::clone(&self.client), Arc::clone(&self.row.alloc));
                 self.handover.step = Some(Box::pin(drained.map(StepResult::Drained)));
                 let message = "Took over the static ports; draining the previous allocation";

@@ -78,11 +78,13 @@ fn the_old_allocation_is_stopped_only_when_its_successor_is_healthy() {
     harness.sync_clients();
     assert!(harness.run("web").plan.is_no_op() && runs(&harness, &old));
     harness.mark_healthy("web");
-    let outcome = harness.run("web");
-    assert_eq!(outcome.plan.deployment_updates[0].status, DeploymentStatus::Successful);
+    assert!(harness.run("web").plan.deployment_updates.is_empty(), "the port has not moved yet");
     let new = successor(&harness);
     assert_eq!(new.handover_phase(), Some(HandoverPhase::Switching));
     assert!(new.previous_allocation == old && !runs(&harness, &old));
+    report_progress(&mut harness);
+    let outcome = harness.run("web");
+    assert_eq!(outcome.plan.deployment_updates[0].status, DeploymentStatus::Successful);
 }
 
 #[test]
