@@ -69,8 +69,9 @@ job "web" {
 }
 "#;
 
-/// Returns a Docker archive of an image with only busybox, tagged `web:1` and `web:2`.
-fn busybox_archive() -> Vec<u8> {
+/// Returns a Docker archive of an image with only busybox, tagged `web:1` and `web:2`. `settings` is
+/// the `config` object of its configuration.
+pub(super) fn busybox_archive(settings: &Value) -> Vec<u8> {
     let archive = |files: &[(&str, &[u8])]| {
         let mut builder = tar::Builder::new(Vec::new());
         for (path, data) in files {
@@ -88,6 +89,7 @@ fn busybox_archive() -> Vec<u8> {
     let config = json!({
         "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
         "os": "linux",
+        "config": settings,
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{:x}", Sha256::digest(&layer))] },
     })
     .to_string();
@@ -115,7 +117,7 @@ impl Web {
         }
         let web = Self { agent: Agent::with_bridge(), port: free_port() };
         let archive = web.agent.dir().join("busybox.tar");
-        std::fs::write(&archive, busybox_archive()).unwrap();
+        std::fs::write(&archive, busybox_archive(&json!({}))).unwrap();
         web.agent.ok(&["image", "load", archive.to_str().unwrap()]);
         web.agent.job("web.hcl", JOB);
         web.submit(0, "web:1", variables);

@@ -18,6 +18,7 @@ mod exec;
 mod first_job;
 mod handover;
 mod https;
+mod image_volumes;
 mod job_warnings;
 mod jobs;
 mod killed;
