@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|template|text|unpack [SECONDS]
+# Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|registry|template|text|unpack [SECONDS]
 # The corpus is stored in $STEAD_FUZZ_DIR (default target/fuzz), and failing inputs below its found/.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -58,6 +58,7 @@ case $target in
   jobspec) find examples src/jobspec tests "$conformance/jobspec" -name '*.hcl' -exec cp -t "$corpus" {} + || true ;;
   api) find "$conformance/jobspec" "$conformance/plan" -name '*.json' -size -64k -exec cp --backup=numbered -t "$corpus" {} + || true ;;
   dns) questions ;;
+  registry) echo '{"auths":{"docker.io":{"auth":"dTpw"}},"credHelpers":{"a":"b"},"credsStore":"c"}' >"$corpus/config" ;;
   template) templates ;;
   text) printf '\xef\xbb\xbf# note\r\nexport A="\\u00e9" # note\r\nB=x\r\n' >"$corpus/env" ;;
   unpack) layers ;;
