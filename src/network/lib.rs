@@ -322,6 +322,16 @@ impl Network {
         self.call(|reply| Request::MovePorts(request, from, reply)).await
     }
 
+    /// Fails if [`Self::move_ports`] would find a port in use now. Changes nothing.
+    pub async fn check_ports(
+        &self,
+        request: &NetworkRequest,
+        from: &str,
+    ) -> Result<(), NetworkError> {
+        let (request, from) = (Box::new(request.clone()), from.to_owned());
+        self.call(|reply| Request::CheckPorts(request, from, reply)).await
+    }
+
     /// Returns the number of open TCP connections to the allocation, or 0 if it has no namespace.
     pub async fn inbound_connections(&self, alloc_id: &str) -> Result<usize, NetworkError> {
         let alloc_id = alloc_id.to_owned();

@@ -119,11 +119,20 @@ async fn set_up_network(
     }
     let subsystem = client.networks.get().await.map_err(|error| error::chain(&error))?;
     match subsystem {
-        Some(subsystem) => subsystem
-            .setup_with(&request, access)
-            .await
-            .map(Some)
-            .map_err(|error| error::chain(&error)),
+        Some(subsystem) => {
+            let status = subsystem.setup_with(&request, access).await;
+            let status = status.map_err(|error| error::chain(&error))?;
+            // A static port that is in use must fail the successor now. Once it is healthy, the
+            // servers stop its predecessor and the handover cannot be aborted.
+            let is_starting = status.is_new && !row.alloc.is_server_terminal();
+            if let Some(from) = row.alloc.standby_for().filter(|_| is_starting) {
+                let all = network::request(&row.alloc, &interpolator);
+                let all = all.map_err(|error| error::chain(&error))?;
+                let checked = subsystem.check_ports(&all, from.as_str()).await;
+                checked.map_err(|error| error::chain(&error))?;
+            }
+            Ok(Some(status))
+        }
         None if request.mode == Mode::Host || network::is_bridged(&row.alloc) => Ok(None),
         None => Err("network: this agent cannot create networks; hint: run it as root".to_owned()),
     }

@@ -62,12 +62,7 @@ impl Actor {
         let mut after = with_ports(&before, is_requested);
         let previous = self.allocs.get(from).map(|alloc| alloc.plan.clone());
         let held = previous.as_ref().map_or(&[][..], |plan| &plan.ports);
-        let leases = self.leases.ports.clone();
-        self.leases.ports.release(from);
-        let gained = self.plan_gained(request, &before, held);
-        self.leases.ports = leases;
-        let mut gained = gained?;
-        let bound = self.bind_gained(&mut gained, from, held)?;
+        let (gained, bound) = self.acquire(request, &before, from, held)?;
         after.ports.extend(gained.ports.iter().cloned());
         if after == before {
             return Ok(self.status(&after, false));
@@ -88,6 +83,35 @@ impl Actor {
         self.schedule_flush(&gained);
         self.watch_listeners(id);
         Ok(self.status(&after, false))
+    }
+
+    /// Fails if [`Self::move_ports`] would find a port in use. Changes nothing.
+    pub(super) fn check_ports(
+        &mut self,
+        request: &NetworkRequest,
+        from: &str,
+    ) -> Result<(), NetworkError> {
+        let plan_of = |id: &str| self.allocs.get(id).map(|alloc| alloc.plan.clone());
+        let Some(plan) = plan_of(&request.alloc_id) else { return Ok(()) };
+        let held = plan_of(from).map(|plan| plan.ports).unwrap_or_default();
+        self.acquire(request, &plan, from, &held).map(drop)
+    }
+
+    /// Plans and binds the ports of `request` that `plan` lacks. `held` are the ports of `from`.
+    fn acquire(
+        &mut self,
+        request: &NetworkRequest,
+        plan: &NetworkPlan,
+        from: &str,
+        held: &[PlannedPort],
+    ) -> Result<(NetworkPlan, Bound), NetworkError> {
+        let leases = self.leases.ports.clone();
+        self.leases.ports.release(from);
+        let gained = self.plan_gained(request, plan, held);
+        self.leases.ports = leases;
+        let mut gained = gained?;
+        let bound = self.bind_gained(&mut gained, from, held)?;
+        Ok((gained, bound))
     }
 
     /// Plans the ports of `request` that `plan` lacks. `held` are the predecessor's.

@@ -68,6 +68,7 @@ pub(crate) enum Request {
     Follow(Vec<Vec<IpAddr>>, Vec<PortBindings>, Reply<Vec<(String, NetworkError)>>),
     /// The ports to publish, and the allocation to take them from.
     MovePorts(Box<NetworkRequest>, String, Reply<NetworkStatus>),
+    CheckPorts(Box<NetworkRequest>, String, Reply<()>),
     CountConnections(String, Reply<usize>),
     TaskStarted(String),
     TearDown(String, Reply<()>),
@@ -267,6 +268,9 @@ impl Actor {
             }
             Request::MovePorts(request, from, reply) => {
                 reply.send(self.move_ports(&request, &from)).unwrap_or_default();
+            }
+            Request::CheckPorts(request, from, reply) => {
+                reply.send(self.check_ports(&request, &from)).unwrap_or_default();
             }
             Request::CountConnections(alloc_id, reply) => {
                 reply.send(self.inbound_connections(&alloc_id)).unwrap_or_default();

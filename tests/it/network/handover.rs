@@ -16,6 +16,11 @@ fn a_moved_port_leads_to_the_successor_also_after_a_restart() {
         network.setup(&bridge("other", vec![])).await.unwrap();
         let refused = network.move_ports(&bridge("new", ports(81)), "other").await.unwrap_err();
         assert_eq!(refused.to_string(), "port `http`: 18080/tcp is taken by alloc old");
+        network.check_ports(&bridge("new", ports(81)), "old").await.unwrap();
+        let _foreign = harness.host.serve(18082);
+        let more = [ports(81), vec![port("added", HOST, 18082, 82)]].concat();
+        let held = network.check_ports(&bridge("new", more), "old").await.unwrap_err();
+        assert!(held.to_string().contains("18082"), "{held}");
 
         let moved = network.move_ports(&bridge("new", ports(81)), "old").await.unwrap();
         let again = network.move_ports(&bridge("new", ports(81)), "old").await.unwrap();
