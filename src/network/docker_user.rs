@@ -18,15 +18,16 @@
 pub(crate) const CHAIN: &str = "DOCKER-USER";
 const COMMENT: &str = "-m comment --comment stead";
 
-/// Returns the desired rules. `with_ports` also accepts connections to published ports.
-fn rules(bridge: &str, with_ports: bool) -> Vec<String> {
+/// Returns the desired rules. `with_ports` also accepts connections to published ports, and
+/// `isolates` leaves traffic to Docker's bridges to Docker.
+fn rules(bridge: &str, with_ports: bool, isolates: bool) -> Vec<String> {
     let inbound = |state| format!("-o {bridge} -m conntrack --ctstate {state} {COMMENT} -j ACCEPT");
     let mut rules =
         vec![format!("-i {bridge} {COMMENT} -j ACCEPT"), inbound("RELATED,ESTABLISHED")];
     rules.extend(with_ports.then(|| inbound("DNAT")));
     // The bridge's own name may match Docker's pattern.
     let others = ["docker0", "br-+"].into_iter();
-    let others = others.filter(|name| !bridge.starts_with(name.trim_end_matches('+')));
+    let others = others.filter(|name| isolates && !bridge.starts_with(name.trim_end_matches('+')));
     rules.extend(others.map(|name| format!("-i {bridge} -o {name} {COMMENT} -j RETURN")));
     rules
 }
@@ -55,8 +56,13 @@ pub(crate) fn has_rules(listing: &str, bridge: &str) -> bool {
 }
 
 /// Returns the iptables arguments that add the missing rules and delete stead's other rules.
-pub(crate) fn admit(listing: &str, bridge: &str, with_ports: bool) -> Vec<Vec<String>> {
-    let (existing, desired) = (existing(listing), rules(bridge, with_ports));
+pub(crate) fn admit(
+    listing: &str,
+    bridge: &str,
+    with_ports: bool,
+    isolates: bool,
+) -> Vec<Vec<String>> {
+    let (existing, desired) = (existing(listing), rules(bridge, with_ports, isolates));
     let returns = existing.last().is_some_and(|rule| rule == "-j RETURN");
     let end = existing.len() + usize::from(!returns);
     let first = existing.iter().position(|rule| is_ours(rule, bridge)).map_or(end, |at| at + 1);
@@ -100,9 +106,9 @@ mod tests {
 
     fn admitted(before: &[&str], with_ports: bool) -> Vec<String> {
         let mut chain: Vec<String> = before.iter().map(|rule| (*rule).to_owned()).collect();
-        let commands = admit(&listing(&chain), "stead0", with_ports);
+        let commands = admit(&listing(&chain), "stead0", with_ports, true);
         apply(&mut chain, commands);
-        assert!(admit(&listing(&chain), "stead0", with_ports).is_empty(), "{chain:#?}");
+        assert!(admit(&listing(&chain), "stead0", with_ports, true).is_empty(), "{chain:#?}");
         chain
     }
 
@@ -118,6 +124,16 @@ mod tests {
         let commands = withdraw(&listing(&chain), "stead0");
         apply(&mut chain, commands);
         assert_eq!(chain, [OPERATOR, "-j RETURN"]);
+    }
+
+    #[test]
+    fn tasks_reach_dockers_bridges_until_isolation_is_enabled() {
+        let mut chain = Vec::new();
+        apply(&mut chain, admit("", "stead0", true, false));
+        assert_eq!(targets(&chain), "ACCEPT ACCEPT ACCEPT");
+        let commands = admit(&listing(&chain), "stead0", true, true);
+        apply(&mut chain, commands);
+        assert_eq!(targets(&chain), "RETURN RETURN ACCEPT ACCEPT ACCEPT");
     }
 
     #[test]

@@ -24,8 +24,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) bridge: &'a str,
     /// The probe found that the bridge's packets are dropped.
     pub(crate) is_dropped: bool,
-    /// Rules in Docker's chain must not bypass ufw's rules for published ports.
-    pub(crate) obeys_ufw: bool,
+    /// Rules in Docker's chain must bypass neither ufw nor Docker's isolation of its bridges.
+    pub(crate) safe_defaults: bool,
     /// Names of all nftables chains. Without Docker or ufw among them, the nft backend is skipped.
     pub(crate) nft_chains: &'a [String],
 }
@@ -41,19 +41,22 @@ pub(crate) struct Reconciled {
 
 /// Adds the bridge's rules to Docker's chain if its packets are dropped, and updates existing ones.
 pub(crate) fn reconcile(situation: Situation<'_>) -> Reconciled {
-    let Situation { bridge, is_dropped, obeys_ufw, nft_chains } = situation;
+    let Situation { bridge, is_dropped, safe_defaults, nft_chains } = situation;
     let is_relevant =
         |chain: &String| chain == docker_user::CHAIN || ufw::ROUTE_CHAINS.contains(&chain.as_str());
     let mut result = Reconciled::default();
     for (program, listing) in listings(nft_chains.iter().any(is_relevant)) {
-        let with_ports = !(obeys_ufw && ufw::is_enabled(&listing));
+        let with_ports = !(safe_defaults && ufw::is_enabled(&listing));
         let uses_docker = docker_user::has_chain(&listing)
             && (is_dropped || docker_user::has_rules(&listing, bridge));
         if uses_docker {
-            result.changed |= apply(program, docker_user::admit(&listing, bridge, with_ports));
+            let commands = docker_user::admit(&listing, bridge, with_ports, safe_defaults);
+            result.changed |= apply(program, commands);
         }
-        result.blocks_inbound |=
-            ufw::blocks_inbound(&listing, bridge) && !(uses_docker && with_ports);
+        // The proxy would close a port that an upgraded host opens with a forwarding rule only.
+        let keeps_forwarding =
+            (uses_docker && with_ports) || (!safe_defaults && ufw::may_admit(&listing, bridge));
+        result.blocks_inbound |= ufw::blocks_inbound(&listing, bridge) && !keeps_forwarding;
     }
     result
 }

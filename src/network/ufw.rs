@@ -28,9 +28,36 @@ pub(crate) fn blocks_inbound(listing: &str, bridge: &str) -> bool {
     has("-N ufw-user-forward") && has("-P FORWARD DROP") && !rules.any(admits)
 }
 
+/// Returns whether any rule could forward a new connection to `bridge`, even if only for some ports
+/// or links. [`blocks_inbound`] knows only the rules that name the bridge or no link at all.
+pub(crate) fn may_admit(listing: &str, bridge: &str) -> bool {
+    let chains = ["FORWARD", "ufw-before-forward", "ufw-user-forward", "ufw-after-forward"];
+    listing.lines().any(|rule| {
+        let words: Vec<&str> = rule.split(' ').collect();
+        let value = |option: &str| words.windows(2).find(|w| w[0] == option).map(|w| w[1]);
+        let names_bridge = |link: &str| bridge.starts_with(link.trim_end_matches('+'));
+        let is_for_bridge = value("-i") != Some(bridge) && value("-o").is_none_or(names_bridge);
+        value("-A").is_some_and(|chain| chains.contains(&chain))
+            && matches!(value("-j"), Some("ACCEPT" | "ufw-user-limit-accept"))
+            && value("-p") != Some("icmp")
+            && value("--ctstate") != Some("RELATED,ESTABLISHED")
+            && (is_for_bridge || words.contains(&"!"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rules_for_some_ports_or_links_may_admit_connections() {
+        let admits = |rule: &str| may_admit(&format!("-A {rule} -j ACCEPT"), "stead0");
+        assert!(admits("ufw-user-forward -i eth0 -p tcp -m tcp --dport 80"));
+        assert!(admits("ufw-before-forward -o stead+") && admits("FORWARD -o stead0"));
+        assert!(!admits("ufw-user-forward -i stead0") && !admits("ufw-user-forward -o eth1"));
+        assert!(!admits("ufw-before-forward -m conntrack --ctstate RELATED,ESTABLISHED"));
+        assert!(!admits("ufw-before-forward -p icmp") && !admits("ufw-user-input -p tcp"));
+    }
 
     #[test]
     fn only_a_route_rule_towards_the_bridge_lets_connections_in() {

@@ -53,7 +53,7 @@ impl Actor {
             let reconciled = iptables::reconcile(Situation {
                 bridge: &self.config.bridge,
                 is_dropped,
-                obeys_ufw: self.exposure.safe_defaults,
+                safe_defaults: self.exposure.safe_defaults,
                 nft_chains: &nft_chains,
             });
             if is_dropped && reconciled.changed {
