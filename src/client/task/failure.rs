@@ -1,6 +1,7 @@
 //! Writes each failure of a task to the agent's log, as one line with the job, the task, the cause
 //! and what happens next. Requested stops and restarts are not failures.
 
+use stead_model::allocation::TaskPhase;
 use stead_model::{Allocation, TaskState};
 
 use super::event::TaskEventKind;
@@ -14,10 +15,12 @@ pub(super) fn log_step(alloc: &Allocation, task: &str, state: &TaskState, action
     }
 }
 
-/// Logs an event that reports a problem without ending the task.
-pub(super) fn log_event(alloc: &Allocation, task: &str, event: &TaskEventKind) {
+/// Logs an event that reports a problem without ending the task. The failure of a dead task is
+/// already logged.
+pub(super) fn log_event(alloc: &Allocation, task: &str, state: &TaskState, event: &TaskEventKind) {
     let TaskEventKind::Source { source, message: cause } = event else { return };
-    if matches!(*source, "Template" | "Secret" | "Service" | "Alloc Unhealthy") {
+    let is_problem = matches!(*source, "Template" | "Secret" | "Service" | "Alloc Unhealthy");
+    if is_problem && state.state != TaskPhase::Dead {
         let (job, namespace) = (&alloc.job_id, &alloc.namespace);
         tracing::warn!(job, namespace, task, alloc = %alloc.id, source, cause, "task has a problem");
     }

@@ -528,7 +528,7 @@ impl Runner {
                 "Tasks are failing to start: the host is out of {resource}"
             ));
         }
-        failure::log_event(&self.alloc, &self.task, task_event);
+        failure::log_event(&self.alloc, &self.task, &self.row.state, task_event);
         let ended = self.ended_at.filter(|_| matches!(task_event, TaskEventKind::Terminated(_)));
         self.row.state.push(task_event.at(ended.unwrap_or_else(context::now)));
     }
