@@ -8,7 +8,7 @@ use stead_model::{Nanos, Node, duration};
 use crate::config::ClientConfig;
 
 const MAX_KILL_TIMEOUT: &str = "stead.max_kill_timeout";
-const FUNCTION_DENYLIST: &str = "stead.template.function_denylist";
+const FUNCTION_DENYLIST: &str = "stead.template.denylist";
 const DNS_DOMAIN: &str = "stead.dns.domain";
 
 /// The restrictions of one node.

@@ -68,7 +68,14 @@ pub(super) fn usable_nodes<'a>(
         let nodes = if is_idle { Vec::new() } else { in_scope.clone() };
         let mut candidates = Candidates { group, nodes, warnings };
         for one in constraints(job, group) {
-            candidates.require(|node| cache.meets(node, one), |nodes| unmet_constraint(one, nodes));
+            let left = candidates.nodes.iter().copied().filter(|node| cache.meets(node, one));
+            let left: Vec<_> = left.collect();
+            if left.is_empty()
+                && let Some(reason) = unmeetable_constraint(one, &candidates.nodes)
+            {
+                candidates.warn(&reason);
+            }
+            candidates.nodes = left;
         }
         drivers(&mut candidates);
         networks(&mut candidates, &mut cache);
@@ -87,7 +94,10 @@ fn constraints<'a>(job: &'a Job, group: &'a TaskGroup) -> impl Iterator<Item = &
     all.filter(|one| !IMPLIED.iter().any(|prefix| one.left.starts_with(prefix)))
 }
 
-fn unmet_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> String {
+/// Explains an unmet constraint on something that the nodes do not have at all. A constraint that
+/// only asks for another value is left to the scheduler, which reports it as Nomad does.
+fn unmeetable_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> Option<String> {
+    nodes.first()?;
     let is_unset = nodes.iter().all(|node| constraint::resolve(&one.left, node).is_none());
     let hint = match one.left.as_str() {
         "${attr.os.signals}" => "check the names in `kill_signal` and `change_signal`",
@@ -101,10 +111,10 @@ fn unmet_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> String {
             "no node has this key; set it with `stead node meta apply`, or remove the constraint"
         }
         _ if is_unset => "no node has this attribute; remove the constraint",
-        _ => "compare it with `stead node status -verbose <node>`",
+        _ => return None,
     };
     let text = constraint::text(one);
-    format!("no node that it may use meets the constraint {text:?}; hint: {hint}")
+    Some(format!("no node that it may use meets the constraint {text:?}; hint: {hint}"))
 }
 
 fn drivers(candidates: &mut Candidates<'_, '_>) {

@@ -279,7 +279,7 @@ fn source_that_an_earlier_task_may_create_is_not_checked() {
 
 #[test]
 fn system_job_may_have_groups_for_other_kinds_of_node() {
-    let other = "group \"other\" {\nconstraint {\nattribute = \"${attr.kernel.name}\"\nvalue = \"plan9\"\n}\n\
+    let other = "group \"other\" {\nconstraint {\nattribute = \"${meta.gpu}\"\nvalue = \"yes\"\n}\n\
                  task \"t\" {\ndriver = \"exec\"\nconfig { command = \"x\" }\n}\n}";
     let count = |kind: &str| {
         let text = job_text("job", &format!("type = \"{kind}\"\n{other}"));
