@@ -4,6 +4,7 @@
 //! start that can succeed despite a lost file runs the cheap checks, and logs their results.
 
 use std::fmt;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,12 +13,15 @@ use stead_raft::StorageFault;
 use stead_server::secrets::{FileError, KeyEncryptionKey};
 use stead_state::{State, disk};
 use stead_sys::error::chain;
+use stead_sys::fs::anonymous_file;
 
 use super::config::Config;
 use crate::cluster::pki::ca::CertificateAuthority;
 use crate::cluster::pki::tls::Tls;
 
 const GUIDE: &str = "see \"Damaged or missing files\" in docs/backup-and-recovery.md";
+/// Size of the index file that SQLite creates beside a database, even to read it.
+const WAL_INDEX_BYTES: usize = 32 << 10;
 
 /// A damaged or missing file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +44,16 @@ impl FileProblem {
         Self { is_severe: false, ..Self::severe(path, cause, steps) }
     }
 
+    /// Returns this problem, unless `directory` is inaccessible or full. An intact file then fails
+    /// its check too, and the recovery steps would discard it.
+    fn confirmed_in(self, directory: &Path) -> Self {
+        let probe = anonymous_file(directory)
+            .and_then(|mut file| file.write_all(&vec![0; WAL_INDEX_BYTES]));
+        let Err(error) = probe else { return self };
+        let steps = "run the command as root, and make sure that the disk is writable and not full";
+        Self::minor(directory.to_owned(), &format!("cannot be checked: {error}"), steps)
+    }
+
     /// Returns the path and the cause as one sentence.
     pub(crate) fn summary(&self) -> String {
         format!("{} {}", self.path.display(), self.cause)
@@ -59,7 +73,7 @@ pub(crate) fn check_all(config: &Config) -> Vec<FileProblem> {
         let directory = config.data_dir.join("server");
         problems.extend(match stead_raft::check_storage(&directory, &config.name) {
             Ok(state) => key_file(&directory, &state.unwrap_or_else(State::new)),
-            Err(fault) => Some(storage_problem(&directory, fault)),
+            Err(fault) => Some(storage_problem(&directory, fault).confirmed_in(&directory)),
         });
     }
     if let Some(client) = &config.client {
@@ -69,10 +83,11 @@ pub(crate) fn check_all(config: &Config) -> Vec<FileProblem> {
                 "{}, then start the agent; it restarts this node's tasks, and volumes are kept",
                 move_aside(&path)
             );
-            problems.push(FileProblem::severe(path, format!("is damaged: {cause}"), &steps));
+            let problem = FileProblem::severe(path, format!("is damaged: {cause}"), &steps);
+            problems.push(problem.confirmed_in(&client.node.state_dir));
         }
     }
-    problems.extend(certificates(config));
+    problems.extend(certificates(config).map(|one| one.confirmed_in(&config.data_dir)));
     problems.extend(missing_files(config));
     problems
 }
@@ -232,4 +247,19 @@ fn missing_files(config: &Config) -> Vec<FileProblem> {
         }
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_is_not_reported_in_a_directory_that_cannot_be_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let damaged = FileProblem::severe(dir.path().join("raft.db"), "is damaged", "move it");
+        assert_eq!(damaged.clone().confirmed_in(dir.path()), damaged);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+        let unchecked = damaged.confirmed_in(&dir.path().join("unreachable"));
+        assert!(!unchecked.is_severe && unchecked.cause.starts_with("cannot be checked"));
+    }
 }
