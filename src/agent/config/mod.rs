@@ -291,6 +291,8 @@ impl ConfigResolver<'_> {
         if is_client {
             let mut client = ClientRole::resolve(self.node(config), s, o)?;
             config.warnings.extend(ports::resolve(&mut client, s, &config.rpc_advertise)?);
+            let environment = &self.host_facts.environment;
+            config.warnings.extend(registries::ignore_proxy_variables(&mut client, environment));
             let has_known_servers = || (self.host_facts.knows_servers)(&config.data_dir);
             if !is_server && client.servers.is_empty() && !has_known_servers() {
                 return Err(ConfigError::Settled(
