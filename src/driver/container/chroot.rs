@@ -21,8 +21,18 @@ const SCHEMA: Schema = Schema {
 
 /// Host directories visible to a task. They are bind-mounted, whereas Nomad copies them for each
 /// task.
-pub(super) const HOST_DIRS: [&str; 9] =
-    ["/bin", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/run/resolvconf", "/sbin", "/usr"];
+pub(super) const HOST_DIRS: [&str; 10] = [
+    "/bin",
+    "/etc",
+    "/lib",
+    "/lib32",
+    "/lib64",
+    "/libx32",
+    "/nix/store",
+    "/run/resolvconf",
+    "/sbin",
+    "/usr",
+];
 
 pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
