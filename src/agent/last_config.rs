@@ -53,6 +53,9 @@ pub(super) fn save(
 pub(super) fn fallback(options: &Options, files: &[(String, String)]) -> Fallback {
     let named = files.iter().rev().find_map(|(_, text)| scan_data_dir(text));
     let data_dir = options.data_dir.clone().or(named).unwrap_or_else(|| DATA_DIR.into());
+    if !data_dir.is_absolute() {
+        return Fallback::None;
+    }
     if data_dir.join(LOCK).try_exists().is_ok_and(|exists| !exists) {
         return Fallback::Unused;
     }
@@ -69,7 +72,8 @@ fn scan_data_dir(text: &str) -> Option<PathBuf> {
     let mut settings = lines.filter(|line| !line.starts_with('#') && !line.starts_with("//"));
     settings.find_map(|line| {
         let (_, value) = line.split_once("data_dir")?;
-        Some(value[value.find('/')?..].split('"').next()?.trim_end().into())
+        let value = value.trim_start_matches(['"', '=', ':', ' ', '\t']);
+        Some(value.split('"').next()?.trim_end().into())
     })
 }
 
@@ -96,6 +100,8 @@ mod tests {
         let good = vec![("a.hcl".to_owned(), format!("data_dir = \"{}\"", dir.path().display()))];
         let broken = [("a.hcl".to_owned(), format!("{}\n}}", good[0].1))];
         assert_eq!(fallback(&options("a.hcl"), &broken), Fallback::Unused);
+        let relative = [("a.hcl".to_owned(), "data_dir = \"var/lib/stead\"".to_owned())];
+        assert_eq!(fallback(&options("a.hcl"), &relative), Fallback::None);
         fs::write(dir.path().join(LOCK), "").unwrap();
         assert_eq!(fallback(&options("a.hcl"), &broken), Fallback::None);
         save(dir.path(), &options("a.hcl"), &good).unwrap();
