@@ -95,7 +95,7 @@ fn draining_the_only_node_says_that_jobs_stay_down() {
         "node drain -enable -self",
         &["no other node", "drain -disable", "placement: web"],
     );
-    says(&agent, "job status web", &["node eligibility -enable"]);
+    says(&agent, "job status web", &["`stead node drain -disable NODE`"]);
     says(&agent, "node drain -disable -self", &[]);
     agent.alloc_with("web", "running");
     agent.job("far.hcl", &job("far", "datacenters = [\"attic\"]", FOREVER));

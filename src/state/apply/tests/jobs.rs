@@ -331,7 +331,7 @@ fn plain_rows_enforce_the_check_index() {
 
 #[test]
 fn prefix_selects_jobs_in_every_namespace() {
-    let mut state = crate::State::new();
+    let mut state = State::new();
     let keys = [("a", "web"), ("a", "x"), ("ab", "db"), ("b", "api"), ("b", "web"), ("b", "web/1")];
     for (namespace, id) in keys {
         state.insert_job(Job { namespace: namespace.into(), ..job(id) });
