@@ -170,13 +170,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
             cluster.dial_servers(node, server.as_ref(), &routes);
         }
     }
-    // Early requests wait in the listen backlog, so that they do not read state that lags the log.
-    // A server with peers cannot bound that wait, so it serves immediately.
-    if let Some(server) = server.as_ref().filter(|server| is_single_server(server))
-        && !server.wait_until_leading(ELECTION_TIMEOUT).await
-    {
-        tracing::warn!("server has not become leader yet");
-    }
+    wait_for_own_election(server.as_ref()).await;
     if let Some(sockets) = client.as_mut().and_then(ClientHandle::task_sockets) {
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
@@ -347,6 +341,16 @@ async fn ensure_certificate(
         }
         tracing::info!(error = format!("{failure:#}"), "no server is reachable yet; retrying");
         tokio::time::sleep(ENROLL_RETRY_INTERVAL).await;
+    }
+}
+
+/// Waits until a single server leads. Early requests stay in the listen backlog meanwhile, so that
+/// they do not read state that lags the log. A server with peers cannot bound that wait.
+async fn wait_for_own_election(server: Option<&Server>) {
+    if let Some(server) = server.filter(|server| is_single_server(server))
+        && !server.wait_until_leading(ELECTION_TIMEOUT).await
+    {
+        tracing::warn!("server has not become leader yet");
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
     }
     let mut rows = vec![row(["Group", "Label", "Host Port", "Reachable From"])];
     let mut is_withheld = false;
-    for group in job.task_groups.iter() {
+    for group in &job.task_groups {
         for (port, number) in group_ports(group) {
             let mut found: BTreeMap<Reach, Vec<&str>> = BTreeMap::new();
             for node in nodes.iter().flatten() {

@@ -18,6 +18,9 @@ use stead_sys::error::ErrorKind;
 
 use super::bridge_subnet::Assignment;
 
+/// Result of a registration: the node's lease, and its bridge subnet if the servers assign one.
+pub type LeaseAndSubnet = (Lease, Option<Assignment>);
+
 /// Server operations that a node uses. Any call may fail, and the client retries it.
 pub trait Upstream: Debug + Send + Sync {
     /// Registers or updates the node. On success, the node is ready for allocations.
@@ -27,7 +30,7 @@ pub trait Upstream: Debug + Send + Sync {
     fn register_with_subnet(
         &self,
         node: Arc<Node>,
-    ) -> BoxFuture<'_, Result<(Lease, Option<Assignment>), UpstreamError>> {
+    ) -> BoxFuture<'_, Result<LeaseAndSubnet, UpstreamError>> {
         Box::pin(async move { Ok((self.register(node).await?, None)) })
     }
 

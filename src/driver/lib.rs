@@ -311,8 +311,8 @@ impl Drivers {
     pub async fn end_unknown(&self, parent: &str, alloc_id: &str) -> bool {
         let (parent, id) = (parent.to_owned(), alloc_id.to_owned());
         let killed = tokio::task::spawn_blocking(move || {
-            cgroup::kill_alloc(&cgroup::in_scope(&parent), &id)
-                .and(cgroup::kill_alloc(&parent, &id))
+            let scoped = cgroup::kill_alloc(&cgroup::in_scope(&parent), &id);
+            cgroup::kill_alloc(&parent, &id).and(scoped)
         });
         let killed = killed.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         if let Err(error) = &killed {
@@ -332,7 +332,7 @@ impl Drivers {
         let parent = parent.to_owned();
         let updated = tokio::task::spawn_blocking(move || {
             let scoped = cgroup::exclude_cores(&cgroup::in_scope(&parent), &taken, &tasks);
-            scoped.and(cgroup::exclude_cores(&parent, &taken, &tasks))
+            cgroup::exclude_cores(&parent, &taken, &tasks).and(scoped)
         });
         let updated = updated.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         if let Err(error) = &updated {

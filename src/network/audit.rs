@@ -50,7 +50,8 @@ pub fn public_ports(
     };
     for element in nftables.redirects()? {
         let is_v4 = element.map.family == Family::V4;
-        let covers = |ip: &&IpAddr| element.address.map_or(ip.is_ipv4() == is_v4, |at| at == **ip);
+        let covers =
+            |ip: &&IpAddr| element.address.map_or_else(|| ip.is_ipv4() == is_v4, |at| at == **ip);
         for address in public.iter().filter(covers) {
             add(element.map.protocol, *address, element.port, true);
         }

@@ -18,9 +18,17 @@
 pub(crate) const CHAIN: &str = "DOCKER-USER";
 const COMMENT: &str = "-m comment --comment stead";
 
-/// Returns the desired rules. `with_ports` also accepts connections to published ports, and
-/// `isolates` leaves traffic to Docker's bridges to Docker.
-fn rules(bridge: &str, with_ports: bool, isolates: bool) -> Vec<String> {
+/// Optional parts of the rules.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RuleOptions {
+    /// Also accepts connections to published ports.
+    pub with_ports: bool,
+    /// Leaves traffic to Docker's bridges to Docker.
+    pub isolates: bool,
+}
+
+/// Returns the desired rules.
+fn rules(bridge: &str, RuleOptions { with_ports, isolates }: RuleOptions) -> Vec<String> {
     let inbound = |state| format!("-o {bridge} -m conntrack --ctstate {state} {COMMENT} -j ACCEPT");
     let mut rules =
         vec![format!("-i {bridge} {COMMENT} -j ACCEPT"), inbound("RELATED,ESTABLISHED")];
@@ -56,13 +64,8 @@ pub(crate) fn has_rules(listing: &str, bridge: &str) -> bool {
 }
 
 /// Returns the iptables arguments that add the missing rules and delete stead's other rules.
-pub(crate) fn admit(
-    listing: &str,
-    bridge: &str,
-    with_ports: bool,
-    isolates: bool,
-) -> Vec<Vec<String>> {
-    let (existing, desired) = (existing(listing), rules(bridge, with_ports, isolates));
+pub(crate) fn admit(listing: &str, bridge: &str, options: RuleOptions) -> Vec<Vec<String>> {
+    let (existing, desired) = (existing(listing), rules(bridge, options));
     let returns = existing.last().is_some_and(|rule| rule == "-j RETURN");
     let end = existing.len() + usize::from(!returns);
     let first = existing.iter().position(|rule| is_ours(rule, bridge)).map_or(end, |at| at + 1);
@@ -106,9 +109,14 @@ mod tests {
 
     fn admitted(before: &[&str], with_ports: bool) -> Vec<String> {
         let mut chain: Vec<String> = before.iter().map(|rule| (*rule).to_owned()).collect();
-        let commands = admit(&listing(&chain), "stead0", with_ports, true);
+        let commands =
+            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true });
         apply(&mut chain, commands);
-        assert!(admit(&listing(&chain), "stead0", with_ports, true).is_empty(), "{chain:#?}");
+        assert!(
+            admit(&listing(&chain), "stead0", RuleOptions { with_ports, isolates: true })
+                .is_empty(),
+            "{chain:#?}"
+        );
         chain
     }
 
@@ -129,9 +137,10 @@ mod tests {
     #[test]
     fn tasks_reach_dockers_bridges_until_isolation_is_enabled() {
         let mut chain = Vec::new();
-        apply(&mut chain, admit("", "stead0", true, false));
+        apply(&mut chain, admit("", "stead0", RuleOptions { with_ports: true, isolates: false }));
         assert_eq!(targets(&chain), "ACCEPT ACCEPT ACCEPT");
-        let commands = admit(&listing(&chain), "stead0", true, true);
+        let commands =
+            admit(&listing(&chain), "stead0", RuleOptions { with_ports: true, isolates: true });
         apply(&mut chain, commands);
         assert_eq!(targets(&chain), "RETURN RETURN ACCEPT ACCEPT ACCEPT");
     }

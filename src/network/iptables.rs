@@ -50,7 +50,8 @@ pub(crate) fn reconcile(situation: Situation<'_>) -> Reconciled {
         let uses_docker = docker_user::has_chain(&listing)
             && (is_dropped || docker_user::has_rules(&listing, bridge));
         if uses_docker {
-            let commands = docker_user::admit(&listing, bridge, with_ports, safe_defaults);
+            let options = docker_user::RuleOptions { with_ports, isolates: safe_defaults };
+            let commands = docker_user::admit(&listing, bridge, options);
             result.changed |= apply(program, commands);
         }
         // The proxy would close a port that an upgraded host opens with a forwarding rule only.

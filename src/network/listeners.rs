@@ -1,4 +1,4 @@
-//! Lists the listening sockets of a network namespace, through sock_diag(7).
+//! Lists the listening sockets of a network namespace, through `sock_diag(7)`.
 
 use std::fs::File;
 use std::io;

@@ -86,7 +86,8 @@ impl Sysctls {
             }
         }
         if !self.changes.is_empty() {
-            return result.and(self.save());
+            let saved = self.save();
+            return result.and(saved);
         }
         let removed = stead_sys::fs::remove_with_temporaries(&self.file);
         result.and(removed)

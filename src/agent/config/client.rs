@@ -63,15 +63,7 @@ impl ClientRole {
         let cgroup_parent = s.text("client.cgroup_parent").unwrap_or(node.cgroup_parent);
         let interface = o.network_interface.as_ref();
         let plugins = Plugins::new(s, o.dev);
-        let http_config = HttpClientConfig {
-            ca_certificates: s
-                .list("client.registry_ca_files")
-                .into_iter()
-                .map(PathBuf::from)
-                .collect(),
-            proxy: s.text("client.registry_proxy"),
-            no_proxy: s.text("client.registry_no_proxy"),
-        };
+        let http_config = http_config(s);
         let node = ClientConfig {
             node_pool,
             node_class: s.text_or(o.node_class.as_ref(), "client.node_class", ""),
@@ -122,6 +114,19 @@ impl ClientRole {
         };
         let registry_sources = super::registries::sources(s, &plugins)?;
         Ok(Self { node, drivers, registry, registry_sources, servers: servers(s, o)? })
+    }
+}
+
+/// Resolves the proxy and CA settings of pulls and downloads.
+fn http_config(s: &Settings) -> HttpClientConfig {
+    HttpClientConfig {
+        ca_certificates: s
+            .list("client.registry_ca_files")
+            .into_iter()
+            .map(PathBuf::from)
+            .collect(),
+        proxy: s.text("client.registry_proxy"),
+        no_proxy: s.text("client.registry_no_proxy"),
     }
 }
 

@@ -77,7 +77,7 @@ fn server_to_keep<'a>(
     own_id: Option<&str>,
 ) -> Result<Option<&'a RaftPeer>, String> {
     let demotes = u64::try_from(raft.voters()).is_ok_and(|voters| to < voters);
-    let Some(wanted) = keep.or(own_id.filter(|_| demotes)) else { return Ok(None) };
+    let Some(wanted) = keep.or_else(|| own_id.filter(|_| demotes)) else { return Ok(None) };
     let name = |peer: &'a RaftPeer| peer.node.rsplit_once('.').map_or("", |(name, _region)| name);
     let voters = || raft.servers.iter().filter(|peer| peer.voter);
     let matches: Vec<&RaftPeer> = voters()

@@ -59,7 +59,9 @@ fn write_failed(context: &str, check_index: Option<u64>) -> impl Fn(ClientError)
 /// Explains a conflict. `check_index` is `None` if the user supplied no index.
 fn conflict(current: &Variable, check_index: Option<u64>) -> Failure {
     let (index, path) = (current.modify_index, &current.path);
-    if check_index.map_or(current.lock.is_some() || index == 0, |expected| expected == index) {
+    if check_index
+        .map_or_else(|| current.lock.is_some() || index == 0, |expected| expected == index)
+    {
         return Failure::new(format!(
             "Variable \"{path}\" is locked and can only be written by the lock holder"
         ));

@@ -48,7 +48,8 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let variable = build_variable(&args, connection)?;
-    let check_index = args.check_index.or(Some(variable.modify_index).filter(|index| *index > 0));
+    let check_index =
+        args.check_index.or_else(|| Some(variable.modify_index).filter(|index| *index > 0));
     let index = check_index.unwrap_or(0).to_string();
     let mut query = vec![("namespace", variable.namespace.as_str())];
     query.retain(|(_, namespace)| !namespace.is_empty());

@@ -108,8 +108,7 @@ impl Runner {
         let lifecycle_config = lifecycle_config(&client, &alloc, &task);
         let is_new = row.is_none();
         let row = row.unwrap_or_default();
-        let mut background: FuturesUnordered<BoxFuture<'static, Completion>> =
-            FuturesUnordered::new();
+        let mut background = FuturesUnordered::<BoxFuture<'static, Completion>>::new();
         let recovered = if is_new { None } else { reattach(&client, &alloc, &task, &row).await };
         let image = row.image.as_ref().and_then(|id| {
             let store = client.images.as_ref()?;
@@ -131,10 +130,9 @@ impl Runner {
                 background
                     .push(Box::pin(wait_for_recovered_exit(recovered.clone(), mailbox.clone())));
                 let signaled = context::past_to_monotonic(row.asked_at);
-                (
-                    Lifecycle::taken_over(lifecycle_config, tracker, row.purpose, signaled),
-                    Some(recovered),
-                )
+                let adopted =
+                    Lifecycle::taken_over(lifecycle_config, tracker, row.purpose, signaled);
+                (adopted, Some(recovered))
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
                 (Lifecycle::new(lifecycle_config, tracker), None)

@@ -95,7 +95,7 @@ fn write_snapshot(server: &Server, passphrase: Option<&str>) -> io::Result<(Body
         match write_to_disk(server, passphrase) {
             Ok(written) => return Ok(written),
             Err(error) => {
-                tracing::warn!(%error, "failed to buffer a snapshot on disk; using memory")
+                tracing::warn!(%error, "failed to buffer a snapshot on disk; using memory");
             }
         }
     }

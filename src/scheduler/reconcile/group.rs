@@ -87,16 +87,12 @@ impl Reconciler<'_, '_> {
         let ready = !self.paused && !self.failed && !is_canarying;
         self.replacements(group, place, &classified, ready, &mut update_limit);
         let replacing = destructive.len();
-        if ready {
-            let now = update_limit.min(destructive.len());
-            self.count(&group.name, |d| {
-                d.destructive_update += as_u64(now);
-                d.ignore += as_u64(replacing - now);
-            });
-            self.changes.replace.extend(destructive.drain(..now));
-        } else {
-            self.count(&group.name, |d| d.ignore += as_u64(replacing));
-        }
+        let now = if ready { update_limit.min(replacing) } else { 0 };
+        self.count(&group.name, |d| {
+            d.destructive_update += as_u64(now);
+            d.ignore += as_u64(replacing - now);
+        });
+        self.changes.replace.extend(destructive.drain(..now));
         let migrating = classified.migrate.len();
         self.migrations(job, group, classified.migrate, is_canarying);
         if !known {

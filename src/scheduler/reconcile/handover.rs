@@ -120,7 +120,7 @@ impl Reconciler<'_, '_> {
                     let is_canary = new.deployment_status.as_ref().is_some_and(|s| s.canary);
                     // A failed allocation is not replaced by a canary before the promotion.
                     let stops = |old: &Arc<Allocation>| {
-                        !old.is_server_terminal() && !(is_canary && old.is_terminal())
+                        !(old.is_server_terminal() || (is_canary && old.is_terminal()))
                     };
                     if let Some(old) = old.filter(stops) {
                         decided.insert(old.id.clone());

@@ -50,7 +50,11 @@ fn deploy(harness: &mut Harness, group: TaskGroup) -> AllocId {
 
 fn successor(harness: &Harness) -> Arc<Allocation> {
     let version = harness.job("web").version;
-    harness.alive("web").into_iter().find(|alloc| alloc.version() == version).unwrap()
+    harness
+        .alive("web")
+        .into_iter()
+        .find(|alloc| alloc.version() == version)
+        .expect("the version runs")
 }
 
 fn runs(harness: &Harness, id: &AllocId) -> bool {
@@ -58,11 +62,15 @@ fn runs(harness: &Harness, id: &AllocId) -> bool {
 }
 
 fn deployment(harness: &mut Harness) -> &mut Deployment {
-    Arc::make_mut(harness.deployments.get_mut(&JobKey::new("default", "web")).unwrap())
+    Arc::make_mut(
+        harness.deployments.get_mut(&JobKey::new("default", "web")).expect("a deployment"),
+    )
 }
 
 fn report_pulled(harness: &mut Harness, id: &AllocId) {
-    harness.change(id, |alloc| alloc.handover.as_mut().unwrap().phase = HandoverPhase::Pulled);
+    harness.change(id, |alloc| {
+        alloc.handover.as_mut().expect("a handover").phase = HandoverPhase::Pulled
+    });
 }
 
 #[test]
@@ -128,7 +136,8 @@ fn a_successor_takes_over_at_once_when_the_old_allocation_fails() {
 
 #[test]
 fn groups_that_must_not_overlap_pull_before_the_old_allocation_stops() {
-    let changes: [(i64, fn(&mut TaskGroup)); 5] = [
+    type Change = fn(&mut TaskGroup);
+    let changes: [(i64, Change); 5] = [
         (150, |_| {}),
         (1000, |group| group.networks[0].mode = "host".into()),
         (1000, |group| drop(group.meta.insert(OVERLAP_META.into(), "false".into()))),

@@ -38,7 +38,7 @@ fn settle(harness: &mut Harness) {
 }
 
 fn change_deployment(harness: &mut Harness, change: impl FnOnce(&mut Deployment)) {
-    change(Arc::make_mut(harness.deployments.get_mut(&key()).unwrap()));
+    change(Arc::make_mut(harness.deployments.get_mut(&key()).expect("a deployment")));
 }
 
 fn promote(harness: &mut Harness) {
@@ -51,7 +51,7 @@ fn deployed(nodes: usize, parallel: i64, canary: i64) -> Harness {
     harness.register(logs(parallel, canary, "0"));
     settle(&mut harness);
     assert_eq!(deployment(&harness).status, DeploymentStatus::Successful);
-    Arc::make_mut(&mut harness.jobs.get_mut(&key()).unwrap()[0]).stable = true;
+    Arc::make_mut(&mut harness.jobs.get_mut(&key()).expect("the job")[0]).stable = true;
     harness
 }
 

@@ -10,7 +10,7 @@ fn reasons(harness: &mut Harness, change: impl FnOnce(&mut Job)) -> Vec<(String,
     change(&mut web);
     harness.register(web);
     let outcome = harness.run("web");
-    assert_eq!(outcome.blocked.unwrap().failed_tg_allocs, outcome.failed);
+    assert_eq!(outcome.blocked.expect("a blocked evaluation").failed_tg_allocs, outcome.failed);
     outcome.failed["app"].constraint_filtered.clone().into_iter().collect()
 }
 

@@ -41,7 +41,7 @@ impl RecentFailures {
         let retention = Nanos(job_threshold.0.saturating_mul(RETENTION_FACTOR));
         let is_recent = |at: Timestamp| retention > Nanos::ZERO && now.since(at) < retention;
         let mut found = Self::default();
-        let mut runs: BTreeMap<(&str, &str), Vec<(Timestamp, JobKey)>> = BTreeMap::new();
+        let mut runs: BTreeMap<_, Vec<(Timestamp, JobKey)>> = BTreeMap::new();
         for job in state.jobs().filter(|job| !job.is_stopped()) {
             let key = job.key();
             let cause = set_aside::latest(state, &key);

@@ -62,7 +62,7 @@ impl Block {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (address, prefix) = text.split_once('/').map_or((text, None), |(a, p)| (a, Some(p)));
         let address: IpAddr = address.parse().ok()?;
-        let prefix = prefix.map_or(Some(width(address)), |prefix| prefix.parse().ok())?;
+        let prefix = prefix.map_or_else(|| Some(width(address)), |prefix| prefix.parse().ok())?;
         (prefix <= width(address)).then_some(Self { address, prefix })
     }
 
