@@ -262,6 +262,10 @@ impl AgentInfoSource for AgentInfo {
         stead_driver::static_config_error(driver, config).map(|error| error.to_string())
     }
 
+    fn start_errors(&self, task: &stead_model::Task) -> Vec<String> {
+        preflight::start_errors(task)
+    }
+
     fn preflight(&self, job: &stead_model::Job, state: Option<&stead_state::State>) -> Preflight {
         preflight::check(job, state)
     }

@@ -13,7 +13,7 @@ use futures::stream::BoxStream;
 use serde_json::{Map, Value};
 use stead_api::acl::TokenTtlBounds;
 use stead_api::admission::JobLimits;
-use stead_model::Job;
+use stead_model::{Job, Task};
 use stead_server::Server;
 use stead_state::{State, Watch};
 
@@ -80,6 +80,14 @@ pub trait AgentInfoSource: Send + Sync {
     /// Returns the error in a task's driver `config` that would fail on every node, if any.
     fn config_error(&self, _driver: &str, _config: &Map<String, Value>) -> Option<String> {
         None
+    }
+    /// Returns the errors in a task's `config` and templates that would fail on every node. The
+    /// default reports only [`Self::config_error`].
+    fn start_errors(&self, task: &Task) -> Vec<String> {
+        let empty = Map::new();
+        self.config_error(&task.driver, task.config.as_ref().unwrap_or(&empty))
+            .into_iter()
+            .collect()
     }
     /// Returns the reasons why a valid job will not work. Without `state`, the result reveals
     /// nothing about the cluster. The default reports only [`Self::config_error`].

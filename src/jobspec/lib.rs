@@ -45,6 +45,7 @@ use std::borrow::Cow;
 use decode::Decoder;
 use error::Diagnostics;
 pub use error::{Diagnostic, ParseError, format_error};
+pub use eval::traversal::closest as similar_name;
 use eval::{Evaluator, Scope};
 pub use hcl1_compat::spread;
 pub use host::{Entry, Host, LocalHost, NoFiles, ReadError, read_source};

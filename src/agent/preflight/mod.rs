@@ -28,6 +28,8 @@ use stead_model::{Job, Node, Task, TaskGroup};
 use stead_state::State;
 use stead_state::command::RowTable;
 
+pub(crate) use self::task::start_errors;
+
 /// A cluster with more nodes than this is not checked against them.
 const MAX_NODES: usize = 256;
 /// Maximum number of warnings per job.

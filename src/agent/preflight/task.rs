@@ -3,10 +3,11 @@
 
 use serde_json::{Map, Value};
 use stead_client::restrictions::Restrictions;
-use stead_driver::Settings;
 use stead_driver::inspect::config_errors;
+use stead_driver::{DriverError, Settings};
+use stead_image::Reference;
 use stead_model::bind_mount::items;
-use stead_model::{Nanos, Node, duration, glob};
+use stead_model::{Nanos, Node, Task, duration, glob};
 use stead_template::{called_functions, unavailable_function};
 
 use super::Subject;
@@ -16,18 +17,58 @@ const DEFAULT_KILL_TIMEOUT: Nanos = Nanos::from_secs(5);
 
 pub(super) fn check(subject: Subject<'_>, warnings: &mut Vec<String>) {
     let name = &subject.task.name;
-    let errors = config(subject).into_iter().chain(user(subject)).chain(host_sysctl(subject));
+    let errors = config(subject).into_iter().chain(image(subject.task));
+    let errors = errors.chain(user(subject)).chain(host_sysctl(subject));
     warnings.extend(errors.map(|error| format!("task {name:?} will not start: {error}")));
     templates(subject, warnings);
     warnings.extend(kill_timeout(subject));
 }
 
+/// Returns the errors that `task` has on every node, however the node is configured.
+pub(crate) fn start_errors(task: &Task) -> Vec<String> {
+    let mut errors = driver_errors(task, &Settings::permissive());
+    errors.extend(image(task));
+    for template in &task.templates {
+        let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
+        for function in called_functions(&template.embedded_tmpl, delimiters) {
+            errors.extend(unavailable_function(&function).map(|reason| {
+                format!("template {:?} cannot call `{function}`: {reason}", template.dest_path)
+            }));
+        }
+    }
+    errors
+}
+
+fn driver_errors(task: &Task, settings: &Settings) -> Vec<String> {
+    let empty = Map::new();
+    let errors = config_errors(&task.driver, task.config.as_ref().unwrap_or(&empty), settings);
+    errors.iter().map(describe).collect()
+}
+
+/// Formats `error`, with a similar key in place of the list of all known keys.
+fn describe(error: &DriverError) -> String {
+    if let DriverError::UnknownKey { driver, key, known } = error {
+        let name = key.rsplit('.').next().unwrap_or_default();
+        if let Some(similar) = stead_jobspec::similar_name(name, known.split(", ")) {
+            return format!(
+                "driver `{driver}`: unknown config key `{key}`; did you mean `{similar}`?"
+            );
+        }
+    }
+    error.to_string()
+}
+
+/// Reports an invalid image reference.
+fn image(task: &Task) -> Option<String> {
+    let is_container = matches!(task.driver.as_str(), "docker" | "container");
+    let config =
+        task.config.as_ref().filter(|config| is_container && !config.contains_key("load"))?;
+    let image = config.get("image")?.as_str().filter(|image| !image.contains("${"))?;
+    image.parse::<Reference>().err().map(|error| error.to_string())
+}
+
 fn config(subject: Subject<'_>) -> Vec<String> {
-    let (task, empty) = (subject.task, Map::new());
-    let errors = |settings: &Settings| -> Vec<String> {
-        let errors = config_errors(&task.driver, task.config.as_ref().unwrap_or(&empty), settings);
-        errors.iter().map(ToString::to_string).collect()
-    };
+    let errors = |settings: &Settings| driver_errors(subject.task, settings);
     let mut anywhere = errors(&Settings::permissive());
     let forbidden = |node: &Node| {
         let mut errors = errors(&Settings::from_attributes(&node.attributes)?);

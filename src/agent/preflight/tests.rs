@@ -151,7 +151,7 @@ const UNAVAILABLE: &str = r#"
     job      | constraint {;;attribute = "${attr.consul.datacenter}";;value = "dc1";;} | no node has this attribute
     task     | env { A = "${attr.consul.datacenter}" } | is not replaced
     task     | action "a" { command = "x" } | action
-    config   | prots = ["http"] | unknown config key `prots`
+    config   | prots = ["http"] | unknown config key `prots`; did you mean `ports`?
     job      | datacenters = ["home"] | one of the datacenters ["home"]
     task     | kill_signal = "SIGNOPE" | `kill_signal`
     driver   | raw_exec | enabled = true
@@ -286,4 +286,14 @@ fn system_job_may_have_groups_for_other_kinds_of_node() {
         warnings(&text, &[default_node()]).len()
     };
     assert_eq!((count("system"), count("service")), (0, 1));
+}
+
+#[test]
+fn invalid_image_reference_gets_a_warning_unless_it_is_interpolated() {
+    let found = |image: &str| {
+        let text = job_text("config", "").replace("image = \"x\"", &format!("image = {image:?}"));
+        warnings(&text, &[]).concat()
+    };
+    assert!(found("BB:1 ").contains("will not start: image reference `BB:1 `"));
+    assert_eq!(found("${NOMAD_META_IMAGE}"), "");
 }

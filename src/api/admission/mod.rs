@@ -20,6 +20,7 @@ use super::job::{self, Job};
 
 mod connect;
 mod errors;
+mod fatal;
 mod implied;
 mod limits;
 mod no_effect;
@@ -28,6 +29,7 @@ mod validate;
 mod warnings;
 
 pub use errors::MultiError;
+pub use fatal::{service_with_lost_checks, start_errors};
 
 /// Limits on jobs, from the server configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -97,10 +97,16 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
         for problem in stead_model::handover::invalid_settings(job, group) {
             warnings.push(format!("group \"{}\": {problem}", group.name));
         }
-        for (service, label) in unknown_ports_of_services(group) {
+        for service in group.services.iter().filter(|service| has_unknown_port(group, service)) {
+            let checks = if service.checks.is_empty() {
+                ""
+            } else {
+                "; its checks do not run, so a deployment cannot detect a broken version"
+            };
             warnings.push(format!(
-                "group \"{}\": service \"{service}\" will not be registered: its port \"{label}\" is not in the group's `network`",
-                group.name
+                "group \"{}\": service \"{}\" will not be registered: its port \"{}\" is not in \
+                 the group's `network`{checks}",
+                group.name, service.name, service.port_label
             ));
         }
         for task in &group.tasks {
@@ -203,7 +209,10 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
 
 /// Returns the port labels that a container publishes but its group does not declare. Labels with
 /// interpolations are skipped.
-fn unknown_ports<'a>(group: &'a TaskGroup, task: &'a Task) -> impl Iterator<Item = &'a str> {
+pub(super) fn unknown_ports<'a>(
+    group: &'a TaskGroup,
+    task: &'a Task,
+) -> impl Iterator<Item = &'a str> {
     let published = task.config.as_ref().and_then(|config| config.get("ports"));
     let published =
         published.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
@@ -218,14 +227,22 @@ fn lacks_port(group: &TaskGroup, label: &str) -> bool {
     !label.contains("${") && known.all(|port| port.label != label)
 }
 
-/// Returns the name and port label of each non-Connect group service whose port is not declared.
-/// Nomad accepts these silently.
-fn unknown_ports_of_services(group: &TaskGroup) -> impl Iterator<Item = (&str, &str)> {
-    let services = group.services.iter().filter(|service| service.connect.is_none());
-    let named = services.map(|service| (service.name.as_str(), service.port_label.as_str()));
-    named.filter(|(_, label)| {
-        !label.is_empty() && label.parse::<u16>().is_err() && lacks_port(group, label)
-    })
+/// Returns whether a non-Connect service has a port that is not declared. Nomad accepts this
+/// silently in a group service.
+pub(super) fn has_unknown_port(group: &TaskGroup, service: &Service) -> bool {
+    let label = service.port_label.as_str();
+    service.connect.is_none()
+        && !label.is_empty()
+        && label.parse::<u16>().is_err()
+        && lacks_port(group, label)
+}
+
+pub(super) fn has_unsupported_getter(task: &Task) -> bool {
+    task.artifacts.iter().any(|artifact| is_unsupported_getter(&artifact.getter_source))
+}
+
+fn is_unsupported_getter(source: &str) -> bool {
+    ["s3::", "gcs::", "hg::"].iter().any(|getter| source.starts_with(getter))
 }
 
 /// Returns relative mount sources. Docker and Compose treat them as named volumes or host
@@ -309,10 +326,8 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
     );
     for artifact in &task.artifacts {
         let source = artifact.getter_source.as_str();
-        let is_unsupported =
-            ["s3::", "gcs::", "hg::"].iter().any(|getter| source.starts_with(getter));
         flag_if(
-            is_unsupported,
+            is_unsupported_getter(source),
             "artifact from s3, gcs or hg (it will not start: only http, https and git are \
              supported)",
         );

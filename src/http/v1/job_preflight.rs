@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::Request;
-use stead_api::admission::Warnings;
+use stead_api::admission::{self, Warnings};
 use stead_model::acl::{Capability, Permission};
 use stead_model::{ClientStatus, Job, Node, NodeId, NodeStatus, TaskGroup};
 use stead_sys::tasks::blocking;
@@ -126,37 +126,58 @@ pub(crate) async fn lacking(cx: &Context, query: &Query, body: &Bytes) -> Handle
     response::plain(query, &lacking.ok().flatten().unwrap_or_default())
 }
 
-/// Fails if registering `job` would stop a working group in favour of one that no node can start.
-/// A job that replaces nothing is accepted with a warning.
+/// Fails if registering `job` would stop a working group in favour of one that no node can start,
+/// or whose checks cannot run. A job that replaces nothing is accepted with a warning.
 pub(crate) fn protect_running_version(cx: &Context, job: &Job) -> Result<(), HttpError> {
-    let (state, key, empty) = (cx.state()?, job.key(), serde_json::Map::new());
+    let (state, key) = (cx.state()?, job.key());
     let Some(old) = state.job(&key).filter(|old| !old.stop && !job.stop) else { return Ok(()) };
-    let config_error = |group: &TaskGroup| {
-        group.tasks.iter().find_map(|task| {
-            let error =
-                cx.facts.config_error(&task.driver, task.config.as_ref().unwrap_or(&empty))?;
-            Some(format!("task {:?} cannot start: {error}", task.name))
-        })
-    };
     let works = |group: &&TaskGroup| {
         let mut allocs = state.allocs_by_job_non_terminal(&key);
         let is_running = allocs.any(|alloc| {
             alloc.task_group == group.name && alloc.client_status == ClientStatus::Running
         });
-        is_running || (old.is_parent() && config_error(group).is_none())
+        is_running || (old.is_parent() && start_errors(cx, group).is_empty())
     };
     for group in job.task_groups.iter().filter(|group| group.count > 0) {
-        let Some(error) = config_error(group) else { continue };
         // A group that the new version lacks may have been renamed to this one.
         let is_replaced =
             |old: &&TaskGroup| old.name == group.name || job.group(&old.name).is_none();
-        if old.task_groups.iter().filter(is_replaced).any(|old| works(&old)) {
+        let errors = start_errors(cx, group);
+        let mut replaced = old.task_groups.iter().filter(is_replaced).filter(works);
+        if let Some(error) = replaced.find_map(|old| regression(cx, old, group, &errors)) {
             return Err(HttpError::bad_request(format!(
-                "version {} of the job was not replaced, because {error}; hint: correct the \
-                 task's `config`, or stop the job first to submit it anyway",
+                "version {} of the job was not replaced, because {error}; hint: correct the job, \
+                 or stop it first to submit it anyway",
                 old.version
             )));
         }
     }
     Ok(())
+}
+
+/// Returns the reasons why tasks of `group` start on no node.
+fn start_errors(cx: &Context, group: &TaskGroup) -> Vec<String> {
+    let mut found = Vec::new();
+    // Admission generates the Connect tasks.
+    for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
+        let errors = cx.facts.start_errors(task).into_iter();
+        let errors = errors.chain(admission::start_errors(group, task));
+        found.extend(errors.map(|error| format!("task {:?} cannot start: {error}", task.name)));
+    }
+    found
+}
+
+/// Returns a fault that `new`, whose start errors are `errors`, has and `old` lacks. A fault that
+/// the working version has too, such as one in a `poststop` task, does not prevent an update.
+fn regression(cx: &Context, old: &TaskGroup, new: &TaskGroup, errors: &[String]) -> Option<String> {
+    let known = if errors.is_empty() { Vec::new() } else { start_errors(cx, old) };
+    if let Some(error) = errors.iter().find(|error| !known.contains(error)) {
+        return Some(error.clone());
+    }
+    let service = admission::service_with_lost_checks(old, new)?;
+    Some(format!(
+        "port {:?} of service {:?} is not in the group's `network`, so its checks would not run \
+         and a deployment could not detect a broken version",
+        service.port_label, service.name
+    ))
 }

@@ -14,7 +14,7 @@ mod for_expr;
 mod operation;
 pub(crate) mod scope;
 mod template;
-mod traversal;
+pub(crate) mod traversal;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

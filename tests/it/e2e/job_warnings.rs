@@ -121,6 +121,39 @@ fn misspelt_key_does_not_replace_a_running_version() {
 }
 
 #[test]
+fn certain_faults_do_not_replace_a_running_version() {
+    let agent = Agent::start();
+    let group = "group \"app\" {\nnetwork {\nport \"http\" {}\n}\nservice {\nname = \"web\"\n\
+                 provider = \"nomad\"\nport = \"http\"\ncheck {\ntype = \"tcp\"\n\
+                 interval = \"5s\"\ntimeout = \"1s\"\n}\n}";
+    let text = |driver: &str, config: &str, task: &str| {
+        job("service", driver, config, task).replace("group \"app\" {", group)
+    };
+    let run = |text: &str| agent.cli(&["job", "run", "-detach", &agent.job("app.hcl", text)]);
+    let working = text("mock_driver", "run_for = \"1h\"", "");
+    assert!(run(&working).status.success());
+    agent.alloc_with("app", "running");
+    let template = "template {\ndestination = \"local/a\"\ndata = \"{{ key `a` }}\"\n}";
+    let unchecked = working.replace("port = \"http\"", "port = \"htp\"");
+    for (broken, cause) in [
+        (text("docker", "image = \"x\"\nports = [\"htp\"]", ""), "port \"htp\""),
+        (text("docker", "image = \"BB:1 \"", ""), "image reference"),
+        (text("podman", "image = \"x\"", ""), "no driver"),
+        (text("mock_driver", "run_for = \"1h\"", template), "cannot call `key`"),
+        (unchecked.clone(), "checks would not run"),
+    ] {
+        let refused = run(&broken);
+        let shown = printed(&refused);
+        assert!(!refused.status.success() && shown.contains("was not replaced"), "{shown}");
+        assert!(shown.contains(cause), "{shown}");
+    }
+    assert_eq!(agent.api("/v1/job/app")["Version"], 0);
+    agent.ok(&["job", "stop", "-detach", "app"]);
+    let accepted = run(&unchecked);
+    assert!(accepted.status.success() && printed(&accepted).contains("its checks do not run"));
+}
+
+#[test]
 fn failed_task_is_logged_once_and_its_log_is_readable_until_collected() {
     if !require_root() {
         return;

@@ -1,0 +1,40 @@
+//! Faults of a valid job that no node can compensate for. They must not replace a working version.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use stead_model::task::DRIVERS;
+use stead_model::{Service, Task, TaskGroup};
+
+use super::unsupported::{has_unknown_port, has_unsupported_getter, unknown_ports};
+
+/// Returns the reasons why `task` starts on no node, apart from its driver options and templates.
+pub fn start_errors(group: &TaskGroup, task: &Task) -> Vec<String> {
+    let mut errors: Vec<String> = unknown_ports(group, task)
+        .map(|label| format!("port {label:?} is not in the group's `network`"))
+        .collect();
+    if !DRIVERS.contains(&task.driver.as_str()) {
+        errors.push(format!("stead has no driver {:?}", task.driver));
+    }
+    let unavailable = [
+        (task.driver == "raw_exec" && !task.volume_mounts.is_empty(), "`volume_mount` in raw_exec"),
+        (has_unsupported_getter(task), "an artifact from s3, gcs or hg"),
+        (!task.resources.devices.is_empty(), "a `device` in `resources`"),
+        (group.volumes.values().any(|volume| volume.kind == "csi"), "a CSI volume"),
+        (group.network_mode().starts_with("cni/"), "a `cni/` network mode"),
+    ];
+    let used = unavailable.into_iter().filter(|(is_used, _)| *is_used);
+    errors.extend(used.map(|(_, feature)| format!("{feature} is not supported")));
+    errors
+}
+
+/// Returns a service of `new` whose checks cannot run, although they do in `old`.
+pub fn service_with_lost_checks<'a>(old: &TaskGroup, new: &'a TaskGroup) -> Option<&'a Service> {
+    let was_checked = |name: &str| {
+        old.all_services().any(|service| {
+            service.name == name && !service.checks.is_empty() && !has_unknown_port(old, service)
+        })
+    };
+    new.services.iter().find(|service| {
+        !service.checks.is_empty() && has_unknown_port(new, service) && was_checked(&service.name)
+    })
+}
