@@ -41,8 +41,12 @@ pub(super) fn record_exhausted(
     let holder = shortage.holder().and_then(|id| lookup.alloc(id));
     match holder {
         Some(alloc) => {
-            let suffix = if alloc.is_server_terminal() { HOLDER_STOPPING_SUFFIX } else { "" };
-            let dimension = format!("{shortage} (held by job `{}`{suffix})", alloc.job_id);
+            let (prefix, suffix) = if alloc.is_server_terminal() {
+                ("an allocation of ", HOLDER_STOPPING_SUFFIX)
+            } else {
+                ("", "")
+            };
+            let dimension = format!("{shortage} (held by {prefix}job `{}`{suffix})", alloc.job_id);
             add(&mut metrics.dimension_exhausted, &dimension);
         }
         None => add(&mut metrics.dimension_exhausted, &shortage.to_string()),

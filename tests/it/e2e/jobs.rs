@@ -310,6 +310,6 @@ job "site" {{
     agent.ok(&["job", "run", &job]);
     agent.ok(&["job", "stop", "-detach", "site"]);
     let stdout = agent.ok(&["job", "run", &job]);
-    assert!(stdout.contains("(held by job `site`, which is ending)"), "{stdout}");
+    assert!(stdout.contains("(held by an allocation of job `site`, which is ending)"), "{stdout}");
     agent.alloc_with("site", "running");
 }
