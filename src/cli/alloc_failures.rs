@@ -18,6 +18,8 @@ use super::response::{Allocation, CheckResults, TaskEvent};
 pub(super) struct FailureReporter {
     reported: BTreeSet<[String; 3]>,
     latest: Option<String>,
+    /// The cause of the latest failure, if the task did not get its image and so has no output.
+    image_error: Option<String>,
 }
 
 impl FailureReporter {
@@ -38,6 +40,7 @@ impl FailureReporter {
                     if self.reported.insert([alloc.id.clone(), task.clone(), description]) {
                         lines.push(line);
                         self.latest = Some(short_id);
+                        self.image_error = image_error(event);
                     }
                 }
             }
@@ -59,6 +62,7 @@ impl FailureReporter {
         let id = format::id(&alloc.id, verbose);
         let line = line(&id, task, &describe(event));
         self.latest = Some(id);
+        self.image_error = image_error(event);
         Some(line)
     }
 
@@ -85,6 +89,7 @@ impl FailureReporter {
                     "Allocation \"{id}\", check {name}of service \"{service}\" is failing: {output}"
                 ));
                 self.latest = Some(id);
+                self.image_error = None;
             }
         }
         lines
@@ -93,6 +98,11 @@ impl FailureReporter {
     /// Returns a hint about the last reported allocation, if any.
     pub(super) fn hint(&self) -> Option<String> {
         let id = self.latest.as_ref()?;
+        if let Some(cause) = &self.image_error {
+            return Some(format!(
+                "hint: the task did not start: {cause}; `stead alloc status {id}` shows its events"
+            ));
+        }
         Some(format!(
             "hint: `stead alloc logs {id}` shows the task's output, and `stead alloc status \
              {id}` its events"
@@ -157,6 +167,12 @@ fn unmatched_hint(description: &str, detail: &str) -> &'static str {
 fn missing_variable(description: &str) -> Option<&str> {
     let (_, rest) = description.split_once("nomad.var.block(")?;
     rest.split_once('@').map(|(path, _)| path)
+}
+
+fn image_error(event: &TaskEvent) -> Option<String> {
+    let is_before_start = matches!(event.kind.as_str(), "Driver Failure" | "Setup Failure");
+    (is_before_start && event.display_message.contains("image"))
+        .then(|| event.display_message.clone())
 }
 
 fn describe(event: &TaskEvent) -> String {
@@ -241,6 +257,17 @@ mod tests {
         let alloc = decode(json!({ "ID": "7ef6e862-da86", "TaskStates": tasks })).unwrap();
         let reported = FailureReporter::default().latest(&alloc, false).unwrap();
         assert!(reported.ends_with("Setup Failure: no such user"), "{reported}");
+    }
+
+    #[test]
+    fn hint_after_a_failed_pull_gives_the_cause() {
+        let events = [event("Driver Failure", "image `web:2`: not found", 0)];
+        let tasks = json!({ "web": { "Events": events } });
+        let alloc = decode(json!({ "ID": "7ef6e862-da86", "TaskStates": tasks })).unwrap();
+        let mut reporter = FailureReporter::default();
+        assert_eq!(reporter.find(&[alloc], false).len(), 1);
+        let hint = reporter.hint().unwrap();
+        assert!(hint.contains("`web:2`: not found") && !hint.contains("alloc logs"), "{hint}");
     }
 
     #[test]

@@ -13,7 +13,9 @@ use super::alloc_failures::{self, FailureReporter};
 use super::client::{Client, Query, escape};
 use super::deployment::status as deployment;
 use super::exit::{Failure, Outcome};
+use super::job::no_change::command;
 use super::request::{get, watch};
+use super::resolve::JobRef;
 use super::response::{Allocation, Deployment, Evaluation, WriteResult};
 use super::{format, output};
 
@@ -225,6 +227,18 @@ fn is_awaited(alloc: &Allocation) -> bool {
     alloc.is_running() && alloc.deployment_status.healthy != Some(true)
 }
 
+/// Returns the command to continue with, if the deployment waits only for a manual promotion.
+fn promotion_hint(current: &Deployment) -> Option<String> {
+    let mut groups = current.task_groups.values();
+    let is_waiting = current.status == "running"
+        && current.status_description.contains("manual promotion")
+        && groups.all(|group| group.healthy_allocs >= group.desired_canaries);
+    is_waiting.then(|| {
+        let job = JobRef { id: current.job_id.clone(), namespace: current.namespace.clone() };
+        format!("hint: the canaries are healthy; continue with {}", command("promote", &job))
+    })
+}
+
 /// Monitors deployment `id` until it finishes, and returns its final state.
 async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<Deployment, Failure> {
     let context = "Error reading deployment";
@@ -232,7 +246,7 @@ async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<De
     let path = format!("/v1/deployment/{}", escape(id));
     let allocs_path = format!("/v1/deployment/allocations/{}", escape(id));
     let (mut index, mut allocs_index) = (0, 0);
-    let mut printed = String::new();
+    let (mut printed, mut has_hinted) = (String::new(), false);
     let (mut reporter, mut awaited) = (FailureReporter::default(), Vec::<String>::new());
     loop {
         let allocs = watch(client, &allocs_path, ALL_NAMESPACES, &mut allocs_index, context);
@@ -261,6 +275,10 @@ async fn watch_deployment(client: &Client, id: &str, verbose: bool) -> Result<De
         if detail != printed {
             output::line(format!("    \n{}\n{detail}", now()));
             printed = detail;
+        }
+        if !has_hinted && let Some(hint) = promotion_hint(&current) {
+            output::note(hint);
+            has_hinted = true;
         }
         match current.status.as_str() {
             "successful" => return Ok(current),
@@ -308,4 +326,27 @@ pub(super) fn metric(metric: &AllocMetric, indent: &str) -> String {
         lines.push(format!("Dimension \"{dimension}\" exhausted on {count} nodes"));
     }
     lines.iter().map(|line| format!("{indent}* {line}")).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cli::request::decode;
+
+    #[test]
+    fn promotion_is_suggested_once_the_canaries_are_healthy() {
+        let hint = |healthy: u8| {
+            let current = json!({
+                "JobID": "web",
+                "Status": "running",
+                "StatusDescription": "Deployment is running but requires manual promotion",
+                "TaskGroups": { "web": { "DesiredCanaries": 1, "HealthyAllocs": healthy } },
+            });
+            promotion_hint(&decode::<Deployment>(current).unwrap())
+        };
+        assert_eq!(hint(0), None);
+        assert!(hint(1).unwrap().ends_with("`stead job promote web`"));
+    }
 }
