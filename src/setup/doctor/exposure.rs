@@ -1,6 +1,6 @@
 //! Lists the ports that the internet can reach.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use stead_client::journal;
@@ -93,16 +93,16 @@ fn agent_ports(
 fn job_ports(config: &Config) -> BTreeMap<u16, String> {
     let journal = config.client.as_ref().map(|client| client.node.state_dir.join("client.db"));
     let recovered = journal.and_then(|path| journal::inspect(&path)).unwrap_or_default();
-    let mut ports: BTreeMap<u16, String> = BTreeMap::new();
+    let mut ports: BTreeMap<u16, BTreeSet<String>> = BTreeMap::new();
     for (row, _) in recovered.allocs.values().filter(|(row, _)| !row.ended) {
         for port in &row.alloc.allocated_resources.shared.ports {
             let name = format!("port `{}` of job `{}`", port.label, row.alloc.job_id);
             // Jobs can use the same number in different host networks.
-            let names = ports.entry(port.value).or_default();
-            *names = if names.is_empty() { name } else { format!("{names} or {name}") };
+            ports.entry(port.value).or_default().insert(name);
         }
     }
-    ports
+    let either = |names: BTreeSet<String>| names.into_iter().collect::<Vec<_>>().join(" or ");
+    ports.into_iter().map(|(number, names)| (number, either(names))).collect()
 }
 
 fn other_owner(number: u16, port: &PublicPort) -> String {
