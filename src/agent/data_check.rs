@@ -80,7 +80,8 @@ pub(crate) fn check_all(config: &Config) -> Vec<FileProblem> {
         let path = client.node.state_dir.join("client.db");
         if let Err(cause) = disk::check_integrity(&path) {
             let steps = format!(
-                "{}, then start the agent; it restarts this node's tasks, and volumes are kept",
+                "{}, then start the agent; it restarts this node's tasks and deletes their \
+                 allocation directories and logs; volumes are kept",
                 move_aside(&path)
             );
             let problem = FileProblem::severe(path, format!("is damaged: {cause}"), &steps);
@@ -221,7 +222,8 @@ fn missing_files(config: &Config) -> Vec<FileProblem> {
             ["client.db", "client-id", "secret-id"].map(|name| directory.join(name));
         let has_journal = !disk::is_missing_or_empty(&journal);
         if !has_journal && id.exists() {
-            let steps = "none needed: the agent restarts this node's tasks, and volumes are kept";
+            let steps = "none needed: the agent restarts this node's tasks and deletes their \
+                         allocation directories and logs; volumes are kept";
             problems.push(FileProblem::minor(journal, "is missing or empty", steps));
         }
         if has_journal && !id.exists() {
