@@ -46,14 +46,17 @@ pub(super) fn supervise(mut supervised: Supervised) -> io::Result<()> {
     let children =
         SignalFd::with_flags(&sigchld(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let mut buffer = [0_u8; 16 * 1024];
-    let exit_status = watch(&mut supervised, &children, &mut buffer);
-    finish(supervised, exit_status, &mut buffer)
+    let mut tails = Vec::new();
+    let exit_status = watch(&mut supervised, &children, &mut buffer, &mut tails);
+    finish(supervised, exit_status, &mut buffer, tails)
 }
 
+/// Copies output until the task exits. Adds the last output of each closed stream to `tails`.
 fn watch(
     supervised: &mut Supervised,
     children: &SignalFd,
     buffer: &mut [u8],
+    tails: &mut Vec<Vec<u8>>,
 ) -> Option<ExitStatus> {
     let mut deadline = supervised.state_dir.deadline().ok();
     let mut mirror = MountMirror::open(&supervised.state_dir);
@@ -106,6 +109,9 @@ fn watch(
         supervised.streams.pumps.retain_mut(|pump| {
             let is_open = !ready.get(at).copied().unwrap_or(false) || pump.copy_once(buffer);
             at += 1;
+            if !is_open {
+                tails.push(std::mem::take(&mut pump.tail));
+            }
             is_open
         });
     }
@@ -139,6 +145,7 @@ fn finish(
     mut supervised: Supervised,
     exit_status: Option<ExitStatus>,
     buffer: &mut [u8],
+    mut tails: Vec<Vec<u8>>,
 ) -> io::Result<()> {
     let finished_at = unix_nanos();
     // Kill remaining processes first, so that nothing writes after the drain.
@@ -146,9 +153,10 @@ fn finish(
     let _ = reap(0);
     for pump in &mut supervised.streams.pumps {
         pump.drain(buffer);
+        tails.push(std::mem::take(&mut pump.tail));
     }
     let oom_kills = supervised.cgroup.oom_kills();
-    let notes = ExitNotes { oom_kills, hint: failure_hint(&supervised, exit_status) };
+    let notes = ExitNotes { oom_kills, hint: failure_hint(&supervised, exit_status, &tails) };
     if notes != ExitNotes::default() {
         // The exit status matters more.
         drop(supervised.state_dir.write_exit_notes(&notes));
@@ -162,10 +170,13 @@ fn finish(
     supervised.cgroup.remove()
 }
 
-fn failure_hint(supervised: &Supervised, exit_status: Option<ExitStatus>) -> Option<String> {
+fn failure_hint(
+    supervised: &Supervised,
+    exit_status: Option<ExitStatus>,
+    tails: &[Vec<u8>],
+) -> Option<String> {
     let Some(ExitStatus::Exited(code)) = exit_status else { return None };
-    let mut outputs = supervised.streams.pumps.iter();
-    let hint = outputs.find_map(|pump| diagnosis::net_raw_hint(code, &pump.tail))?;
+    let hint = tails.iter().find_map(|tail| diagnosis::net_raw_hint(code, tail))?;
     let Workload::Container(plan) = supervised.state_dir.task().ok()?.workload else { return None };
     plan.capabilities.iter().all(|cap| cap != "CAP_NET_RAW").then_some(hint)
 }
