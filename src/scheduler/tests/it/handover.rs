@@ -69,7 +69,7 @@ fn deployment(harness: &mut Harness) -> &mut Deployment {
 
 fn report_pulled(harness: &mut Harness, id: &AllocId) {
     harness.change(id, |alloc| {
-        alloc.handover.as_mut().expect("a handover").phase = HandoverPhase::Pulled
+        alloc.handover.as_mut().expect("a handover").phase = HandoverPhase::Pulled;
     });
 }
 
