@@ -48,7 +48,7 @@ fn texts(value: &Value, fuel: &mut Fuel) -> Result<Vec<String>, String> {
     collect_texts(items.iter().filter(|item| !item.is_nil()).map(|item| charged(item, fuel)))
 }
 
-/// Like [`stringify`], for a string that the function does not return and is not charged for.
+/// Like [`stringify()`], for a string that the function does not return and is not charged for.
 fn charged(value: &Value, fuel: &mut Fuel) -> Result<String, String> {
     let text = stringify(value)?;
     fuel.spend(text.len() / 16)?;
