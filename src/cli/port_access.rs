@@ -134,6 +134,6 @@ fn ports<'a>(networks: impl Iterator<Item = &'a NetworkResource>) -> Vec<(&'a Po
 }
 
 fn is_bridged(group: &TaskGroup) -> bool {
-    let mode = group.networks.first().map_or("", |network| network.mode.as_str());
+    let mode = group.network_mode();
     mode == "bridge" || group.tasks.iter().all(|task| task.is_bridged(mode))
 }

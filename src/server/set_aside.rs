@@ -29,6 +29,7 @@ use stead_model::{
 use stead_scheduler::reconcile::reason;
 use stead_scheduler::{Input, Outcome, limits};
 use stead_state::{Operation, State};
+use stead_sys::crash::panic_message;
 
 /// Number of marked attempts that must end the process before the job is set aside. One could be a
 /// power cut.
@@ -45,11 +46,8 @@ pub(crate) fn schedule(input: &Input<'_>, now: Timestamp) -> Result<Outcome, Str
 
 fn without_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     // The scheduler changes nothing but its own result, so unwinding leaves no broken state.
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
-        let text = panic.downcast_ref::<&str>().copied();
-        let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-        format!("the scheduler panicked: {}", text.unwrap_or("no message"))
-    })
+    catch_unwind(AssertUnwindSafe(work))
+        .map_err(|panic| format!("the scheduler panicked: {}", panic_message(&*panic)))
 }
 
 /// Returns the job's most recently processed evaluation, if it set the job aside.
