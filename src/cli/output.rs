@@ -1,7 +1,7 @@
 //! All terminal output of the CLI. Data goes to stdout, and diagnostics to stderr.
 //!
 //! Names, metadata and events come from other users, so [`line()`] and [`note`] escape control
-//! characters. [`raw`] is for content that the user asked for, such as logs.
+//! characters. [`raw`] writes requested content, such as logs, unchanged.
 //!
 //! A failed write to stdout does not interrupt a command that changes something. It is recorded,
 //! and [`finish`] reports it. A closed pipe is not a failure.

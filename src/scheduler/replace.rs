@@ -254,7 +254,7 @@ fn canary_ports(group: &TaskGroup) -> Vec<Port> {
         label: format!("{}{CANARY_PORT_SUFFIX}", port.label),
         value: 0,
         to: if port.to > 0 { port.to } else { port.value },
-        // The job asked to publish the static port to the internet, not this one.
+        // Only the static port is public; the canary's temporary port stays private.
         host_network: if port.host_network == "public" {
             "default".to_owned()
         } else {

@@ -73,7 +73,7 @@ pub(crate) fn earlier_cause(state: &State, eval: &Evaluation) -> Option<String> 
 
 /// Returns the operation that finishes `eval` without the scheduler. It stops the allocations of a
 /// stopped or purged job. For any other job it fails the evaluation with `cause`, and stops only
-/// the allocations that a drain or an operator has asked to stop.
+/// the allocations that a drain or an operator has marked for stopping.
 pub(crate) fn fallback(state: &State, eval: &Evaluation, cause: &str, now: Timestamp) -> Operation {
     let key = eval.job_key();
     let job = state.job(&key).filter(|job| !job.is_stopped());

@@ -181,7 +181,7 @@ mod tests {
         if depth == u64::MAX { 0 } else { overflow(depth + 1) + frame[1] }
     }
 
-    /// Crashes this process as `how` says.
+    /// Crashes this process with the fault named by `how`.
     fn crash(how: &str, log: &Path) {
         setrlimit(Resource::RLIMIT_CORE, 0, 0).unwrap();
         let scope = Scope::new(Some(CrashLog::open(log).unwrap()), "guilty", Arc::default());

@@ -1,7 +1,7 @@
 //! Bind sources and devices that do not exist.
 //!
-//! As in Docker, `volumes` creates a missing source as a directory. That is how a new data
-//! directory comes to exist, so it is reported only if an empty directory cannot be what was meant.
+//! As in Docker, `volumes` creates a missing source as a directory. This is normal for a new
+//! data directory, so a missing source is reported only if an empty directory would be an error.
 //!
 //! Pure: no I/O, clock or randomness.
 

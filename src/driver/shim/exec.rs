@@ -104,7 +104,7 @@ fn exec_on_host(task: &Task, plan: &ProcessPlan, request: &ExecRequest) -> Resul
         fchown(&stdio.stdout, Some(Uid::from_raw(user.uid)), None)
             .map_err(|errno| failed_to("change the owner of the terminal")(errno.into()))?;
     }
-    // The caller already says that the exec failed.
+    // The caller's error message already has this prefix.
     let pid = spawn::spawn(&plan, &context, &cgroup, stdio)
         .map_err(|reason| reason.trim_start_matches("failed to execute ").to_owned())?;
     Ok(Command { pid, ..helper_ends })

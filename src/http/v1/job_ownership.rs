@@ -1,4 +1,4 @@
-//! Keeps a submitted job from taking what belongs to the servers, to another job or to the node:
+//! Checks a submitted job for server-owned fields and for access that needs permission:
 //! the fields of a child job, another job's variable paths, and images at host paths.
 //!
 //! Pure: no I/O, clock or randomness.
