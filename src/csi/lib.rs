@@ -1,0 +1,1 @@
+//! A gRPC client for Container Storage Interface (CSI) plugins.
