@@ -14,8 +14,12 @@ use super::service::Service;
 use super::time::Nanos;
 use super::volume::VolumeMount;
 
-/// The built-in drivers. `docker` is an alias of `container` for Nomad jobs.
+/// The built-in drivers other than `podman`. Use [`is_built_in_driver`] to test a name.
 pub const DRIVERS: [&str; 5] = ["container", "docker", "exec", "raw_exec", "mock_driver"];
+
+/// The names of the container driver. `docker` and `podman` exist for Nomad jobs, and `podman` has
+/// its own option names.
+pub const CONTAINER_DRIVERS: [&str; 3] = ["container", "docker", "podman"];
 
 /// A workload that a driver runs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -104,11 +108,16 @@ impl Task {
         self.lifecycle.is_none()
     }
 
+    /// Whether the task runs an image, under any name of the container driver.
+    pub fn is_container(&self) -> bool {
+        is_container_driver(&self.driver)
+    }
+
     /// Whether the task gets its own bridged network in a group with network `mode`. As in Nomad, a
     /// `docker` task is bridged even in a host-mode group unless it sets another `network_mode`.
     pub fn is_bridged(&self, mode: &str) -> bool {
         let may_bridge = match self.driver.as_str() {
-            "docker" => matches!(mode, "" | "host"),
+            "docker" | "podman" => matches!(mode, "" | "host"),
             "container" => mode.is_empty(),
             _ => false,
         };
@@ -147,7 +156,17 @@ pub fn secret_references(text: &str) -> impl Iterator<Item = &str> {
 
 /// Resolves a driver alias to its canonical name.
 pub fn canonical_driver(name: &str) -> &str {
-    if name == "docker" { "container" } else { name }
+    if is_container_driver(name) { "container" } else { name }
+}
+
+/// Whether `name` is one of [`CONTAINER_DRIVERS`].
+pub fn is_container_driver(name: &str) -> bool {
+    CONTAINER_DRIVERS.contains(&name)
+}
+
+/// Whether stead has a driver with this name.
+pub fn is_built_in_driver(name: &str) -> bool {
+    DRIVERS.contains(&name) || is_container_driver(name)
 }
 
 /// A task's `lifecycle` block.
