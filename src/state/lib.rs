@@ -36,6 +36,7 @@ mod event;
 mod index;
 mod key;
 mod read;
+pub mod records;
 pub mod restore;
 mod row;
 mod tables;

@@ -11,6 +11,7 @@ pub(crate) mod identity;
 pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod operator;
+mod records;
 mod root_keys;
 mod rsa_keys;
 mod services;
