@@ -10,6 +10,7 @@
 //! allocation whose row is durable before its first step can therefore be resumed or cleaned up
 //! after a crash at any step.
 
+mod records;
 mod row;
 
 use std::collections::BTreeMap;
@@ -69,6 +70,8 @@ impl JournalError {
 enum Key {
     Alloc(String),
     Task(String, String),
+    /// Kind and key.
+    Record(String, String),
 }
 
 /// An encoded row, or `None` to delete it.
@@ -79,6 +82,8 @@ type Waiter = oneshot::Sender<Result<(), JournalError>>;
 #[derive(Debug, Default)]
 struct Pending {
     rows: BTreeMap<Key, Value>,
+    /// The latest version of every record, written or not.
+    records: records::Records,
     waiters: Vec<Waiter>,
     closed: bool,
 }
@@ -150,6 +155,7 @@ impl Journal {
         }
         let recovered = read(&connection).map_err(failed("read"))?;
         let shared = Arc::new(Shared::default());
+        shared.lock().records = records::read(&connection).map_err(failed("read"))?;
         let writer = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("journal".to_owned())
@@ -174,6 +180,14 @@ impl Journal {
 
     fn enqueue(&self, entries: Vec<Entry<'_>>, waiter: Option<Waiter>) -> Result<(), JournalError> {
         let rows = entries.into_iter().map(Entry::encode).collect::<Result<Vec<_>, _>>()?;
+        self.enqueue_rows(rows, waiter)
+    }
+
+    fn enqueue_rows(
+        &self,
+        rows: Vec<(Key, Value)>,
+        waiter: Option<Waiter>,
+    ) -> Result<(), JournalError> {
         let mut pending = self.shared.lock();
         if pending.closed {
             return Err(JournalError::Closed);
@@ -181,6 +195,13 @@ impl Journal {
         for (key, value) in rows {
             if let (Key::Alloc(id), None) = (&key, &value) {
                 pending.rows.retain(|key, _| !matches!(key, Key::Task(alloc, _) if alloc == id));
+            }
+            if let Key::Record(kind, name) = &key {
+                let id = (kind.clone(), name.clone());
+                match &value {
+                    Some(body) => pending.records.insert(id, body.clone()),
+                    None => pending.records.remove(&id),
+                };
             }
             pending.rows.insert(key, value);
         }
@@ -210,6 +231,10 @@ fn prepare(connection: &Connection) -> rusqlite::Result<()> {
          CREATE TABLE IF NOT EXISTS task (
              alloc TEXT NOT NULL, name TEXT NOT NULL, body TEXT NOT NULL,
              PRIMARY KEY (alloc, name)
+         ) WITHOUT ROWID;
+         CREATE TABLE IF NOT EXISTS record (
+             kind TEXT NOT NULL, key TEXT NOT NULL, body TEXT NOT NULL,
+             PRIMARY KEY (kind, key)
          ) WITHOUT ROWID;",
     )
 }
@@ -296,6 +321,14 @@ fn write(connection: &mut Connection, rows: &BTreeMap<Key, Value>) -> rusqlite::
             (Key::Task(id, name), None) => transaction
                 .prepare_cached("DELETE FROM task WHERE alloc = ?1 AND name = ?2")?
                 .execute(params![id, name])?,
+            (Key::Record(kind, key), Some(body)) => transaction
+                .prepare_cached(
+                    "INSERT OR REPLACE INTO record (kind, key, body) VALUES (?1, ?2, ?3)",
+                )?
+                .execute(params![kind, key, body])?,
+            (Key::Record(kind, key), None) => transaction
+                .prepare_cached("DELETE FROM record WHERE kind = ?1 AND key = ?2")?
+                .execute(params![kind, key])?,
         };
     }
     transaction.commit()

@@ -70,3 +70,19 @@ fn corrupt_rows_are_reported_and_the_rest_is_loaded() {
     assert_eq!(recovered.damaged.len(), 2);
     assert_eq!(recovered.allocs.len(), 1);
 }
+
+#[tokio::test]
+async fn records_survive_a_restart_and_are_listed_by_kind() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("client.db");
+    let (journal, writer, _) = Journal::open(&path).unwrap();
+    journal.note_record("volume", "a", &1).unwrap();
+    journal.put_record("volume", "b", &2).await.unwrap();
+    journal.put_record("volumes", "c", &3).await.unwrap();
+    journal.remove_record("volume", "b").await.unwrap();
+    assert_eq!(journal.record::<u8>("volume", "b"), None);
+    writer.close();
+    let (journal, _writer, _) = Journal::open(&path).unwrap();
+    assert_eq!(journal.records::<u8>("volume"), [("a".to_owned(), 1)].into());
+    assert_eq!(journal.record::<u8>("volumes", "c"), Some(3));
+}

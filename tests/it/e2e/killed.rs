@@ -69,7 +69,7 @@ impl CommitCounter {
 
 /// Runs `act`, and kills the agent after `step` commits or once `is_done` holds. Returns whether
 /// `step` commits were reached.
-fn killed_at(
+pub(crate) fn killed_at(
     agent: &mut Agent,
     step: usize,
     act: impl FnOnce(&Agent),
@@ -96,7 +96,7 @@ fn killed_at(
 }
 
 /// Returns the processes whose last argument is `word`.
-fn processes(word: &str) -> BTreeSet<String> {
+pub(crate) fn processes(word: &str) -> BTreeSet<String> {
     let all = std::fs::read_dir("/proc").unwrap().map(|entry| entry.unwrap().path());
     let is_it = |dir: &Path| {
         let line = std::fs::read(dir.join("cmdline")).unwrap_or_default();
@@ -108,7 +108,7 @@ fn processes(word: &str) -> BTreeSet<String> {
 }
 
 /// Returns the mounts, files and cgroups whose names contain the allocation ID.
-fn traces(agent: &Agent, alloc: &str) -> Vec<String> {
+pub(crate) fn traces(agent: &Agent, alloc: &str) -> Vec<String> {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
     let mounts = mounts.lines().filter(|line| line.contains(alloc)).map(str::to_owned);
     let places = ["/run".as_ref(), "/sys/fs/cgroup".as_ref(), agent.dir()];
