@@ -5,9 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::{WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
+use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
 use stead_sys::error;
@@ -115,6 +117,21 @@ impl Upstream for LocalUpstream {
         known: Vec<IpAddr>,
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
         async move { Ok(peers(&self.server, &known).await) }.boxed()
+    }
+
+    fn volume_call(
+        &self,
+        node: &NodeId,
+        call: ServerCall,
+    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
+        let node = node.clone();
+        async move {
+            if let Some(leader) = self.leader() {
+                return leader.volume_call(&node, call).await;
+            }
+            self.server.serve_node_call(&node, call).await.map_err(|error| upstream_error(&error))
+        }
+        .boxed()
     }
 
     fn update(

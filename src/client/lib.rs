@@ -14,6 +14,7 @@
 //! - `AllocSupervisor` owns one runner per allocation, which owns one runner per task. Runners
 //!   receive commands through bounded mailboxes and publish their status through watch channels.
 //! - `PendingUpdates` sends status updates to the servers in batches.
+//! - `server_calls` runs the leader's calls about storage.
 //! - `Resolver` serves DNS for services.
 //! - `image_gc` removes unused images, and `cores` keeps tasks off reserved cores.
 //!
@@ -57,6 +58,7 @@ mod reserved_cores;
 mod resolver;
 pub mod restrictions;
 mod run;
+mod server_calls;
 pub mod status;
 pub mod task;
 pub mod template;
@@ -398,5 +400,6 @@ fn spawn_server_sync(
     let watching =
         desired::watch_desired(Arc::clone(client), upstream, registered.clone(), desired, stop());
     tasks.spawn("alloc watch", watching);
+    server_calls::spawn(client, registered.clone(), tasks);
     registered
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 pub use stead_model::lease::Lease;
+use stead_model::volume_call::ServerCall;
 use stead_model::{
     AllocId, Allocation, Index, Node, NodeId, ServiceKey, ServiceRegistration, Variable,
     VariableKey, VariableMetadata,
@@ -62,6 +64,16 @@ pub trait Upstream: Debug + Send + Sync {
         _known: Vec<IpAddr>,
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Makes a call about storage to the leader. By default, the servers support none.
+    fn volume_call(
+        &self,
+        _node: &NodeId,
+        _call: ServerCall,
+    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
+        let reason = "volume calls are not supported".to_owned();
+        Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
     /// Uploads allocation statuses. The servers read only the fields that the client owns.

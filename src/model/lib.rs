@@ -57,6 +57,7 @@ pub mod time;
 pub mod usage;
 pub mod variable;
 pub mod volume;
+pub mod volume_call;
 pub mod volume_claim;
 
 pub use allocation::{Allocation, ClientStatus, DesiredStatus, TaskEvent, TaskState};

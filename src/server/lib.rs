@@ -16,6 +16,7 @@
 //!   `runner.rs` that acts.
 //! - `secrets/`: the keyring for variables and workload identities.
 //! - `management_token.rs`: the derived management token and its file.
+//! - `node_calls.rs`: calls about storage between the leader and the nodes.
 //! - `restore.rs`: replaces the state with a snapshot while the loops are paused.
 //! - `revive.rs`: retries a failed job that is registered again unchanged.
 //! - `set_aside.rs`: keeps a job that crashes the scheduler from stopping the agent.
@@ -38,6 +39,7 @@ mod endpoint;
 mod error;
 pub mod leader;
 mod management_token;
+mod node_calls;
 mod propose;
 mod purge;
 mod restore;
@@ -99,6 +101,7 @@ struct Inner {
     /// Mailboxes of the leader's loops. Set only on the leader.
     loops: Mutex<Option<Arc<Loops>>>,
     node_sets: NodeSets,
+    calls: node_calls::PendingCalls,
     /// Requests to pause the loops.
     pauses: mpsc::Sender<Pause>,
     /// Allows one RSA key generation at a time.
@@ -117,6 +120,7 @@ impl Server {
             tasks: TaskSet::new("server", stop),
             loops: Mutex::new(None),
             node_sets: NodeSets::default(),
+            calls: node_calls::PendingCalls::default(),
             pauses,
             rsa_generation: Arc::new(Semaphore::new(1)),
         };

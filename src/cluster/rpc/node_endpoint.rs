@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::WatchQuery;
+use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
@@ -96,6 +97,13 @@ pub(in crate::cluster) struct PeersRequest {
     pub known: Vec<IpAddr>,
 }
 
+/// A call about storage.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::cluster) struct VolumeRequest {
+    pub proof: NodeCredentials,
+    pub call: ServerCall,
+}
+
 /// Allocation status updates.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct UpdateAllocsRequest {
@@ -169,6 +177,12 @@ pub(in crate::cluster) async fn handle(
             let PeersRequest { proof: credentials, known } = decode(body)?;
             authenticate(server, &credentials)?;
             encode(&peers(server, &known).await)
+        }
+        "volume" => {
+            let VolumeRequest { proof: credentials, call } = decode(body)?;
+            authenticate(server, &credentials)?;
+            let result = server.serve_node_call(&credentials.node, call).await;
+            encode(&result.map_err(|error| rpc_error(&error))?)
         }
         "update" => {
             let UpdateAllocsRequest { proof: credentials, allocs } = decode(body)?;

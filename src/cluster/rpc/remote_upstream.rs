@@ -8,16 +8,18 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
 use stead_client::upstream::{WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
+use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch};
 use stead_sys::error::ErrorKind;
 
 use super::node_endpoint::{
     GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials, PeersRequest,
-    RegisterRequest, UpdateAllocsRequest, WatchRequest,
+    RegisterRequest, UpdateAllocsRequest, VolumeRequest, WatchRequest,
 };
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
@@ -149,6 +151,16 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
         let request = PeersRequest { proof: self.credentials(node), known };
         async move { self.call("/node/peers", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    }
+
+    fn volume_call(
+        &self,
+        node: &NodeId,
+        call: ServerCall,
+    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
+        let request = VolumeRequest { proof: self.credentials(node), call };
+        // A poll blocks, and other calls may wait for a storage plugin.
+        async move { self.call("/node/volume", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn update(
