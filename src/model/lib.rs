@@ -22,6 +22,7 @@ pub mod constraint;
 pub mod cow_vec;
 pub mod cpuset;
 pub mod cron;
+pub mod csi;
 pub mod deployment;
 pub mod duration;
 pub mod evaluation;
