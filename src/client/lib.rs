@@ -35,6 +35,7 @@ pub mod context;
 mod cores;
 mod crash;
 mod desired;
+pub mod device;
 pub mod discovery;
 pub mod dns_standby;
 pub mod endpoint;

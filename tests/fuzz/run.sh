@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|registry|template|text|unpack [SECONDS]
+# Fuzzes one target with libFuzzer, on the stable compiler: run.sh jobspec|api|dns|host_files|registry|template|text|unpack [SECONDS]
 # The corpus is stored in $STEAD_FUZZ_DIR (default target/fuzz), and failing inputs below its found/.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -54,10 +54,22 @@ for table in oracle.glob("*.json"):
 END
 }
 
+# One seed for each format, after the byte that selects it.
+host_files() {
+  printf '\0%s\n' 'cdiVersion: 0.7.0
+kind: nvidia.com/gpu
+devices: [{name: "0", containerEdits: {deviceNodes: [{path: /dev/a, hostPath: /dev/b, permissions: rw}], additionalGids: [44]}}]
+containerEdits:
+  env: [A=b]
+  mounts: [{hostPath: /a, containerPath: /b, type: bind, options: [ro]}]
+  hooks: [{hookName: createContainer, path: /nvidia-ctk, args: [nvidia-ctk, hook, create-symlinks, --link, "a::/b"]}]' >"$corpus/cdi"
+}
+
 case $target in
   jobspec) find examples src/jobspec tests "$conformance/jobspec" -name '*.hcl' -exec cp -t "$corpus" {} + || true ;;
   api) find "$conformance/jobspec" "$conformance/plan" -name '*.json' -size -64k -exec cp --backup=numbered -t "$corpus" {} + || true ;;
   dns) questions ;;
+  host_files) host_files ;;
   registry) echo '{"auths":{"docker.io":{"auth":"dTpw"}},"credHelpers":{"a":"b"},"credsStore":"c"}' >"$corpus/config" ;;
   template) templates ;;
   text) printf '\xef\xbb\xbf# note\r\nexport A="\\u00e9" # note\r\nB=x\r\n' >"$corpus/env" ;;

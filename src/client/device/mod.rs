@@ -1,0 +1,3 @@
+//! GPUs and other devices of this node.
+
+pub mod cdi;
