@@ -137,11 +137,11 @@ mod tests {
     fn interpolation_hides_only_the_errors_of_its_own_value() {
         let mut config = json!({"image": "x", "work_dir": "${meta.dir}", "volumes": ["${V}"]});
         assert_eq!(errors(&config, &Settings::permissive()), [""; 0]);
-        config["volumes"] = json!(["${V}", "/a:/a:rshared"]);
+        config["volumes"] = json!(["${V}", "/a:/a:rshare"]);
         config["runtime"] = "nvidia".into();
         config["prots"] = json!(["${P}"]);
         let found = errors(&config, &Settings::permissive());
-        for expected in ["shared propagation", "`nvidia`", "`prots`"] {
+        for expected in ["invalid mount option", "`nvidia`", "`prots`"] {
             assert_eq!(
                 found.iter().filter(|error| error.contains(expected)).count(),
                 1,

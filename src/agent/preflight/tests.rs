@@ -145,7 +145,7 @@ const UNAVAILABLE: &str = r#"
     group    | network { mode = "cni/macvlan" } | stead runs no CNI plugins
     config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | invalid value `macvlan`
     group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky
-    config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshared"] | shared propagation
+    config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshare"] | invalid mount option
     config   | runtime = "nvidia";;args = ["${NOMAD_PORT_a}"] | runtime `nvidia`
     task     | resources {;;device "nvidia/gpu" {};;} | device (no node will fit
     job      | constraint {;;attribute = "${attr.consul.datacenter}";;value = "dc1";;} | no node has this attribute

@@ -26,7 +26,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::{Mode, fchmod, fstat, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use stead_model::{AllocId, Task, TaskGroup};
-use stead_sys::remove_tree;
+use stead_sys::{mount_table, remove_tree};
 
 /// The directories of one allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -169,12 +169,25 @@ impl AllocDir {
         if self.unmount_usual().is_ok() && remove_tree::remove(&self.root).is_ok() {
             return Ok(());
         }
-        let failed = |source| DirError { path: self.root.clone(), doing: "list mounts", source };
-        for point in mounts_below(&self.root).map_err(failed)? {
-            unmount(&point)?;
-        }
+        self.unmount_all()?;
         let failed = |source| DirError { path: self.root.clone(), doing: "remove", source };
         remove_tree::remove(&self.root).map_err(failed)
+    }
+
+    /// Unmounts everything under the directory, including the mounts that tasks propagated to it.
+    pub(crate) fn unmount_all(&self) -> Result<(), DirError> {
+        let failed = |source| DirError { path: self.root.clone(), doing: "list mounts", source };
+        let points = mounts_below(&self.root).map_err(failed)?;
+        for point in &points {
+            // A task may have bound a shared host directory here. Unmounting under that bind would
+            // also unmount the host's own mounts. A mount that cannot be opened is hidden by another.
+            if let Ok(opened) = mount_table::open_without_symlinks(point) {
+                let (path, none) = (mount_table::fd_path(&opened), None::<&str>);
+                let flags = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
+                mount(none, &path, none, flags, none).unwrap_or_default();
+            }
+        }
+        points.iter().try_for_each(|point| unmount(point))
     }
 
     /// Unmounts what [`Self::build`] and [`Self::build_private`] mount.
@@ -262,39 +275,9 @@ fn mounts_below(root: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         found => found?,
     };
-    // Other mount points on the host may not be valid UTF-8.
-    let table = std::fs::read("/proc/self/mountinfo")?;
-    let table = String::from_utf8_lossy(&table);
-    let mut found: Vec<PathBuf> = table
-        .lines()
-        .filter_map(|line| line.split(' ').nth(4))
-        .map(|point| PathBuf::from(unescaped(point)))
-        .filter(|point| point.starts_with(&root) && *point != root)
-        .collect();
-    found.sort();
-    found.reverse();
+    let mut found = mount_table::points_under(&root)?;
+    found.retain(|point| *point != root);
     Ok(found)
-}
-
-/// Decodes the octal escapes, such as `\040`, that proc(5) uses in mount points.
-fn unescaped(text: &str) -> String {
-    let mut plain = Vec::with_capacity(text.len());
-    let mut bytes = text.as_bytes();
-    while let Some((first, rest)) = bytes.split_first() {
-        let octal = rest
-            .get(..3)
-            .filter(|_| *first == b'\\')
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        if let Some(byte) = octal {
-            plain.push(byte);
-            bytes = rest.get(3..).unwrap_or_default();
-        } else {
-            plain.push(*first);
-            bytes = rest;
-        }
-    }
-    String::from_utf8_lossy(&plain).into_owned()
 }
 
 fn build_task(root: &OwnedFd, task: &Task) -> io::Result<()> {
@@ -446,10 +429,5 @@ mod tests {
         stead_testkit::deep_tree::create(&dir.root().join("main/local"));
         dir.remove().unwrap();
         assert!(!dir.exists());
-    }
-
-    #[test]
-    fn mount_point_escapes_are_decoded() {
-        assert_eq!(unescaped(r"/a\040b\134"), r"/a b\");
     }
 }

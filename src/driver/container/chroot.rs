@@ -60,6 +60,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
             }
         }
     }
+    flags.extend(settings.allow_privileged.then_some(ContainerFlag::RawDevices));
     let (add, drop) = (keys.strings("cap_add")?, keys.strings("cap_drop")?);
     let request =
         CapabilityRequest { driver: DRIVER, add: &add, drop: &drop, allowed: &settings.allow_caps };

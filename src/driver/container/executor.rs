@@ -20,6 +20,7 @@ use stead_sys::fs::{Resolve, make_dirs, open_in_root};
 
 use super::dev_mount::DevMount;
 use super::plan::Root;
+use super::shared_mounts::SharedMount;
 use super::{entrypoint, init, rootfs, seccomp_bpf, stdio};
 use crate::error::failed_to;
 use crate::shim::wire::TerminalSize;
@@ -49,6 +50,7 @@ pub(super) struct ContainerExecutor {
     /// Compiled seccomp filter. `None` runs unconfined.
     pub filter: Option<Vec<u8>>,
     pub dev_mount: Option<Rc<DevMount>>,
+    pub shared: Rc<[SharedMount]>,
 }
 
 /// Changes the spec so that libcontainer leaves the remaining steps to [`ContainerExecutor`].
@@ -92,6 +94,7 @@ impl ContainerExecutor {
         if let Some(dev_mount) = &self.dev_mount {
             dev_mount.attach()?;
         }
+        self.shared.iter().try_for_each(SharedMount::join)?;
         stdio::prepare(process, self.role).map_err(failed_to("set up the standard streams"))?;
         let work_dir = spec.annotations().as_ref().and_then(|all| all.get(WORK_DIR_ANNOTATION));
         if let Some(dir) = work_dir {

@@ -44,6 +44,7 @@ mod seccomp;
 pub(crate) mod seccomp_bpf;
 mod security_opt;
 pub(crate) mod setup;
+mod shared_mounts;
 mod spec;
 mod stdio;
 

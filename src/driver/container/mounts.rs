@@ -16,9 +16,6 @@ const MOUNT: Schema = Schema {
 const BIND: Schema = Schema { driver: DRIVER, known: &["propagation"], unsupported: &[] };
 const TMPFS: Schema = Schema { driver: DRIVER, known: &["size", "mode"], unsupported: &[] };
 
-const SHARED_UNSUPPORTED: &str = "shared propagation is not supported; mount on the host and use `rslave` to propagate it into \
- the container";
-
 /// Returns all mounts in a config. `host_paths` controls whether sources outside the allocation are
 /// allowed.
 pub(super) fn planned(
@@ -130,8 +127,8 @@ fn parse_propagation(propagation: &str) -> Result<MountPropagation, &'static str
     match propagation {
         "private" | "rprivate" => Ok(MountPropagation::Private),
         "slave" | "rslave" => Ok(MountPropagation::Slave),
-        "shared" | "rshared" => Err(SHARED_UNSUPPORTED),
-        _ => Err("invalid mount option: expected `ro`, `rw`, `rprivate` or `rslave`"),
+        "shared" | "rshared" => Ok(MountPropagation::Shared),
+        _ => Err("invalid mount option: expected `ro`, `rw`, `rprivate`, `rslave` or `rshared`"),
     }
 }
 

@@ -97,6 +97,8 @@ pub(crate) enum MountPropagation {
     /// `rslave`: they do.
     #[serde(rename = "Follows")]
     Slave,
+    /// `rshared`: they do, and the mounts of a privileged container appear on the host.
+    Shared,
 }
 
 /// Action when a mount's source does not exist.

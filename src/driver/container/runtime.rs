@@ -154,6 +154,7 @@ pub(crate) fn start(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Resul
         role: if plan.has(ContainerFlag::Init) { Role::Init } else { Role::Main },
         filter: filter(dir, plan)?,
         dev_mount: bundle.dev_mount.map(Rc::new),
+        shared: bundle.shared.into(),
     };
     let (builder, listener) = builder(dir, dir.join("oci"), stdio, executor)?;
     let mut container = builder
@@ -197,6 +198,7 @@ pub(crate) fn exec(
         role: Role::Exec(size),
         filter: filter(dir, plan)?,
         dev_mount: None,
+        shared: Vec::new().into(),
     };
     let process_spec = exec_process(main_process, args, env, matches!(stdio, Stdio::Terminal(_)));
     let json = serde_json::to_vec(&process_spec).map_err(|error| failed(error.into()))?;

@@ -17,6 +17,7 @@ use super::dev_mount::DevMount;
 use super::mount_mirror::{self, MirroredBind};
 use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Root, Source};
 use super::rootfs::{self, Access, MountpointKind};
+use super::shared_mounts::{self, SharedMount};
 use super::spec::{self, Bind, DeviceEnforcement, Input};
 use super::{caps, devices, etc_sources, image_volumes, runtime};
 use crate::cgroup::Cgroup;
@@ -36,6 +37,7 @@ pub(crate) struct Bundle {
     /// The task's state directory, which contains `memory/config.json`.
     pub dir: PathBuf,
     pub dev_mount: Option<DevMount>,
+    pub shared: Vec<SharedMount>,
 }
 
 /// Returns the container's cgroup limits.
@@ -72,7 +74,9 @@ pub(crate) fn prepare(
     context: &TaskContext,
     cgroup: &Cgroup,
 ) -> Result<Bundle, String> {
-    let (plan, state) = (&fit_to_host(plan, context)?, &context.dirs.state);
+    let mut plan = fit_to_host(plan, context)?;
+    let shared = shared_mounts::prepare(&mut plan, context)?;
+    let (plan, state) = (&plan, &context.dirs.state);
     rootfs::unshare_mounts().map_err(failed_to("create a mount namespace"))?;
     let devices = devices::planned(plan, context)?;
     let device_enforcement = devices::enforce(plan, cgroup, &devices);
@@ -125,7 +129,8 @@ pub(crate) fn prepare(
     })?;
     runtime::write_config(state, config).map_err(failed_to("write config.json"))?;
     let nested = targets.into_iter().filter(|target| target.starts_with(DEV)).collect();
-    Ok(Bundle { dir: state.clone(), dev_mount: binds.dev.map(|tree| DevMount { tree, nested }) })
+    let dev_mount = binds.dev.map(|tree| DevMount { tree, nested });
+    Ok(Bundle { dir: state.clone(), dev_mount, shared })
 }
 
 /// Adapts the plan to this process's capabilities and limits, which are reduced when the agent runs

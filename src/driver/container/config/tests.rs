@@ -84,8 +84,6 @@ fn docker_special_values_are_parsed() {
     }));
     assert_eq!(plan.entrypoint, Some(Vec::new()), "the image's entrypoint is cleared");
     assert_eq!(plan.extra_hosts[0].1, "host-gateway");
-    let shared = error_text(&json!({"image": "a", "volumes": ["local:/x:rshared"]}));
-    assert!(shared.contains("use `rslave` to propagate it into the container"), "{shared}");
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(super) fn linux(input: &Input<'_>) -> Linux {
         let paths = paths.iter().map(|path| (*path).to_owned());
         (!plan.has(ContainerFlag::Privileged)).then(|| paths.collect())
     };
-    let follows_host = input.binds.iter().any(|bind| bind.propagation == MountPropagation::Slave);
+    let follows_host = input.binds.iter().any(|bind| bind.propagation != MountPropagation::Private);
     let mut resources = LinuxResources::default();
     resources.set_devices(Some(device_rules(input)));
 
