@@ -10,6 +10,7 @@ mod cleanup;
 mod clients;
 mod completion;
 mod conformance;
+pub(crate) mod csi_plugin;
 mod damaged_files;
 mod data_order;
 mod error_messages;
