@@ -39,7 +39,9 @@ pub fn is_unconfined(group: &TaskGroup) -> bool {
 /// Whether a task is given a host device, which may not support two users.
 pub fn uses_devices(group: &TaskGroup) -> bool {
     let uses = |task: &Task| {
-        !task.resources.devices.is_empty() || task.config.iter().flat_map(device_paths).count() > 0
+        !task.resources.devices.is_empty()
+            || super::device::GpuSelection::of(task).is_some()
+            || task.config.iter().flat_map(device_paths).count() > 0
     };
     group.tasks.iter().any(uses)
 }

@@ -24,6 +24,7 @@ pub mod cpuset;
 pub mod cron;
 pub mod csi;
 pub mod deployment;
+pub mod device;
 pub mod duration;
 pub mod evaluation;
 pub mod event;

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
-use stead_model::node::NodeDevice;
 use stead_model::{Constraint, Job, Node, TaskGroup};
 
 use super::constraint::{ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
+use super::device::DeviceRequest;
 use super::input::NodeSet;
 
 /// The feasibility checks of one task group.
@@ -41,7 +41,7 @@ enum CheckKind {
         source: String,
         writable: bool,
     },
-    Device(String),
+    Device(Box<DeviceRequest>),
     /// A feature that this version does not implement, so no node passes. Running without it would
     /// do harm: a database without its volume would lose data.
     Unsupported,
@@ -95,9 +95,9 @@ impl Requirements {
             let label = format!("missing compatible host volumes: {}", volume.source);
             all.push(Check { label, kind });
         }
-        for device in group.tasks.iter().flat_map(|task| &task.resources.devices) {
-            let label = format!("missing devices: {}", device.name);
-            all.push(Check { label, kind: CheckKind::Device(device.name.clone()) });
+        for request in DeviceRequest::all(group) {
+            let label = format!("missing devices: {}", request.block.name);
+            all.push(Check { label, kind: CheckKind::Device(Box::new(request)) });
         }
         all.extend(
             unsupported_features(group).map(|label| Check { label, kind: CheckKind::Unsupported }),
@@ -155,11 +155,12 @@ impl Check {
             CheckKind::Constraint(constraint) => {
                 escapes_class(&constraint.left) || escapes_class(&constraint.right)
             }
+            // The instances of a device are not part of the class.
+            CheckKind::Device(_) => true,
             CheckKind::Driver(_)
             | CheckKind::NetworkMode(_)
             | CheckKind::HostNetwork(_)
             | CheckKind::HostVolume { .. }
-            | CheckKind::Device(_)
             | CheckKind::Unsupported => false,
         }
     }
@@ -177,32 +178,16 @@ impl Check {
                 .host_volumes
                 .get(source.as_str())
                 .is_some_and(|volume| !(*writable && volume.read_only)),
-            CheckKind::Device(name) => {
-                node.node_resources.devices.iter().any(|device| device_matches(device, name))
-            }
+            CheckKind::Device(request) => request.is_feasible(node, cache),
             CheckKind::Unsupported => false,
         }
     }
 }
 
-/// Whether `device` matches a request of the form `type`, `vendor/type` or `vendor/type/model`.
-fn device_matches(device: &NodeDevice, name: &str) -> bool {
-    let NodeDevice { vendor, kind, name: model, .. } = device;
-    match name.splitn(3, '/').collect::<Vec<_>>()[..] {
-        [wanted] => wanted == kind,
-        [wanted_vendor, wanted] => (wanted_vendor, wanted) == (vendor, kind),
-        [wanted_vendor, wanted, wanted_model] => {
-            (wanted_vendor, wanted, wanted_model) == (vendor, kind, model)
-        }
-        _ => false,
-    }
-}
-
-/// Whether `group` needs a device or an unsupported feature. A node that lacks it counts as a
+/// Whether `group` needs an unsupported feature. A node that lacks it counts as a
 /// placement failure, not as one that the job excludes.
 pub(crate) fn needs_special_resources(group: &TaskGroup) -> bool {
     unsupported_features(group).next().is_some()
-        || group.tasks.iter().any(|task| !task.resources.devices.is_empty())
 }
 
 /// Returns labels for the unsupported features that `group` needs.

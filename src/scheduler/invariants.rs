@@ -69,6 +69,17 @@ fn check_node_capacity(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<
         {
             problems.push(format!("node {id} lacks {shortage}"));
         }
+        let mut remaining = input.lookup.allocs_on(id);
+        remaining.retain(|alloc| stopped(outcome).all(|removed| removed.id != alloc.id));
+        let attach = |alloc: &Allocation| Allocation {
+            job: input.lookup.job_version(&alloc.job_key(), alloc.version()),
+            ..alloc.clone()
+        };
+        let new: Vec<Allocation> = allocs.iter().filter(fresh).map(attach).collect();
+        for alloc in &new {
+            let others = remaining.iter().map(|other| &**other).chain(&new);
+            problems.extend(stead_model::device::check_available(&node, alloc, others).err());
+        }
         for alloc in allocs.iter().filter(|alloc| alloc.node_id != *id) {
             problems.push(format!("alloc {} is listed under the wrong node {id}", alloc.id));
         }

@@ -6,7 +6,7 @@
 //!    │ reconcile   compare actual with desired → place, stop, update, migrate, reschedule, ignore
 //!    │ feasible    filter the nodes that can run the group, once per computed class
 //!    │ rank        score them: bin packing, spread, affinity, anti-affinity, penalties
-//!    │ assign      pick concrete ports and cores
+//!    │ assign      pick concrete ports, cores and devices
 //!    ▼
 //! Outcome: a fully specified Plan, placement failures with reasons, follow-up evaluations
 //! ```
@@ -24,6 +24,7 @@
 
 pub mod assign;
 pub mod constraint;
+pub mod device;
 pub mod distinct;
 pub mod feasible;
 pub mod generic;

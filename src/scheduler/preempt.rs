@@ -28,10 +28,7 @@ pub fn victims(
     others: &[Arc<Allocation>],
     preemptor: (&JobKey, i64),
 ) -> Option<Vec<Arc<Allocation>>> {
-    let (key, priority) = preemptor;
-    let is_preemptible = |alloc: &&Arc<Allocation>| {
-        priority_of(alloc) <= priority - MIN_PRIORITY_DELTA && alloc.job_key() != *key
-    };
+    let is_preemptible = |alloc: &&Arc<Allocation>| may_evict(alloc, preemptor);
     // Stopping allocations free their resources soon, so do not evict others for them.
     let mut usage_after_stops = usage.clone();
     others
@@ -55,7 +52,12 @@ pub fn victims(
     Some(evicted)
 }
 
-fn priority_of(alloc: &Allocation) -> i64 {
+/// Whether the job with this key and priority may evict `alloc`.
+pub(crate) fn may_evict(alloc: &Allocation, (key, priority): (&JobKey, i64)) -> bool {
+    priority_of(alloc) <= priority - MIN_PRIORITY_DELTA && alloc.job_key() != *key
+}
+
+pub(crate) fn priority_of(alloc: &Allocation) -> i64 {
     alloc.job.as_ref().map_or(i64::MAX, |job| job.priority)
 }
 

@@ -407,7 +407,10 @@ impl SystemScheduler<'_> {
             Err(metrics) => {
                 // An infeasible node is skipped. Exhausted capacity, or a missing device or
                 // feature, is a placement failure.
-                if metrics.nodes_exhausted > 0 || feasible::needs_special_resources(group) {
+                if metrics.nodes_exhausted > 0
+                    || feasible::needs_special_resources(group)
+                    || crate::device::are_missing_everywhere(group, &self.builder.input.nodes)
+                {
                     self.record_exhaustion(&group.name, *metrics);
                     return PlacementResult::Exhausted;
                 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use stead_model::usage::ExhaustedDimension;
-use stead_model::{AllocMetric, Node};
+use stead_model::{AllocId, AllocMetric, Node};
 
+use crate::device::Shortage;
 use crate::input::Lookup;
 
 fn add(counts: &mut BTreeMap<String, i64>, key: &str) {
@@ -34,11 +35,33 @@ pub(super) fn record_exhausted(
     shortage: &ExhaustedDimension,
     lookup: &dyn Lookup,
 ) {
+    record_shortage(metrics, node, &shortage.to_string(), shortage.holder(), lookup);
+}
+
+/// Records that the node's devices are unhealthy or in use, with a job that uses them.
+pub(super) fn record_device_shortage(
+    metrics: &mut AllocMetric,
+    node: &Node,
+    shortage: &Shortage,
+    lookup: &dyn Lookup,
+) {
+    let is_stopping = |id: &&AllocId| lookup.alloc(id).is_some_and(|one| one.is_server_terminal());
+    let holder = shortage.holders.iter().find(is_stopping).or_else(|| shortage.holders.first());
+    record_shortage(metrics, node, &shortage.dimension, holder, lookup);
+}
+
+fn record_shortage(
+    metrics: &mut AllocMetric,
+    node: &Node,
+    shortage: &str,
+    holder: Option<&AllocId>,
+    lookup: &dyn Lookup,
+) {
     metrics.nodes_exhausted += 1;
     if !node.node_class.is_empty() {
         add(&mut metrics.class_exhausted, &node.node_class);
     }
-    let holder = shortage.holder().and_then(|id| lookup.alloc(id));
+    let holder = holder.and_then(|id| lookup.alloc(id));
     match holder {
         Some(alloc) => {
             let (prefix, suffix) = if alloc.is_server_terminal() {
@@ -49,6 +72,6 @@ pub(super) fn record_exhausted(
             let dimension = format!("{shortage} (held by {prefix}job `{}`{suffix})", alloc.job_id);
             add(&mut metrics.dimension_exhausted, &dimension);
         }
-        None => add(&mut metrics.dimension_exhausted, &shortage.to_string()),
+        None => add(&mut metrics.dimension_exhausted, shortage),
     }
 }

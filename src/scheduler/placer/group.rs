@@ -9,6 +9,7 @@ use stead_model::{Affinity, AllocMetric, Allocation, Job, Node, NodeId, Resource
 use super::SelectOptions;
 use crate::assign::ResourceAsk;
 use crate::constraint::{ConstraintCache, DISTINCT_HOSTS};
+use crate::device::DeviceRequest;
 use crate::distinct::{DistinctProperty, has_distinct_hosts};
 use crate::feasible::Requirements;
 use crate::input::{Config, Lookup, NodeSet};
@@ -29,6 +30,7 @@ pub(super) struct Group {
     count: i64,
     pub(super) requirements: Requirements,
     pub(super) ask: ResourceAsk,
+    pub(super) devices: Vec<DeviceRequest>,
     affinities: Vec<Affinity>,
     spreads: Spreads,
     distinct: Vec<DistinctProperty>,
@@ -85,7 +87,10 @@ impl Group {
         } else {
             DistinctHosts::No
         };
-        let has_preferences = !affinities.is_empty() || !spreads.is_empty();
+        let devices = DeviceRequest::all(group);
+        let has_preferences = devices.iter().any(|one| !one.block.affinities.is_empty())
+            || !affinities.is_empty()
+            || !spreads.is_empty();
         Self {
             name: group.name.clone(),
             version: job.version,
@@ -93,6 +98,7 @@ impl Group {
             requirements: Requirements::of(job, group, nodes),
             ask: ResourceAsk::of(group, config.memory_oversubscription_enabled),
             limit: limit(kind, nodes.len(), has_preferences, group.count),
+            devices,
             affinities,
             spreads,
             distinct,

@@ -2,6 +2,7 @@
 //! Pure: no I/O, clock or randomness.
 
 mod beside;
+mod devices;
 mod explain;
 mod group;
 mod node_order;
@@ -22,6 +23,7 @@ use stead_model::{
 };
 
 use super::constraint::ConstraintCache;
+use super::device::Holder;
 use super::input::{Config, Input, Lookup, NodeSet, may_host};
 use super::preempt;
 use super::rank::{self, Score};
@@ -55,6 +57,8 @@ pub struct Placer<'a> {
     moved: HashMap<NodeId, (Arc<Node>, Counts)>,
     node_order: NodeOrder,
     groups: Vec<Group>,
+    /// Devices of the allocations that the plan places.
+    taken_devices: HashMap<NodeId, Vec<Holder>>,
     /// Restrictions on the placement in progress.
     pub(crate) required_nodes: Vec<RequiredNode>,
 }
@@ -130,6 +134,7 @@ impl<'a> Placer<'a> {
             moved: HashMap::default(),
             node_order,
             groups: Vec::new(),
+            taken_devices: HashMap::default(),
             required_nodes: Vec::new(),
         }
     }
@@ -207,6 +212,7 @@ impl<'a> Placer<'a> {
             proposed.usage.to_mut().claim(alloc, resources);
             change(&mut proposed.job_counts, group, 1);
         }
+        self.take_devices(&node.id, group, alloc, resources);
         self.count(group, node, 1);
     }
 
@@ -279,7 +285,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Computes the resources for an in-place update of `alloc`, which keeps its ports and cores.
+    /// Computes the resources for an in-place update of `alloc`, which keeps its ports, cores
+    /// and devices.
     /// Returns `None` if the new version does not fit on its node.
     pub fn keep(&mut self, job: &Job, group: &TaskGroup, alloc: &Allocation) -> Option<Placement> {
         let group = self.group(job, group);
@@ -397,8 +404,8 @@ impl<'a> Placer<'a> {
         found
     }
 
-    /// Scores a node, or records in `metrics` why it was rejected.
-    fn candidate(
+    /// The part of [`Placer::candidate`] that does not concern the use of devices.
+    fn score_node(
         &mut self,
         group: usize,
         at: u32,
@@ -485,7 +492,9 @@ impl<'a> Placer<'a> {
             }
             let ask = &self.groups[group].ask;
             match ask.assign(self.nodes.capacity(at), &usage, &mut self.seed) {
-                Ok(resources) => {
+                Ok(mut resources) => {
+                    let Ok(devices) = self.pick_devices(group, at, &preempted) else { continue };
+                    devices.write_to(&mut resources);
                     for alloc in &preempted {
                         self.evict(alloc);
                     }

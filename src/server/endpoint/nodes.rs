@@ -246,6 +246,7 @@ fn feasibility_changed(current: &Node, reported: &Node) -> bool {
     current.computed_class != reported.computed_class
         || current.node_pool != reported.node_pool
         || current.host_volumes != reported.host_volumes
+        || current.node_resources.devices != reported.node_resources.devices
         || driver_health(current) != driver_health(reported)
 }
 

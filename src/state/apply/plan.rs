@@ -208,13 +208,18 @@ fn check_capacity(
         .chain(placed)
         .map(|alloc| &alloc.id)
         .collect();
-    let stored = removed.into_iter().filter_map(|id| state.alloc(id));
+    let stored = removed.iter().filter_map(|id| state.alloc(id));
     stored.filter(|alloc| alloc.node_id == node.id).for_each(|alloc| usage.remove(alloc));
     for alloc in placed {
         usage.add(alloc);
     }
     let is_new =
         |id: &AllocId| placed.iter().any(|alloc| alloc.id == *id) && state.alloc(id).is_none();
+    for alloc in placed.iter().filter(|alloc| state.alloc(&alloc.id).is_none()) {
+        let live = state.allocs_by_node_non_terminal(&node.id).map(|other| &**other);
+        let others = live.filter(|other| !removed.contains(&other.id)).chain(placed);
+        stead_model::device::check_available(node, alloc, others)?;
+    }
     Capacity::of(node).holds(&usage, is_new).map_err(|shortage| {
         let holder = shortage.holder().and_then(|id| state.alloc(id));
         holder.map_or_else(
