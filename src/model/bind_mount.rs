@@ -30,9 +30,12 @@ pub fn bind_mounts(config: &Map<String, Value>) -> Vec<BindMount<'_>> {
     volumes.chain(blocks).collect()
 }
 
-/// Returns the host paths in `devices`.
+/// Returns the host paths in `devices`: Docker's blocks, or Podman's `host[:container][:mode]`.
 pub fn device_paths(config: &Map<String, Value>) -> impl Iterator<Item = &str> {
-    items(config, "devices").iter().filter_map(|device| device["host_path"].as_str())
+    items(config, "devices").iter().filter_map(|device| match device.as_str() {
+        Some(text) => text.split(':').next(),
+        None => device["host_path"].as_str(),
+    })
 }
 
 /// Returns the items of a list. A single value counts as a list of one.

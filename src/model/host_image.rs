@@ -16,7 +16,9 @@ const TRANSPORTS: [&str; 3] = ["oci:", "oci-archive:", "docker-archive:"];
 /// Returns the task's `image` as written in the job, if it names a path on the node.
 pub fn written(task: &Task) -> Option<&str> {
     let image = task.config.as_ref()?.get("image")?.as_str()?;
-    TRANSPORTS.iter().any(|transport| image.starts_with(transport)).then_some(image)
+    // A relative path is in the task directory, unless interpolation makes it absolute.
+    let path = TRANSPORTS.iter().find_map(|transport| image.strip_prefix(transport))?;
+    path.starts_with(['/', '$']).then_some(image)
 }
 
 /// Whether `reference` could name a path on a node, with or without a prefix such as `docker://`.

@@ -11,6 +11,7 @@ use super::group::ScalingPolicy;
 use super::policy::RestartPolicy;
 use super::resources::Resources;
 use super::service::Service;
+use super::task_network::NetworkMode;
 use super::time::Nanos;
 use super::volume::VolumeMount;
 
@@ -121,9 +122,7 @@ impl Task {
             "container" => mode.is_empty(),
             _ => false,
         };
-        let network_mode = self.config.as_ref().and_then(|config| config.get("network_mode"));
-        let network_mode = network_mode.and_then(Value::as_str).unwrap_or_default();
-        may_bridge && matches!(network_mode, "" | "default" | "bridge")
+        may_bridge && matches!(NetworkMode::of(self), NetworkMode::Bridge | NetworkMode::Named(_))
     }
 
     /// Returns the container ports by label from the `port_map` setting, which predates Nomad 0.12.
