@@ -14,6 +14,7 @@
 //! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
 //! - `proxy_env`: the proxy variables of the environment.
+//! - `quota`: size limits of directories.
 //! - `remove_tree`: recursive removal of untrusted directory trees.
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
 //!   token.
@@ -36,6 +37,7 @@ pub mod node_api_error;
 pub mod nss;
 pub mod open_files;
 pub mod proxy_env;
+pub mod quota;
 pub mod remove_tree;
 mod self_signed;
 pub mod task_socket;
