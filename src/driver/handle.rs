@@ -97,6 +97,22 @@ impl TaskHandle {
         }
     }
 
+    /// Returns the host paths of the task's volumes, each with whether it is mounted read-only.
+    pub fn volume_paths(&self) -> Vec<(std::path::PathBuf, bool)> {
+        let Inner::Shim(task) = &self.0 else { return Vec::new() };
+        let Ok(Task { context, workload: Workload::Container(plan) }) = task.state_dir.task()
+        else {
+            return Vec::new();
+        };
+        let named = plan.named_volumes.into_iter().map(|volume| (volume.dir, volume.read_only));
+        context
+            .mounts
+            .into_iter()
+            .map(|mount| (mount.source, mount.read_only))
+            .chain(named)
+            .collect()
+    }
+
     /// Waits for the task to exit. Can be called repeatedly and concurrently.
     pub async fn wait(&self) -> ExitResult {
         match &self.0 {

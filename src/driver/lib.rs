@@ -45,6 +45,8 @@ use stead_sys::fs::Owner;
 use self::cgroup::scope::Scope;
 pub use self::cgroup::stats::TaskStats;
 use self::container::apparmor::{self, Profiles};
+pub use self::container::mount_options::MountOptions;
+pub use self::container::named_volumes::NamedVolume;
 use self::container::plan::ContainerPlan;
 use self::container::seccomp_bpf::FilterCache;
 pub use self::context::{

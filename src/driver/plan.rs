@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::container::named_volumes::NamedVolume;
 use super::container::plan::{ContainerPlan, ImageVolumes};
 
 /// The task's interpolated `config` block, in the API's JSON form.
@@ -44,6 +45,14 @@ pub enum NetworkRequirement {
 impl Plan {
     pub(crate) fn new(work: PlanKind) -> Self {
         Self { image: None, network: NetworkRequirement::Group, ports: Vec::new(), work }
+    }
+
+    /// Returns the task's Docker volumes. The caller sets the directory of each before the start.
+    pub fn named_volumes(&mut self) -> &mut [NamedVolume] {
+        match &mut self.work {
+            PlanKind::Container(plan) => &mut plan.named_volumes,
+            PlanKind::Process(_) | PlanKind::Mock(_) => &mut [],
+        }
     }
 
     /// Mounts a directory on each `VOLUME` path of the image. The directories are created in `dir`,

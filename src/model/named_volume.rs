@@ -27,6 +27,17 @@ pub enum Backing {
     Memory,
 }
 
+impl Backing {
+    /// Returns the location of the data of a file system type.
+    pub fn of(kind: &str) -> Self {
+        match kind {
+            "tmpfs" => Self::Memory,
+            _ if NETWORK_TYPES.contains(&kind) => Self::Network,
+            _ => Self::Local,
+        }
+    }
+}
+
 /// A mount of a named volume as written in a config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NamedMount<'a> {
@@ -77,11 +88,7 @@ fn backing(block: &Value) -> Backing {
     let options = children(block, "volume_options").iter();
     let drivers = options.flat_map(|options| children(options, "driver_config"));
     let mut options = drivers.flat_map(|driver| children(driver, "options"));
-    match options.find_map(|options| options["type"].as_str()) {
-        Some("tmpfs") => Backing::Memory,
-        Some(kind) if NETWORK_TYPES.contains(&kind) => Backing::Network,
-        Some(_) | None => Backing::Local,
-    }
+    options.find_map(|options| options["type"].as_str()).map_or(Backing::Local, Backing::of)
 }
 
 fn children<'a>(block: &'a Value, key: &str) -> &'a [Value] {

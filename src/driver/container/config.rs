@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::caps::{self, CapabilityRequest};
 use super::etc::{HOST_GATEWAY, invalid_text};
 use super::mounts::{self, HostPaths};
+use super::named_volumes;
 use super::plan::{ContainerFlag, ContainerPlan, Dns, ExtraLimits, Network, Root, Ulimit};
 use super::security_opt::{self, SecurityOptions};
 use crate::config::{Keys, Schema};
@@ -29,6 +30,7 @@ const SCHEMA: Schema = Schema {
         "ports",
         "port_map",
         "volumes",
+        "volume_driver",
         "mount",
         "mounts",
         "work_dir",
@@ -92,7 +94,6 @@ const SCHEMA: Schema = Schema {
         ("mac_address", USE_NETWORK_BLOCK),
         ("network_aliases", "tasks find each other through services; use the `service` block"),
         ("storage_opt", "the size of a container's writable layer cannot be limited"),
-        ("volume_driver", "Docker volumes are not available; mount a host path instead"),
     ],
 };
 
@@ -122,6 +123,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     }
     let entrypoint = keys.strings("entrypoint")?;
     let security = security_opt::parse(&keys, settings)?;
+    let host_paths = if settings.volumes { HostPaths::Allowed } else { HostPaths::Denied };
     let container = ContainerPlan {
         root: Root::Image,
         entrypoint: match entrypoint.as_slice() {
@@ -138,10 +140,8 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         flags: flags(&keys, settings, &security)?,
         capabilities: capabilities(&keys, settings)?,
         limits: extra_limits(&keys, settings)?,
-        mounts: mounts::planned(
-            &keys,
-            if settings.volumes { HostPaths::Allowed } else { HostPaths::Denied },
-        )?,
+        mounts: mounts::planned(&keys, host_paths)?,
+        named_volumes: named_volumes::planned(&keys, host_paths)?,
         devices: devices(&keys)?,
         group_add: keys.strings("group_add")?,
         extra_hosts: extra_hosts(&keys)?,

@@ -36,7 +36,9 @@ pub(crate) mod host_access;
 mod image_volumes;
 mod init;
 pub(crate) mod mount_mirror;
+pub(crate) mod mount_options;
 pub(crate) mod mounts;
+pub(crate) mod named_volumes;
 pub(crate) mod plan;
 mod rootfs;
 pub(crate) mod runtime;
@@ -47,6 +49,8 @@ pub(crate) mod setup;
 mod shared_mounts;
 mod spec;
 mod stdio;
+mod volume_fill;
+mod volume_mount;
 
 use std::collections::BTreeMap;
 

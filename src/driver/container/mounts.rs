@@ -2,32 +2,41 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use super::named_volumes::{is_named_entry, is_volume_block};
 use super::plan::{MissingSourcePolicy, MountPropagation, PlannedMount, Source};
 use crate::DriverError;
 use crate::config::{Keys, Schema};
 
 const DRIVER: &str = "docker";
 
-const MOUNT: Schema = Schema {
+pub(super) const MOUNT: Schema = Schema {
     driver: DRIVER,
-    known: &["type", "target", "source", "readonly", "bind_options", "tmpfs_options"],
-    unsupported: &[("volume_options", "Docker volumes are not available; use type `bind`")],
+    known: &[
+        "type",
+        "target",
+        "source",
+        "readonly",
+        "bind_options",
+        "tmpfs_options",
+        "volume_options",
+    ],
+    unsupported: &[],
 };
 const BIND: Schema = Schema { driver: DRIVER, known: &["propagation"], unsupported: &[] };
 const TMPFS: Schema = Schema { driver: DRIVER, known: &["size", "mode"], unsupported: &[] };
 
-/// Returns all mounts in a config. `host_paths` controls whether sources outside the allocation are
-/// allowed.
+/// Returns the bind and tmpfs mounts in a config. `host_paths` controls whether sources outside the
+/// allocation are allowed.
 pub(super) fn planned(
     keys: &Keys<'_>,
     host_paths: HostPaths,
 ) -> Result<Vec<PlannedMount>, DriverError> {
     let mut mounts = Vec::new();
-    for volume in keys.strings("volumes")? {
+    for volume in keys.strings("volumes")?.into_iter().filter(|one| !is_named_entry(keys, one)) {
         mounts.push(parse_volume(keys, &volume, host_paths)?);
     }
     for key in ["mount", "mounts"] {
-        for block in keys.blocks(key, &MOUNT)? {
+        for block in keys.blocks(key, &MOUNT)?.into_iter().filter(|one| !is_volume_block(one)) {
             mounts.push(parse_mount(&block, host_paths)?);
         }
     }
@@ -85,7 +94,6 @@ fn parse_mount(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, Driver
         propagation: MountPropagation::Private,
         missing: MissingSourcePolicy::Fail,
     };
-    // In Nomad, a mount without a type is a Docker volume.
     match block.text("type")?.as_deref() {
         Some("bind") => {
             let source = block.required("source")?;
@@ -106,17 +114,10 @@ fn parse_mount(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, Driver
                 mount.source = Source::Tmpfs { size: options.unsigned("size")?, mode };
             }
         }
-        Some("volume") | None => {
-            return Err(DriverError::Unsupported {
-                driver: DRIVER,
-                key: "mount.type".to_owned(),
-                why: "Docker volumes are not available; use `type = \"bind\"` with a host path \
-                 (Docker stores volume data in /var/lib/docker/volumes/<name>/_data)",
-            });
-        }
-        Some(other) => {
-            return Err(block
-                .invalid("type", format!("invalid value `{other}`: expected `bind` or `tmpfs`")));
+        other => {
+            let other = other.unwrap_or_default();
+            let reason = format!("invalid value `{other}`: expected `volume`, `bind` or `tmpfs`");
+            return Err(block.invalid("type", reason));
         }
     }
     Ok(mount)
@@ -180,7 +181,7 @@ fn parse_source(text: &str, host: HostPaths) -> Result<Source, SourceError> {
 }
 
 /// Accepts an absolute path, other than `/`, that has no `..` components.
-fn parse_target(text: &str) -> Option<PathBuf> {
+pub(super) fn parse_target(text: &str) -> Option<PathBuf> {
     let path = Path::new(text);
     let plain = path.components().all(|part| !matches!(part, Component::ParentDir));
     (path.is_absolute() && plain && path.parent().is_some()).then(|| path.to_path_buf())
@@ -235,8 +236,7 @@ mod tests {
         assert_eq!(mounts[0].propagation, MountPropagation::Slave);
         assert_eq!(mounts[1].source, Source::Tmpfs { size: Some(1000), mode: Some(448) });
         let volume = json!({"mount": [{"type": "volume", "target": "/v", "source": "x"}]});
-        let error = plan(&volume, HostPaths::Allowed).unwrap_err().to_string();
-        assert!(error.contains("`type = \"bind\"`"), "{error}");
+        assert_eq!(plan(&volume, HostPaths::Allowed).unwrap(), []);
     }
 
     #[test]

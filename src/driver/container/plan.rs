@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::named_volumes::NamedVolume;
 use crate::context::Device;
 
 /// Source of the container's root filesystem.
@@ -184,6 +185,8 @@ pub(crate) struct ContainerPlan {
     pub apparmor: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_volumes: Option<ImageVolumes>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_volumes: Vec<NamedVolume>,
 }
 
 impl ContainerPlan {
@@ -217,6 +220,7 @@ impl ContainerPlan {
             labels: BTreeMap::new(),
             apparmor: None,
             image_volumes: None,
+            named_volumes: Vec::new(),
         }
     }
 }

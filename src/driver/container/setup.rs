@@ -19,7 +19,7 @@ use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Root, So
 use super::rootfs::{self, Access, MountpointKind};
 use super::shared_mounts::{self, SharedMount};
 use super::spec::{self, Bind, DeviceEnforcement, Input};
-use super::{caps, devices, etc_sources, image_volumes, runtime};
+use super::{caps, devices, etc_sources, image_volumes, runtime, volume_mount};
 use crate::cgroup::Cgroup;
 use crate::cgroup::limits::Limits;
 use crate::container::plan::ContainerFlag;
@@ -94,6 +94,7 @@ pub(crate) fn prepare(
     binds.task_dirs(plan, context)?;
     binds.etc_files(plan, context, &root, &hostname)?;
     binds.volumes(plan, context, &root)?;
+    binds.named_volumes(plan, &root)?;
     if binds.dev.is_some() && !plan.has(ContainerFlag::Privileged) {
         return Err(
             "only a privileged container can mount over /dev; hint: use `devices` to add devices"
@@ -367,6 +368,16 @@ impl Stage {
                 .and_then(|()| rootfs::open_host_source(&path, MissingSourcePolicy::Fail))
                 .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, MountPropagation::Private))
                 .map_err(failed_to(format!("mount {}", target.display())))?;
+        }
+        Ok(())
+    }
+
+    fn named_volumes(&mut self, plan: &ContainerPlan, root: &Path) -> Result<(), String> {
+        for (index, volume) in plan.named_volumes.iter().enumerate() {
+            let mount_point = self.dir.join(format!("volume-{index}"));
+            let (source, access) = volume_mount::open(volume, &mount_point, root)?;
+            self.add(&source, &volume.target, access, MountPropagation::Private)
+                .map_err(failed_to(format!("mount {}", volume.target.display())))?;
         }
         Ok(())
     }

@@ -88,11 +88,10 @@ fn docker_special_values_are_parsed() {
 
 #[test]
 fn unsupported_key_error_suggests_an_alternative() {
-    let text = error_text(&json!({"image": "a", "volume_driver": "x"}));
+    let text = error_text(&json!({"image": "a", "isolation": "x"}));
     assert_eq!(
         text,
-        "driver `docker`: config key `volume_driver` is not supported: Docker volumes are not \
-         available; mount a host path instead"
+        "driver `docker`: config key `isolation` is not supported: it applies only to Windows"
     );
     assert!(
         error_text(&json!({"image": "a", "imagee": "b"})).contains("unknown config key `imagee`")
