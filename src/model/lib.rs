@@ -18,6 +18,7 @@
 pub mod acl;
 pub mod allocation;
 pub mod bind_mount;
+pub mod cni;
 pub mod constraint;
 pub mod cow_vec;
 pub mod cpuset;
