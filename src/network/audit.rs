@@ -13,7 +13,7 @@ use super::host_links::HostLink;
 use super::nftables::Nftables;
 use super::rules::{self, Family};
 use super::types::Protocol;
-use super::{NetworkConfig, filter, iptables, port_owner};
+use super::{NetworkConfig, cni, filter, iptables, port_owner};
 
 /// A port that any client can reach.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct PublicPort {
     pub protocols: BTreeSet<Protocol>,
     /// Public addresses that it answers on.
     pub addresses: BTreeSet<IpAddr>,
-    /// Whether it is forwarded to an allocation on the bridge.
+    /// Whether it is forwarded to an allocation on the bridge or in a CNI network.
     pub is_published: bool,
 }
 
@@ -54,6 +54,12 @@ pub fn public_ports(
             |ip: &&IpAddr| element.address.map_or_else(|| ip.is_ipv4() == is_v4, |at| at == **ip);
         for address in public.iter().filter(covers) {
             add(element.map.protocol, *address, element.port, true);
+        }
+    }
+    let attachments = cni::Runtime::new(cni::Settings::default(), config).copies();
+    for mapping in attachments.iter().flat_map(|attachment| &attachment.port_mappings) {
+        for address in public.iter().filter(|ip| mapping.host_ip.is_none_or(|at| at == **ip)) {
+            add(mapping.protocol, *address, mapping.host_port, true);
         }
     }
     for protocol in [Protocol::Tcp, Protocol::Udp] {

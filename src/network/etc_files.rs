@@ -68,6 +68,11 @@ pub fn nameservers_for_tasks<'a>(host_resolv_confs: &[&'a str]) -> Vec<&'a str> 
     stub.into_iter().chain(nameservers(host_resolv_confs)).collect()
 }
 
+/// Returns the search domains in a `resolv.conf` file.
+pub fn searches(resolv_conf: &str) -> Vec<&str> {
+    parse(resolv_conf).searches
+}
+
 /// Returns whether `address` is a stub address of systemd-resolved.
 pub fn is_resolved_stub(address: IpAddr) -> bool {
     SYSTEMD_RESOLVED_STUBS.iter().any(|stub| stub.parse() == Ok(address))

@@ -243,6 +243,8 @@ fn forward(bridge: &str, links: &[&HostLink], restricted: &[Family]) -> Vec<Vec<
         }
         rules.push(vec![from(&link.name), Plain(E::Drop)]);
     }
+    let containers = links.iter().filter(|link| link.is_container_veth());
+    rules.extend(containers.map(|link| accept(from(&link.name))));
     rules.extend(ROUTED_KINDS.map(Step::FromKind).map(accept));
     rules.push(vec![Plain(E::Drop)]);
     rules

@@ -50,6 +50,12 @@ impl HostLink {
         all().any(is_private) && !all().any(|ip| is_public(ip) && (ip.is_ipv4() || !is_lan))
     }
 
+    /// Returns whether the link has the name that CNI's `ptp` plugin gives to the host's end.
+    pub fn is_container_veth(&self) -> bool {
+        let suffix = self.name.strip_prefix("veth").unwrap_or_default();
+        suffix.len() == 8 && suffix.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
     /// Returns whether `ip` is an address of the link.
     pub fn has(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|address| address.ip == ip)

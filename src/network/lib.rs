@@ -10,6 +10,7 @@
 //!   `docker_user` and `ufw` are pure.
 //! - `actor` runs on its own thread and owns every kernel object. It acts through the remaining
 //!   modules.
+//! - [`cni`] runs CNI plugins beside the actor, in namespaces of its own.
 //!
 //! The bridge (`stead0`) and the veth links (`vs…`) are created in the namespace that
 //! [`Network::open`] is called from. The nftables tables are `inet stead`, `inet filter-stead`
@@ -28,6 +29,7 @@ mod actor;
 pub mod audit;
 mod bridge;
 mod bridge_lock;
+pub mod cni;
 mod connections;
 mod conntrack;
 pub mod dns;
@@ -288,6 +290,12 @@ impl Network {
     ) -> Result<NetworkStatus, NetworkError> {
         self.send(Request::Expect(access))?;
         self.setup(request).await
+    }
+
+    /// Creates the bridge and its rules for a CNI network whose traffic the host routes. Otherwise a
+    /// plugin would enable forwarding between all links, and make loopback addresses routable.
+    pub async fn prepare_routing(&self) -> Result<(), NetworkError> {
+        self.call(Request::PrepareRouting).await
     }
 
     /// Replaces the audiences of the given allocations, and applies the current peers. Returns the

@@ -74,7 +74,7 @@ fn spawn(
 }
 
 #[expect(unsafe_code, reason = "`AsyncFd` registration requires the descriptor to stay open")]
-fn readable(notifications: Notifications) -> io::Result<AsyncFd<Notifications>> {
+pub(crate) fn readable(notifications: Notifications) -> io::Result<AsyncFd<Notifications>> {
     // SAFETY: `Notifications` owns one descriptor, never closes or replaces it before being
     // dropped, and always returns it from `as_raw_fd`.
     let registered = unsafe { AsyncFd::register_with_interest(notifications, Interest::READABLE) };

@@ -72,6 +72,7 @@ pub(crate) enum Request {
     CountConnections(String, Reply<usize>),
     TaskStarted(String),
     TearDown(String, Reply<()>),
+    PrepareRouting(Reply<()>),
     RemoveAll(Reply<()>),
     Release(Reply<()>),
     /// Audiences for the setup that follows.
@@ -278,6 +279,9 @@ impl Actor {
             Request::TaskStarted(alloc_id) => self.watch_listeners(&alloc_id),
             Request::TearDown(alloc_id, reply) => {
                 reply.send(self.tear_down(&alloc_id)).unwrap_or_default();
+            }
+            Request::PrepareRouting(reply) => {
+                reply.send(self.ensure_bridge().map(drop)).unwrap_or_default();
             }
             Request::RemoveAll(reply) => reply.send(self.remove_all(false)).unwrap_or_default(),
             Request::Release(reply) => reply.send(self.remove_all(true)).unwrap_or_default(),
