@@ -84,6 +84,8 @@ pub struct ClientConfig {
     /// Whether the operator chose the bridge's IPv4 subnet. Otherwise the servers may replace the
     /// default one with a subnet that no other node has.
     pub has_configured_subnet: bool,
+    /// Directories and time limit of CNI plugins.
+    pub cni: stead_network::cni::Settings,
     /// Service DNS settings, or `None` if it is disabled.
     pub dns: Option<DnsConfig>,
     /// Environment of the agent process.
@@ -212,6 +214,7 @@ impl ClientConfig {
             shared_volumes: BTreeSet::new(),
             network: None,
             has_configured_subnet: false,
+            cni: stead_network::cni::Settings::default(),
             dns: None,
             host_env: BTreeMap::new(),
             version: stead_model::NOMAD_VERSION.to_owned(),

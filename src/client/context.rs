@@ -63,6 +63,8 @@ pub struct ClientContext {
     pub artifacts: ArtifactFetcher,
     /// Bridge and published ports.
     pub networks: LazyNetwork,
+    /// Attachments to CNI networks.
+    pub(crate) cni: crate::cni::Cni,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
     /// CA certificates for health checks.

@@ -77,5 +77,6 @@ fn build_node(
         .collect();
     let mut node = node::node(config, identity, found, &drivers, context::now());
     node.attributes.extend(attributes);
+    super::cni::describe(config, &mut node);
     node
 }

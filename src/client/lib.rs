@@ -30,6 +30,7 @@ pub mod alloc;
 pub mod artifact;
 pub mod bridge_subnet;
 pub mod checks;
+mod cni;
 pub mod config;
 pub mod context;
 mod cores;
@@ -259,6 +260,7 @@ impl ClientEndpoint {
             images: deps.images,
             artifacts: artifacts(&config, &tasks)?,
             networks: networks.clone(),
+            cni: cni::Cni::new(&config),
             resolver: resolver.clone(),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
@@ -379,6 +381,7 @@ fn spawn_maintenance(
 ) {
     let stop = || tasks.stop_token();
     exposure::spawn(client, allocs.clone(), tasks);
+    cni::spawn(client, allocs.clone(), tasks);
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
     if let (Some(store), Some(delay)) = (&client.images, image_delay) {
         tasks.spawn("image gc", image_gc::collect(store.clone(), delay, stop()));

@@ -54,8 +54,10 @@ pub(crate) const ADDRESS_ATTRIBUTE: &str = "unique.network.ip-address";
 
 /// Returns `node` with the addresses of `interfaces`, or `None` if no update is needed.
 pub(crate) fn with_addresses(node: &Node, interfaces: &[Interface]) -> Option<Node> {
-    let networks = node_networks(interfaces);
+    let mut networks = node_networks(interfaces);
     let known = &node.node_resources.node_networks;
+    let is_cni = |mode: &str| stead_model::cni::network_name(mode).is_some();
+    networks.extend(known.iter().filter(|network| is_cni(&network.mode)).cloned());
     let has_default_route = |network: &NodeNetwork| {
         network.device != "lo" && network.addresses.iter().any(|one| one.alias == "default")
     };
@@ -67,7 +69,8 @@ pub(crate) fn with_addresses(node: &Node, interfaces: &[Interface]) -> Option<No
     }
     let mut node = node.clone();
     node.node_resources.node_networks = networks;
-    node.node_resources.networks = legacy_networks(interfaces);
+    node.node_resources.networks.retain(|network| is_cni(&network.mode));
+    node.node_resources.networks.splice(..0, legacy_networks(interfaces));
     let first = interfaces.first().and_then(|interface| interface.addresses.first());
     let address = first.map(|address| address.ip.to_string()).unwrap_or_default();
     node.attributes.insert(ADDRESS_ATTRIBUTE.to_owned(), address);

@@ -1,6 +1,7 @@
 //! Postpones starts and stops that must wait for another allocation on this node.
 //!
-//! - An allocation does not start while a stopping one can still write the same data.
+//! - An allocation does not start while a stopping one can still write the same data, or has its
+//!   CNI address.
 //! - A successor that has only pulled its images starts once its predecessor has ended.
 //! - A predecessor is stopped once its successor has taken over its ports and drained it.
 //!
@@ -31,12 +32,15 @@ pub(crate) fn postpone(
     };
     let leaving: Vec<&Allocation> =
         local.values().filter(is_leaving).map(|one| &*one.alloc).collect();
-    let writer = |new: &Allocation| leaving.iter().find(|old| shares_data(old, new, node));
+    let writer = |new: &Allocation| {
+        leaving.iter().find(|old| shares_data(old, new, node) || shares_address(old, new, node))
+    };
     let mut waiting = Vec::new();
     diff.start.retain(|new| {
         let Some(old) = writer(new).filter(|_| !new.is_prefetching()) else { return true };
+        let shared = if shares_address(old, new, node) { "address" } else { "data" };
         let client_description =
-            format!("Waiting for allocation {} to stop using the same data", old.id.short());
+            format!("Waiting for allocation {} to stop using the same {shared}", old.id.short());
         if new.client_description != client_description {
             waiting.push(Allocation { client_description, ..new.bare() });
         }
@@ -67,6 +71,12 @@ fn takes_over(new: &Allocation, old: &AllocId, local: &BTreeMap<AllocId, AllocSn
         && new.is_taking_over()
         && !new.is_terminal()
         && local.get(&new.id).is_some_and(|one| !one.stopping && !one.has_switched)
+}
+
+/// Whether both allocations have the same fixed address in a CNI network.
+fn shares_address(old: &Allocation, new: &Allocation, node: &Node) -> bool {
+    let groups = old.group().zip(new.group());
+    groups.is_some_and(|(old, new)| stead_model::cni::shared_address(old, new, node).is_some())
 }
 
 /// Whether both allocations may write the same files.

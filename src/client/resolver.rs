@@ -94,6 +94,14 @@ impl Resolver {
         self.domain.searches(&alloc.namespace)
     }
 
+    /// Serves the queries of one allocation at `listener`, until the returned tasks are stopped.
+    pub(crate) fn serve_alloc(&self, alloc: &Allocation, listener: Listener) -> TaskSet {
+        let tasks = TaskSet::new("allocation dns", &self.tasks.stop_token());
+        let (backend, namespace) = (Arc::clone(&self.inner), alloc.namespace.clone());
+        listener.serve(self.domain.clone(), Arc::new(AllocLookup { backend, namespace }), &tasks);
+        tasks
+    }
+
     /// Returns the services of the namespaces that tasks run in or have queried. Returns `None` if
     /// no task uses the bridge or no service is known.
     pub(crate) async fn snapshot(&self, bridge: Bridge) -> Option<Snapshot> {
@@ -178,6 +186,31 @@ impl ServiceLookup for Backend {
 
     fn resolvers_for(&self, client: IpAddr) -> Vec<SocketAddr> {
         host_resolvers(client)
+    }
+}
+
+/// The data of a listener that only one allocation reaches. Its address need not be unique.
+#[derive(Debug)]
+struct AllocLookup {
+    backend: Arc<Backend>,
+    namespace: String,
+}
+
+impl ServiceLookup for AllocLookup {
+    fn namespace(&self, _client: IpAddr) -> String {
+        self.namespace.clone()
+    }
+
+    fn instances(
+        &self,
+        service: String,
+        namespace: String,
+    ) -> BoxFuture<'_, Option<Vec<Instance>>> {
+        self.backend.instances(service, namespace)
+    }
+
+    fn resolvers(&self) -> Vec<SocketAddr> {
+        host_resolvers(Ipv4Addr::UNSPECIFIED.into())
     }
 }
 

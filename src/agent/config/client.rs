@@ -81,6 +81,7 @@ impl ClientRole {
             gc_max_allocs: s.number("client.gc_max_allocs")?.unwrap_or(node.gc_max_allocs),
             network: node.network.map(|network| bridge(network, s, o.dev)).transpose()?,
             has_configured_subnet: s.text("client.bridge_network_subnet").is_some(),
+            cni: super::cni::resolve(s)?,
             dns: dns(s)?,
             lists_unhealthy: s.flag("client.list_unhealthy_services").unwrap_or_default(),
             service_discovery: s

@@ -9,6 +9,7 @@
 
 mod address_template;
 pub mod client;
+mod cni;
 pub mod error;
 mod hcl1_compat;
 pub mod options;

@@ -191,7 +191,9 @@ const TABLE: &[(Kind, Support, &str)] = &[
     // stead extensions.
     (Text, Supported, "client.registry_proxy client.registry_no_proxy"),
     (List, Supported, "client.registry_ca_files client.registry_mirrors"),
-    (Any, Unimplemented, "client.chroot_env.** client.cni_path client.cni_config_dir"),
+    (Text, Supported, "client.cni_path client.cni_config_dir"),
+    (Duration, Supported, "client.cni_timeout"),
+    (Any, Unimplemented, "client.chroot_env.**"),
     (
         Any,
         Unimplemented,

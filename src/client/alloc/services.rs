@@ -16,7 +16,7 @@ use super::health::CheckHealth;
 use super::lifecycle::LifecycleHook;
 use super::registration::{self, RegistrationContext, ResolvedService, TaskAvailability};
 use crate::checks::RootStore;
-use crate::checks::probe::{self, Outcome};
+use crate::checks::probe::{self, Outcome, OwnNetwork};
 use crate::checks::state::{Action, Check, Event};
 use crate::context;
 use crate::task::handle::TaskRunnerHandle;
@@ -49,6 +49,8 @@ pub(super) fn availabilities(
 
 pub(super) struct Services {
     roots: RootStore,
+    /// Set if the allocation's own addresses are probed from inside its namespace.
+    pub(super) own_network: Option<OwnNetwork>,
     /// Whether to register services as healthy regardless of their checks.
     lists_unhealthy: bool,
     /// Resolved services. `None` until the allocation has its network.
@@ -85,6 +87,7 @@ impl Services {
     pub(super) fn new(roots: RootStore, lists_unhealthy: bool) -> Self {
         Self {
             roots,
+            own_network: None,
             lists_unhealthy,
             resolved: None,
             checks: BTreeMap::new(),
@@ -151,8 +154,8 @@ impl Services {
                 for action in events.iter().flat_map(|event| check.step(*event, now)) {
                     match action {
                         Action::Ask { round } => {
-                            let probing =
-                                run_check(definition.clone(), round, runners, self.roots.clone());
+                            let (roots, own) = (self.roots.clone(), self.own_network.clone());
+                            let probing = run_check(definition.clone(), round, runners, roots, own);
                             self.in_flight.push(probing);
                         }
                         Action::WakeAt(time) => requests.wake_at(time),
@@ -269,6 +272,7 @@ fn run_check(
     round: u64,
     runners: &BTreeMap<String, TaskRunnerHandle>,
     roots: RootStore,
+    own_network: Option<OwnNetwork>,
 ) -> BoxFuture<'static, CheckResult> {
     let handle = match &definition.question {
         CheckKind::Script { task, .. } => {
@@ -278,7 +282,9 @@ fn run_check(
     };
     Box::pin(async move {
         let outcome = match definition.question {
-            CheckKind::Probe(probe) => probe::run(&probe, definition.timeout, &roots).await,
+            CheckKind::Probe(probe) => {
+                probe::run_from(&probe, definition.timeout, &roots, own_network.as_ref()).await
+            }
             CheckKind::Impossible(reason) => Outcome::bad(reason),
             CheckKind::Script { task, command } => match handle {
                 Some(handle) => {

@@ -65,6 +65,7 @@ pub(super) async fn set_up_alloc(
             sandbox.etc = etc(&client, row.alloc.id.as_str(), &status.plan, searches).await?;
         }
     }
+    crate::cni::set_up(&client, &mut row, &mut sandbox, has_root).await?;
     // Until this row is written, the next agent would treat the directory and network as leftovers.
     if journaled.as_ref() != Some(&row.network) {
         let written = client.journal.commit(vec![Entry::Alloc(&row)]).await;
@@ -106,6 +107,9 @@ async fn set_up_network(
     client: &ClientContext,
     row: &AllocRow,
 ) -> Result<Option<NetworkStatus>, String> {
+    if crate::cni::network_name(&row.alloc).is_some() {
+        return Ok(None);
+    }
     let node = Arc::clone(&client.node.borrow());
     let region = &client.settings.region;
     let job = row.alloc.job.as_ref();
@@ -193,6 +197,8 @@ pub(super) async fn tear_down(
     dir: AllocDir,
 ) -> Vec<String> {
     let network = async {
+        // The filter must outlive the plugins' port mappings.
+        crate::cni::tear_down(&client, row.alloc.id.as_str()).await;
         match client.networks.opened().await {
             Some(subsystem) => subsystem.teardown(row.alloc.id.as_str()).await,
             None => Ok(()),

@@ -7,13 +7,12 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use stead_sys::error;
 
-use super::probe::{GrpcProbe, Outcome, connect, drive_connection};
-use super::tls::RootStore;
+use super::probe::{Dialer, GrpcProbe, Outcome, connect, drive_connection};
 
 /// A valid response is only a few bytes.
 const MAX_RESPONSE_BYTES: usize = 4 * 1024;
 
-pub(super) async fn check(probe: &GrpcProbe, roots: &RootStore) -> Result<Outcome, String> {
+pub(super) async fn check(probe: &GrpcProbe, dialer: Dialer<'_>) -> Result<Outcome, String> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
         format!("{}: gRPC: {}", probe.address, error::chain(error))
     };
@@ -25,7 +24,7 @@ pub(super) async fn check(probe: &GrpcProbe, roots: &RootStore) -> Result<Outcom
         .header("te", "trailers")
         .body(Full::new(encode_request(&probe.service)))
         .map_err(|error| failed(&error))?;
-    let stream = connect(&probe.address, probe.tls.as_ref(), roots).await?;
+    let stream = connect(&probe.address, probe.tls.as_ref(), dialer).await?;
     let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
     let exchange = async {

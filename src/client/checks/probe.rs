@@ -1,5 +1,7 @@
 //! Runs one TCP, HTTP or gRPC health probe.
 
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -79,18 +81,56 @@ impl Outcome {
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
+/// An allocation's network that the host may have no route to, as with macvlan.
+#[derive(Debug, Clone)]
+pub(crate) struct OwnNetwork {
+    pub(crate) netns: PathBuf,
+    /// The allocation's addresses, which are probed from inside the namespace.
+    pub(crate) addresses: Vec<IpAddr>,
+}
+
+/// Inputs for opening the connection of a probe.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Dialer<'a> {
+    roots: &'a RootStore,
+    own_network: Option<&'a OwnNetwork>,
+}
+
+impl Dialer<'_> {
+    async fn dial(self, address: &str) -> std::io::Result<TcpStream> {
+        match (self.own_network, address.parse::<SocketAddr>()) {
+            (Some(own), Ok(target)) if own.addresses.contains(&target.ip()) => {
+                let socket = stead_network::cni::tcp_socket(own.netns.clone(), target.is_ipv4());
+                socket.await?.connect(target).await
+            }
+            _ => TcpStream::connect(address).await,
+        }
+    }
+}
+
 /// Runs a probe. A timeout counts as a failure.
 pub async fn run(probe: &Probe, timeout: Duration, roots: &RootStore) -> Outcome {
+    run_from(probe, timeout, roots, None).await
+}
+
+/// Like [`run`], and enters `own_network` to probe one of its addresses.
+pub(crate) async fn run_from(
+    probe: &Probe,
+    timeout: Duration,
+    roots: &RootStore,
+    own_network: Option<&OwnNetwork>,
+) -> Outcome {
+    let dialer = Dialer { roots, own_network };
     let attempt = async {
         match probe {
-            Probe::Tcp(address) => connect(address, None, roots).await.map(|_| Outcome {
+            Probe::Tcp(address) => connect(address, None, dialer).await.map(|_| Outcome {
                 well: true,
                 code: 0,
                 // Nomad's exact text, which scripts match.
                 output: "nomad: tcp ok".to_owned(),
             }),
-            Probe::Http(probe) => http(probe, roots).await,
-            Probe::Grpc(probe) => grpc::check(probe, roots).await,
+            Probe::Http(probe) => http(probe, dialer).await,
+            Probe::Grpc(probe) => grpc::check(probe, dialer).await,
         }
     };
     match tokio::time::timeout(timeout, attempt).await {
@@ -104,17 +144,17 @@ pub async fn run(probe: &Probe, timeout: Duration, roots: &RootStore) -> Outcome
 pub(super) async fn connect(
     address: &str,
     tls: Option<&Tls>,
-    roots: &RootStore,
+    dialer: Dialer<'_>,
 ) -> Result<Box<dyn Duplex>, String> {
-    let stream = TcpStream::connect(address).await;
+    let stream = dialer.dial(address).await;
     let stream = stream.map_err(|error| format!("{address}: connect: {error}"))?;
     match tls {
         None => Ok(Box::new(stream)),
-        Some(tls) => roots.handshake(stream, address, tls).await,
+        Some(tls) => dialer.roots.handshake(stream, address, tls).await,
     }
 }
 
-async fn http(probe: &HttpProbe, roots: &RootStore) -> Result<Outcome, String> {
+async fn http(probe: &HttpProbe, dialer: Dialer<'_>) -> Result<Outcome, String> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
         format!("{} {}{}: {}", probe.method, probe.address, probe.path, error::chain(error))
     };
@@ -134,7 +174,7 @@ async fn http(probe: &HttpProbe, roots: &RootStore) -> Result<Outcome, String> {
     }
     let body = Full::new(Bytes::from(probe.body.clone()));
     let request = request.body(body).map_err(|error| failed(&error))?;
-    let stream = connect(&probe.address, probe.tls.as_ref(), roots).await?;
+    let stream = connect(&probe.address, probe.tls.as_ref(), dialer).await?;
     let handshake = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
     let exchange = async {

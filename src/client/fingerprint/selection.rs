@@ -129,6 +129,7 @@ fn private_link<'a>(
         LinkKind::Loopback => None,
         _ if cluster_sources.iter().any(|source| link.has(*source)) => Some(0),
         _ if default_route == Some(link.name.as_str()) => Some(1),
+        LinkKind::Other if link.is_container_veth() => None,
         LinkKind::Other if !link.name.starts_with("tailscale") => Some(2),
         LinkKind::Other | LinkKind::Tunnel => Some(3),
         LinkKind::Bridge => None,

@@ -347,6 +347,7 @@ impl Runner {
             region: &self.client.settings.region,
             inside: sandbox.status.as_ref(),
         };
+        self.services.own_network = crate::cni::own_network(&self.row.alloc, &sandbox);
         let errors = self.services.resolve(registration_context, &self.row.services);
         errors.iter().flat_map(|message| self.event_for_all_tasks("Service", message)).collect()
     }

@@ -95,6 +95,15 @@ impl Listener {
         Ok(Self { udp, tcp: TcpListener::bind(address).await?, port: address.port() })
     }
 
+    /// Adopts non-blocking sockets that are bound to the same port.
+    pub(crate) fn from_std(
+        udp: std::net::UdpSocket,
+        tcp: std::net::TcpListener,
+    ) -> io::Result<Self> {
+        let port = udp.local_addr()?.port();
+        Ok(Self { udp: UdpSocket::from_std(udp)?, tcp: TcpListener::from_std(tcp)?, port })
+    }
+
     /// Returns the bound port.
     pub fn port(&self) -> u16 {
         self.port
