@@ -146,7 +146,9 @@ impl<'a> PlanBuilder<'a> {
         let replaced = self.replaced(place);
         let stops = place.stops.zip(place.previous.clone());
         let stops = stops.filter(|(reason, _)| *reason != reason::UPDATING);
-        let writer = self.shared_volume_writer(place, group, replaced.as_ref());
+        let holder = self.address_holder(place, group, replaced.as_ref());
+        let resource = if holder.is_some() { "CNI address" } else { "shared host volume" };
+        let writer = holder.or_else(|| self.shared_volume_writer(place, group, replaced.as_ref()));
         let penalised = penalised(previous);
         let sticky = previous.filter(|_| group.ephemeral_disk.sticky && !place.reschedule);
         let preferred = writer.as_deref().or(sticky).map(|alloc| &alloc.node_id);
@@ -166,7 +168,7 @@ impl<'a> PlanBuilder<'a> {
         self.placer.required_nodes.clear();
         let metrics = match selected {
             Ok(new) if writer.as_ref().is_some_and(|old| old.node_id != new.placed.node.id) => {
-                self.wait_for_writer(replaced, new.placed.metrics)
+                self.wait_for_writer(resource, replaced, new.placed.metrics)
             }
             Ok(new) => {
                 if let Some((reason, alloc)) = stops {
@@ -198,10 +200,11 @@ impl<'a> PlanBuilder<'a> {
         (!old.is_terminal() && !self.placer.has_left(&old.id)).then_some(old)
     }
 
-    /// Postpones a placement until its predecessor on another node has stopped writing to a shared
-    /// volume. Returns the metrics of the failure.
+    /// Postpones a placement until its predecessor on another node has stopped using a shared
+    /// `resource`. Returns the metrics of the failure.
     fn wait_for_writer(
         &mut self,
+        resource: &str,
         replaced: Option<Arc<Allocation>>,
         mut metrics: AllocMetric,
     ) -> AllocMetric {
@@ -213,8 +216,8 @@ impl<'a> PlanBuilder<'a> {
         }
         // The predecessor's node may be of a class that the job can no longer use.
         self.waits_for_any_node = true;
-        let dimension = "shared host volume (in use by the previous allocation, which is ending)";
-        metrics.dimension_exhausted.insert(dimension.to_owned(), 1);
+        let dimension = format!("{resource} (in use by the previous allocation, which is ending)");
+        metrics.dimension_exhausted.insert(dimension, 1);
         metrics
     }
 

@@ -27,6 +27,7 @@ pub mod constraint;
 pub mod device;
 pub mod distinct;
 pub mod feasible;
+mod fixed_address;
 pub mod generic;
 pub mod inplace;
 pub mod input;

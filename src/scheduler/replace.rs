@@ -112,6 +112,7 @@ impl PlanBuilder<'_> {
         group: &TaskGroup,
         options: &SelectOptions<'_>,
     ) -> Selection {
+        self.check_canary_address(place, group)?;
         let mut metrics = match self.placer.place(&place.job, group, options) {
             Ok(placed) => return Ok(Successor::at_once(placed)),
             Err(metrics) => metrics,
@@ -208,6 +209,9 @@ fn supports_handover(node: &Node) -> bool {
 fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     if !handover::allows_overlap(job, group) {
         return Some(format!("the job sets `{OVERLAP_META}`"));
+    }
+    if stead_model::cni::network_name(group.network_mode()).is_some() {
+        return Some("the ports of a CNI network cannot be handed over".to_owned());
     }
     if !is_bridged(group) {
         return Some("the group uses host networking".to_owned());
