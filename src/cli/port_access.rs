@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use stead_model::cni::{self, NetworkInfo};
 use stead_model::exposure::{NodeExposure, Reach};
 use stead_model::{Job, NetworkResource, Port, TaskGroup, glob};
 
@@ -31,17 +32,19 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
     let mut is_withheld = false;
     for group in &job.task_groups {
         for (port, number) in group_ports(group) {
-            let mut found: BTreeMap<Reach, Vec<&str>> = BTreeMap::new();
+            let mut found: BTreeMap<(Reach, String), Vec<&str>> = BTreeMap::new();
             for node in nodes.iter().flatten() {
                 let (exposure, network) = (exposure(node), port.host_network.as_str());
                 let is_default = matches!(network, "" | "default");
                 if is_default || !exposure.addresses(network).is_empty() {
                     let reach = exposure.reach(network, number, is_bridged(group));
+                    let text = with_cni(reach, group.network_mode(), node);
                     is_withheld |= is_default
+                        && text.starts_with(&reach.to_string())
                         && number.is_some()
                         && matches!(reach, Reach::Private | Reach::Cluster)
                         && exposure.has_public_address();
-                    found.entry(reach).or_default().push(&node.name);
+                    found.entry((reach, text)).or_default().push(&node.name);
                 }
             }
             let reach = if nodes.is_some() { describe(&found) } else { UNKNOWN.to_owned() };
@@ -64,15 +67,37 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
     });
     let path = format!("/v1/node/{}", escape(&alloc.node_id));
     let node: Option<Node> = try_get(client, &path, &[]).await;
+    let mode = alloc.allocated_resources.shared.networks.first().map_or("", |one| &one.mode);
     let mut rows = vec![row(["Label", "Reachable From"])];
     for (port, number) in ports {
         let reach = match &node {
-            Some(node) => exposure(node).reach(&port.host_network, number, is_bridged).to_string(),
+            Some(node) => {
+                with_cni(exposure(node).reach(&port.host_network, number, is_bridged), mode, node)
+            }
             None => UNKNOWN.to_owned(),
         };
         rows.push(vec![port.label.clone(), reach]);
     }
     Some(format!("Port Access:\n{}", table(&rows)))
+}
+
+/// Describes the reach of a port, given that of its host port. In a CNI network, the allocation also
+/// has an address of its own, and may have no host port.
+fn with_cni(reach: Reach, mode: &str, node: &Node) -> String {
+    let Some(name) = cni::network_name(mode) else { return reach.to_string() };
+    let Some(info) = NetworkInfo::from_attributes(&node.attributes, name) else {
+        return format!("unknown (CNI network {name:?} is not defined)");
+    };
+    let own = if info.is_routed {
+        format!("CNI network {name:?}")
+    } else {
+        format!("anyone who reaches CNI network {name:?} (not filtered)")
+    };
+    match (info.maps_ports, info.is_routed) {
+        (true, _) => format!("{reach}, and {own}"),
+        (false, true) => format!("{own}; no host port"),
+        (false, false) => own,
+    }
 }
 
 fn decode_job(json: &Value) -> Option<Job> {
@@ -104,13 +129,9 @@ async fn candidate_nodes(client: &Client, job: &Job) -> Option<Vec<Node>> {
 }
 
 /// Names the nodes only if they differ, the widest reach first.
-fn describe(found: &BTreeMap<Reach, Vec<&str>>) -> String {
-    let one = |(reach, nodes): (&Reach, &Vec<&str>)| {
-        if found.len() == 1 {
-            reach.to_string()
-        } else {
-            format!("{reach} on {}", nodes.join(", "))
-        }
+fn describe(found: &BTreeMap<(Reach, String), Vec<&str>>) -> String {
+    let one = |((_, reach), nodes): (&(Reach, String), &Vec<&str>)| {
+        if found.len() == 1 { reach.clone() } else { format!("{reach} on {}", nodes.join(", ")) }
     };
     if found.is_empty() {
         return "nowhere (no node has its host network)".to_owned();
@@ -135,5 +156,7 @@ fn ports<'a>(networks: impl Iterator<Item = &'a NetworkResource>) -> Vec<(&'a Po
 
 fn is_bridged(group: &TaskGroup) -> bool {
     let mode = group.network_mode();
-    mode == "bridge" || group.tasks.iter().all(|task| task.is_bridged(mode))
+    mode == "bridge"
+        || cni::network_name(mode).is_some()
+        || group.tasks.iter().all(|task| task.is_bridged(mode))
 }

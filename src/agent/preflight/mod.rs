@@ -5,6 +5,7 @@
 //! interpolated later, produce no warning.
 //!
 //! - `placement`: requirements that no node meets.
+//! - `cni`: networks, addresses and services that cannot work with CNI.
 //! - `task`: driver options, template functions and timeouts that fail or that the nodes forbid.
 //! - `mounts`: bind sources and devices that do not exist.
 //! - `references`: names and addresses of Consul, Vault and Docker in a task's configuration.
@@ -12,6 +13,7 @@
 //!
 //! The admission code of `stead_api` warns about options without effect.
 
+mod cni;
 pub(super) mod host;
 mod mounts;
 mod placement;

@@ -152,12 +152,12 @@ fn drivers(candidates: &mut Candidates<'_, '_>) {
 fn networks(candidates: &mut Candidates<'_, '_>, cache: &mut ConstraintCache) {
     let group = candidates.group;
     for network in &group.networks {
-        if network.mode.starts_with("cni/") {
-            candidates.warn(&format!(
-                "network mode {:?} is not available, because stead runs no CNI plugins; hint: use \
-                 `bridge` with published ports, or `host`",
-                network.mode
-            ));
+        if let Some(name) = stead_model::cni::network_name(&network.mode) {
+            candidates.require(
+                |node| super::cni::is_available(node, name),
+                |nodes| super::cni::unavailable(nodes, name),
+            );
+            candidates.warnings.extend(super::cni::warnings(group, &candidates.nodes));
         }
         for port in network.ports().filter(|port| !port.host_network.is_empty()) {
             let (name, requirements) = (&port.host_network, requirements_of(port));

@@ -142,7 +142,7 @@ const UNAVAILABLE: &str = r#"
     config   | volumes = ["pgdata:/data"] | inside the allocation directory
     config   | mount {;;type = "volume";;source = "v";;target = "/v";;} | Docker volumes are not available
     config   | mount {;;target = "/v";;volume_options { no_copy = true };;} | Docker volumes are not available
-    group    | network { mode = "cni/macvlan" } | stead runs no CNI plugins
+    group    | network { mode = "cni/macvlan" } | CNI network "macvlan" is on no node
     config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | invalid value `macvlan`
     group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky
     config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshare"] | invalid mount option

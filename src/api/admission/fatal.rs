@@ -20,7 +20,6 @@ pub fn start_errors(group: &TaskGroup, task: &Task) -> Vec<String> {
         (has_unsupported_getter(task), "an artifact from s3, gcs or hg"),
         (!task.resources.devices.is_empty(), "a `device` in `resources`"),
         (group.volumes.values().any(|volume| volume.kind == "csi"), "a CSI volume"),
-        (group.network_mode().starts_with("cni/"), "a `cni/` network mode"),
     ];
     let used = unavailable.into_iter().filter(|(is_used, _)| *is_used);
     errors.extend(used.map(|(_, feature)| format!("{feature} is not supported")));

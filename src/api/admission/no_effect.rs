@@ -109,7 +109,7 @@ fn of_network(group: &TaskGroup, network: &NetworkResource) -> Vec<Row<'static>>
         (
             network.cni.is_some() && !mode.starts_with("cni/"),
             "the network's `cni` block",
-            "stead runs no CNI plugins; hint: remove it",
+            "the group is in no CNI network; hint: set `mode = \"cni/NAME\"`, or remove it",
         ),
         (!network.device.is_empty(), "the network's `device`", assigned),
         (!network.cidr.is_empty(), "the network's `cidr`", assigned),
