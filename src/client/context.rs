@@ -65,6 +65,8 @@ pub struct ClientContext {
     pub networks: LazyNetwork,
     /// Attachments to CNI networks.
     pub(crate) cni: crate::cni::Cni,
+    /// CSI plugins and their volumes.
+    pub(crate) csi: crate::volume::csi::CsiManager,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
     /// CA certificates for health checks.

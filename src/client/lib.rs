@@ -170,13 +170,19 @@ impl ClientHandle {
     pub async fn destroy(self) {
         self.updates.hide_ends();
         let allocs = self.allocs.borrow().clone();
-        for handle in allocs.values() {
-            handle.send(AllocCommand::Destroy).await;
-        }
+        // CSI plugins stop last, because they unmount the volumes of the others.
+        let (plugins, others): (Vec<_>, Vec<_>) = allocs
+            .values()
+            .partition(|handle| volume::csi::ordering::is_plugin(&handle.snapshot.borrow().alloc));
         let gone = async {
-            for handle in allocs.values() {
-                // An error means that the runner has exited, so the allocation is gone too.
-                drop(handle.snapshot.clone().wait_for(|snapshot| snapshot.gone).await);
+            for handles in [others, plugins] {
+                for handle in &handles {
+                    handle.send(AllocCommand::Destroy).await;
+                }
+                for handle in handles {
+                    // An error means that the runner has exited, so the allocation is gone too.
+                    drop(handle.snapshot.clone().wait_for(|snapshot| snapshot.gone).await);
+                }
             }
         };
         if tokio::time::timeout(STOP_TASKS_TIMEOUT, gone).await.is_err() {
@@ -261,6 +267,7 @@ impl ClientEndpoint {
             artifacts: artifacts(&config, &tasks)?,
             networks: networks.clone(),
             cni: cni::Cni::new(&config),
+            csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
             resolver: resolver.clone(),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),

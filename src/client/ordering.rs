@@ -4,6 +4,7 @@
 //!   CNI address.
 //! - A successor that has only pulled its images starts once its predecessor has ended.
 //! - A predecessor is stopped once its successor has taken over its ports and drained it.
+//! - A CSI plugin is stopped once the stopping users of CSI volumes have ended.
 //!
 //! A postponed change is not journaled, so the next agent makes the same decision.
 //!
@@ -17,6 +18,7 @@ use stead_model::{AllocId, Allocation, Node, host_data};
 
 use super::alloc::handle::AllocSnapshot;
 use super::reconcile::AllocDiff;
+use super::volume::csi::ordering::stops_later;
 
 /// Removes from `diff` the changes that must wait. Returns the status to report for each new
 /// allocation that waits.
@@ -46,9 +48,11 @@ pub(crate) fn postpone(
         }
         false
     });
+    diff.forget.retain(|id| local.get(id).is_none_or(|one| !stops_later(&one.alloc, &leaving)));
     diff.update.retain(|alloc| {
         if alloc.is_server_terminal() {
-            return !desired.values().any(|new| takes_over(new, &alloc.id, local));
+            return !stops_later(alloc, &leaving)
+                && !desired.values().any(|new| takes_over(new, &alloc.id, local));
         }
         let before = local.get(&alloc.id).map(|one| &one.alloc);
         let Some(before) = before.filter(|one| one.is_prefetching() && !alloc.is_prefetching())

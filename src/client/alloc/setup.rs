@@ -18,6 +18,7 @@ use crate::journal::{AllocRow, Entry};
 use crate::task::env::identity;
 use crate::task::interpolate::Interpolator;
 use crate::task::prepare::TaskSandbox;
+use crate::volume;
 
 /// Creates the directory and the network concurrently, and journals them before they are used.
 /// Skips the journal write if a previous agent recorded the same. After a failure, [`tear_down`]
@@ -189,13 +190,15 @@ fn etc_dir(client: &ClientContext, alloc: &str) -> PathBuf {
     client.settings.state_dir.join("etc").join(alloc)
 }
 
-/// Removes the network and the secrets, but keeps the other files. Continues after a failure and
+/// Removes the volume mounts, the network and the secrets, but keeps the other files. Continues after a failure and
 /// returns all errors. Idempotent.
 pub(super) async fn tear_down(
     client: Arc<ClientContext>,
     row: AllocRow,
     dir: AllocDir,
 ) -> Vec<String> {
+    Box::pin(volume::csi::release(&client, &row.alloc.id)).await;
+    let unshared = volume::propagation::release(&client, &row.alloc.id).await;
     let network = async {
         // The filter must outlive the plugins' port mappings.
         crate::cni::tear_down(&client, row.alloc.id.as_str()).await;
@@ -212,6 +215,7 @@ pub(super) async fn tear_down(
     });
     let (network, unmounted) = tokio::join!(network, unmounted);
     let mut failures = unmounted.unwrap_or_else(|failure| vec![failure]);
+    failures.extend(unshared);
     failures.extend(network.err().map(|error| error::chain(&error)));
     failures
 }

@@ -14,6 +14,7 @@
 //! - `policy` reads the restart and kill settings, and `failure` logs failures.
 
 mod artifacts;
+mod attach;
 mod background;
 pub mod env;
 pub mod event;

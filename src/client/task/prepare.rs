@@ -214,7 +214,8 @@ pub(crate) fn env_and_dirs(
     let isolation = client.drivers.get(&task_ref.task.driver)?.isolation();
     let node = Arc::clone(&client.node.borrow());
     let dirs = AllocDir::new(&client.settings.alloc_dir, &alloc.id);
-    let environment = environment(client, task_ref, &node, &dirs, isolation, sandbox);
+    let mut environment = environment(client, task_ref, &node, &dirs, isolation, sandbox);
+    volume::csi::plugin_task::add_endpoint(client, task_ref, &mut environment);
     Ok((environment, task_dirs(client, &dirs, alloc, task)))
 }
 
@@ -266,7 +267,7 @@ pub(super) async fn prepare(
     };
     let kill_signal = signal::number(kill_signal)
         .ok_or_else(|| PrepareError::UnknownSignal(kill_signal.to_owned()))?;
-    let context = TaskContext {
+    let mut context = TaskContext {
         alloc_id: alloc.id.to_string(),
         task: task.to_owned(),
         user: Some(user).filter(|user| !user.is_empty()),
@@ -282,6 +283,7 @@ pub(super) async fn prepare(
         image: root,
         cgroup_parent: client.settings.cgroup_parent.clone(),
     };
+    super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
     Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
 }
 
@@ -335,7 +337,8 @@ fn mounts(
         destination: interpolator.fill(&mount.destination),
         ..mount.clone()
     };
-    let requested: Vec<VolumeMount> = requested.iter().map(fill).collect();
+    let on_host = requested.iter().filter(|mount| !super::attach::is_csi(task_ref.group, mount));
+    let requested: Vec<VolumeMount> = on_host.map(fill).collect();
     let binds =
         volume::binds(&requested, &task_ref.group.volumes, &interpolator.node.host_volumes)?;
     let mount = |bind: volume::Bind| Mount {

@@ -34,6 +34,7 @@ use crate::journal::{Entry, TaskRow};
 use crate::node;
 use crate::template::handle::TemplateHandle;
 use crate::template::runner as template;
+use crate::volume::csi;
 use crate::workload::runner::CredentialsHandle;
 
 const MAILBOX_CAPACITY: usize = 64;
@@ -89,6 +90,7 @@ pub(crate) async fn run(start: TaskRunnerConfig, tasks: &TaskSet) -> TaskRunnerH
     runner.resume();
     runner.publish();
     let snapshot = runner.out.subscribe();
+    csi::follow_task(&runner.client, &runner.alloc, &runner.task, &snapshot, &commands, tasks);
     runner.templates = runner.watch_templates(&commands, tasks);
     let templates = runner.templates.as_ref().map(TemplateHandle::health);
     let name = format!("{}/{}", runner.alloc.id.short(), runner.task);
@@ -236,6 +238,7 @@ impl Runner {
     async fn halt(mut self) {
         // Only one caller can wait for the exit at a time, so drop the existing waiter.
         self.background.clear();
+        Box::pin(csi::before_halt(&self.client, &self.alloc.id, &self.task)).await;
         let is_unsignaled = self.lifecycle.is_running() || self.lifecycle.is_draining();
         let handle = self.handle.as_ref().filter(|_| is_unsignaled);
         // If the task has just exited on its own, keep that exit.

@@ -1,8 +1,11 @@
 //! Resolves a task's `volume_mount` blocks to bind mounts of host volumes.
 //!
-//! CSI volumes are not supported. A job that requests one is not placed.
+//! `csi` mounts CSI volumes, and `propagation` lets the mounts of tasks reach the host.
 //!
 //! Pure: no I/O, clock or randomness.
+
+pub(crate) mod csi;
+pub(crate) mod propagation;
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -70,7 +73,7 @@ pub fn binds(
 }
 
 /// Validates the destination. As in Docker, a relative path starts at the root.
-fn target(mount: &VolumeMount) -> Result<PathBuf, VolumeError> {
+pub(crate) fn target(mount: &VolumeMount) -> Result<PathBuf, VolumeError> {
     let parts = Path::new(&mount.destination).components();
     let escapes = parts.clone().any(|part| part == Component::ParentDir);
     let inside: PathBuf = parts.filter(|part| matches!(part, Component::Normal(_))).collect();
