@@ -39,6 +39,7 @@ mod registry;
 mod reserve;
 mod store;
 pub mod tar;
+mod task_archive;
 mod unpack;
 mod upload;
 

@@ -127,6 +127,24 @@ pub(crate) async fn load(
     Ok(images)
 }
 
+/// Loads one image of an open archive without giving it a name. `wanted` selects the image if there
+/// are several.
+pub(crate) async fn load_unnamed(
+    store: &Store,
+    (file, path): (File, &std::path::Path),
+    wanted: String,
+    platform: Platform,
+) -> Result<Image, ImageError> {
+    let (inner, image) = (&store.inner, path.display().to_string());
+    let find = move |tree: &ArchiveSource| {
+        let named = tree.docker_image(Some(&wanted), &platform);
+        named.or_else(|error| tree.docker_image(None, &platform).map_err(|_| error))
+    };
+    let found = from_files(inner, &image, LocalInput::Uploaded(file), find).await?;
+    let (record, lease) = install(inner, &image, found.into(), &[], &Progress::none()).await?;
+    Ok(store.image(Reference::Id(record.id), &record, lease))
+}
+
 impl From<LocalImage> for PullPlan {
     fn from(found: LocalImage) -> Self {
         let layers = found
