@@ -27,7 +27,8 @@ pub enum DriverError {
     /// The node's plugin configuration forbids this setting.
     #[error(
         "driver `{driver}`: `{what}` is not allowed on this node; hint: set `{setting}` in \
-         the agent's `plugin \"{driver}\"` block"
+         the agent's `plugin \"{}\"` block",
+        plugin_name(.driver, .setting)
     )]
     NotAllowed { driver: &'static str, what: String, setting: &'static str },
     /// The task's user is on the node's denylist.
@@ -92,6 +93,15 @@ pub enum DriverError {
         #[source]
         source: io::Error,
     },
+}
+
+/// Returns the name of the `plugin` block that has `setting`. Podman's has only `volumes`.
+fn plugin_name<'a>(driver: &'a str, setting: &str) -> &'a str {
+    match driver {
+        "podman" if setting.starts_with("volumes") => "nomad-driver-podman",
+        "podman" => "docker",
+        _ => driver,
+    }
 }
 
 impl DriverError {

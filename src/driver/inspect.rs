@@ -14,8 +14,8 @@ use super::{DriverError, Drivers, Kind, Settings};
 const MAX_ERRORS: usize = 10;
 
 /// Keys whose list items are independent of each other.
-const LISTS: [&str; 7] =
-    ["volumes", "mount", "mounts", "devices", "cap_add", "security_opt", "extra_hosts"];
+const LISTS: [&str; 8] =
+    ["tmpfs", "volumes", "mount", "mounts", "devices", "cap_add", "security_opt", "extra_hosts"];
 
 /// Node attributes that publish the [`Settings`]. The first two are Nomad's, and as in Nomad they
 /// are absent when the feature is disabled.
@@ -23,6 +23,7 @@ const PRIVILEGED: &str = "driver.docker.privileged.enabled";
 const VOLUMES: &str = stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 const ALLOW_CAPS: &str = "stead.driver.allow_caps";
 const SAFE_DEFAULTS: &str = "stead.driver.safe_defaults";
+const PODMAN_VOLUMES: &str = "stead.driver.podman_volumes";
 const PIDS_LIMIT: &str = "stead.driver.pids_limit";
 const DENIED_USERS: &str = "stead.driver.denied_users";
 
@@ -99,6 +100,7 @@ impl Settings {
             (VOLUMES, enabled(self.volumes)),
             (ALLOW_CAPS, list(&self.allow_caps).or_else(|| Some("default".to_owned()))),
             (SAFE_DEFAULTS, (!self.safe_defaults).then(|| "false".to_owned())),
+            (PODMAN_VOLUMES, self.podman_volumes.map(|is_enabled| is_enabled.to_string())),
             (PIDS_LIMIT, self.pids_limit.map(|limit| limit.to_string())),
             (DENIED_USERS, list(&self.denied_users)),
         ];
@@ -115,6 +117,7 @@ impl Settings {
             volumes: attributes.contains_key(VOLUMES),
             allow_caps: if allow_caps == "default" { Vec::new() } else { list(allow_caps) },
             safe_defaults: attributes.get(SAFE_DEFAULTS).is_none_or(|value| value != "false"),
+            podman_volumes: attributes.get(PODMAN_VOLUMES).map(|value| value == "true"),
             pids_limit: attributes.get(PIDS_LIMIT).and_then(|limit| limit.parse().ok()),
             denied_users: attributes.get(DENIED_USERS).map(list).unwrap_or_default(),
             ..Self::permissive()

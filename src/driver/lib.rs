@@ -1,4 +1,4 @@
-//! Task drivers: `container` (alias `docker`), `exec`, `raw_exec` and `mock_driver`.
+//! Task drivers: `container` (also `docker` and `podman`), `exec`, `raw_exec` and `mock_driver`.
 //!
 //! ```text
 //!            plan                  start                        wait, signal, kill, exec, stats
@@ -103,6 +103,8 @@ pub struct Settings {
     pub allow_privileged: bool,
     /// Allows containers to bind-mount host paths.
     pub volumes: bool,
+    /// Overrides `volumes` for `podman` tasks.
+    pub podman_volumes: Option<bool>,
     /// Host users that `exec` tasks cannot run as.
     pub denied_users: Vec<String>,
     /// Capabilities that a task can add. `all` allows every capability.
@@ -123,8 +125,9 @@ pub struct Settings {
 impl Settings {
     /// Returns a warning for each protection that this host supports but containers do not get.
     pub fn host_warnings(&self) -> Vec<String> {
+        let is_enabled = |name: &str| self.hidden.iter().all(|hidden| hidden != name);
         let runs_containers =
-            nix::unistd::geteuid().is_root() && self.hidden.iter().all(|name| name != "docker");
+            nix::unistd::geteuid().is_root() && (is_enabled("docker") || is_enabled("podman"));
         apparmor::warning(self.apparmor).filter(|_| runs_containers).into_iter().collect()
     }
 }
@@ -138,6 +141,7 @@ impl Default for Settings {
             hidden: Vec::new(),
             allow_privileged: false,
             volumes: false,
+            podman_volumes: None,
             denied_users: vec!["root".to_owned()],
             allow_caps: Vec::new(),
             pids_limit: None,
@@ -175,8 +179,8 @@ pub enum Isolation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Holds the driver name: `container`, or `docker` for Nomad compatibility. Both behave the
-    /// same.
+    /// Holds the driver name: `container`, or `docker` or `podman` for Nomad compatibility. Only
+    /// the options of `podman` differ.
     Container(&'static str),
     Exec,
     RawExec,
@@ -188,6 +192,7 @@ impl Kind {
         Some(match name {
             "container" => Self::Container("container"),
             "docker" => Self::Container("docker"),
+            "podman" => Self::Container("podman"),
             "exec" => Self::Exec,
             "raw_exec" => Self::RawExec,
             "mock_driver" => Self::Mock,
@@ -197,6 +202,7 @@ impl Kind {
 
     fn plan(self, config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
         match self {
+            Self::Container("podman") => container::podman::plan(config, settings),
             Self::Container(_) => container::config::plan(config, settings),
             Self::Exec => container::chroot::plan(config, settings),
             Self::RawExec => raw_exec::plan(config),
@@ -268,7 +274,7 @@ impl Drivers {
 
     /// Returns the names of the enabled drivers, in the order the node reports them.
     pub fn names(&self) -> Vec<&'static str> {
-        let mut names = vec!["container", "docker", "exec"];
+        let mut names = vec!["container", "docker", "exec", "podman"];
         if self.shared.settings.raw_exec {
             names.push("raw_exec");
         }

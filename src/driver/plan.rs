@@ -55,6 +55,13 @@ impl Plan {
         }
     }
 
+    /// Returns the archive that holds the image, relative to the task directory. The image's
+    /// reference then selects an image in the archive.
+    pub fn image_archive(&self) -> Option<&std::path::Path> {
+        let PlanKind::Container(plan) = &self.work else { return None };
+        plan.extras.archive.as_deref()
+    }
+
     /// Mounts a directory on each `VOLUME` path of the image. The directories are created in `dir`,
     /// which tasks must not be able to write. They outlive the task, so the caller removes `dir`.
     pub fn set_image_volumes(

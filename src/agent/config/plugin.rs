@@ -1,7 +1,8 @@
 //! Resolves `plugin "<name>" { config { … } }` blocks into driver settings.
 //!
 //! All drivers are built in, but use the setting names of Nomad's plugins. `docker` and `container`
-//! are the same driver.
+//! are the same driver. `podman` tasks follow that driver's settings, except for `volumes` if
+//! Podman's own block sets it.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -15,6 +16,9 @@ use stead_model::task::DRIVERS;
 
 use super::error::ConfigError;
 use super::settings::Settings;
+
+/// Names of the `plugin` block of Podman's driver. Nomad uses the name of the plugin's file.
+const PODMAN_PLUGINS: [&str; 2] = ["nomad-driver-podman", "podman"];
 
 /// Plugin configuration by plugin name.
 pub(super) struct Plugins<'a> {
@@ -37,6 +41,16 @@ impl<'a> Plugins<'a> {
         self.get("docker", key).or_else(|| self.get("container", key))
     }
 
+    fn podman(&self, key: &str) -> Option<&Value> {
+        PODMAN_PLUGINS.iter().find_map(|name| self.get(name, key))
+    }
+
+    /// Returns a setting of the node's registry credentials.
+    fn auth(&self, key: &str) -> Option<&str> {
+        let mut blocks = self.container("auth").into_iter().chain(self.podman("auth"));
+        blocks.find_map(|auth| auth.get(key)?.as_str())
+    }
+
     /// Returns the driver settings.
     pub(super) fn drivers(&self) -> stead_driver::Settings {
         let legacy = self.settings.flag("client.options.driver.raw_exec.enable") == Some(true);
@@ -49,6 +63,8 @@ impl<'a> Plugins<'a> {
             mock: self.get("mock_driver", "enabled") == Some(&Value::Bool(true)),
             allow_privileged: self.container("allow_privileged") == Some(&Value::Bool(true)),
             volumes: volumes.and_then(Value::as_bool).unwrap_or(self.dev),
+            // Unlike in Nomad, the block alone does not enable host paths.
+            podman_volumes: self.podman("volumes").and_then(|block| block["enabled"].as_bool()),
             denied_users: self.denied_users(),
             hidden: self.hidden(),
             allow_caps: caps.map(str::to_owned).collect(),
@@ -74,8 +90,14 @@ impl<'a> Plugins<'a> {
             named.map(str::to_owned).collect()
         };
         let (mut hidden, allowed) = (list("denylist"), list("allowlist"));
-        let all = DRIVERS.map(str::to_owned);
-        let others = all.into_iter().filter(|name| !allowed.is_empty() && !allowed.contains(name));
+        // Denying containers also denies them under Podman's name, unless the operator wants that.
+        let wants_podman = allowed.iter().any(|name| name == "podman")
+            || PODMAN_PLUGINS.iter().any(|name| self.by_name.contains_key(*name));
+        if !wants_podman && hidden.iter().any(|name| name == "docker") {
+            hidden.push("podman".to_owned());
+        }
+        let all = DRIVERS.into_iter().chain(["podman"]).map(str::to_owned);
+        let others = all.filter(|name| !allowed.is_empty() && !allowed.contains(name));
         hidden.extend(others);
         hidden
     }
@@ -93,6 +115,7 @@ impl<'a> Plugins<'a> {
         ];
         let known = |name: &str| match name {
             "docker" | "container" => CONTAINER,
+            "nomad-driver-podman" | "podman" => &["auth", "volumes"],
             "raw_exec" | "mock_driver" => &["enabled"],
             _ => &[],
         };
@@ -137,13 +160,13 @@ impl<'a> Plugins<'a> {
 
     /// Returns the name of the credential helper, from `auth { helper = "…" }`.
     pub(super) fn credential_helper(&self) -> Option<String> {
-        let name = self.container("auth")?.get("helper")?.as_str()?;
+        let name = self.auth("helper")?;
         (!name.is_empty()).then(|| name.to_owned())
     }
 
     /// Returns the path of Docker's `config.json` with registry credentials, from
     /// `auth { config = "…" }`.
     pub(super) fn docker_config(&self) -> Option<PathBuf> {
-        self.container("auth")?.get("config")?.as_str().map(PathBuf::from)
+        self.auth("config").map(PathBuf::from)
     }
 }

@@ -26,6 +26,12 @@ pub(crate) struct Limits {
     /// Soft reservation, in bytes.
     pub reservation: Option<u64>,
     pub pids: Option<u64>,
+    /// Limit of memory plus swap, in bytes. `u64::MAX` is unlimited, and `None` allows no swap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_and_swap: Option<u64>,
+    /// From 0 to 100. Only cgroup v1 has this setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub swappiness: Option<u64>,
 }
 
 impl Limits {
@@ -37,6 +43,7 @@ impl Limits {
             memory: resources.memory_limit(),
             reservation: resources.memory_reservation(),
             pids: resources.pids_limit,
+            ..Self::default()
         }
     }
 }
@@ -83,8 +90,10 @@ fn v1(limits: &Limits) -> Vec<Setting> {
     if let Some(memory) = limits.memory {
         settings.push(required("memory", "memory.limit_in_bytes", memory));
         // Limits memory plus swap. The file is missing if swap accounting is off.
-        settings.push(optional("memory", "memory.memsw.limit_in_bytes", memory));
-        settings.push(optional("memory", "memory.swappiness", 0));
+        let total = limits.memory_and_swap.unwrap_or(memory).max(memory);
+        let total = i64::try_from(total).unwrap_or(-1);
+        settings.push(optional("memory", "memory.memsw.limit_in_bytes", total));
+        settings.push(optional("memory", "memory.swappiness", limits.swappiness.unwrap_or(0)));
     }
     if let Some(reservation) = limits.reservation {
         settings.push(optional("memory", "memory.soft_limit_in_bytes", reservation));
@@ -108,7 +117,11 @@ fn v2(limits: &Limits) -> Vec<Setting> {
     }
     if let Some(memory) = limits.memory {
         settings.push(required("memory", "memory.max", memory));
-        settings.push(optional("memory", "memory.swap.max", 0));
+        let swap = match limits.memory_and_swap {
+            Some(u64::MAX) => "max".to_owned(),
+            total => total.unwrap_or(0).saturating_sub(memory).to_string(),
+        };
+        settings.push(optional("memory", "memory.swap.max", swap));
     }
     if let Some(reservation) = limits.reservation {
         settings.push(optional("memory", "memory.low", reservation));
@@ -137,6 +150,7 @@ mod tests {
             memory: Some(64 << 20),
             reservation: Some(32 << 20),
             pids: Some(100),
+            ..Limits::default()
         }
     }
 

@@ -7,8 +7,10 @@ use serde_json::{Map, Value};
 
 use super::caps::{self, CapabilityRequest};
 use super::etc::{HOST_GATEWAY, invalid_text};
+use super::extras::Extras;
 use super::mounts::{self, HostPaths};
 use super::named_volumes;
+use super::network_options::network;
 use super::plan::{ContainerFlag, ContainerPlan, Dns, ExtraLimits, Network, Root, Ulimit};
 use super::security_opt::{self, SecurityOptions};
 use crate::config::{Keys, Schema};
@@ -17,8 +19,6 @@ use crate::plan::{ImageRequirement, NetworkRequirement, Plan, PlanKind, Registry
 use crate::{DriverError, Settings};
 
 const DRIVER: &str = "docker";
-
-const USE_NETWORK_BLOCK: &str = "addresses belong to the group; use the `network` block";
 
 const SCHEMA: Schema = Schema {
     driver: DRIVER,
@@ -75,24 +75,24 @@ const SCHEMA: Schema = Schema {
         // output.
         "logging",
         "userns_mode",
+        "load",
+        "cgroupns",
+        "network_aliases",
+        "ipv4_address",
+        "ipv6_address",
+        "mac_address",
+        "advertise_ipv6_address",
     ],
     unsupported: &[
-        ("advertise_ipv6_address", USE_NETWORK_BLOCK),
-        ("cgroupns", "containers always have their own cgroup namespace"),
         ("depends_on", "run prerequisites as tasks with `lifecycle { hook = \"prestart\" }`"),
         ("env_file", "use a `template` with `env = true` in the task"),
         ("environment", "use `env { … }` in the task"),
         ("healthcheck", "use `service { … check { … } }`"),
-        ("ipv4_address", USE_NETWORK_BLOCK),
-        ("ipv6_address", USE_NETWORK_BLOCK),
         ("links", "tasks find each other through services; use the `service` block"),
         ("memory", "use `resources { memory = 256 }` in the task"),
-        ("networks", USE_NETWORK_BLOCK),
+        ("networks", "use `network_mode`, or the group's `network` block"),
         ("restart", "use the `restart` block of the group or task"),
         ("isolation", "it applies only to Windows"),
-        ("load", "use `stead image load`, or set `image = \"docker-archive:/path\"`"),
-        ("mac_address", USE_NETWORK_BLOCK),
-        ("network_aliases", "tasks find each other through services; use the `service` block"),
         ("storage_opt", "the size of a container's writable layer cannot be limited"),
     ],
 };
@@ -154,6 +154,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         labels: keys.string_map("labels")?,
         apparmor: security.apparmor,
         image_volumes: None,
+        extras: Extras::of_docker(&keys)?,
     };
     if let Some((key, reason)) = invalid_text(&container) {
         return Err(keys.invalid(key, reason));
@@ -205,18 +206,6 @@ fn absolute(keys: &Keys<'_>, key: &str) -> Result<Option<String>, DriverError> {
     }
 }
 
-fn network(keys: &Keys<'_>) -> Result<Network, DriverError> {
-    match keys.text("network_mode")?.as_deref() {
-        None | Some("" | "default" | "bridge") => Ok(Network::Group),
-        Some("host") => Ok(Network::Host),
-        Some("none") => Ok(Network::None),
-        Some(other) => Err(keys.invalid(
-            "network_mode",
-            format!("invalid value `{other}`: expected `bridge`, `host` or `none`"),
-        )),
-    }
-}
-
 fn flags(
     keys: &Keys<'_>,
     settings: &Settings,
@@ -239,6 +228,7 @@ fn flags(
         ("pid_mode", ContainerFlag::HostPid),
         ("ipc_mode", ContainerFlag::HostIpc),
         ("uts_mode", ContainerFlag::HostUts),
+        ("cgroupns", ContainerFlag::HostCgroup),
     ];
     for (key, flag) in namespaces {
         match keys.text(key)?.as_deref() {
@@ -266,6 +256,7 @@ fn flags(
         ContainerFlag::HostPid => Some("pid_mode = \"host\""),
         ContainerFlag::HostIpc => Some("ipc_mode = \"host\""),
         ContainerFlag::HostUts => Some("uts_mode = \"host\""),
+        ContainerFlag::HostCgroup => Some("cgroupns = \"host\""),
         ContainerFlag::Unconfined => Some("security_opt = [\"seccomp=unconfined\"]"),
         ContainerFlag::ReadonlyRootfs | ContainerFlag::NewPrivileges | ContainerFlag::Tty => None,
         ContainerFlag::Interactive

@@ -1,8 +1,9 @@
-//! The `container` (alias `docker`) and `exec` drivers: tasks with their own root filesystem and
+//! The `container` (also `docker` and `podman`) and `exec` drivers: tasks with their own root filesystem and
 //! namespaces.
 //!
 //! ```text
 //! config.rs, chroot.rs   config map → ContainerPlan                  (agent, pure)
+//! podman/                Podman's options → Docker's                 (agent, pure)
 //! seccomp_bpf.rs         seccomp.rs rules → BPF program              (agent)
 //! rootfs.rs              private mount namespace, root, bind mounts  (shim)
 //! spec/                  plan, context, user → OCI spec              (shim, pure)
@@ -32,6 +33,8 @@ mod entrypoint;
 mod etc;
 mod etc_sources;
 mod executor;
+mod extra_mounts;
+mod extras;
 pub(crate) mod host_access;
 mod image_volumes;
 mod init;
@@ -39,7 +42,9 @@ pub(crate) mod mount_mirror;
 pub(crate) mod mount_options;
 pub(crate) mod mounts;
 pub(crate) mod named_volumes;
+mod network_options;
 pub(crate) mod plan;
+pub(crate) mod podman;
 mod rootfs;
 pub(crate) mod runtime;
 mod seccomp;
@@ -67,6 +72,9 @@ pub(crate) fn fingerprint(name: &str) -> Fingerprint {
             attributes
                 .insert("driver.docker.version".to_owned(), env!("CARGO_PKG_VERSION").to_owned());
         }
+        if name == podman::DRIVER {
+            attributes.extend(podman_attributes());
+        }
     }
     Fingerprint {
         attributes,
@@ -74,6 +82,18 @@ pub(crate) fn fingerprint(name: &str) -> Fingerprint {
         healthy: unmet_requirement.is_none(),
         description: unmet_requirement.unwrap_or_else(|| "Healthy".to_owned()),
     }
+}
+
+/// Returns the attributes of Podman's driver that jobs use in constraints.
+fn podman_attributes() -> [(String, String); 4] {
+    let is_v2 = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+    [
+        ("driver.podman", "true"),
+        ("driver.podman.version", env!("CARGO_PKG_VERSION")),
+        ("driver.podman.rootless", "false"),
+        ("driver.podman.cgroupVersion", if is_v2 { "v2" } else { "v1" }),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
 /// Returns the first unmet requirement for running containers.

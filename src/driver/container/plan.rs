@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::extras::Extras;
 use super::named_volumes::NamedVolume;
 use crate::context::Device;
 
@@ -57,6 +58,7 @@ pub(crate) enum ContainerFlag {
     HostPid,
     HostIpc,
     HostUts,
+    HostCgroup,
     /// Allows devices that give control of the host, such as disks and `/dev/mem`.
     RawDevices,
 }
@@ -185,6 +187,8 @@ pub(crate) struct ContainerPlan {
     pub apparmor: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_volumes: Option<ImageVolumes>,
+    #[serde(default, skip_serializing_if = "Extras::is_unset")]
+    pub extras: Extras,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named_volumes: Vec<NamedVolume>,
 }
@@ -220,6 +224,7 @@ impl ContainerPlan {
             labels: BTreeMap::new(),
             apparmor: None,
             image_volumes: None,
+            extras: Extras::default(),
             named_volumes: Vec::new(),
         }
     }

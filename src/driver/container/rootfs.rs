@@ -323,7 +323,7 @@ fn open_tree(source: BorrowedFd<'_>, at_flags: libc::c_int) -> io::Result<OwnedF
 
 /// Sets mount attributes recursively.
 #[expect(unsafe_code, reason = "mount_setattr(2) has no safe wrapper")]
-fn set_attributes(tree: &OwnedFd, attr_set: u64, propagation: u64) -> io::Result<()> {
+pub(super) fn set_attributes(tree: &OwnedFd, attr_set: u64, propagation: u64) -> io::Result<()> {
     let attributes = libc::mount_attr { attr_set, attr_clr: 0, propagation, userns_fd: 0 };
     // SAFETY: reads a C string and a struct of the given size.
     let result = unsafe {

@@ -47,6 +47,6 @@ pub(super) fn parse(keys: &Keys<'_>, settings: &Settings) -> Result<SecurityOpti
     Ok(options)
 }
 
-fn is_profile_name(name: &str) -> bool {
+pub(super) fn is_profile_name(name: &str) -> bool {
     (1..=MAX_PROFILE_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control)
 }

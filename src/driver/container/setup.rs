@@ -19,7 +19,7 @@ use super::plan::{ContainerPlan, MissingSourcePolicy, MountPropagation, Root, So
 use super::rootfs::{self, Access, MountpointKind};
 use super::shared_mounts::{self, SharedMount};
 use super::spec::{self, Bind, DeviceEnforcement, Input};
-use super::{caps, devices, etc_sources, image_volumes, runtime, volume_mount};
+use super::{caps, devices, etc_sources, extra_mounts, image_volumes, runtime, volume_mount};
 use crate::cgroup::Cgroup;
 use crate::cgroup::limits::Limits;
 use crate::container::plan::ContainerFlag;
@@ -48,6 +48,7 @@ pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
         limits.reservation = limits.memory.filter(|memory| *memory < hard);
         limits.memory = Some(hard);
     }
+    plan.extras.apply(&mut limits, context.resources.memory_mb.saturating_mul(1 << 20));
     limits.pids = plan.limits.pids.or(limits.pids);
     limits.cores = plan.limits.cores.clone().or(limits.cores);
     if plan.has(ContainerFlag::CpuHardLimit) {
@@ -94,6 +95,7 @@ pub(crate) fn prepare(
     binds.task_dirs(plan, context)?;
     binds.etc_files(plan, context, &root, &hostname)?;
     binds.volumes(plan, context, &root)?;
+    binds.extras(plan, context, &root)?;
     binds.named_volumes(plan, &root)?;
     if binds.dev.is_some() && !plan.has(ContainerFlag::Privileged) {
         return Err(
@@ -380,6 +382,20 @@ impl Stage {
                 .map_err(failed_to(format!("mount {}", volume.target.display())))?;
         }
         Ok(())
+    }
+
+    /// Adds Podman's tmpfs mounts, and applies the options of all binds so far.
+    fn extras(
+        &mut self,
+        plan: &ContainerPlan,
+        context: &TaskContext,
+        root: &Path,
+    ) -> Result<(), String> {
+        for (source, target, access) in extra_mounts::mount_tmpfs(&plan.extras, context, root)? {
+            self.add(&source, target, access, MountPropagation::Private)
+                .map_err(failed_to(format!("mount {}", target.display())))?;
+        }
+        extra_mounts::restrict(&plan.extras, &self.binds)
     }
 
     fn volumes(

@@ -55,8 +55,9 @@ pub(super) fn linux(input: &Input<'_>) -> Linux {
 }
 
 fn namespaces(input: &Input<'_>) -> Vec<LinuxNamespace> {
-    let mut kinds = vec![LinuxNamespaceType::Mount, LinuxNamespaceType::Cgroup];
+    let mut kinds = vec![LinuxNamespaceType::Mount];
     for (kind, shared) in [
+        (LinuxNamespaceType::Cgroup, ContainerFlag::HostCgroup),
         (LinuxNamespaceType::Pid, ContainerFlag::HostPid),
         (LinuxNamespaceType::Ipc, ContainerFlag::HostIpc),
         (LinuxNamespaceType::Uts, ContainerFlag::HostUts),

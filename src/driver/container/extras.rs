@@ -1,0 +1,91 @@
+//! Container options that few tasks use: an image archive in the task directory, and Podman's
+//! memory and mount options.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Component, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::DriverError;
+use crate::cgroup::limits::Limits;
+use crate::config::Keys;
+
+/// A mount flag that takes something away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Restriction {
+    Exec,
+    Suid,
+    Dev,
+}
+
+/// An entry of Podman's `tmpfs`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tmpfs {
+    pub target: PathBuf,
+    /// Validated options of tmpfs(5) that limit its size.
+    pub size_options: Vec<String>,
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub read_only: bool,
+    /// Whether it starts with the image's files at `target`.
+    pub copies_image: bool,
+}
+
+/// The options. All are unset by default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Extras {
+    /// Image archive, relative to the task directory. Only the agent reads it.
+    #[serde(skip)]
+    pub archive: Option<PathBuf>,
+    /// Soft memory reservation, in bytes.
+    pub memory_reservation: Option<u64>,
+    /// See [`Limits::memory_and_swap`].
+    pub memory_and_swap: Option<u64>,
+    pub swappiness: Option<u64>,
+    pub tmpfs: Vec<Tmpfs>,
+    /// Restrictions of the binds and of `tmpfs`, by target.
+    pub restrictions: BTreeMap<PathBuf, BTreeSet<Restriction>>,
+}
+
+impl Extras {
+    /// Reads Docker's `load`. As in Nomad, it is below `local`, even with a leading slash.
+    pub(super) fn of_docker(keys: &Keys<'_>) -> Result<Self, DriverError> {
+        let load = keys.text("load")?.filter(|path| !path.is_empty());
+        let archive = load.map(|path| {
+            in_task_dir(&format!("local/{path}"))
+                .ok_or_else(|| keys.invalid("load", format!("{path:?} leaves the task directory")))
+        });
+        Ok(Self { archive: archive.transpose()?, ..Self::default() })
+    }
+
+    /// Whether nothing needs to be stored for the shim.
+    pub(crate) fn is_unset(&self) -> bool {
+        Self { archive: None, ..self.clone() } == Self::default()
+    }
+
+    /// Applies the memory options. `reserved` is the task's `memory` in bytes, which the scheduler
+    /// has set aside and a reservation therefore cannot exceed.
+    pub(super) fn apply(&self, limits: &mut Limits, reserved: u64) {
+        let reservation = self.memory_reservation.map(|bytes| bytes.min(reserved));
+        limits.reservation = reservation.or(limits.reservation);
+        (limits.memory_and_swap, limits.swappiness) = (self.memory_and_swap, self.swappiness);
+    }
+}
+
+/// Normalizes a path that is relative to the task directory. Returns `None` if it leaves it.
+pub(super) fn in_task_dir(path: &str) -> Option<PathBuf> {
+    let mut clean = PathBuf::new();
+    for part in Path::new(path).components() {
+        match part {
+            Component::Normal(name) => clean.push(name),
+            Component::CurDir => {}
+            Component::ParentDir if clean.pop() => {}
+            Component::ParentDir | Component::RootDir | Component::Prefix(_) => return None,
+        }
+    }
+    Some(clean)
+}
