@@ -31,6 +31,7 @@
 mod acl;
 mod apply;
 pub mod command;
+mod csi;
 pub mod disk;
 mod event;
 mod index;

@@ -25,12 +25,14 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod access;
 mod call;
 mod claim;
 mod plugin;
 mod snapshot;
 mod volume;
 
+pub use access::{Usage, has_plugin, requested_volumes, requests};
 pub use call::{
     CLAIM_WAIT, CONTROLLER_TIMEOUT, CapacityRange, ClaimResponse, ControllerPublished,
     CreatedVolume, Expanded, MountCapability, NodeCall, Publication, ServerCall,
@@ -42,8 +44,12 @@ pub use plugin::{
 pub use snapshot::{ExternalVolume, ExternalVolumeList, Snapshot, SnapshotList};
 pub use volume::{
     AccessMode, AttachmentMode, Capability, REDACTED, Topology, TopologyRequest, Volume,
-    VolumeStub, volume_id,
+    VolumeStub, volume_id, volume_key,
 };
+
+/// Namespace of the variables that hold the secrets of volumes. It is not a valid name, and no token
+/// has access to it.
+pub const SECRETS_NAMESPACE: &str = "_csi";
 
 /// Credentials for the storage provider. The `Debug` output hides them.
 pub type Secrets = super::variable::Items;

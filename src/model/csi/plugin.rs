@@ -78,6 +78,7 @@ impl PluginConfig {
 /// `Node::csi_node_plugins`, under the plugin's ID. A monolith is in both.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "Nomad's report has these flags")]
 pub struct PluginInfo {
     /// Plugin ID.
     #[serde(rename = "PluginID")]
@@ -208,11 +209,11 @@ pub struct Plugin {
     pub nodes_healthy: usize,
     /// Number of node plugins that should run.
     pub nodes_expected: usize,
-    /// Raft index at which the plugin's oldest job was created.
+    /// Raft index at which the plugin's first job was created.
     pub create_index: Index,
     /// Raft index of the last change to one of its jobs or nodes.
     pub modify_index: Index,
-    /// Earliest submission time of its jobs.
+    /// Submission time of its first job.
     pub create_time: Timestamp,
     /// Time of the last submission or report.
     pub modify_time: Timestamp,

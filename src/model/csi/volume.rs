@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Attachment, Claim, Properties, Secrets};
+use super::{Attachment, Claim, Plugin, Properties, Secrets};
 use crate::id::{AllocId, NodeId};
 use crate::time::{self, Timestamp};
 use crate::volume::{MountOptions, VolumeRequest};
@@ -13,6 +13,11 @@ use crate::{Index, go_json};
 
 /// Replaces the mount flags in the state and in responses.
 pub const REDACTED: &str = "[REDACTED]";
+
+/// Returns the key of a volume's record.
+pub fn volume_key(namespace: &str, id: &str) -> String {
+    format!("{namespace}/{id}")
+}
 
 /// Returns the ID of the volume that `request` selects for the allocation with index `instance`.
 pub fn volume_id(request: &VolumeRequest, instance: u64) -> String {
@@ -167,7 +172,7 @@ pub struct TopologyRequest {
 
 /// A CSI volume, as submitted, stored and returned.
 ///
-/// The fields from `access_mode` to `nodes_expected` are derived for each response.
+/// The fields from `access_mode` to `nodes_expected` are derived by [`Volume::with_status`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags, two of them Nomad's")]
@@ -235,7 +240,7 @@ pub struct Volume {
     pub provider: String,
     /// The version that the plugin reports.
     pub provider_version: String,
-    /// Whether the plugin needs a controller.
+    /// Whether the plugin needs a controller. Also stored, to outlast the controller's job.
     pub controller_required: bool,
     /// Number of healthy controller plugins.
     pub controllers_healthy: usize,
@@ -261,9 +266,10 @@ pub struct Volume {
     /// field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleting: bool,
-    /// Identifies the encrypted secrets and mount flags. Empty if there are none, and in responses.
-    #[serde(rename = "SecretsID", skip_serializing_if = "String::is_empty")]
-    pub secrets_id: String,
+    /// Whether secrets or mount flags are stored, encrypted, beside the volume. Nomad has no such
+    /// field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_secrets: bool,
     /// Raft index at creation.
     pub create_index: Index,
     /// Raft index of the last change.
@@ -275,6 +281,44 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Returns the key of the volume's record.
+    pub fn key(&self) -> String {
+        volume_key(&self.namespace, &self.id)
+    }
+
+    /// Whether the volume has a claim or an attachment.
+    pub fn is_in_use(&self) -> bool {
+        !self.claims.is_empty() || !self.attachments.is_empty()
+    }
+
+    /// Sets the derived fields but `allocations`, and removes the publish contexts.
+    #[must_use]
+    pub fn with_status(mut self, plugin: Option<&Plugin>) -> Self {
+        for (id, claim) in &self.claims {
+            let users =
+                if claim.usage().writes() { &mut self.write_allocs } else { &mut self.read_allocs };
+            users.insert(id.clone(), Value::Null);
+        }
+        let widest = self.claims.values().map(|claim| claim.capability).max().unwrap_or_default();
+        (self.access_mode, self.attachment_mode) = (widest.access_mode, widest.attachment_mode);
+        for attachment in self.attachments.values_mut() {
+            attachment.publish_context.clear();
+        }
+        let Some(plugin) = plugin else { return self };
+        if !plugin.provider.is_empty() {
+            self.provider.clone_from(&plugin.provider);
+            self.provider_version.clone_from(&plugin.version);
+        }
+        self.controller_required |= plugin.controller_required;
+        self.controllers_healthy = plugin.controllers_healthy;
+        self.controllers_expected = plugin.controllers_expected;
+        self.nodes_healthy = plugin.nodes_healthy;
+        self.nodes_expected = plugin.nodes_expected;
+        self.schedulable =
+            self.nodes_healthy > 0 && (self.controllers_healthy > 0 || !self.controller_required);
+        self
+    }
+
     /// Returns the ID by which the plugin knows the volume.
     pub fn remote_id(&self) -> &str {
         if self.external_id.is_empty() { &self.id } else { &self.external_id }

@@ -74,6 +74,7 @@ fn restored(tx: &Transaction<'_>) -> Result<State, ApplyError> {
     for (key, salt) in tx.state.rows(RowTable::Salts) {
         state.plain_mut(RowTable::Salts).insert(Arc::clone(key), Arc::clone(salt));
     }
+    state.keep_csi_secrets(tx.state);
     if state.cluster_id.is_none() {
         state.cluster_id.clone_from(&tx.state.cluster_id);
     }
