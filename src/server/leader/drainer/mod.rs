@@ -4,8 +4,9 @@
 //! draining node ──▶ service: up to `migrate.max_parallel` at once, then more as
 //!    │              replacements become healthy
 //!    │          ──▶ batch: allowed to finish
-//!    │          ──▶ system: last, when nothing else remains; never if ignored
-//!    ├──deadline──▶ all remaining allocations at once
+//!    │          ──▶ system: when no service or batch allocation remains; never if ignored
+//!    │          ──▶ CSI plugins: last, when nothing else remains and the volumes are detached
+//!    ├──deadline──▶ all remaining allocations at once, then the CSI plugins
 //!    └──nothing left──▶ complete; the node stays ineligible
 //! ```
 //!
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_model::job::JobType;
-use stead_model::{AllocId, Allocation, JobKey, Node, NodeId, Timestamp};
+use stead_model::{AllocId, Allocation, JobKey, Node, NodeId, Timestamp, csi};
 
 /// The state that the drainer reads.
 pub trait View {
@@ -29,6 +30,10 @@ pub trait View {
     fn of_job(&self, key: &JobKey) -> Vec<Arc<Allocation>>;
     /// Returns the desired count of a group, or `None` if the group no longer exists.
     fn count(&self, key: &JobKey, group: &str) -> Option<i64>;
+    /// Whether a CSI volume that no allocation uses is still attached to the node.
+    fn is_releasing_volumes(&self, _id: &NodeId) -> bool {
+        false
+    }
 }
 
 /// The next changes for all draining nodes.
@@ -87,12 +92,26 @@ struct RemainingAllocs {
 
 impl RemainingAllocs {
     fn of(node: &Node, view: &dyn View, now: Timestamp) -> Self {
+        let force = force_deadline(node).is_some_and(|at| at <= now);
+        let is_plugin = |alloc: &Arc<Allocation>| alloc.group().is_some_and(csi::has_plugin);
+        let (plugins, others) = view.on_node(&node.id).into_iter().partition(is_plugin);
+        let rest = Self::among(others, node, force);
+        if !rest.is_done() {
+            return rest;
+        }
+        let plugins = Self::among(plugins, node, force);
+        if !plugins.is_done() && !force && view.is_releasing_volumes(&node.id) {
+            return Self { others: 1, ..Self::default() };
+        }
+        plugins
+    }
+
+    fn among(allocs: Vec<Arc<Allocation>>, node: &Node, force: bool) -> Self {
         let mut rest = Self::default();
         let ignores_system =
             node.drain_strategy.as_ref().is_some_and(|strategy| strategy.ignore_system_jobs);
-        let force = force_deadline(node).is_some_and(|at| at <= now);
         let mut system = Vec::new();
-        for alloc in view.on_node(&node.id) {
+        for alloc in allocs {
             let kind = alloc.job.as_ref().map_or(JobType::Service, |job| job.kind);
             let is_system = matches!(kind, JobType::System | JobType::Sysbatch);
             if is_system && ignores_system {

@@ -29,6 +29,17 @@ impl View for State {
         let job = self.job(key).filter(|job| !job.is_stopped())?;
         job.group(group).map(|group| group.count)
     }
+
+    fn is_releasing_volumes(&self, id: &NodeId) -> bool {
+        let is_live = |alloc: &AllocId| self.alloc(alloc).is_some_and(|one| !one.is_terminal());
+        self.csi_volumes().any(|volume| {
+            volume.attachments.contains_key(id)
+                && !volume
+                    .claims
+                    .iter()
+                    .any(|(alloc, claim)| claim.node_id == *id && is_live(alloc))
+        })
+    }
 }
 
 /// Runs the drainer after each change while a node is draining, and at drain deadlines.
