@@ -5,8 +5,8 @@
 //! http, client ──▶ endpoint/ ──▶ propose ──▶ raft ──▶ state
 //!                                  │ triggers: the loops that the command affects
 //!                                  ▼ (leader only)
-//!      ┌──────────┬────────────────┬────────────┬──────────┬───────┬───────────┐
-//!    evals    heartbeat   deployment_watcher  drainer   periodic   gc    key_rotation
+//!      ┌──────────┬────────────────┬────────────┬──────────┬───────┬───────┬─────────────┐
+//!    evals    heartbeat   deployment_watcher  drainer   periodic   gc  key_rotation  volume_watcher
 //!      │ deliver
 //!    workers: snapshot ──▶ scheduler ──▶ Plan ──▶ propose
 //! ```
@@ -57,6 +57,7 @@ use std::time::Duration;
 pub use config::ServerConfig;
 pub use dispatch::Dispatch;
 pub use endpoint::allocs::{AllocCursor, NodeAllocs};
+pub use endpoint::csi::{CsiPage, PutCsiVolume};
 pub use endpoint::deployments::{DeploymentChanged, SetAllocHealth};
 pub use endpoint::dispatch::Dispatched;
 pub use endpoint::identity::Workload;
@@ -102,6 +103,7 @@ struct Inner {
     loops: Mutex<Option<Arc<Loops>>>,
     node_sets: NodeSets,
     calls: node_calls::PendingCalls,
+    csi_locks: endpoint::csi::VolumeLocks,
     /// Requests to pause the loops.
     pauses: mpsc::Sender<Pause>,
     /// Allows one RSA key generation at a time.
@@ -121,6 +123,7 @@ impl Server {
             loops: Mutex::new(None),
             node_sets: NodeSets::default(),
             calls: node_calls::PendingCalls::default(),
+            csi_locks: endpoint::csi::VolumeLocks::default(),
             pauses,
             rsa_generation: Arc::new(Semaphore::new(1)),
         };

@@ -61,6 +61,7 @@ fn filter_view(metadata: &VariableMetadata) -> Value {
 }
 
 pub(crate) async fn read(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
+    check_not_reserved(key)?;
     query.validate()?;
     let (after, wait) = query.wait()?;
     let topics = [Topic::Row(RowKey::Variable(key.clone()))];
@@ -80,6 +81,7 @@ pub(crate) async fn read(cx: &Context, query: &Query, key: &VariableKey) -> Hand
 pub(crate) async fn write(cx: &Context, query: &Query, path: &str, body: &Bytes) -> HandlerResult {
     let Variable { items, lock, .. } = body::decode(body)?;
     let key = written_variable_key(query, path, body);
+    check_not_reserved(&key)?;
     let lock = lock.unwrap_or_default();
     let is_set = |operation: &&str| query.flag(operation, false).unwrap_or_default();
     let operation = ["lock-acquire", "lock-renew", "lock-release"].into_iter().find(is_set);
@@ -126,11 +128,20 @@ async fn change_lock(
 }
 
 pub(crate) async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> HandlerResult {
+    check_not_reserved(key)?;
     match cx.server()?.delete_variable(key, check_index(query)?).await {
         Ok(Ok(index)) => Ok((StatusCode::NO_CONTENT, response::empty(index)).into_response()),
         Ok(Err(cause)) => Ok(conflict(query, key, cause)),
         Err(error) => error_response(error),
     }
+}
+
+/// Hides the secrets of CSI volumes, also while ACLs are disabled.
+fn check_not_reserved(key: &VariableKey) -> Result<(), HttpError> {
+    if *key.namespace == *stead_model::csi::SECRETS_NAMESPACE {
+        return Err(HttpError::nomad(ErrorKind::Denied, "Permission denied"));
+    }
+    Ok(())
 }
 
 /// Parses the `cas` parameter: the modify index that the variable must have.

@@ -5,6 +5,7 @@ mod acl;
 pub(crate) mod allocs;
 mod claims;
 mod config;
+pub(crate) mod csi;
 pub(crate) mod deployments;
 pub(crate) mod dispatch;
 pub(crate) mod identity;

@@ -70,10 +70,17 @@ impl Server {
             )));
         }
         if current.as_ref().is_none_or(|current| differs(current, &node)) {
+            let controllers = current.as_ref().map(|current| &current.csi_controller_plugins);
+            let has_new_controllers = !node.csi_controller_plugins.is_empty()
+                && controllers != Some(&node.csi_controller_plugins);
             let is_unchanged = current.is_some_and(|current| {
                 current.status == NodeStatus::Ready && !feasibility_changed(&current, &node)
             });
-            self.propose(Operation::RegisterNode(Box::new(node))).await?;
+            let index = self.propose(Operation::RegisterNode(Box::new(node))).await?.index;
+            // A controller serves other nodes, even if its own is ineligible.
+            if has_new_controllers {
+                self.retry_csi_placements(index).await;
+            }
             if !is_unchanged {
                 self.evaluate_node_for(&id).await?;
             }
@@ -247,6 +254,7 @@ fn feasibility_changed(current: &Node, reported: &Node) -> bool {
         || current.node_pool != reported.node_pool
         || current.host_volumes != reported.host_volumes
         || current.node_resources.devices != reported.node_resources.devices
+        || current.csi_node_plugins != reported.csi_node_plugins
         || driver_health(current) != driver_health(reported)
 }
 

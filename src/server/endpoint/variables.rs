@@ -146,7 +146,7 @@ impl Server {
 
     /// Encrypts `items` and proposes the operation built from them. Retries if the active root key
     /// changed in between.
-    async fn propose_encrypted(
+    pub(super) async fn propose_encrypted(
         &self,
         key: &VariableKey,
         items: &Items,

@@ -10,6 +10,7 @@ pub(crate) mod key_rotation;
 pub mod periodic;
 mod rsa_keys;
 pub mod triggers;
+pub(crate) mod volume_watcher;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -151,6 +152,7 @@ fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet 
         "root keys",
         key_rotation::runner::run(server.clone(), root_keys_in, tasks.stop_token()),
     );
+    tasks.spawn("CSI volumes", volume_watcher::runner::run(server.clone(), tasks.clone()));
     tasks.spawn("rsa keys", rsa_keys::run(server.clone(), tasks.stop_token()));
     tasks.spawn("cluster", init_cluster(server.clone(), tasks.stop_token()));
     tasks.spawn("abort restore", abort_restore(server.clone()));

@@ -17,6 +17,7 @@ use super::rules::{
     OperatorCapability, Rule, Rules, VariableCapability,
 };
 use crate::VariableKey;
+use crate::csi::SECRETS_NAMESPACE;
 
 /// The permissions of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +135,10 @@ impl Acl {
 
     /// Whether the permission is granted.
     pub fn allows(&self, permission: Permission<'_>) -> bool {
+        if matches!(permission, Permission::Variable(key, _) if *key.namespace == *SECRETS_NAMESPACE)
+        {
+            return false;
+        }
         let Self::Limited { own, .. } = self else { return true };
         match permission {
             Permission::Management => false,
