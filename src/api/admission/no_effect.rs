@@ -7,6 +7,7 @@
 
 use serde_json::Value;
 use stead_model::bind_mount::items;
+use stead_model::csi::PluginConfig;
 use stead_model::task::Template;
 use stead_model::{Job, JobType, NetworkResource, Service, ServiceCheck, Task, TaskGroup};
 
@@ -41,6 +42,7 @@ pub(super) fn warnings(job: &Job, warnings: &mut MultiError) {
         }
         for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
             report("task", &task.name, &of_task(job, task));
+            report("task", &task.name, &of_propagation(task));
             if matches!(task.driver.as_str(), "docker" | "container") {
                 report("task", &task.name, &of_container(task));
                 report("task", &task.name, &of_mounts(task));
@@ -251,6 +253,41 @@ fn of_mounts(task: &Task) -> Vec<Row<'static>> {
         (has_key("bind", "tmpfs_options"), "`tmpfs_options`", other_type),
         (has_key("tmpfs", "bind_options"), "`bind_options`", other_type),
         (has_key("tmpfs", "source"), "a tmpfs mount's `source`", other_type),
+    ]
+}
+
+fn of_propagation(task: &Task) -> Vec<Row<'static>> {
+    let list =
+        |key: &str| task.config.as_ref().map(|config| items(config, key)).unwrap_or_default();
+    let is_admin = |name: &str| {
+        matches!(name.to_ascii_lowercase().trim_start_matches("cap_"), "sys_admin" | "all")
+    };
+    let can_mount = task.driver == "raw_exec"
+        || list("privileged").iter().any(|flag| *flag != false)
+        || list("cap_add").iter().filter_map(Value::as_str).any(is_admin);
+    if can_mount {
+        return Vec::new();
+    }
+    let options =
+        list("volumes").iter().filter_map(|volume| volume.as_str()?.splitn(3, ':').nth(2));
+    let blocks = list("mount").iter().chain(list("mounts")).filter_map(Value::as_object);
+    let named = blocks.flat_map(|mount| items(mount, "bind_options"));
+    let mut modes = (options.flat_map(|options| options.split(',')))
+        .chain(named.filter_map(|options| options["propagation"].as_str()));
+    let inward = "the task cannot mount, so it only receives the host's mounts; hint: set \
+                  `privileged = true`";
+    vec![
+        (
+            task.volume_mounts.iter().any(|mount| mount.propagation_mode == "bidirectional"),
+            "propagation_mode \"bidirectional\"",
+            inward,
+        ),
+        (modes.any(|mode| matches!(mode, "shared" | "rshared")), "`rshared` propagation", inward),
+        (
+            PluginConfig::of(task).is_some_and(|plugin| plugin.kind.is_node()),
+            "the node service of `csi_plugin`",
+            "the task cannot mount volumes; hint: set `privileged = true`",
+        ),
     ]
 }
 

@@ -11,7 +11,6 @@ use stead_model::group::ScalingPolicy;
 use stead_model::network::NetworkResource;
 use stead_model::policy::PeriodicConfig;
 use stead_model::task::secret_references;
-use stead_model::volume::VolumeMount;
 use stead_model::{Job, Service, Task, TaskGroup, Timestamp};
 
 use super::errors::MultiError;
@@ -304,12 +303,6 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         "volume_mount of a raw_exec task (it will not start: raw_exec has no mount namespace, \
          so use the volume's host path)",
     );
-    let is_bidirectional = |mount: &VolumeMount| mount.propagation_mode == "bidirectional";
-    flag_if(
-        task.volume_mounts.iter().any(is_bidirectional),
-        "propagation_mode \"bidirectional\" (mounts made by the task do not propagate to the \
-         host)",
-    );
     flag_if(
         !task.resources.devices.is_empty(),
         "device (no node will fit; list the host's devices in the container's `devices`)",
@@ -338,10 +331,6 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         );
     }
     flag_if(!task.actions.is_empty(), "action");
-    flag_if(
-        task.csi_plugin_config.is_some(),
-        "csi_plugin (stead does not use CSI plugins; use host volumes)",
-    );
     flag_if(task.vault.is_some(), "vault");
     flag_if(task.consul.is_some(), "consul");
     used.dedup();
