@@ -171,9 +171,8 @@ impl ClientHandle {
         self.updates.hide_ends();
         let allocs = self.allocs.borrow().clone();
         // CSI plugins stop last, because they unmount the volumes of the others.
-        let (plugins, others): (Vec<_>, Vec<_>) = allocs
-            .values()
-            .partition(|handle| volume::csi::ordering::is_plugin(&handle.snapshot.borrow().alloc));
+        let (plugins, others): (Vec<_>, Vec<_>) =
+            allocs.values().partition(|handle| handle.snapshot.borrow().alloc.is_csi_plugin());
         let gone = async {
             for handles in [others, plugins] {
                 for handle in &handles {

@@ -148,6 +148,17 @@ impl Allocation {
         self.job.as_ref()?.group(&self.task_group)
     }
 
+    /// Whether the group has a CSI volume.
+    pub fn uses_csi_volumes(&self) -> bool {
+        self.group().is_some_and(|group| group.volumes.values().any(|volume| volume.kind == "csi"))
+    }
+
+    /// Whether a task of the group is a CSI plugin.
+    pub fn is_csi_plugin(&self) -> bool {
+        self.group()
+            .is_some_and(|group| group.tasks.iter().any(|task| task.csi_plugin_config.is_some()))
+    }
+
     /// Returns the allocation's entries in the service catalog.
     pub fn service_registrations(&self) -> impl Iterator<Item = ServiceRegistration> + '_ {
         let listed = self.services.iter().filter(|service| !service.withdrawn);

@@ -99,7 +99,7 @@ pub(crate) fn follow_task(
 ) {
     let Ok(task_ref) = TaskRef::find(alloc, task) else { return };
     let link = || TaskLink { snapshot: snapshot.clone(), commands: commands.downgrade() };
-    if ordering::uses_volumes(alloc) {
+    if alloc.uses_csi_volumes() {
         client.csi.users.add(&alloc.id, link());
     }
     if let Some(config) = PluginConfig::of(task_ref.task) {

@@ -3,22 +3,11 @@
 
 use stead_model::Allocation;
 
-/// Whether the allocation's group has a CSI volume.
-pub(crate) fn uses_volumes(alloc: &Allocation) -> bool {
-    alloc.group().is_some_and(|group| group.volumes.values().any(|volume| volume.kind == "csi"))
-}
-
-/// Whether the allocation has a plugin task.
-pub(crate) fn is_plugin(alloc: &Allocation) -> bool {
-    alloc
-        .group()
-        .is_some_and(|group| group.tasks.iter().any(|task| task.csi_plugin_config.is_some()))
-}
-
 /// Whether the stop of `alloc` must wait for one of the allocations that are `leaving` the node. Two
 /// plugins never wait for each other.
 pub(crate) fn stops_later(alloc: &Allocation, leaving: &[&Allocation]) -> bool {
-    is_plugin(alloc) && leaving.iter().any(|other| uses_volumes(other) && !is_plugin(other))
+    alloc.is_csi_plugin()
+        && leaving.iter().any(|other| other.uses_csi_volumes() && !other.is_csi_plugin())
 }
 
 #[cfg(test)]
