@@ -1,0 +1,6 @@
+//! CSI, with the plugin of `tests/csi-plugin` running as a job.
+
+mod failures;
+pub(crate) mod harness;
+mod lifecycle;
+mod recovery;
