@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::nftables::Nftables;
-use super::{NetworkConfig, actor, conntrack, dns, netns, rules};
+use super::{NetworkConfig, actor, conntrack, dns, docker_bridge, netns, rules};
 
 /// Address of the standby server. It has the agent's port, which host firewalls already allow.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
@@ -50,7 +50,13 @@ impl Bridge {
         if !actor::is_dns_answered(&self.probe_socket()?).await {
             return Err(io::Error::other("queries from tasks do not arrive"));
         }
-        nftables.replace_owned(&name, &table, &from(dns::PORT))?;
+        let mut elements = from(dns::PORT).to_vec();
+        // The agent still runs, and its table shows whether it serves Docker's bridge address.
+        let of_agent = Nftables::open(docker_bridge::dns_table_name(&self.name))?.redirects()?;
+        if of_agent.iter().any(|element| element.address == Some(docker_bridge::ADDRESS.into())) {
+            elements.extend(dns::redirect((docker_bridge::ADDRESS, dns::PORT), (ADDRESS, port)));
+        }
+        nftables.replace_owned(&name, &table, &elements)?;
         Ok(Redirect { _owner: nftables })
     }
 

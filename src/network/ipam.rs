@@ -8,7 +8,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -206,22 +206,42 @@ pub struct Pool {
     v4: Subnet4,
     v6: Option<Subnet6>,
     leased: BTreeSet<u32>,
+    /// Offsets that jobs request. They are assigned to others only if no other is free.
+    avoided: BTreeSet<u32>,
     latest: u32,
 }
 
 impl Pool {
     /// Creates a pool with no leases.
     pub fn new(v4: Subnet4, v6: Option<Subnet6>) -> Self {
-        Self { v4, v6, leased: BTreeSet::new(), latest: GATEWAY_OFFSET }
+        Self { v4, v6, leased: BTreeSet::new(), avoided: BTreeSet::new(), latest: GATEWAY_OFFSET }
     }
 
     /// Returns the next free offset without leasing it (see [`Self::take`]), or `None` if the pool
     /// is exhausted.
     pub fn free(&self) -> Option<u32> {
-        let after = first_gap(&self.leased, self.latest.saturating_add(1), self.v4.last());
-        after.or_else(|| {
-            first_gap(&self.leased, FIRST_LEASE_OFFSET, self.latest.min(self.v4.last()))
-        })
+        let next = |taken: &BTreeSet<u32>| {
+            let after = first_gap(taken, self.latest.saturating_add(1), self.v4.last());
+            after.or_else(|| first_gap(taken, FIRST_LEASE_OFFSET, self.latest.min(self.v4.last())))
+        };
+        let preferred = (!self.avoided.is_empty()).then(|| next(&(&self.leased | &self.avoided)));
+        preferred.flatten().or_else(|| next(&self.leased))
+    }
+
+    /// Makes [`Self::free`] prefer other offsets.
+    pub(crate) fn avoid(&mut self, offset: u32) {
+        self.avoided.insert(offset);
+    }
+
+    /// Returns the offset of `address`, if it can be leased.
+    pub(crate) fn offset_of(&self, address: IpAddr) -> Option<u32> {
+        let offset = match address {
+            IpAddr::V4(v4) => v4.to_bits().checked_sub(self.v4.network.to_bits())?,
+            IpAddr::V6(v6) => {
+                v6.to_bits().checked_sub(self.v6?.network.to_bits())?.try_into().ok()?
+            }
+        };
+        (FIRST_LEASE_OFFSET..=self.v4.last()).contains(&offset).then_some(offset)
     }
 
     /// Leases `offset`. Returns `false` if it is already leased or outside the subnet.
@@ -229,7 +249,10 @@ impl Pool {
         if !(FIRST_LEASE_OFFSET..=self.v4.last()).contains(&offset) || !self.leased.insert(offset) {
             return false;
         }
-        self.latest = offset;
+        // The neighbours of a requested address are likely to be requested too.
+        if !self.avoided.contains(&offset) {
+            self.latest = offset;
+        }
         true
     }
 

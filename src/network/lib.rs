@@ -7,14 +7,15 @@
 //! ```
 //!
 //! - [`plan`], [`ipam`], [`ports`], [`rules`], [`dns`], [`access`], `filter`, `types`, `etc_files`,
-//!   `docker_user` and `ufw` are pure.
+//!   [`docker_bridge`], `docker_user` and `ufw` are pure.
 //! - `actor` runs on its own thread and owns every kernel object. It acts through the remaining
 //!   modules.
 //! - [`cni`] runs CNI plugins beside the actor, in namespaces of its own.
 //!
 //! The bridge (`stead0`) and the veth links (`vs…`) are created in the namespace that
 //! [`Network::open`] is called from. The nftables tables are `inet stead`, `inet filter-stead`
-//! and, while an agent runs, `inet dns-stead`. Namespaces are bind-mounted files under the runtime
+//! and, while an agent runs, `inet dns-stead` and `inet docker-dns-stead`.
+//! Namespaces are bind-mounted files under the runtime
 //! directory. Running allocations keep their network when the agent stops.
 //!
 //! Other programs' links, tables and namespaces are never modified, with one exception. If Docker
@@ -34,6 +35,7 @@ mod connections;
 mod conntrack;
 pub mod dns;
 pub mod dns_standby;
+pub mod docker_bridge;
 mod docker_user;
 mod error;
 pub mod etc_files;
@@ -71,6 +73,7 @@ pub use error::NetworkError;
 use firewall::FirewallEffect;
 pub use plan::Settings;
 pub use rules::ForwardingMode;
+use stead_model::fixed_address::FixedAddresses;
 use stead_sys::tasks::CancellationToken;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -296,6 +299,19 @@ impl Network {
     /// plugin would enable forwarding between all links, and make loopback addresses routable.
     pub async fn prepare_routing(&self) -> Result<(), NetworkError> {
         self.call(Request::PrepareRouting).await
+    }
+
+    /// Sets the addresses that the allocation's next setup in bridge mode gives it. That setup
+    /// fails if one is in use or outside the subnet. Repeat the call after a restart.
+    pub fn fix_addresses(&self, alloc_id: &str, fixed: FixedAddresses) -> Result<(), NetworkError> {
+        self.send(Request::FixAddresses(alloc_id.to_owned(), fixed))
+    }
+
+    /// Makes the gateway and [Docker's bridge address](docker_bridge) usable in the host's network,
+    /// until the allocation's teardown. Repeat the call after a restart.
+    pub async fn serve_host(&self, alloc_id: &str) -> Result<(), NetworkError> {
+        let alloc_id = alloc_id.to_owned();
+        self.call(|reply| Request::ServeHost(alloc_id, reply)).await
     }
 
     /// Replaces the audiences of the given allocations, and applies the current peers. Returns the

@@ -1,5 +1,5 @@
-//! Notifies the actor when the host's addresses change, or another program changes nftables. The
-//! actor decides whether to repair.
+//! Notifies the actor when the host's addresses or routes change, or another program changes
+//! nftables. The actor decides whether to repair.
 
 use std::io;
 use std::sync::Weak;
@@ -49,12 +49,28 @@ pub(crate) fn start_for_filter(
         drain(socket, &own).ours.then_some(Request::FilterChanged)
     })?;
     spawn(tasks, Notifications::addresses()?, mailbox, |socket| {
-        // The actor lists the addresses itself, so truncated and lost notifications do no harm.
-        let is_transient =
-            |error: io::Error| matches!(error.raw_os_error(), Some(libc::ENOBUFS | libc::EINTR));
-        while socket.next(&mut [0; 16]).map_or_else(is_transient, |next| next.is_some()) {}
+        discard(socket);
         Some(Request::AddressesChanged)
     })
+}
+
+/// Starts watching the host's IPv4 routes.
+pub(crate) fn start_for_routes(
+    tasks: &TaskSet,
+    mailbox: Weak<SyncSender<Request>>,
+) -> io::Result<()> {
+    spawn(tasks, Notifications::routes()?, mailbox, |socket| {
+        discard(socket);
+        Some(Request::RoutesChanged)
+    })
+}
+
+/// Empties the socket. The actor lists the objects itself, so truncated and lost notifications do
+/// no harm.
+fn discard(socket: &Notifications) {
+    let is_transient =
+        |error: io::Error| matches!(error.raw_os_error(), Some(libc::ENOBUFS | libc::EINTR));
+    while socket.next(&mut [0; 16]).map_or_else(is_transient, |next| next.is_some()) {}
 }
 
 /// `read` drains the socket and returns the message for the actor, if any.

@@ -378,7 +378,8 @@ impl Actor {
         let peers = state.peers.borrow().clone();
         let peers = peers.as_ref().unwrap_or(&state.inherited_peers);
         entries.extend(peers.iter().copied().map(Entry::peer));
-        let chains = filter::chains(&self.config.bridge, &state.links, &state.restricted);
+        let mut chains = filter::chains(&self.config.bridge, &state.links, &state.restricted);
+        self.docker_bridge.guard(&mut chains, &self.config.bridge);
         let desired = Filter { chains, entries };
         let current = self.exposure.installed.take();
         let put = self.nftables.put_filter(&table, current.as_ref(), &desired);

@@ -9,8 +9,10 @@
 //! continues after failures, and is safe without a prior setup.
 
 mod dns;
+mod docker_bridge;
 mod exposure;
 mod firewall;
+mod fixed_address;
 mod handover;
 mod ipv4_only;
 mod reconcile;
@@ -27,9 +29,11 @@ use std::time::{Duration, Instant};
 
 pub(crate) use dns::is_answered as is_dns_answered;
 use dns::{DnsReachability, ProbeState};
+use docker_bridge::DockerBridge;
 use exposure::ExposureState;
 use firewall::FirewallState;
 use ipv4_only::Ipv4Only;
+use stead_model::fixed_address::FixedAddresses;
 use stead_sys::clock;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::runtime::Handle;
@@ -78,7 +82,11 @@ pub(crate) enum Request {
     /// Audiences for the setup that follows.
     Expect(AllocAccess),
     UpdateAccess(Vec<AllocAccess>, Reply<Vec<(String, NetworkError)>>),
+    /// Addresses for the setup that follows.
+    FixAddresses(String, FixedAddresses),
+    ServeHost(String, Reply<()>),
     AddressesChanged,
+    RoutesChanged,
     /// Another program changed the filter table.
     FilterChanged,
     Changed(ExternalChange),
@@ -135,6 +143,9 @@ pub(crate) struct Actor {
     ipv4_only: Ipv4Only,
     exposure: ExposureState,
     firewall: FirewallState,
+    /// Requested addresses by allocation ID.
+    fixed: BTreeMap<String, FixedAddresses>,
+    docker_bridge: DockerBridge,
 }
 
 impl Actor {
@@ -183,6 +194,8 @@ impl Actor {
             dns: DnsReachability::default(),
             dns_probe: ProbeState::default(),
             ipv4_only: Ipv4Only::default(),
+            fixed: BTreeMap::new(),
+            docker_bridge: DockerBridge::default(),
             config,
         })
     }
@@ -212,6 +225,7 @@ impl Actor {
             self.retry_reservations(now);
             self.poll_probe(now);
             self.poll_listeners(now);
+            self.sync_docker_bridge();
             self.changed_ports.flush_if_due(now);
             self.report_firewall();
         }
@@ -257,6 +271,7 @@ impl Actor {
                     }
                 } else if bridged {
                     self.probe_if_stale();
+                    self.probe_host_dns();
                     if self.dns != DnsReachability::Reachable {
                         self.probe_dns();
                     }
@@ -289,6 +304,11 @@ impl Actor {
             Request::UpdateAccess(changed, reply) => {
                 reply.send(self.refresh_exposure(changed)).unwrap_or_default();
             }
+            Request::FixAddresses(alloc_id, fixed) => self.fix_addresses(alloc_id, fixed),
+            Request::ServeHost(alloc_id, reply) => {
+                reply.send(self.serve_host(alloc_id)).unwrap_or_default();
+            }
+            Request::RoutesChanged => self.survey_docker_bridge(),
             Request::AddressesChanged => self.on_addresses_changed(),
             Request::FilterChanged => self.on_filter_changed(),
             Request::Changed(change) => self.on_external_change(change),

@@ -33,13 +33,16 @@ impl Actor {
             self.reattach_all(&link);
         }
         if self.watching.is_none() {
-            self.replace_table(None)?;
             let tasks = TaskSet::new("nftables watcher", &self.stop);
+            self.survey_docker_bridge();
+            self.probe_host_dns();
+            self.replace_table(None)?;
             let table = rules::table_name(&self.config.bridge);
             let failed = |source| NetworkError::Open { action: "watch nftables", source };
             let port = self.nftables.port().map_err(failed)?;
             let own = watcher::OwnTable { port, table };
             watcher::start(&tasks, own, Weak::clone(&self.mailbox)).map_err(failed)?;
+            watcher::start_for_routes(&tasks, Weak::clone(&self.mailbox)).map_err(failed)?;
             self.watching = Some(tasks);
         }
         Ok(link)
@@ -70,11 +73,12 @@ impl Actor {
             reach: self.firewall.probed,
         });
         self.firewall.limit_redirects(&mut table, &self.config.bridge);
+        let alias = self.add_docker_bridge(&mut table);
         let plans = self.allocs.values().map(|alloc| &alloc.plan).chain(pending);
         let mut elements: Vec<Element> = plans.flat_map(rules::elements).collect();
         elements.retain(|element| !self.ipv4_only.withholds(element));
         elements.extend(self.fallback_dns_elements().into_iter().flatten());
-        self.nftables.replace(&table, &elements).map_err(|source| NetworkError::Rules {
+        self.nftables.replace(&table, &elements, &alias).map_err(|source| NetworkError::Rules {
             table: rules::table_name(&self.config.bridge),
             action: "replace",
             source,

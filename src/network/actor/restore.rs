@@ -35,6 +35,10 @@ impl Actor {
                 restored.adopted.push(id.clone());
                 self.allocs.insert(id, Alloc { plan, ports: None, is_new: false });
             } else {
+                // The address may be a fixed one, which the allocation will request again.
+                if let Attachment::Bridge { offset, .. } = plan.attachment {
+                    self.leases.pool.avoid(offset);
+                }
                 restored.missing.push(id);
             }
         }

@@ -30,6 +30,7 @@ impl Actor {
         }
         let mut plan =
             plan::plan(request, &self.leases, &self.config.settings).map_err(NetworkError::Plan)?;
+        self.apply_fixed_addresses(&mut plan)?;
         self.scope_new(&mut plan)?;
         let ports = match &plan.attachment {
             Attachment::Host => {
@@ -48,6 +49,7 @@ impl Actor {
         let leased = self.leases.take(&plan);
         debug_assert!(leased, "the plan was built from these leases");
         self.schedule_flush(&plan);
+        self.announce_fixed_address(&plan);
         let status = self.status(&plan, true);
         self.allocs.insert(plan.alloc_id.clone(), Alloc { plan, ports, is_new: true });
         Ok(status)
@@ -149,12 +151,13 @@ impl Actor {
         created: netns::NewNetns,
     ) -> Result<(), NetworkError> {
         let Attachment::Bridge { veth, v4, v6, .. } = &plan.attachment else { return Ok(()) };
+        let fixed_mac = self.fixed.get(&plan.alloc_id).and_then(|fixed| fixed.mac);
         let pair = Veth {
             name: veth,
             bridge: bridge.index,
             mtu: bridge.mtu,
             peer: INTERFACE,
-            mac: mac_address(v4),
+            mac: fixed_mac.unwrap_or_else(|| mac_address(v4)),
             namespace: created.namespace.as_fd(),
         };
         let failed =

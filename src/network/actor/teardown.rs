@@ -14,6 +14,8 @@ use crate::{dns, iptables, netns, plan, rules};
 impl Actor {
     pub(super) fn tear_down(&mut self, alloc_id: &str) -> Result<(), NetworkError> {
         self.unreserved.retain(|plan| plan.alloc_id != alloc_id);
+        self.fixed.remove(alloc_id);
+        self.docker_bridge.host_users.remove(alloc_id);
         self.relays.retain(|relay| relay.alloc_id != alloc_id);
         let failures = match self.allocs.remove(alloc_id) {
             Some(alloc) => {
@@ -96,8 +98,9 @@ impl Actor {
 
     /// With `will_restart`, forwarding that stays on for other programs also stays restricted.
     pub(super) fn remove_all(&mut self, will_restart: bool) -> Result<(), NetworkError> {
-        if !self.allocs.is_empty() {
-            return Err(NetworkError::InUse(self.allocs.len()));
+        let users = self.allocs.len().max(self.docker_bridge.host_users.len());
+        if users > 0 {
+            return Err(NetworkError::InUse(users));
         }
         if !self.may_clean() {
             // The bridge and table are not owned by this agent.
@@ -107,6 +110,7 @@ impl Actor {
             self.runtime.block_on(tasks.shutdown(SOCKET_CLOSE_TIMEOUT));
         }
         self.bridge = None;
+        self.set_dns_redirect(None);
         let mut failures = Vec::new();
         for (_, name) in std::mem::take(&mut self.lingering) {
             if let Err(source) = self.links.delete(&name) {

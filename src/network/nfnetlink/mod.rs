@@ -186,7 +186,17 @@ impl Notifications {
 
     /// Subscribes to changes of IPv4 and IPv6 addresses instead.
     pub(crate) fn addresses() -> io::Result<Self> {
-        let groups = (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned();
+        Self::of_rtnetlink(libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR)
+    }
+
+    /// Subscribes to changes of IPv4 routes instead. The routes of a link that goes down disappear
+    /// without a notification, so this includes the changes of links.
+    pub(crate) fn routes() -> io::Result<Self> {
+        Self::of_rtnetlink(libc::RTMGRP_IPV4_ROUTE | libc::RTMGRP_LINK)
+    }
+
+    fn of_rtnetlink(groups: i32) -> io::Result<Self> {
+        let groups = groups.cast_unsigned();
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;

@@ -6,6 +6,7 @@
 //! connection refused. Tables are therefore updated in place, and recreated only if that fails.
 
 mod decode;
+mod docker_bridge;
 mod encode;
 mod filter;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use std::io;
 
 use encode::TableLifetime;
 
+use super::docker_bridge::Rule;
 use super::nfnetlink::Netlink;
 use super::nfnetlink::wire::Message;
 use super::rules::{self, Element, Table};
@@ -39,9 +41,14 @@ impl Nftables {
     }
 
     /// Replaces the persistent table's contents. A port published both before and after stays
-    /// reachable throughout.
-    pub(crate) fn replace(&mut self, table: &Table, elements: &[Element]) -> io::Result<()> {
-        self.put(&self.table.clone(), TableLifetime::UntilDeleted, table, elements)
+    /// reachable throughout. `appended` are added to chains of `table`.
+    pub(crate) fn replace(
+        &mut self,
+        table: &Table,
+        elements: &[Element],
+        appended: &[Rule],
+    ) -> io::Result<()> {
+        self.put(&self.table.clone(), TableLifetime::UntilDeleted, table, elements, appended)
     }
 
     /// Like [`Self::replace`], for a table that the kernel deletes when this connection closes,
@@ -52,7 +59,7 @@ impl Nftables {
         table: &Table,
         elements: &[Element],
     ) -> io::Result<()> {
-        self.put(name, TableLifetime::WhileConnected, table, elements)
+        self.put(name, TableLifetime::WhileConnected, table, elements, &[])
     }
 
     fn put(
@@ -61,14 +68,19 @@ impl Nftables {
         lifetime: TableLifetime,
         table: &Table,
         elements: &[Element],
+        appended: &[Rule],
     ) -> io::Result<()> {
+        let complete = |mut messages: Vec<Message>| {
+            messages.extend(docker_bridge::add_rules(name, appended));
+            messages
+        };
         let current = self.read(name, table);
         let updated = current.and_then(|current| {
-            self.commit(in_place_update(name, lifetime, &current, table, elements))
+            self.commit(complete(in_place_update(name, lifetime, &current, table, elements)))
         });
         updated.or_else(|error| {
             tracing::debug!(%error, table = name, "network: failed to update the table in place; recreating it");
-            self.commit(replacement(name, lifetime, table, elements))
+            self.commit(complete(replacement(name, lifetime, table, elements)))
         })
     }
 

@@ -68,12 +68,12 @@ fn large_table_is_replaced_atomically_and_failed_changes_roll_back() {
         let table = table(ForwardingMode::Forwarded);
         let (many, few) = (plan_with_ports(5000), plan_with_ports(2));
         for _ in 0..2 {
-            nftables.replace(&table, &rules::elements(&many)).unwrap();
+            nftables.replace(&table, &rules::elements(&many), &[]).unwrap();
         }
         assert_eq!(nftables.count(rules::ProbeTarget::of(rules::Family::V4).seen).unwrap(), 0);
 
         let elements = rules::elements(&few);
-        nftables.replace(&table, &elements).unwrap();
+        nftables.replace(&table, &elements, &[]).unwrap();
         nftables.remove(&elements[..1]).unwrap();
         // The first element is already gone, so the transaction fails and the others remain.
         assert!(nftables.remove(&elements).is_err());
@@ -92,7 +92,7 @@ fn no_connection_is_refused_while_the_table_is_replaced() {
         let server = TcpListener::bind("127.0.0.2:81").unwrap();
         let elements = dns::redirect(([127, 0, 0, 1].into(), 80), ([127, 0, 0, 2].into(), 81));
         let mut replace =
-            || nftables.replace(&table(ForwardingMode::Forwarded), &elements).unwrap();
+            || nftables.replace(&table(ForwardingMode::Forwarded), &elements, &[]).unwrap();
         replace();
         std::thread::scope(|scope| {
             let replacing = scope.spawn(|| (0..2000).for_each(|_| replace()));
@@ -122,11 +122,11 @@ fn in_place_update_equals_a_fresh_table() {
             .unwrap();
         for (reach, elements) in steps {
             let before = handle();
-            nftables.replace(&table(reach), &elements).unwrap();
+            nftables.replace(&table(reach), &elements, &[]).unwrap();
             assert_eq!(handle(), before, "{reach:?}");
             let amended = nft(&["list ruleset"]);
             nftables.delete("stead").unwrap();
-            nftables.replace(&table(reach), &elements).unwrap();
+            nftables.replace(&table(reach), &elements, &[]).unwrap();
             assert_eq!(amended, nft(&["list ruleset"]), "{reach:?}");
         }
     });
@@ -136,7 +136,7 @@ fn in_place_update_equals_a_fresh_table() {
 fn external_changes_are_reverted() {
     in_new_namespace(|mut nftables| {
         let elements = rules::elements(&plan_with_ports(2));
-        nftables.replace(&table(ForwardingMode::Forwarded), &elements).unwrap();
+        nftables.replace(&table(ForwardingMode::Forwarded), &elements, &[]).unwrap();
         let expected = nft(&["list ruleset"]);
         for change in [
             "add table inet stead { flags dormant; }",
@@ -151,7 +151,7 @@ fn external_changes_are_reverted() {
         ] {
             nft(&[change]);
             assert_ne!(nft(&["list ruleset"]), expected, "{change}");
-            nftables.replace(&table(ForwardingMode::Forwarded), &elements).unwrap();
+            nftables.replace(&table(ForwardingMode::Forwarded), &elements, &[]).unwrap();
             assert_eq!(nft(&["list ruleset"]), expected, "{change}");
         }
     });
