@@ -118,6 +118,13 @@ impl Runtime {
             input: input.as_bytes(),
             timeout: if is_add { limit } else { limit.min(MAX_DEL_TIMEOUT) },
         };
-        Ok(exec::run(call).await?.stdout)
+        let mut ran = exec::run(call).await;
+        if let Err(CniError::Timeout { hint, .. }) = &mut ran
+            && is_add
+            && plugin.ipam_kind() == Some("dhcp")
+        {
+            *hint = "; hint: check that a DHCP server answers on the plugin's `master` link";
+        }
+        Ok(ran?.stdout)
     }
 }

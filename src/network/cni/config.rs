@@ -149,7 +149,7 @@ impl Plugin {
         self.0.get("ipam")?.get(key)
     }
 
-    fn ipam_kind(&self) -> Option<&str> {
+    pub(super) fn ipam_kind(&self) -> Option<&str> {
         self.ipam("type")?.as_str().filter(|kind| !kind.is_empty())
     }
 

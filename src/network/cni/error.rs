@@ -28,7 +28,7 @@ pub enum CniError {
         cause: String,
     },
     /// A plugin was killed at its deadline.
-    #[error("plugin `{plugin}` did not finish {command} within {seconds} s and was killed")]
+    #[error("plugin `{plugin}` did not finish {command} within {seconds} s and was killed{hint}")]
     Timeout {
         /// The plugin's `type`.
         plugin: String,
@@ -36,6 +36,8 @@ pub enum CniError {
         command: &'static str,
         /// The time limit.
         seconds: u64,
+        /// Empty, or the likely cause with its separator.
+        hint: &'static str,
     },
     /// An operation on the namespace failed.
     #[error("failed to {action} the network namespace")]

@@ -70,7 +70,7 @@ pub(super) async fn run(call: Call<'_>) -> Result<Output, CniError> {
         Ok(Err(error)) => failed(error.to_string()),
         Err(_) => {
             let seconds = call.timeout.as_secs();
-            CniError::Timeout { plugin: plugin(), command: call.command, seconds }
+            CniError::Timeout { plugin: plugin(), command: call.command, seconds, hint: "" }
         }
     };
     if let Some(group) = group {
