@@ -30,6 +30,7 @@ sed 's,/usr/local/bin/,/usr/bin/,' systemd/stead.service >"$tree/usr/lib/systemd
 install -D -m 644 -t "$tree/usr/lib/udev/rules.d" systemd/99-zz-stead.rules
 install -D -m 644 systemd/modules.conf "$tree/usr/lib/modules-load.d/stead.conf"
 install -D -m 640 systemd/stead.hcl "$tree/etc/stead/stead.hcl"
+install -D -m 644 -t "$tree/usr/share/stead/cni" cni/* systemd/cni-dhcp.service
 install -D -m 644 LICENSE "$tree/usr/share/doc/stead/copyright"
 "${stead[@]}" completion bash | install -D -m 644 /dev/stdin "$tree/usr/share/bash-completion/completions/stead"
 "${stead[@]}" completion zsh | install -D -m 644 /dev/stdin "$tree/usr/share/zsh/vendor-completions/_stead"
@@ -49,6 +50,7 @@ Maintainer: the stead authors <stead@localhost>
 Installed-Size: $(du -sk "$tree" | cut -f1)
 Depends: libc6 (>= 2.36), libgcc-s1
 Recommends: ca-certificates
+Suggests: containernetworking-plugins
 Section: admin
 Priority: optional
 Description: orchestrator for containers and services on one machine, or a few
