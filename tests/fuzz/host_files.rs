@@ -4,10 +4,26 @@
 use libfuzzer_sys::fuzz_target;
 
 /// The parser of each format. New formats go at the end, so that the seeds keep their meaning.
-const FORMATS: &[fn(&[u8])] = &[cdi_spec];
+const FORMATS: &[fn(&[u8])] = &[cdi_spec, cni_config, cni_output];
 
 fn cdi_spec(bytes: &[u8]) {
     drop(stead_client::device::cdi::parse(bytes));
+}
+
+/// A configuration that is accepted must survive the journal, and name no program by a path.
+fn cni_config(bytes: &[u8]) {
+    let Ok(network) = stead_network::cni::config::parse(bytes) else { return };
+    assert!(network.programs().iter().all(|name| !name.is_empty() && !name.contains('/')));
+    drop(network.info().to_attributes(&network.name));
+    let attachment = stead_network::cni::Attachment { config: network, ..Default::default() };
+    let stored = serde_json::json!(attachment).to_string();
+    assert!(serde_json::from_str::<stead_network::cni::Attachment>(&stored).is_ok());
+}
+
+fn cni_output(bytes: &[u8]) {
+    use stead_network::cni::result;
+    drop((result::parse(bytes), result::supported_versions(bytes), result::release(bytes)));
+    assert!(result::failure(bytes, b"").is_none_or(|text| !text.contains(char::is_control)));
 }
 
 fuzz_target!(|bytes: &[u8]| {

@@ -8,6 +8,7 @@ mod allow_list;
 mod artifacts;
 mod cleanup;
 mod clients;
+mod cni;
 mod completion;
 mod conformance;
 pub(crate) mod csi;

@@ -24,10 +24,10 @@ pub(super) const CLIENT_V6: &str = "fd77::2";
 
 /// A network namespace that lives as long as this value or any process in it.
 #[derive(Clone)]
-pub(super) struct Namespace(Arc<File>);
+pub(crate) struct Namespace(Arc<File>);
 
 impl Namespace {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let thread = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             Self(Arc::new(File::open("/proc/thread-self/ns/net").unwrap()))
@@ -40,7 +40,7 @@ impl Namespace {
     }
 
     /// Connects this namespace to `other` with a veth pair, and brings both ends up.
-    pub(super) fn connect(&self, link: &str, other: &Self, peer: &str) {
+    pub(crate) fn connect(&self, link: &str, other: &Self, peer: &str) {
         let fd = std::os::fd::AsRawFd::as_raw_fd(&*other.0);
         let path = format!("/proc/{}/fd/{fd}", std::process::id());
         self.sh(&format!("ip link add {link} up type veth peer name {peer} netns {path}"));
@@ -48,7 +48,7 @@ impl Namespace {
     }
 
     /// Runs `work` on a thread that has entered the namespace.
-    pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         match self.spawn(work).join() {
             Ok(value) => value,
             Err(panic) => std::panic::resume_unwind(panic),
@@ -64,7 +64,7 @@ impl Namespace {
     }
 
     /// Runs a shell command in the namespace and returns its stdout. Panics on failure.
-    pub(super) fn sh(&self, line: &str) -> String {
+    pub(crate) fn sh(&self, line: &str) -> String {
         let line = line.to_owned();
         self.run(move || {
             let output = stead_sys::command::command("sh").args(["-ec", &line]).output().unwrap();

@@ -5,7 +5,7 @@ mod dns;
 mod drop_policy;
 mod exposure;
 mod handover;
-mod harness;
+pub(crate) mod harness;
 mod ipv4_only;
 mod port_reservation;
 mod public_server;

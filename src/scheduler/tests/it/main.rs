@@ -1,5 +1,6 @@
 //! Scheduler tests on an in-memory cluster, without a server or a real clock.
 
+mod fixed_address;
 mod harness;
 
 mod constraints;
