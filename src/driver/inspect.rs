@@ -22,6 +22,7 @@ const LISTS: [&str; 8] =
 const PRIVILEGED: &str = "driver.docker.privileged.enabled";
 const VOLUMES: &str = stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 const ALLOW_CAPS: &str = "stead.driver.allow_caps";
+const ALLOW_RUNTIMES: &str = "stead.driver.allow_runtimes";
 const SAFE_DEFAULTS: &str = "stead.driver.safe_defaults";
 const PODMAN_VOLUMES: &str = "stead.driver.podman_volumes";
 const PIDS_LIMIT: &str = "stead.driver.pids_limit";
@@ -95,7 +96,10 @@ impl Settings {
     pub fn attributes(&self) -> BTreeMap<String, String> {
         let list = |names: &[String]| (!names.is_empty()).then(|| names.join(","));
         let enabled = |is_enabled: bool| is_enabled.then(|| "true".to_owned());
+        let runtimes = (self.allow_runtimes != Self::default().allow_runtimes)
+            .then(|| self.allow_runtimes.join(","));
         let attributes = [
+            (ALLOW_RUNTIMES, runtimes),
             (PRIVILEGED, enabled(self.allow_privileged)),
             (VOLUMES, enabled(self.volumes)),
             (ALLOW_CAPS, list(&self.allow_caps).or_else(|| Some("default".to_owned()))),
@@ -116,6 +120,9 @@ impl Settings {
             allow_privileged: attributes.contains_key(PRIVILEGED),
             volumes: attributes.contains_key(VOLUMES),
             allow_caps: if allow_caps == "default" { Vec::new() } else { list(allow_caps) },
+            allow_runtimes: attributes
+                .get(ALLOW_RUNTIMES)
+                .map_or_else(|| Self::default().allow_runtimes, list),
             safe_defaults: attributes.get(SAFE_DEFAULTS).is_none_or(|value| value != "false"),
             podman_volumes: attributes.get(PODMAN_VOLUMES).map(|value| value == "true"),
             pids_limit: attributes.get(PIDS_LIMIT).and_then(|limit| limit.parse().ok()),
@@ -141,10 +148,10 @@ mod tests {
         let mut config = json!({"image": "x", "work_dir": "${meta.dir}", "volumes": ["${V}"]});
         assert_eq!(errors(&config, &Settings::permissive()), [""; 0]);
         config["volumes"] = json!(["${V}", "/a:/a:rshare"]);
-        config["runtime"] = "nvidia".into();
+        config["runtime"] = "runsc".into();
         config["prots"] = json!(["${P}"]);
         let found = errors(&config, &Settings::permissive());
-        for expected in ["invalid mount option", "`nvidia`", "`prots`"] {
+        for expected in ["invalid mount option", "`runsc`", "`prots`"] {
             assert_eq!(
                 found.iter().filter(|error| error.contains(expected)).count(),
                 1,

@@ -24,6 +24,7 @@ mod context;
 mod error;
 mod handle;
 pub mod inspect;
+pub mod ld_cache;
 pub mod logs;
 mod mock;
 mod notices;
@@ -45,6 +46,8 @@ use stead_sys::fs::Owner;
 use self::cgroup::scope::Scope;
 pub use self::cgroup::stats::TaskStats;
 use self::container::apparmor::{self, Profiles};
+use self::container::injection::RUNTIMES;
+pub use self::container::injection::{DeviceEdits, is_cdi_name};
 pub use self::container::mount_options::MountOptions;
 pub use self::container::named_volumes::NamedVolume;
 use self::container::plan::ContainerPlan;
@@ -109,6 +112,8 @@ pub struct Settings {
     pub denied_users: Vec<String>,
     /// Capabilities that a task can add. `all` allows every capability.
     pub allow_caps: Vec<String>,
+    /// Values of `runtime` that a container can use.
+    pub allow_runtimes: Vec<String>,
     /// Default process limit for containers. `None` means 4096.
     pub pids_limit: Option<u64>,
     /// Sets `no_new_privs` for containers whose job does not decide.
@@ -144,6 +149,7 @@ impl Default for Settings {
             podman_volumes: None,
             denied_users: vec!["root".to_owned()],
             allow_caps: Vec::new(),
+            allow_runtimes: RUNTIMES.map(str::to_owned).into(),
             pids_limit: None,
             no_new_privileges: false,
             apparmor: true,

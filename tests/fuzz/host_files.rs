@@ -4,7 +4,7 @@
 use libfuzzer_sys::fuzz_target;
 
 /// The parser of each format. New formats go at the end, so that the seeds keep their meaning.
-const FORMATS: &[fn(&[u8])] = &[cdi_spec, cni_config, cni_output];
+const FORMATS: &[fn(&[u8])] = &[cdi_spec, cni_config, cni_output, loader_cache];
 
 fn cdi_spec(bytes: &[u8]) {
     drop(stead_client::device::cdi::parse(bytes));
@@ -24,6 +24,15 @@ fn cni_output(bytes: &[u8]) {
     use stead_network::cni::result;
     drop((result::parse(bytes), result::supported_versions(bytes), result::release(bytes)));
     assert!(result::failure(bytes, b"").is_none_or(|text| !text.contains(char::is_control)));
+}
+
+/// A cache that is written again must have the same entries.
+fn loader_cache(bytes: &[u8]) {
+    use stead_driver::ld_cache::{encode, parse};
+    if let Some(entries) = parse(bytes) {
+        let again = parse(&encode(entries.clone(), &[]));
+        assert_eq!(again.map(|again| again.len()), Some(entries.len()));
+    }
 }
 
 fuzz_target!(|bytes: &[u8]| {

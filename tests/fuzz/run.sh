@@ -63,6 +63,7 @@ containerEdits:
   env: [A=b]
   mounts: [{hostPath: /a, containerPath: /b, type: bind, options: [ro]}]
   hooks: [{hookName: createContainer, path: /nvidia-ctk, args: [nvidia-ctk, hook, create-symlinks, --link, "a::/b"]}]' >"$corpus/cdi"
+  { printf '\003'; cat /etc/ld.so.cache; } >"$corpus/ld-cache"
 }
 
 case $target in

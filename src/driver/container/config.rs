@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::caps::{self, CapabilityRequest};
 use super::etc::{HOST_GATEWAY, invalid_text};
 use super::extras::Extras;
+use super::injection::{Injection, is_cdi_name};
 use super::mounts::{self, HostPaths};
 use super::named_volumes;
 use super::network_options::network;
@@ -115,12 +116,6 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     let keys = Keys::check(&SCHEMA, config)?;
     keys.blocks("healthchecks", &HEALTHCHECKS)?;
     keys.unsigned("container_exists_attempts")?;
-    if let Some(runtime) = keys.text("runtime")?.filter(|name| !name.is_empty() && name != "runc") {
-        return Err(keys.invalid(
-            "runtime",
-            format!("runtime `{runtime}` is not available: only the built-in runtime is supported"),
-        ));
-    }
     let entrypoint = keys.strings("entrypoint")?;
     let security = security_opt::parse(&keys, settings)?;
     let host_paths = if settings.volumes { HostPaths::Allowed } else { HostPaths::Denied };
@@ -154,6 +149,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         labels: keys.string_map("labels")?,
         apparmor: security.apparmor,
         image_volumes: None,
+        injection: Injection::parse(&keys, &keys.blocks("devices", &DEVICE)?, settings)?,
         extras: Extras::of_docker(&keys)?,
     };
     if let Some((key, reason)) = invalid_text(&container) {
@@ -365,8 +361,11 @@ fn devices(keys: &Keys<'_>) -> Result<Vec<Device>, DriverError> {
     let mut devices = Vec::new();
     for block in keys.blocks("devices", &DEVICE)? {
         let host_path = block.required("host_path")?;
+        if is_cdi_name(&host_path) {
+            continue;
+        }
         if !host_path.starts_with("/dev/") || host_path.contains("..") {
-            return Err(block.invalid("host_path", "must be a path in /dev"));
+            return Err(block.invalid("host_path", "must be a path in /dev, or a CDI name"));
         }
         let container_path =
             absolute(&block, "container_path")?.unwrap_or_else(|| host_path.clone());

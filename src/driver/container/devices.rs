@@ -46,6 +46,9 @@ pub(super) fn planned(
     for device in &context.devices {
         devices.push(stat_device(device)?);
     }
+    // An assigned device may also be listed in the config.
+    let mut paths = std::collections::BTreeSet::new();
+    devices.retain(|device| paths.insert(device.path.clone()));
     if plan.has(ContainerFlag::Privileged) {
         let (dev, permissions) = (PathBuf::from("/dev"), "rwm".to_owned());
         let all = Device { host_path: dev.clone(), container_path: dev, permissions };

@@ -38,6 +38,7 @@ mod extras;
 pub(crate) mod host_access;
 mod image_volumes;
 mod init;
+pub(crate) mod injection;
 pub(crate) mod mount_mirror;
 pub(crate) mod mount_options;
 pub(crate) mod mounts;

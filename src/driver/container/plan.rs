@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::extras::Extras;
+use super::injection::Injection;
 use super::named_volumes::NamedVolume;
 use crate::context::Device;
 
@@ -189,6 +190,8 @@ pub(crate) struct ContainerPlan {
     pub image_volumes: Option<ImageVolumes>,
     #[serde(default, skip_serializing_if = "Extras::is_unset")]
     pub extras: Extras,
+    #[serde(default, skip_serializing_if = "Injection::is_empty")]
+    pub injection: Injection,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named_volumes: Vec<NamedVolume>,
 }
@@ -225,6 +228,7 @@ impl ContainerPlan {
             apparmor: None,
             image_volumes: None,
             extras: Extras::default(),
+            injection: Injection::default(),
             named_volumes: Vec::new(),
         }
     }

@@ -90,6 +90,7 @@ pub(crate) fn prepare(
         drop(create_work_dir(&root, Path::new(&work_dir)));
         rootfs::create_marker_file(&root).map_err(failed_to("create /.dockerenv"))?;
     }
+    super::injection::apply(plan, &root)?;
     let hostname = etc_sources::hostname(plan, context);
     let mut binds = Stage::new(state)?;
     binds.task_dirs(plan, context)?;

@@ -36,13 +36,7 @@ fn parse_size(text: &str) -> Option<u64> {
 pub(super) fn devices(keys: &Keys<'_>) -> Result<Vec<Value>, DriverError> {
     let device = |entry: &String| {
         let (host, container, permissions) = match entry.split(':').collect::<Vec<_>>()[..] {
-            _ if entry.contains('=') => {
-                let reason = format!(
-                    "{entry:?} is a CDI name; hint: request the GPU with `device \"nvidia/gpu\"` \
-                     in the task's `resources`"
-                );
-                return Err(keys.invalid("devices", reason));
-            }
+            _ if crate::is_cdi_name(entry) => (entry.as_str(), "", ""),
             [host] => (host, "", ""),
             [host, container] if container.starts_with('/') => (host, container, ""),
             [host, permissions] => (host, "", permissions),
