@@ -86,6 +86,8 @@ pub struct ClientConfig {
     pub has_configured_subnet: bool,
     /// Directories and time limit of CNI plugins.
     pub cni: stead_network::cni::Settings,
+    /// GPUs and USB devices.
+    pub devices: crate::device::DeviceSettings,
     /// Service DNS settings, or `None` if it is disabled.
     pub dns: Option<DnsConfig>,
     /// Environment of the agent process.
@@ -215,6 +217,7 @@ impl ClientConfig {
             network: None,
             has_configured_subnet: false,
             cni: stead_network::cni::Settings::default(),
+            devices: crate::device::DeviceSettings::default(),
             dns: None,
             host_env: BTreeMap::new(),
             version: stead_model::NOMAD_VERSION.to_owned(),

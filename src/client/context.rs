@@ -67,6 +67,8 @@ pub struct ClientContext {
     pub(crate) cni: crate::cni::Cni,
     /// CSI plugins and their volumes.
     pub(crate) csi: crate::volume::csi::CsiManager,
+    /// GPUs and USB devices.
+    pub(crate) devices: crate::device::Devices,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
     /// CA certificates for health checks.

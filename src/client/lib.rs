@@ -267,6 +267,7 @@ impl ClientEndpoint {
             networks: networks.clone(),
             cni: cni::Cni::new(&config),
             csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
+            devices: device::Devices::new(config.devices.clone()),
             resolver: resolver.clone(),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
@@ -388,6 +389,7 @@ fn spawn_maintenance(
     let stop = || tasks.stop_token();
     exposure::spawn(client, allocs.clone(), tasks);
     cni::spawn(client, allocs.clone(), tasks);
+    tasks.spawn("devices", device::run(Arc::clone(client), allocs.clone(), stop()));
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
     if let (Some(store), Some(delay)) = (&client.images, image_delay) {
         tasks.spawn("image gc", image_gc::collect(store.clone(), delay, stop()));

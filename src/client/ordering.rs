@@ -1,7 +1,7 @@
 //! Postpones starts and stops that must wait for another allocation on this node.
 //!
 //! - An allocation does not start while a stopping one can still write the same data, or has its
-//!   CNI address.
+//!   CNI address or an exclusive device.
 //! - A successor that has only pulled its images starts once its predecessor has ended.
 //! - A predecessor is stopped once its successor has taken over its ports and drained it.
 //! - A CSI plugin is stopped once the stopping users of CSI volumes have ended.
@@ -35,12 +35,22 @@ pub(crate) fn postpone(
     let leaving: Vec<&Allocation> =
         local.values().filter(is_leaving).map(|one| &*one.alloc).collect();
     let writer = |new: &Allocation| {
-        leaving.iter().find(|old| shares_data(old, new, node) || shares_address(old, new, node))
+        leaving.iter().find(|old| {
+            shares_data(old, new, node)
+                || shares_address(old, new, node)
+                || shares_device(old, new, node)
+        })
     };
     let mut waiting = Vec::new();
     diff.start.retain(|new| {
         let Some(old) = writer(new).filter(|_| !new.is_prefetching()) else { return true };
-        let shared = if shares_address(old, new, node) { "address" } else { "data" };
+        let shared = if shares_address(old, new, node) {
+            "address"
+        } else if shares_device(old, new, node) {
+            "device"
+        } else {
+            "data"
+        };
         let client_description =
             format!("Waiting for allocation {} to stop using the same {shared}", old.id.short());
         if new.client_description != client_description {
@@ -81,6 +91,10 @@ fn takes_over(new: &Allocation, old: &AllocId, local: &BTreeMap<AllocId, AllocSn
 fn shares_address(old: &Allocation, new: &Allocation, node: &Node) -> bool {
     let groups = old.group().zip(new.group());
     groups.is_some_and(|(old, new)| stead_model::cni::shared_address(old, new, node).is_some())
+}
+
+fn shares_device(old: &Allocation, new: &Allocation, node: &Node) -> bool {
+    stead_model::device::conflict(node, old, new).is_some()
 }
 
 /// Whether both allocations may write the same files.

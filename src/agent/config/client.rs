@@ -82,6 +82,7 @@ impl ClientRole {
             network: node.network.map(|network| bridge(network, s, o.dev)).transpose()?,
             has_configured_subnet: s.text("client.bridge_network_subnet").is_some(),
             cni: super::cni::resolve(s)?,
+            devices: super::devices::resolve(s)?,
             dns: dns(s)?,
             lists_unhealthy: s.flag("client.list_unhealthy_services").unwrap_or_default(),
             service_discovery: s
@@ -110,6 +111,7 @@ impl ClientRole {
         // The profile would stop containers that mount filesystems or write to `/sys`.
         let drivers = stead_driver::Settings {
             apparmor: node.safe_defaults,
+            allow_runtimes: super::devices::allow_runtimes(s)?,
             safe_defaults: node.safe_defaults,
             ..plugins.drivers()
         };

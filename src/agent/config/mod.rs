@@ -10,6 +10,7 @@
 mod address_template;
 pub mod client;
 mod cni;
+mod devices;
 pub mod error;
 mod hcl1_compat;
 pub mod options;

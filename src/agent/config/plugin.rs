@@ -107,6 +107,7 @@ impl<'a> Plugins<'a> {
         const CONTAINER: &[&str] = &[
             "allow_caps",
             "allow_privileged",
+            "allow_runtimes",
             "auth",
             "gc",
             "no_new_privileges",
@@ -117,7 +118,7 @@ impl<'a> Plugins<'a> {
             "docker" | "container" => CONTAINER,
             "nomad-driver-podman" | "podman" => &["auth", "volumes"],
             "raw_exec" | "mock_driver" => &["enabled"],
-            _ => &[],
+            _ => super::devices::known_keys(name),
         };
         let unrecognized = self.by_name.iter().flat_map(|(name, config)| {
             let unrecognized = config.keys().filter(|key| !known(name).contains(&key.as_str()));

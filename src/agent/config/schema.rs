@@ -168,6 +168,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
         "client.bridge_network_name client.bridge_network_subnet client.bridge_network_subnet_ipv6",
     ),
     (List, Supported, "client.insecure_registries"),
+    (Text, Supported, "client.device_root"),
+    (List, Supported, "client.cdi_spec_dirs"),
     (Bool, Supported, "client.dns.enabled client.list_unhealthy_services"),
     (Bool, Supported, "client.bind_wildcard_default_host_network"),
     (Any, Supported, "client.public_ports"),

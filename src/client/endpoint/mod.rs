@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use super::alloc::dir::AllocDir;
 use super::alloc::handle::AllocHandle;
 use super::context::ClientContext;
+use super::device::usage::Sample;
 use super::error::ClientError;
 use super::metadata::Metadata;
 use super::run::AllocHandles;
@@ -220,11 +221,14 @@ impl ClientEndpoint {
         let read = runner.clone();
         let before = blocking(move || Ok(stats::task_counters(&read))).await?;
         tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
-        blocking(move || {
+        let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
+        let mut usage = blocking(move || {
             let now = stats::task_counters(&runner);
             Ok(stats::alloc(&runner, task.as_deref(), mhz, &before, &now))
         })
-        .await
+        .await?;
+        Sample::of_alloc(&self.client.devices, &alloc).await.add_to(&mut usage, &alloc);
+        Ok(usage)
     }
 
     /// Returns the resource usage of the host.
@@ -232,7 +236,11 @@ impl ClientEndpoint {
         let (dir, mhz) = (self.client.settings.alloc_dir.clone(), self.core_mhz());
         let before = blocking(|| Ok(stats::host_cpu_counters())).await?;
         tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
-        blocking(move || Ok(stats::host(&dir, mhz, &before, &stats::host_cpu_counters()))).await
+        let mut usage =
+            blocking(move || Ok(stats::host(&dir, mhz, &before, &stats::host_cpu_counters())))
+                .await?;
+        usage.device_stats = Sample::of_host(&self.client.devices).await.host_stats();
+        Ok(usage)
     }
 
     /// Returns the node's metrics. Sampling happens only on request, so CPU percentages are
@@ -249,7 +257,18 @@ impl ClientEndpoint {
                 Arc::new(first)
             };
         let endpoint = self.clone();
-        blocking(move || Ok(endpoint.gauges_since(&before))).await
+        let mut gauges = blocking(move || Ok(endpoint.gauges_since(&before))).await?;
+        let devices = Sample::of_host(&self.client.devices).await;
+        gauges.extend(devices.gauges(&self.node(), &self.live_allocs()));
+        Ok(gauges)
+    }
+
+    fn live_allocs(&self) -> Vec<Arc<Allocation>> {
+        let live = |runner: &AllocHandle| {
+            let snapshot = runner.snapshot.borrow();
+            (!snapshot.ended).then(|| Arc::clone(&snapshot.alloc))
+        };
+        self.handles.borrow().values().filter_map(live).collect()
     }
 
     fn gauges_since(&self, before: &StatsSample) -> Vec<Gauge> {

@@ -59,7 +59,7 @@ pub struct Usage {
     pub memory_stats: MemoryStats,
     /// CPU usage.
     pub cpu_stats: CpuStats,
-    /// Device usage. Always empty.
+    /// Usage of the assigned GPUs, including other tasks' share.
     pub device_stats: Vec<serde_json::Value>,
 }
 

@@ -23,6 +23,7 @@ use super::{image, signal};
 use crate::alloc::dir::AllocDir;
 use crate::artifact::ArtifactError;
 use crate::context::ClientContext;
+use crate::device;
 use crate::template::handle::TemplateHandle;
 use crate::upstream::UpstreamError;
 use crate::volume::{self, VolumeError};
@@ -237,6 +238,7 @@ pub(super) async fn prepare(
         // As in Nomad, variables from templates override the job's.
         environment.extend(templates.render().await.map_err(PrepareError::Template)?);
     }
+    let devices = device::wait_for_assigned(client, task_ref, &mut environment, &emit).await?;
     env::check(&environment).map_err(PrepareError::Secret)?;
     let interpolator =
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
@@ -284,6 +286,7 @@ pub(super) async fn prepare(
         cgroup_parent: client.settings.cgroup_parent.clone(),
     };
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
+    device::inject(client, task_ref, devices, (&mut plan, &mut context), &emit).await?;
     Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
 }
 
