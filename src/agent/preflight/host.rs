@@ -20,6 +20,9 @@ pub(in crate::agent) fn lacks(client: &ClientRole, resource: &HostResource) -> b
             let is_empty_dir = || std::fs::read_dir(path).is_ok_and(|mut dir| dir.next().is_none());
             client.drivers.volumes && (is_missing(path) || is_empty_dir())
         }
+        HostResource::Device(name) if stead_driver::is_cdi_name(name) => {
+            !client.node.devices.has_cdi_device(name)
+        }
         HostResource::Device(path) => !is_device(Path::new(path)),
         HostResource::Address(address) => {
             // The bridge is created with the first allocation that needs it.

@@ -8,12 +8,14 @@
 //! - `cni`: networks, addresses and services that cannot work with CNI.
 //! - `task`: driver options, template functions and timeouts that fail or that the nodes forbid.
 //! - `mounts`: bind sources and devices that do not exist.
+//! - `devices`: GPUs and USB devices that are missing or too few.
 //! - `references`: names and addresses of Consul, Vault and Docker in a task's configuration.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
 //! The admission code of `stead_api` warns about options without effect.
 
 mod cni;
+mod devices;
 pub(super) mod host;
 mod mounts;
 mod placement;
@@ -89,6 +91,7 @@ fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {
             let subject = Subject { job, group, task, nodes };
             task::check(subject, &mut found.warnings);
             mounts::check(subject, &mut found);
+            devices::check(subject, &mut found);
             references::check(subject, cluster, &mut found);
         }
         if found.warnings.len() >= MAX_WARNINGS {

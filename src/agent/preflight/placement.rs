@@ -80,6 +80,12 @@ pub(super) fn usable_nodes<'a>(
         drivers(&mut candidates);
         networks(&mut candidates, &mut cache);
         volumes(&mut candidates);
+        for request in stead_scheduler::device::DeviceRequest::all(group) {
+            candidates.require(
+                |node| request.is_feasible(node, &mut cache),
+                |nodes| super::devices::unavailable(&request, nodes),
+            );
+        }
         usable.push(candidates.nodes);
     }
     usable

@@ -146,8 +146,9 @@ const UNAVAILABLE: &str = r#"
     config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | invalid value `macvlan`
     group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky
     config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshare"] | invalid mount option
-    config   | runtime = "nvidia";;args = ["${NOMAD_PORT_a}"] | runtime `nvidia`
-    task     | resources {;;device "nvidia/gpu" {};;} | device (no node will fit
+    config   | runtime = "runsc";;args = ["${NOMAD_PORT_a}"] | runtime `runsc`
+    config   | runtime = "nvidia" | device "nvidia/gpu" of task
+    task     | resources {;;device "nvidia/gpu" {};;} | is on no node that it may use; hint: install its driver
     job      | constraint {;;attribute = "${attr.consul.datacenter}";;value = "dc1";;} | no node has this attribute
     task     | env { A = "${attr.consul.datacenter}" } | is not replaced
     task     | action "a" { command = "x" } | action

@@ -303,10 +303,6 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         "volume_mount of a raw_exec task (it will not start: raw_exec has no mount namespace, \
          so use the volume's host path)",
     );
-    flag_if(
-        !task.resources.devices.is_empty(),
-        "device (no node will fit; list the host's devices in the container's `devices`)",
-    );
     flag_if(!task.scaling_policies.is_empty(), "scaling");
     let is_unsupported = |secret: &Value| secret["Provider"] != "nomad";
     flag_if(task.secrets.iter().any(is_unsupported), "secret with a provider other than \"nomad\"");
