@@ -17,6 +17,7 @@ mod completion;
 mod config;
 mod connection;
 mod deployment;
+mod devices;
 mod doctor;
 #[cfg(test)]
 mod documented;

@@ -50,6 +50,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(0);
     }
     let job = json.get("Job").cloned().unwrap_or_default();
+    let assigned = json["AllocatedResources"]["Tasks"].clone();
     let alloc: Allocation = decode(json)?;
     if args.short {
         output::line(short(&alloc));
@@ -75,6 +76,10 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     for (name, state) in &alloc.task_states {
         let used = stats.tasks.remove(name).unwrap_or_default().resource_usage;
         output::line(format!("\n{}", task(&alloc, name, state, &used)));
+        let devices = &assigned[name]["Devices"];
+        if let Some(text) = crate::cli::devices::of_task(devices, &used.device_stats, args.stats) {
+            output::line(format!("\n{text}"));
+        }
         if args.stats {
             output::line(format!("\n{}", usage(&used)));
         }

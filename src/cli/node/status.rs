@@ -50,7 +50,7 @@ pub(in crate::cli) struct Args {
     /// Show full IDs, driver details, attributes and metadata
     #[arg(long)]
     verbose: bool,
-    /// Accepted for Nomad compatibility; host resource usage is always shown
+    /// Show the attributes and detailed usage of devices
     #[arg(long)]
     stats: bool,
 }
@@ -73,6 +73,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::line(text);
         return Ok(0);
     }
+    let devices = json["NodeResources"]["Devices"].clone();
     let node: Node = decode(json)?;
     let stats: Option<HostStats> =
         try_get(&client, "/v1/client/stats", &[("node_id", &node.id)]).await;
@@ -81,6 +82,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if !args.short {
         output::line(format!("\n{}", events(&node, args.verbose)));
         output::line(format!("\nAllocated Resources\n{}", allocated(&node, &allocs)));
+        let used = stats.as_ref().map_or(&Value::Null, |stats| &stats.device_stats);
+        if let Some(text) = crate::cli::devices::of_node(&devices, used, args.verbose || args.stats)
+        {
+            output::line(format!("\n{text}"));
+        }
         // An unreachable node has no usage statistics.
         if let Some(stats) = stats {
             let used_by_allocs = used_by_allocs(&client, &node, &allocs).await;

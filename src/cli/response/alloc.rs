@@ -131,6 +131,7 @@ pub(in crate::cli) struct TaskStats {
 pub(in crate::cli) struct ResourceUsage {
     pub cpu_stats: CpuStats,
     pub memory_stats: MemoryStats,
+    pub device_stats: serde_json::Value,
 }
 
 /// CPU usage.

@@ -77,6 +77,7 @@ pub(in crate::cli) struct HostStats {
     pub cpu_ticks_consumed: f64,
     pub memory: HostMemory,
     pub disk_stats: Vec<HostDisk>,
+    pub device_stats: Value,
 }
 
 /// Host memory in bytes.

@@ -1,0 +1,83 @@
+//! Formats the devices of a node or task, with their usage.
+
+use serde::Deserialize as _;
+use serde_json::Value;
+use stead_model::device::attribute_text;
+use stead_model::node::NodeDevice;
+use stead_model::resources::AllocatedDevice;
+
+use super::format::or_none;
+use super::output::{pairs, row, table};
+
+/// Returns the statistics of one instance in a `DeviceStats` list, or null.
+fn stats_of<'a>(stats: &'a Value, id: &str) -> &'a Value {
+    let groups = stats.as_array().into_iter().flatten();
+    groups
+        .map(|group| &group["InstanceStats"][id])
+        .find(|found| !found.is_null())
+        .unwrap_or(&Value::Null)
+}
+
+/// Formats a value as in `512 / 8192 MiB`.
+fn stat(value: &Value) -> String {
+    let numbers = ["IntNumeratorVal", "IntDenominatorVal"].map(|key| value[key].as_i64());
+    let unit = value["Unit"].as_str().unwrap_or_default();
+    match numbers {
+        [Some(used), Some(total)] => format!("{used} / {total} {unit}"),
+        [Some(value), None] => format!("{value} {unit}"),
+        [None, _] => or_none(""),
+    }
+}
+
+/// Returns the name and value of each of an instance's statistics.
+fn stat_rows(stats: &Value) -> Vec<(&str, String)> {
+    let attributes = stats["Stats"]["Attributes"].as_object().into_iter().flatten();
+    attributes.map(|(name, value)| (name.as_str(), stat(value))).collect()
+}
+
+/// Prepends a title to `name = value` lines, unless there are none.
+fn section(title: &str, rows: &[(&str, String)]) -> Option<String> {
+    (!rows.is_empty()).then(|| format!("{title}\n{}", pairs(rows)))
+}
+
+/// Formats a node's `Devices`, or returns `None` if it has none.
+pub(super) fn of_node(devices: &Value, stats: &Value, detailed: bool) -> Option<String> {
+    let groups = Vec::<NodeDevice>::deserialize(devices).ok().filter(|all| !all.is_empty())?;
+    let mut rows = vec![row(["Device", "ID", "Mode", "Usage", "Health"])];
+    let mut sections = Vec::new();
+    for group in &groups {
+        let name = group.full_name();
+        let attributes = group.attributes.iter();
+        let attributes: Vec<(&str, String)> = attributes
+            .filter_map(|(key, value)| Some((key.as_str(), attribute_text(value)?)))
+            .collect();
+        sections.extend(section(&format!("Device Attributes of {name}"), &attributes));
+        for one in group.parsed_instances() {
+            let used = stats_of(stats, &one.id);
+            let mode = if one.shared { "shared" } else { "exclusive" };
+            let health = if one.healthy { "healthy" } else { one.health_description.as_str() };
+            rows.push(row([&name, &one.id, mode, &stat(&used["Summary"]), health]));
+            sections.extend(section(&format!("Device Stats of {}", one.id), &stat_rows(used)));
+        }
+    }
+    sections.retain(|_| detailed);
+    sections.insert(0, format!("Devices\n{}", table(&rows)));
+    Some(sections.join("\n\n"))
+}
+
+/// Formats the `Devices` of a task's resources, or returns `None` if it has none.
+pub(super) fn of_task(devices: &Value, stats: &Value, detailed: bool) -> Option<String> {
+    let groups = Vec::<AllocatedDevice>::deserialize(devices).ok().filter(|all| !all.is_empty())?;
+    let mut rows = vec![row(["Device", "ID", "Usage"])];
+    let mut sections = Vec::new();
+    for AllocatedDevice { vendor, kind, name, device_ids } in &groups {
+        for id in device_ids {
+            let used = stats_of(stats, id);
+            rows.push(row([&format!("{vendor}/{kind}/{name}"), id, &stat(&used["Summary"])]));
+            sections.extend(section(&format!("Device Stats of {id}"), &stat_rows(used)));
+        }
+    }
+    sections.retain(|_| detailed);
+    sections.insert(0, format!("Devices:\n{}", table(&rows)));
+    Some(sections.join("\n\n"))
+}
