@@ -24,6 +24,8 @@ use super::upstream::{Lease, UpstreamError};
 pub const ACTIVE: &str = "unique.stead.bridge.subnet";
 /// Node attribute with the bridge's address.
 pub const GATEWAY: &str = "unique.stead.bridge.gateway";
+/// Nomad's name for [`GATEWAY`].
+pub const DOCKER_GATEWAY: &str = "driver.docker.bridge_ip";
 /// Node attribute with the subnet that is reserved for the node. In a registration it is the
 /// node's preference.
 pub const ASSIGNED: &str = "unique.stead.bridge.assigned_subnet";
@@ -77,6 +79,7 @@ fn subnet_of(row: &AllocRow) -> Option<Subnet4> {
 fn describe(attributes: &mut BTreeMap<String, String>, active: Subnet4, assigned: Subnet4) {
     attributes.insert(ACTIVE.to_owned(), active.to_string());
     attributes.insert(GATEWAY.to_owned(), active.gateway().to_string());
+    attributes.insert(DOCKER_GATEWAY.to_owned(), active.gateway().to_string());
     attributes.insert(ASSIGNED.to_owned(), assigned.to_string());
 }
 

@@ -29,6 +29,7 @@ use stead_sys::tasks::{CancellationToken, TaskSet, blocking};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Child;
 
+use super::discovery::dns::alias::{self, Alias};
 use super::discovery::dns::{Domain, Instance, Listener, ServiceLookup};
 use super::resolver::host_resolvers;
 
@@ -61,11 +62,17 @@ pub(crate) struct Snapshot {
     pub(crate) namespaces: BTreeMap<IpAddr, String>,
     /// Services by namespace.
     pub(crate) services: BTreeMap<String, Services>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) aliases: Vec<Alias>,
 }
 
 impl ServiceLookup for Snapshot {
     fn namespace(&self, client: IpAddr) -> String {
         self.namespaces.get(&client).map_or("default", String::as_str).to_owned()
+    }
+
+    fn aliases(&self, client: IpAddr) -> Vec<Alias> {
+        alias::visible(&self.aliases, self.namespaces.get(&client))
     }
 
     fn instances(

@@ -15,7 +15,7 @@ use stead_sys::error;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::watch;
 
-use super::alloc::network;
+use super::alloc::{mixed, network};
 use super::config::ClientConfig;
 use super::context::ClientContext;
 use super::run::AllocHandles;
@@ -78,9 +78,11 @@ async fn follow_node(client: &ClientContext, allocs: &watch::Receiver<AllocHandl
         let handles = allocs.borrow().clone();
         let current: Vec<AllocAccess> = handles
             .values()
-            .map(|handle| {
+            .flat_map(|handle| {
                 let alloc = Arc::clone(&handle.snapshot.borrow().alloc);
-                access(&network::with_node_addresses(alloc, &node), &node)
+                let alloc = network::with_node_addresses(alloc, &node);
+                let of_host = mixed::host_part(&alloc).map(|part| access(&part, &node));
+                std::iter::once(access(&alloc, &node)).chain(of_host)
             })
             .collect();
         client.networks.update_access(current).await;

@@ -31,7 +31,8 @@ impl InitializedClient {
         let identity = Identity::load(&config.state_dir).map_err(StartError::Identity)?;
         let meta = load_metadata(&mut config)?;
         let journal = Journal::open(&config.state_dir.join("client.db"));
-        let journal = journal.map_err(StartError::Journal)?;
+        let mut journal = journal.map_err(StartError::Journal)?;
+        super::alloc::mixed::keep_shared_networks(&mut journal.2);
         let subnet_attributes = bridge_subnet::restore(&mut config, &journal.2);
         let mut found = fingerprint::detect(&config);
         found.attributes.extend(subnet_attributes);

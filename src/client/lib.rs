@@ -373,9 +373,10 @@ fn networks(
     // A port that two plans list belongs to the newer allocation, which has taken it over.
     rows.sort_by_key(|row| row.alloc.create_index);
     rows.retain(|row| !row.ended && !row.doomed);
-    let plans = rows.iter().copied().filter_map(plan).collect();
+    let mut plans = rows.iter().copied().filter_map(plan).collect();
     let allocs = rows.iter().map(|row| network::with_node_addresses(Arc::clone(&row.alloc), node));
-    let access = allocs.map(|alloc| exposure::access(&alloc, node)).collect();
+    let mut access = allocs.map(|alloc| exposure::access(&alloc, node)).collect();
+    alloc::mixed::add_host_parts(&rows, node, &mut plans, &mut access);
     (LazyNetwork::new(network_config, stop).with_exposure(config.safe_defaults, access), plans)
 }
 

@@ -87,10 +87,13 @@ fn takes_over(new: &Allocation, old: &AllocId, local: &BTreeMap<AllocId, AllocSn
         && local.get(&new.id).is_some_and(|one| !one.stopping && !one.has_switched)
 }
 
-/// Whether both allocations have the same fixed address in a CNI network.
+/// Whether both allocations have the same fixed address, on the bridge or in a CNI network.
 fn shares_address(old: &Allocation, new: &Allocation, node: &Node) -> bool {
     let groups = old.group().zip(new.group());
-    groups.is_some_and(|(old, new)| stead_model::cni::shared_address(old, new, node).is_some())
+    groups.is_some_and(|(old, new)| {
+        stead_model::fixed_address::collide(old, new)
+            || stead_model::cni::shared_address(old, new, node).is_some()
+    })
 }
 
 fn shares_device(old: &Allocation, new: &Allocation, node: &Node) -> bool {

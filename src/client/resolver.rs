@@ -17,6 +17,7 @@ use super::config::DnsConfig;
 use super::dns_standby::{Services, Snapshot};
 use super::query_cache::QueryCache;
 use super::upstream::{Upstream, WatchQuery, WatchResult};
+use crate::discovery::dns::alias::{self, Alias};
 use crate::discovery::dns::{Domain, Instance, Listener, ServiceLookup};
 
 /// Namespace for queries that do not come from a task.
@@ -42,6 +43,8 @@ struct Backend {
     /// Namespace of each allocation address, overwritten when an address is reused. Never held
     /// across an await.
     namespaces: Mutex<HashMap<IpAddr, String>>,
+    /// Never held across an await.
+    aliases: Mutex<Vec<Alias>>,
 }
 
 impl Resolver {
@@ -70,7 +73,8 @@ impl Resolver {
         // happens last in a shutdown.
         let tasks = TaskSet::new("dns", &CancellationToken::new());
         let cache = QueryCache::new(Arc::clone(upstream), node.clone(), tasks.clone());
-        let inner = Arc::new(Backend { cache, namespaces: Mutex::default() });
+        let inner =
+            Arc::new(Backend { cache, namespaces: Mutex::default(), aliases: Mutex::default() });
         let (domain, port) = (config.domain.clone(), listener.port());
         listener.serve(domain.clone(), Arc::clone(&inner) as Arc<dyn ServiceLookup>, &tasks);
         Some(Self { domain, port, inner, tasks })
@@ -102,8 +106,22 @@ impl Resolver {
         tasks
     }
 
+    /// Replaces the aliases of `alloc` with these names and addresses.
+    pub(crate) fn set_aliases(
+        &self,
+        alloc: &Allocation,
+        names: impl Iterator<Item = (String, Ipv4Addr)>,
+    ) {
+        let mut aliases = self.inner.aliases.lock().unwrap_or_else(PoisonError::into_inner);
+        aliases.retain(|alias| alias.alloc_id != alloc.id.as_str());
+        aliases.extend(names.map(|(name, address)| {
+            let (alloc_id, namespace) = (alloc.id.to_string(), alloc.namespace.clone());
+            Alias { alloc_id, namespace, name, address }
+        }));
+    }
+
     /// Returns the services of the namespaces that tasks run in or have queried. Returns `None` if
-    /// no task uses the bridge or no service is known.
+    /// no task uses the bridge or no service or alias is known.
     pub(crate) async fn snapshot(&self, bridge: Bridge) -> Option<Snapshot> {
         let known = self.inner.namespaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let namespaces: BTreeMap<IpAddr, String> = known.into_iter().collect();
@@ -119,7 +137,9 @@ impl Resolver {
         let services: BTreeMap<_, _> = services.into_iter().flatten().collect();
         let (domain, port) = (self.domain.as_str().to_owned(), self.port);
         let has_services = services.values().any(|services| !services.is_empty());
-        has_services.then_some(Snapshot { domain, port, bridge, namespaces, services })
+        let aliases = self.inner.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_needed = has_services || !aliases.is_empty();
+        is_needed.then_some(Snapshot { domain, port, bridge, namespaces, services, aliases })
     }
 
     pub(crate) async fn shutdown(&self, grace: Duration) {
@@ -154,6 +174,12 @@ impl ServiceLookup for Backend {
     fn namespace(&self, client: IpAddr) -> String {
         let inner = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
         inner.get(&client).map_or(DEFAULT_NAMESPACE, String::as_str).to_owned()
+    }
+
+    fn aliases(&self, client: IpAddr) -> Vec<Alias> {
+        let namespaces = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
+        let aliases = self.aliases.lock().unwrap_or_else(PoisonError::into_inner);
+        alias::visible(&aliases, namespaces.get(&client))
     }
 
     /// Checks the service list first, so that queries for nonexistent names cause no server load.

@@ -65,10 +65,13 @@ impl FixedAddresses {
 
 /// Returns each address option of the group's containers with its value as written.
 pub fn written(group: &TaskGroup) -> impl Iterator<Item = (&'static str, &str)> {
-    let containers = group.tasks.iter().filter(|task| task.is_container());
-    containers.flat_map(|task| {
-        OPTIONS.into_iter().flat_map(move |key| texts(task, key).map(move |text| (key, text)))
-    })
+    group.tasks.iter().flat_map(of_task)
+}
+
+/// Like [`written`], for one task.
+pub fn of_task(task: &Task) -> impl Iterator<Item = (&'static str, &str)> {
+    let options = OPTIONS.into_iter().filter(|_| task.is_container());
+    options.flat_map(move |key| texts(task, key).map(move |text| (key, text)))
 }
 
 /// Whether two groups request the same address, so that they cannot run on one node at once.

@@ -21,6 +21,17 @@ pub fn written(task: &Task) -> Option<&str> {
     path.starts_with(['/', '$']).then_some(image)
 }
 
+/// Whether the task's image is an archive in its own directory: Docker's `load`, or Podman's
+/// archive with a relative path.
+pub fn is_in_task_dir(task: &Task) -> bool {
+    let option = |key: &str| task.config.as_ref()?.get(key)?.as_str();
+    let is_archive = |image: &str| TRANSPORTS[1..].iter().any(|prefix| image.starts_with(prefix));
+    option("load").is_some_and(|path| !path.is_empty())
+        || (task.driver == "podman"
+            && option("image").is_some_and(is_archive)
+            && written(task).is_none())
+}
+
 /// Whether `reference` could name a path on a node, with or without a prefix such as `docker://`.
 pub fn may_be_path(reference: &str) -> bool {
     TRANSPORTS.iter().any(|transport| reference.contains(&format!("{transport}/")))

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::bind_mount::items;
 use super::exposure::{Filtering, PortPolicy};
+use super::fixed_address;
 use super::group::TaskGroup;
 use super::network::NetworkResource;
 use super::task::Task;
@@ -96,6 +97,24 @@ pub enum Bridging {
 /// without `safe_defaults` puts them in the host's network, as 0.1.0 did.
 pub fn separates_tasks(node: &PortPolicy) -> bool {
     node.filtering == Filtering::All
+}
+
+/// Returns the reason why the network options of `task` cannot work in its group, if any.
+pub fn start_error(group: &TaskGroup, task: &Task) -> Option<String> {
+    if let Err(problem) = group.network_owner(task) {
+        return Some(problem);
+    }
+    let (option, _) = fixed_address::of_task(task).next()?;
+    // The driver reports a conflict with the task's own mode.
+    let has_own_mode = matches!(group.mode_of(task), NetworkMode::Host | NetworkMode::None);
+    let is_bridged =
+        group.task_network(task) == TaskNetwork::Group && group.bridging() != Bridging::None;
+    (!is_bridged && !has_own_mode).then(|| {
+        format!(
+            "`{option}` needs the bridge; hint: set `mode = \"bridge\"` in the group's `network`, \
+             or use its `cni {{ args }}` for an address in a CNI network"
+        )
+    })
 }
 
 impl TaskGroup {

@@ -6,7 +6,8 @@
 //! - [`lifecycle`] orders the tasks.
 //! - [`status`] derives the status reported to the servers.
 //! - [`health`] decides deployment health.
-//! - [`network`] builds the network request.
+//! - [`network`] builds the network request, and `mixed` divides it if only some tasks use the
+//!   bridge.
 //! - `registration` and [`check`] resolve services and their checks.
 //! - `handover` adjusts them while the static ports lead to a predecessor.
 //!
@@ -14,16 +15,19 @@
 //!
 //! - `runner` is the event loop, and `background` runs its slow operations.
 //! - `setup` and [`dir`] create and remove the directories and the network.
+//! - `bridge_options` applies the network options of the tasks.
 //! - `services` runs the checks.
 //! - `switch` takes over the static ports of a predecessor.
 
 mod background;
+mod bridge_options;
 pub mod check;
 pub mod dir;
 pub(crate) mod handle;
 mod handover;
 pub mod health;
 pub mod lifecycle;
+pub(crate) mod mixed;
 pub mod network;
 pub mod registration;
 pub(crate) mod runner;

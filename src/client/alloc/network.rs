@@ -8,7 +8,8 @@ use stead_model::allocation::AllocNetworkStatus;
 use stead_model::exposure::{Audience, Filtering, NodeExposure, is_private, is_public};
 use stead_model::network::DnsConfig;
 use stead_model::resources::AllocatedPort;
-use stead_model::{Allocation, NetworkResource, Node};
+use stead_model::task_network::Bridging;
+use stead_model::{Allocation, NetworkResource, Node, TaskGroup};
 use stead_network::types::{Attachment, Dns, PortBindings};
 use stead_network::{Mode, NetworkPlan, NetworkRequest, NetworkStatus, PortRequest, Protocols};
 
@@ -83,8 +84,11 @@ pub fn request(
 /// is.
 pub fn is_bridged(alloc: &Allocation) -> bool {
     let mode = group_network(alloc).map_or("", |network| network.mode.as_str());
-    let tasks = alloc.group().map(|group| group.tasks.as_slice()).unwrap_or_default();
-    !tasks.is_empty() && tasks.iter().all(|task| task.is_bridged(mode))
+    matches!(mode, "" | "host") && bridging(alloc) == Bridging::All
+}
+
+fn bridging(alloc: &Allocation) -> Bridging {
+    alloc.group().map_or(Bridging::None, TaskGroup::bridging)
 }
 
 /// Moves the allocation's ports to addresses that the node currently has. The addresses may have
@@ -176,7 +180,8 @@ pub fn without_setup(request: &NetworkRequest) -> Option<NetworkStatus> {
 /// is not journaled, but its ports are filtered.
 pub(crate) fn shared_ports_plan(alloc: &Allocation) -> Option<NetworkPlan> {
     let ports = &alloc.allocated_resources.shared.ports;
-    let is_host = !is_bridged(alloc) && matches!(group_network(alloc)?.mode.as_str(), "" | "host");
+    let is_host = bridging(alloc) == Bridging::None
+        && matches!(group_network(alloc)?.mode.as_str(), "" | "host");
     (is_host && !ports.is_empty() && ports.iter().all(|port| port.ignore_collision)).then(|| {
         let (alloc_id, attachment) = (alloc.id.to_string(), Attachment::Host);
         NetworkPlan { alloc_id, attachment, hostname: String::new(), dns: None, ports: Vec::new() }
@@ -212,7 +217,7 @@ mod tests {
     use serde_json::json;
     use stead_model::network::Port;
     use stead_model::node::{NodeAddress, NodeNetwork};
-    use stead_model::{Job, Task, TaskGroup};
+    use stead_model::{Job, Task};
 
     use super::*;
 

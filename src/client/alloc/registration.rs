@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use stead_model::allocation::AllocNetworkStatus;
+use stead_model::task_network::{Bridging, TaskNetwork};
 use stead_model::{Allocation, Node, Registration, Service, Task};
 
 use super::check::{self, ResolvedCheck};
@@ -61,6 +62,11 @@ pub fn resolve_services(context: RegistrationContext<'_>) -> (Vec<ResolvedServic
             host: &host,
         });
         let interpolator = Interpolator { node: context.node, region: context.region, env: &env };
+        let is_on_host = !task.name.is_empty()
+            && group.bridging() == Bridging::Mixed
+            && group.task_network(task) != TaskNetwork::Group;
+        let context =
+            RegistrationContext { inside: context.inside.filter(|_| !is_on_host), ..context };
         for service in services {
             match resolve_service(context, &interpolator, &task.name, service) {
                 Ok(resolve_service) => resolve_services.push(resolve_service),
@@ -84,7 +90,10 @@ fn resolve_service(
         return Err(format!("name `{name}` contains an unresolved variable"));
     }
     let custom = interpolator.fill(&service.address);
-    let (address, port) = resolve_address(context, &service.address_mode, &custom, &port_label)?;
+    let is_automatic = matches!(service.address_mode.as_str(), "" | "auto" | "driver");
+    let is_ipv6 = is_automatic && custom.is_empty() && advertises_ipv6(context, task);
+    let mode = if is_ipv6 { "alloc_ipv6" } else { service.address_mode.as_str() };
+    let (address, port) = resolve_address(context, mode, &custom, &port_label)?;
     let is_canary = alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
     let tags = match &service.canary_tags {
         tags if is_canary && !tags.is_empty() => tags,
@@ -108,6 +117,14 @@ fn resolve_service(
     Ok(ResolvedService { registration, checks })
 }
 
+/// Whether `task` sets Docker's `advertise_ipv6_address`, and has such an address.
+fn advertises_ipv6(context: RegistrationContext<'_>, task: &str) -> bool {
+    let config = context.alloc.group().and_then(|group| group.task(task)?.config.as_ref());
+    let flag = config.and_then(|config| config.get("advertise_ipv6_address"));
+    flag.is_some_and(|flag| *flag == true || *flag == "true")
+        && context.inside.is_some_and(|network| !network.address_ipv6.is_empty())
+}
+
 /// Returns the address and port for a port label or number, according to Nomad's `address_mode`.
 /// The port is 0 if the label is empty.
 pub(super) fn resolve_address(
@@ -127,7 +144,8 @@ pub(super) fn resolve_address(
     let host_port = assigned.map_or(number, |port| port.value);
     let mapped_port =
         assigned.map_or(number, |port| if port.to > 0 { port.to } else { port.value });
-    let inside = context.inside.filter(|network| !network.address.is_empty());
+    let is_on_host = context.alloc.group().is_some_and(|it| it.host_port_labels().contains(label));
+    let inside = context.inside.filter(|network| !network.address.is_empty() && !is_on_host);
     match (mode, inside) {
         ("alloc" | "driver", Some(network)) => Ok((network.address.clone(), mapped_port)),
         ("alloc_ipv6", Some(network)) if !network.address_ipv6.is_empty() => {

@@ -12,7 +12,7 @@ use stead_network::{Mode, NetworkPlan, NetworkStatus, etc_files};
 use stead_sys::{error, remove_tree};
 
 use super::dir::{AllocDir, DirError};
-use super::network;
+use super::{bridge_options, network};
 use crate::context::ClientContext;
 use crate::journal::{AllocRow, Entry};
 use crate::task::env::identity;
@@ -61,6 +61,7 @@ pub(super) async fn set_up_alloc(
         sandbox.netns = status.netns;
         let searches =
             client.resolver.as_ref().map(|r| r.register_alloc(&row.alloc, status.address));
+        bridge_options::add_aliases(&client, &row.alloc, status.address);
         if has_root {
             let searches = searches.into_iter().flatten().collect();
             sandbox.etc = etc(&client, row.alloc.id.as_str(), &status.plan, searches).await?;
@@ -117,6 +118,7 @@ async fn set_up_network(
     let env = job.map(|job| identity(&row.alloc, job, &node, region)).unwrap_or_default();
     let interpolator = Interpolator { node: &node, region, env: &env };
     let alloc = super::handover::for_setup(&row.alloc);
+    let alloc = bridge_options::prepare(client, row, alloc, &interpolator).await?;
     let request = network::request(&alloc, &interpolator).map_err(|error| error::chain(&error))?;
     let access = crate::exposure::access(&row.alloc, &node);
     if let Some(status) = network::without_setup(&request).filter(|_| access.ports.is_empty()) {
@@ -203,7 +205,7 @@ pub(super) async fn tear_down(
         // The filter must outlive the plugins' port mappings.
         crate::cni::tear_down(&client, row.alloc.id.as_str()).await;
         match client.networks.opened().await {
-            Some(subsystem) => subsystem.teardown(row.alloc.id.as_str()).await,
+            Some(subsystem) => bridge_options::tear_down(&client, subsystem, &row.alloc).await,
             None => Ok(()),
         }
     };

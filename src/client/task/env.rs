@@ -213,6 +213,7 @@ fn add_dirs_and_limits(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String
 }
 
 fn add_ports(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
+    let on_host = inputs.group.host_port_labels();
     for port in &inputs.alloc.allocated_resources.shared.ports {
         let label = &port.label;
         let host_port = port.value.to_string();
@@ -228,7 +229,8 @@ fn add_ports(inputs: &EnvInputs<'_>, env: &mut BTreeMap<String, String>) {
         put("PORT", &inside);
         put("ALLOC_PORT", &inside);
         put("HOST_PORT", &host_port);
-        if let Some(network) = inputs.network.filter(|network| !network.address.is_empty()) {
+        let network = inputs.network.filter(|_| !on_host.contains(label.as_str()));
+        if let Some(network) = network.filter(|network| !network.address.is_empty()) {
             put("ALLOC_INTERFACE", &network.interface_name);
             put("ALLOC_IP", &network.address);
             put("ALLOC_ADDR", &self::address(&network.address, &inside));

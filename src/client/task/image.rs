@@ -1,8 +1,9 @@
 //! Provides the image of a task, pulling it if necessary.
 
+use std::path::Path;
 use std::time::Duration;
 
-use stead_driver::{DriverError, ImageRequirement, ImageRoot};
+use stead_driver::{DriverError, ImageRequirement, ImageRoot, Plan};
 use stead_image::{
     Auth, Image, ImageError, Notice, Progress, PullPolicy, Reference, Request, Store,
 };
@@ -32,6 +33,35 @@ struct UpdateCheck {
     failure: Option<String>,
 }
 
+/// Provides the image of `plan`, if it has one. An archive is read from `task_dir`.
+pub(super) async fn of_plan(
+    client: &ClientContext,
+    task: &Task,
+    plan: &Plan,
+    task_dir: &Path,
+    emit: impl Fn(TaskEventKind),
+) -> Result<Option<Image>, PrepareError> {
+    let Some(requirement) = &plan.image else { return Ok(None) };
+    let Some(archive) = plan.image_archive() else {
+        return ensure(client, task, requirement, emit).await.map(Some);
+    };
+    let image = || requirement.reference.clone();
+    let store = client.images.as_ref().ok_or_else(|| PrepareError::NoStore(image()))?;
+    let platform = (requirement.platform.as_deref().map(str::parse).transpose())
+        .map_err(|source| PrepareError::Platform { image: image(), source })?;
+    emit(TaskEventKind::Driver("Loading image".to_owned()));
+    let loaded = store.load_beneath(task_dir, archive, &requirement.reference, platform).await;
+    loaded.map(Some).map_err(PrepareError::Image)
+}
+
+/// Returns the stored image that Podman finds for a name without a registry. It names the images
+/// that it builds `localhost/<name>`.
+fn built_by_podman(store: &Store, name: &str) -> Option<Image> {
+    let registry = name.split_once('/').map_or("", |(first, _)| first);
+    let is_short = !registry.contains(['.', ':']) && registry != "localhost";
+    store.get(&format!("localhost/{name}").parse().ok().filter(|_| is_short)?)
+}
+
 /// Ensures that the image that `task` requires is in the store. The returned `Image` protects it
 /// from garbage collection. Reports a pull, and the use of a stale image, through `emit`.
 pub(crate) async fn ensure(
@@ -49,7 +79,12 @@ pub(crate) async fn ensure(
     }
     let platform = (requirement.platform.as_deref().map(str::parse).transpose())
         .map_err(|source| PrepareError::Platform { image: image(), source })?;
-    let is_latest = reference.is_latest();
+    // Podman pulls only an image that is missing, whatever its tag.
+    let is_podman = task.driver == "podman";
+    if is_podman && let Some(image) = built_by_podman(store, &requirement.reference) {
+        return Ok(image);
+    }
+    let is_latest = reference.is_latest() && !is_podman;
     let request = Request::new(reference).for_platform(platform);
     let stored = store.find(&request).filter(|_| !requirement.force_pull);
     let policy = if stored.is_some() && !is_latest {

@@ -23,6 +23,7 @@ pub(crate) mod handle;
 mod image;
 pub mod interpolate;
 pub mod lifecycle;
+mod network;
 mod policy;
 pub(crate) mod prefetch;
 pub mod prepare;

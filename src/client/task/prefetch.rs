@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use stead_image::Image;
-use stead_model::{Allocation, Task};
+use stead_model::{Allocation, Task, host_image};
 
 use super::event::TaskEventKind;
 use super::handle::{TaskCommand, TaskRunnerHandle};
@@ -27,6 +27,10 @@ pub(crate) async fn prefetch(
     let Some(config) = task.config.as_ref().filter(|config| config.contains_key("image")) else {
         return Ok(None);
     };
+    // The artifacts, which may include the image's archive, are downloaded when the task starts.
+    if host_image::is_in_task_dir(task) {
+        return Ok(None);
+    }
     // With a full mailbox, only a progress event is lost.
     let emit = |event| drop(runner.commands.try_send(TaskCommand::Emit(event)));
     let sandbox = runner.credentials.ready(emit).await?;

@@ -242,7 +242,8 @@ pub(super) async fn prepare(
     env::check(&environment).map_err(PrepareError::Secret)?;
     let interpolator =
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
-    let config = config(task_ref.task, interpolator, &sandbox.given)?;
+    let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
+    super::network::resolve_mode(task_ref, interpolator, &mut config)?;
     let mut plan = driver.plan(&TaskConfig { config })?;
     let known = &alloc.allocated_resources.shared.ports;
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
@@ -250,10 +251,7 @@ pub(super) async fn prepare(
     }
     let mounts = mounts(task_ref, interpolator, driver.isolation())?;
     let user = interpolator.fill(&task_ref.task.user);
-    let image = match &plan.image {
-        Some(requirement) => Some(image::ensure(client, task_ref.task, requirement, &emit).await?),
-        None => None,
-    };
+    let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {
         store.note_task(image);
     }
@@ -285,6 +283,7 @@ pub(super) async fn prepare(
         image: root,
         cgroup_parent: client.settings.cgroup_parent.clone(),
     };
+    super::network::leave_namespace(task_ref, &mut context);
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
     device::inject(client, task_ref, devices, (&mut plan, &mut context), &emit).await?;
     Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })

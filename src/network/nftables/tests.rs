@@ -118,7 +118,7 @@ fn in_place_update_equals_a_fresh_table() {
             (ForwardingMode::ForwardedV4, rules::elements(&plan_with_ports(1))),
         ];
         nftables
-            .replace(&table(ForwardingMode::Forwarded), &rules::elements(&plan_with_ports(2)))
+            .replace(&table(ForwardingMode::Forwarded), &rules::elements(&plan_with_ports(2)), &[])
             .unwrap();
         for (reach, elements) in steps {
             let before = handle();

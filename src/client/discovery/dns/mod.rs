@@ -19,6 +19,7 @@
 //! queries that tasks send to their gateway. The client starts the server and implements
 //! [`ServiceLookup`].
 
+pub mod alias;
 pub mod answer;
 mod forward;
 pub mod question;
@@ -56,6 +57,11 @@ pub trait ServiceLookup: Debug + Send + Sync {
     /// `None` if the servers are unreachable.
     fn instances(&self, service: String, namespace: String)
     -> BoxFuture<'_, Option<Vec<Instance>>>;
+
+    /// Returns the aliases of containers that `client` can resolve.
+    fn aliases(&self, _client: IpAddr) -> Vec<alias::Alias> {
+        Vec::new()
+    }
 
     /// Returns the upstream resolvers for other names, in order of preference.
     fn resolvers(&self) -> Vec<SocketAddr>;

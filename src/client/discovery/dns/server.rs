@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
 use super::question::{self, Disposition, Domain, QueryTarget};
-use super::{ServiceLookup, Transport, answer, forward};
+use super::{ServiceLookup, Transport, alias, answer, forward};
 
 /// Maximum number of UDP queries waiting for an upstream response.
 const MAX_PENDING_QUERIES: usize = 1024;
@@ -40,6 +40,10 @@ pub(super) struct Responder {
 impl Responder {
     /// Returns the response to a packet, or `None` to drop it.
     async fn answer(&self, packet: &[u8], from: IpAddr, transport: Transport) -> Option<Vec<u8>> {
+        let aliases = self.lookup.aliases(from);
+        if let Some(response) = alias::respond(packet, &self.domain, &aliases, transport) {
+            return Some(response);
+        }
         let question = match question::read(packet, &self.domain) {
             Disposition::Noise => return None,
             Disposition::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
