@@ -13,6 +13,7 @@ use stead_sys::http_client::HttpClientConfig;
 
 use crate::artifact;
 use crate::discovery::dns::Domain;
+use crate::volume::host::HostVolumeSettings;
 
 /// Configuration of a client.
 #[derive(Debug, Clone)]
@@ -78,6 +79,8 @@ pub struct ClientConfig {
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// Names of the host volumes that the operator marked as shared with other nodes.
     pub shared_volumes: BTreeSet<String>,
+    /// Directories and plugins of dynamic host volumes.
+    pub dynamic_volumes: HostVolumeSettings,
     /// Bridge and subnet settings, or `None` if the agent cannot create networks. The IPv6 subnet
     /// defaults to one derived from the node ID.
     pub network: Option<NetworkConfig>,
@@ -193,6 +196,7 @@ impl ClientConfig {
             node_class: String::new(),
             node_pool: "default".to_owned(),
             meta: BTreeMap::new(),
+            dynamic_volumes: HostVolumeSettings::in_dir(&state_dir),
             state_dir,
             alloc_dir,
             http_addr: String::new(),

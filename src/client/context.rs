@@ -69,6 +69,8 @@ pub struct ClientContext {
     pub(crate) csi: crate::volume::csi::CsiManager,
     /// GPUs and USB devices.
     pub(crate) devices: crate::device::Devices,
+    /// Dynamic host volumes.
+    pub(crate) host_volumes: crate::volume::host::HostVolumes,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
     /// CA certificates for health checks.

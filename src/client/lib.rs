@@ -151,6 +151,7 @@ pub struct ClientHandle {
     updates: Arc<PendingUpdates>,
     networks: LazyNetwork,
     halting: Arc<AtomicBool>,
+    needs_fingerprint: Arc<Notify>,
     resolver: Option<Resolver>,
     standby: Standby,
     writer: journal::Writer,
@@ -163,6 +164,11 @@ impl ClientHandle {
     /// `None`.
     pub fn task_sockets(&mut self) -> Option<mpsc::Receiver<TaskSocket>> {
         self.sockets.take()
+    }
+
+    /// Fingerprints the host volume plugins again, in the background.
+    pub fn reload_volume_plugins(&self) {
+        self.needs_fingerprint.notify_one();
     }
 
     /// Stops all tasks, removes all allocations from the node, and shuts down. If the servers keep
@@ -268,6 +274,7 @@ impl ClientEndpoint {
             cni: cni::Cni::new(&config),
             csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
             devices: device::Devices::new(config.devices.clone()),
+            host_volumes: volume::host::HostVolumes::new(&config),
             resolver: resolver.clone(),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
@@ -300,7 +307,7 @@ impl ClientEndpoint {
         let allocs = supervisor.handles.subscribe();
         let stop = || tasks.stop_token();
         let host_monitor = HostMonitor::new(&config, node_out.clone());
-        let registered = spawn_server_sync(&client, host_monitor, desired_out, &tasks);
+        let registered = spawn_server_sync(&client, host_monitor, desired_out, &tasks).await;
         tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, stop()));
         tasks.spawn("supervisor", supervisor.run(stop()));
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
@@ -311,6 +318,7 @@ impl ClientEndpoint {
             updates,
             networks,
             halting: Arc::clone(&client.halts),
+            needs_fingerprint: Arc::clone(&client.host_volumes.needs_fingerprint),
             writer,
             grace: config.grace,
             sockets: Some(task_sockets),
@@ -399,13 +407,14 @@ fn spawn_maintenance(
 
 /// Spawns the registration and allocation watch loops. The returned channel counts successful
 /// registrations.
-fn spawn_server_sync(
+async fn spawn_server_sync(
     client: &Arc<ClientContext>,
     host_monitor: HostMonitor,
     desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
     tasks: &TaskSet,
 ) -> watch::Receiver<u64> {
     let (registered_out, registered) = watch::channel(0);
+    volume::host::start(client, registered.clone(), tasks).await;
     let (stop, upstream) = (|| tasks.stop_token(), Arc::clone(&client.upstream));
     let seen = desired.subscribe();
     let register = run::register(Arc::clone(client), host_monitor, seen, registered_out, stop());

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_model::{AllocId, Allocation, Node, host_data};
+use stead_model::{AllocId, Allocation, Node, host_data, host_volume, named_volume};
 
 use super::alloc::handle::AllocSnapshot;
 use super::reconcile::AllocDiff;
@@ -107,13 +107,35 @@ fn shares_data(old: &Allocation, new: &Allocation, node: &Node) -> bool {
     // The paths of a `raw_exec` task are unknown, but two runs of it probably share them.
     let is_unconfined = |alloc: &Allocation| alloc.group().is_some_and(host_data::is_unconfined);
     let is_rerun = (&old.namespace, &old.name) == (&new.namespace, &new.name);
-    old_paths.iter().any(overlaps) || (is_rerun && (is_unconfined(old) || is_unconfined(new)))
+    old_paths.iter().any(overlaps)
+        || shares_named_volume(old, new)
+        || (is_rerun && (is_unconfined(old) || is_unconfined(new)))
+}
+
+/// Compares names, because the node may not have created or listed the volume yet.
+fn shares_named_volume(old: &Allocation, new: &Allocation) -> bool {
+    let written = |alloc: &Allocation| -> Vec<String> {
+        let Some((job, group)) = alloc.job.as_deref().zip(alloc.group()) else { return Vec::new() };
+        let uses = named_volume::of_instance(job, group, alloc.index().unwrap_or_default());
+        uses.into_iter().filter(|used| !used.read_only).map(|used| used.name).collect()
+    };
+    let old_names = written(old);
+    old.namespace == new.namespace && written(new).iter().any(|name| old_names.contains(name))
 }
 
 fn writable_paths<'a>(alloc: &'a Allocation, node: &'a Node) -> Vec<&'a Path> {
     let Some(group) = alloc.group() else { return Vec::new() };
-    let volumes = host_data::writable_volumes(group).into_iter();
-    let volumes = volumes.filter_map(|name| Some(node.host_volumes.get(name)?.path.as_str()));
+    let (written, index) = (host_data::writable_volumes(group), alloc.index().unwrap_or_default());
+    let requests = group.volumes.values().filter(|one| written.contains(one.source.as_str()));
+    let blocks = requests.filter_map(|request| {
+        let name = host_volume::source_name(request, index);
+        Some(host_volume::resolve(&node.host_volumes, &alloc.namespace, &name)?.1)
+    });
+    let mounts = group.tasks.iter().flat_map(named_volume::of_task).filter(|one| !one.read_only);
+    let named = mounts.filter_map(|one| {
+        node.host_volumes.get(&host_volume::named_key(&alloc.namespace, one.name))
+    });
+    let volumes = blocks.chain(named).map(|volume| volume.path.as_str());
     volumes.chain(host_data::writable_paths(group)).map(Path::new).collect()
 }
 

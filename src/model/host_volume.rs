@@ -315,6 +315,9 @@ pub struct Provisioned {
     pub host_path: String,
     /// Capacity, or 0 without a limit.
     pub capacity_bytes: i64,
+    /// Why the requested size limit is not enforced, with a hint. Empty if it is.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub warning: String,
 }
 
 /// The response to [`NodeCall::Delete`].

@@ -95,6 +95,30 @@ fn children<'a>(block: &'a Value, key: &str) -> &'a [Value] {
     block.as_object().map(|block| items(block, key)).unwrap_or_default()
 }
 
+/// Returns the `o` option of each volume's `driver_config`. It may hold a password, and is the only
+/// part of a mount in which `${secret.…}` is expanded.
+pub fn mount_options_mut(config: &mut Map<String, Value>) -> Vec<&mut Value> {
+    fn blocks(value: &mut Value) -> &mut [Value] {
+        match value {
+            Value::Array(items) => items,
+            single => std::slice::from_mut(single),
+        }
+    }
+    let mounts = config.iter_mut().filter(|(key, _)| matches!(key.as_str(), "mount" | "mounts"));
+    let mut found: Vec<&mut Value> = mounts.map(|(_, value)| value).collect();
+    for key in ["volume_options", "driver_config", "options", "o"] {
+        found = found.into_iter().flat_map(blocks).filter_map(|block| block.get_mut(key)).collect();
+    }
+    found
+}
+
+/// Returns copies of the options that [`mount_options_mut`] finds in a task.
+pub fn mount_options(task: &Task) -> Vec<String> {
+    let mut config = task.config.clone().unwrap_or_default();
+    let options = mount_options_mut(&mut config).into_iter();
+    options.filter_map(|options| options.as_str().map(str::to_owned)).collect()
+}
+
 /// Checks a name against Docker's rule, except that one character is enough.
 pub fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');

@@ -4,7 +4,8 @@
 use libfuzzer_sys::fuzz_target;
 
 /// The parser of each format. New formats go at the end, so that the seeds keep their meaning.
-const FORMATS: &[fn(&[u8])] = &[cdi_spec, cni_config, cni_output, loader_cache];
+const FORMATS: &[fn(&[u8])] =
+    &[cdi_spec, cni_config, cni_output, loader_cache, volume_plugin_output, mount_options];
 
 fn cdi_spec(bytes: &[u8]) {
     drop(stead_client::device::cdi::parse(bytes));
@@ -32,6 +33,23 @@ fn loader_cache(bytes: &[u8]) {
     if let Some(entries) = parse(bytes) {
         let again = parse(&encode(entries.clone(), &[]));
         assert_eq!(again.map(|again| again.len()), Some(entries.len()));
+    }
+}
+
+fn volume_plugin_output(bytes: &[u8]) {
+    use stead_client::volume::host::plugin_output::{created, error, version};
+    drop((created(bytes), version(bytes)));
+    assert!(!error(bytes, bytes).contains(char::is_control));
+}
+
+/// The type, device and options of a Docker volume, one per line.
+fn mount_options(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let mut lines = text.lines().map(str::to_owned);
+    let [kind, device, options] = [(); 3].map(|()| lines.next().unwrap_or_default());
+    if let Ok(mut mount) = stead_driver::MountOptions::new(kind, device, options) {
+        drop((mount.server(), mount.ports()));
+        mount.set_address([127, 0, 0, 1].into());
     }
 }
 

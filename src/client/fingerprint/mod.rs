@@ -16,6 +16,7 @@ use std::path::Path;
 pub use cpu::Cpu;
 pub use network::{Address, Interface, addresses};
 pub use selection::AddressSelection;
+pub(crate) use volumes::is_on_network_share;
 
 use super::config::{ClientConfig, HostNetwork, HostVolume};
 

@@ -64,6 +64,13 @@ pub(super) fn attributes(
     attributes
 }
 
+/// Whether `path` is on a network file system now.
+pub(crate) fn is_on_network_share(path: &Path) -> bool {
+    let path = path.canonicalize().unwrap_or_default();
+    let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
+    is_on_network(&path, &String::from_utf8_lossy(&mounts))
+}
+
 /// Whether `path` is on a network file system. `mounts` is in the format of fstab(5), in which a
 /// later mount hides the earlier ones at or below its mount point.
 fn is_on_network(path: &Path, mounts: &str) -> bool {

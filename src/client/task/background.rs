@@ -1,5 +1,6 @@
 //! Operations on a task's process that the task runner polls alongside its mailbox.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use stead_driver::{ExitResult, StoredHandle, TaskHandle};
@@ -12,6 +13,7 @@ use super::handle::TaskCommand;
 use super::prepare::{PreparedTask, TaskRef};
 use crate::context::ClientContext;
 use crate::journal::TaskRow;
+use crate::volume;
 
 /// Delay between attempts to kill a task that does not exit.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,19 +62,27 @@ pub(crate) async fn reattach(
 /// The task runner's mailbox.
 type Mailbox = mpsc::WeakSender<TaskCommand>;
 
-pub(super) async fn wait_for_exit(handle: TaskHandle, mailbox: Mailbox) -> Completion {
-    Completion::Exited(wait_with_events(&handle, &mailbox).await)
+pub(super) async fn wait_for_exit(
+    client: Arc<ClientContext>,
+    handle: TaskHandle,
+    mailbox: Mailbox,
+) -> Completion {
+    Completion::Exited(wait_with_events(&client, &handle, &mailbox).await)
 }
 
-/// Waits for the exit, and turns the driver's notices into task events.
-async fn wait_with_events(handle: &TaskHandle, mailbox: &Mailbox) -> ExitResult {
+/// Waits for the exit, and turns the driver's notices and full volumes into task events.
+async fn wait_with_events(
+    client: &ClientContext,
+    handle: &TaskHandle,
+    mailbox: &Mailbox,
+) -> ExitResult {
     let emit = |message| {
         if let Some(mailbox) = mailbox.upgrade() {
             // With a full mailbox, the event is lost.
             drop(mailbox.try_send(TaskCommand::Emit(TaskEventKind::Driver(message))));
         }
     };
-    let exit = handle.wait_with_notices(emit).await;
+    let exit = volume::host::watch_task(client, handle, emit, handle.wait_with_notices(emit)).await;
     // The runner reads its mailbox first, so the last notices precede the exit event.
     tokio::task::yield_now().await;
     exit
@@ -80,8 +90,12 @@ async fn wait_with_events(handle: &TaskHandle, mailbox: &Mailbox) -> ExitResult 
 
 /// Like [`wait_for_exit`], for a recovered task. An exit with unknown status is reported as lost,
 /// not as a failure.
-pub(super) async fn wait_for_recovered_exit(handle: TaskHandle, mailbox: Mailbox) -> Completion {
-    let exit = wait_with_events(&handle, &mailbox).await;
+pub(super) async fn wait_for_recovered_exit(
+    client: Arc<ClientContext>,
+    handle: TaskHandle,
+    mailbox: Mailbox,
+) -> Completion {
+    let exit = wait_with_events(&client, &handle, &mailbox).await;
     match exit.err {
         Some(reason) => Completion::Lost(reason),
         None => Completion::Exited(exit),

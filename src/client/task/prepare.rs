@@ -12,6 +12,7 @@ use stead_driver::{
 };
 use stead_image::{Image, ImageError, PlatformError, ReferenceError};
 use stead_model::allocation::AllocNetworkStatus;
+use stead_model::named_volume::mount_options_mut;
 use stead_model::volume::VolumeMount;
 use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
 use stead_sys::error::{self, ErrorKind};
@@ -249,7 +250,7 @@ pub(super) async fn prepare(
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
         return Err(PrepareError::NoSuchPort(label.clone()));
     }
-    let mounts = mounts(task_ref, interpolator, driver.isolation())?;
+    let mounts = Box::pin(mounts(client, task_ref, interpolator, driver.isolation())).await?;
     let user = interpolator.fill(&task_ref.task.user);
     let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {
@@ -257,6 +258,7 @@ pub(super) async fn prepare(
     }
     let volumes = image.iter().flat_map(|image| &image.config.volumes);
     plan.set_image_volumes(client.image_volumes_dir(&alloc.id).join(task), volumes);
+    volume::host::prepare_named(client, task_ref, &mut plan, &emit).await?;
     let root = image.as_ref().map(image::root);
     let kill_signal = match task_ref.task.kill_signal.as_str() {
         "" => root
@@ -289,14 +291,14 @@ pub(super) async fn prepare(
     Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
 }
 
-/// Interpolates the driver configuration. Secrets are substituted only in `auth`, because most
-/// other fields are visible in process and container listings.
+/// Interpolates the driver configuration. Secrets are substituted only in `auth` and in the mount
+/// options of volumes, because most other fields are visible in process and container listings.
 fn config(
     task: &Task,
     interpolator: Interpolator<'_>,
     credentials: &TaskCredentials,
 ) -> Result<Map<String, Value>, PrepareError> {
-    let written = task.config.clone().unwrap_or_default();
+    let mut written = task.config.clone().unwrap_or_default();
     let mut config = interpolator.fill_map(&written);
     if serde_json::to_vec(&config).is_ok_and(|json| json.len() > MAX_CONFIG_BYTES) {
         let limit = MAX_CONFIG_BYTES >> 20;
@@ -306,6 +308,11 @@ fn config(
     if let Some(auth) = written.get("auth") {
         let env = &credentials.among(interpolator.env);
         config.insert("auth".to_owned(), Interpolator { env, ..interpolator }.fill_value(auth));
+    }
+    let options = mount_options_mut(&mut config).into_iter().zip(mount_options_mut(&mut written));
+    for (filled, written) in options {
+        let env = &credentials.among(interpolator.env);
+        *filled = Interpolator { env, ..interpolator }.fill_value(written);
     }
     Ok(config)
 }
@@ -326,7 +333,8 @@ pub(super) fn check_secrets(
 }
 
 /// Resolves the task's volume mounts.
-fn mounts(
+async fn mounts(
+    client: &ClientContext,
     task_ref: TaskRef<'_>,
     interpolator: Interpolator<'_>,
     isolation: Isolation,
@@ -341,8 +349,8 @@ fn mounts(
     };
     let on_host = requested.iter().filter(|mount| !super::attach::is_csi(task_ref.group, mount));
     let requested: Vec<VolumeMount> = on_host.map(fill).collect();
-    let binds =
-        volume::binds(&requested, &task_ref.group.volumes, &interpolator.node.host_volumes)?;
+    let (requests, offered) = volume::host::resolve_requests(client, task_ref).await?;
+    let binds = volume::binds(&requested, &requests, &offered)?;
     let mount = |bind: volume::Bind| Mount {
         source: bind.source,
         target: bind.target,

@@ -129,8 +129,8 @@ impl Runner {
                 (Lifecycle::new(lifecycle_config, tracker), recovered)
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
-                background
-                    .push(Box::pin(wait_for_recovered_exit(recovered.clone(), mailbox.clone())));
+                let (client, handle) = (Arc::clone(&client), recovered.clone());
+                background.push(Box::pin(wait_for_recovered_exit(client, handle, mailbox.clone())));
                 let signaled = context::past_to_monotonic(row.asked_at);
                 let adopted =
                     Lifecycle::taken_over(lifecycle_config, tracker, row.purpose, signaled);
@@ -342,7 +342,8 @@ impl Runner {
                 Some(Event::NotPrepared { told, hopeless })
             }
             Completion::Started(handle) => {
-                self.background.push(Box::pin(wait_for_exit(handle.clone(), self.mailbox.clone())));
+                let (client, mailbox) = (Arc::clone(&self.client), self.mailbox.clone());
+                self.background.push(Box::pin(wait_for_exit(client, handle.clone(), mailbox)));
                 self.handle = Some(handle);
                 self.client.crowd_changed.notify_one();
                 self.client.networks.task_started(self.alloc.id.as_str());

@@ -1,10 +1,12 @@
 //! Resolves a task's `volume_mount` blocks to bind mounts of host volumes.
 //!
-//! `csi` mounts CSI volumes, and `propagation` lets the mounts of tasks reach the host.
+//! `host` manages dynamic host volumes, `csi` mounts CSI volumes, and `propagation` lets the mounts
+//! of tasks reach the host.
 //!
 //! Pure: no I/O, clock or randomness.
 
 pub(crate) mod csi;
+pub mod host;
 pub(crate) mod propagation;
 
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use stead_model::named_volume::mount_options;
 use stead_model::task::secret_references;
 use stead_model::{Items, Task, VariableKey};
 
@@ -40,8 +41,8 @@ pub fn values(secret: &Secret, items: Items) -> impl Iterator<Item = (String, St
 }
 
 /// Returns the task's `${secret.…}` references in the fields that support them: `env`, registry
-/// credentials, and artifact headers and options. Most other fields are visible in process and
-/// container listings.
+/// credentials, mount options, and artifact headers and options. Most other fields are visible in
+/// process and container listings.
 fn references(task: &Task) -> Vec<String> {
     let auth = task.config.as_ref().and_then(|config| config.get("auth"));
     let credentials = auth.map(Value::to_string).unwrap_or_default();
@@ -49,7 +50,8 @@ fn references(task: &Task) -> Vec<String> {
     let artifacts =
         artifacts.flat_map(|one| one.getter_headers.values().chain(one.getter_options.values()));
     let texts = task.env.values().chain(artifacts).map(String::as_str);
-    let texts = texts.chain([credentials.as_str()]);
+    let options = mount_options(task);
+    let texts = texts.chain([credentials.as_str()]).chain(options.iter().map(String::as_str));
     texts.flat_map(secret_references).map(ToOwned::to_owned).collect()
 }
 
