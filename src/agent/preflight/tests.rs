@@ -140,8 +140,8 @@ const UNAVAILABLE: &str = r#"
     config   | dns_servers = ["172.17.0.1"] | Docker's bridge address
     group    | network {;;dns { servers = ["${attr.driver.docker.bridge_ip}"] };;} | bridge_ip` is not set
     config   | volumes = ["pgdata:/data"] | inside the allocation directory
-    config   | mount {;;type = "volume";;source = "v";;target = "/v";;} | Docker volumes are not available
-    config   | mount {;;target = "/v";;volume_options { no_copy = true };;} | Docker volumes are not available
+    config   | mount {;;type = "volume";;source = "/v";;target = "/v";;} | invalid volume name
+    config   | volume_driver = "rexray" | invalid volume driver
     group    | network { mode = "cni/macvlan" } | CNI network "macvlan" is on no node
     config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | invalid value `macvlan`
     group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky

@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use serde_json::Value;
 use stead_model::cron::Cron;
 use stead_model::group::ScalingPolicy;
+use stead_model::named_volume::{mount_options, mount_options_mut};
 use stead_model::network::NetworkResource;
 use stead_model::policy::PeriodicConfig;
 use stead_model::task::secret_references;
@@ -134,8 +135,8 @@ fn task_warnings(group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
     for volume in named_volumes(task) {
         warnings.push(format!(
             "task \"{}\": volume \"{volume}\" is inside the allocation directory, so \
-             its data is lost when the allocation is replaced; use a host volume for \
-             persistent data (`volume` in the group, `volume_mount` in the task)",
+             its data is lost when the allocation is replaced; for a named volume that \
+             persists, use `volumes` with `volume_driver = \"local\"`",
             task.name
         ));
     }
@@ -251,6 +252,9 @@ fn named_volumes(task: &Task) -> impl Iterator<Item = &str> {
     let volumes = config.and_then(|config| config.get("volumes")).and_then(Value::as_array);
     let sources = volumes.into_iter().flatten().filter_map(Value::as_str);
     let sources = sources.filter_map(|volume| volume.split_once(':').map(|(source, _)| source));
+    let has_driver =
+        config.and_then(|config| config.get("volume_driver")).is_some_and(|name| name == "local");
+    let sources = sources.filter(move |source| !has_driver || source.contains('/'));
     let mounts = config.into_iter().flat_map(|config| [config.get("mount"), config.get("mounts")]);
     let mounts = mounts.flatten().flat_map(|mounts| match mounts {
         Value::Array(mounts) => mounts.iter().collect(),
@@ -307,6 +311,11 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
     let is_unsupported = |secret: &Value| secret["Provider"] != "nomad";
     flag_if(task.secrets.iter().any(is_unsupported), "secret with a provider other than \"nomad\"");
     flag_if(exposes_secrets(task), "${secret.…} in config outside of auth; use it in env or auth");
+    flag_if(
+        mount_options(task).iter().any(|options| has_clear_password(options)),
+        "password in volume_options (every reader of the job can see it; use a `secret` block \
+         and `password=${secret.NAME.KEY}`)",
+    );
     let services = serde_json::to_string(&task.services).unwrap_or_default();
     let has_secret = secret_references(&services).next().is_some();
     flag_if(
@@ -333,11 +342,21 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
     used
 }
 
-/// Returns whether `config` references a secret outside `auth`, where process listings could expose
-/// it.
+/// Returns whether `config` references a secret outside `auth` and mount options, where process
+/// listings could expose it.
 fn exposes_secrets(task: &Task) -> bool {
-    let config = task.config.iter().flatten().filter(|(key, _)| *key != "auth");
+    let mut config = task.config.clone().unwrap_or_default();
+    for options in mount_options_mut(&mut config) {
+        *options = Value::Null;
+    }
+    let config = config.iter().filter(|(key, _)| *key != "auth");
     config.map(|(_, value)| value.to_string()).any(|text| secret_references(&text).next().is_some())
+}
+
+fn has_clear_password(options: &str) -> bool {
+    options.split(',').filter_map(|option| option.split_once('=')).any(|(name, value)| {
+        matches!(name, "pass" | "password") && !value.is_empty() && !value.contains("${")
+    })
 }
 
 fn unsupported_in_services(services: &[Service]) -> Vec<&'static str> {
