@@ -89,6 +89,9 @@ cat >"$tree/DEBIAN/postrm" <<'END'
 #!/bin/sh
 set -e
 if [ "$1" = purge ]; then
+  if [ -n "$(ls -A /var/lib/stead/host_volumes 2>/dev/null)" ]; then echo "Deleting the volumes in /var/lib/stead/host_volumes"; fi
+  # What plugins have mounted there may be stored elsewhere.
+  cut -d' ' -f2 /proc/mounts | grep '^/var/lib/stead/host_volumes/' | sort -r | xargs -r -d '\n' umount -l
   if mountpoint -q /var/lib/stead; then find /var/lib/stead/ -mindepth 1 -delete; else rm -rf /var/lib/stead; fi
 fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi

@@ -54,7 +54,7 @@ pub struct Agent {
     listener: CancellationToken,
     pub(crate) tasks: TaskSet,
     server: Option<Server>,
-    client: Option<ClientHandle>,
+    pub(crate) client: Option<ClientHandle>,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use stead_client::fingerprint;
+use stead_client::volume::host::teardown;
 use stead_driver::become_subreaper;
 use stead_sys::tasks::{self, CancellationToken};
 use stead_sys::{open_files, remove_tree};
@@ -75,8 +76,17 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     // The agent's own error takes precedence. An agent that failed to start may have created no
     // directory.
     result.and(ephemeral.map_or(Ok(()), |dir| {
-        remove_tree::remove(&dir).with_context(|| format!("failed to remove {}", dir.display()))
+        remove_dev_dir(&dir).with_context(|| format!("failed to remove {}", dir.display()))
     }))
+}
+
+/// Removes the temporary data directory of a `-dev` agent, with its volumes.
+fn remove_dev_dir(dir: &Path) -> std::io::Result<()> {
+    if let Some(warning) = teardown::deletion_warning(dir) {
+        tracing::warn!("{warning}; hint: pass -data-dir to keep them");
+    }
+    teardown::unmount_all(dir)?;
+    remove_tree::remove(dir)
 }
 
 /// Result of cleaning up after killed `-dev` agents.
@@ -98,7 +108,7 @@ fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> 
             let config = Config { http_port: 0, rpc_port: 0, ..config };
             runtime.block_on(run_until_signal(config, &dev_options, true, |_| ()))
         });
-        match stopped.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
+        match stopped.and_then(|()| Ok(remove_dev_dir(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return CleanupOutcome::Interrupted,
             Err(error) => {
                 tracing::warn!(error = %format!("{error:#}"), "failed to clean up after a killed -dev agent");
@@ -364,8 +374,11 @@ async fn run_until_signal(
                     // The terminal of a `-dev` agent was closed.
                     break "SIGHUP";
                 }
-                tracing::info!("received SIGHUP: certificates reload automatically, other settings require a \
-                 restart");
+                if let Some(client) = &agent.client {
+                    client.reload_volume_plugins();
+                }
+                tracing::info!("received SIGHUP: reloading the host volume plugins; certificates reload \
+                 automatically, other settings require a restart");
             }
         }
     };

@@ -2,6 +2,8 @@
 
 use std::io::IsTerminal as _;
 
+use stead_client::volume::host::teardown::deletion_warning;
+
 use super::exit::{Failure, Outcome};
 use super::output::{confirm, line};
 use crate::agent;
@@ -87,6 +89,10 @@ pub(super) fn run(args: &Args) -> Outcome {
     install::check_writable(&steps).map_err(failed)?;
     for step in &steps {
         line(format!("- {step}"));
+    }
+    let deletes_data = steps.contains(&plan::Step::Delete(plan::DATA));
+    if let Some(warning) = deletes_data.then(|| deletion_warning(plan::DATA.as_ref())).flatten() {
+        line(format!("Warning: {warning}"));
     }
     if args.dry_run {
         return Ok(0);

@@ -110,6 +110,8 @@ pub fn execute(step: &Step) -> anyhow::Result<()> {
             .context("failed to stop the tasks"),
         Step::Delete(path) => {
             let path = Path::new(path);
+            stead_client::volume::host::teardown::unmount_all(path)
+                .with_context(|| format!("failed to unmount the volumes in {}", path.display()))?;
             let is_tree = path.is_dir() && !path.is_symlink();
             let deleted = if is_tree { remove_tree::remove(path) } else { fs::remove_file(path) };
             let is_empty = || fs::read_dir(path).is_ok_and(|mut left| left.next().is_none());

@@ -97,6 +97,7 @@ impl ClientRole {
             host_networks: host_networks(s)?,
             host_volumes: host_volumes(s)?,
             shared_volumes: shared_volumes(s).collect(),
+            dynamic_volumes: super::host_volumes::resolve(s, node.dynamic_volumes)?,
             host_env: host_env(s, node.host_env),
             artifacts: artifacts(s, node.artifacts)?,
             web: http_config.clone(),

@@ -13,7 +13,8 @@ mod cni;
 mod devices;
 pub mod error;
 mod hcl1_compat;
-pub mod options;
+pub mod host_volumes;
+mod options;
 mod plugin;
 mod ports;
 pub mod read;
@@ -40,6 +41,7 @@ pub use server::ServerRole;
 use settings::Settings;
 use stead_api::acl::TokenTtlBounds;
 use stead_client::ClientConfig;
+use stead_client::volume::host::HostVolumeSettings;
 use stead_http::{Acl, Telemetry};
 use stead_network::NetworkConfig;
 use stead_network::rules::DEFAULT_BRIDGE;
@@ -348,6 +350,7 @@ impl ConfigResolver<'_> {
             host_env: self.host_facts.environment.clone(),
             safe_defaults: config.safe_defaults,
             network: self.host_facts.is_root.then(network),
+            dynamic_volumes: HostVolumeSettings::in_dir(&config.data_dir),
             ..ClientConfig::new(
                 dir(&o.state_dir, "client.state_dir", "client"),
                 dir(&o.alloc_dir, "client.alloc_dir", "alloc"),

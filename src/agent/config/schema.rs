@@ -180,6 +180,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Supported,
         "client.host_network.*.cidr client.host_network.*.interface client.host_network.*.reserved_ports",
     ),
+    (Text, Supported, "client.host_volumes_dir client.host_volume_plugin_dir"),
+    (Duration, Supported, "client.host_volume_plugin_timeout"),
     (Text, Supported, "client.host_volume.*.path"),
     (Bool, Supported, "client.host_volume.*.read_only client.host_volume.*.shared"),
     (Text, Unimplemented, "client.reservable_cores client.preferred_address_family"),
@@ -205,9 +207,9 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (
         Any,
         Unimplemented,
-        "client.template.** client.artifact.** client.users.** client.alloc_mounts_dir client.host_volumes_dir",
+        "client.template.** client.artifact.** client.users.** client.alloc_mounts_dir",
     ),
-    (Any, Unimplemented, "client.host_volume_plugin_dir client.common_plugin_dir"),
+    (Any, Unimplemented, "client.common_plugin_dir"),
     (
         Any,
         Ignored,
