@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
-use stead_model::task::DRIVERS;
+use stead_model::task::is_built_in_driver;
 use stead_scheduler::volume_claims::CLAIMED_VOLUME;
 
 use super::format;
@@ -127,7 +127,7 @@ fn hint(reason: &str) -> Option<String> {
         );
     }
     let (description, name) = reason.split_once(": ")?;
-    if description == "missing drivers" && !DRIVERS.contains(&name) {
+    if description == "missing drivers" && !is_built_in_driver(name) {
         return Some(format!(
             "unknown driver \"{name}\": the built-in drivers are `container` (alias \
              `docker`), `exec` and `raw_exec`"

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use stead_model::cni::{self, NetworkInfo};
 use stead_model::exposure::{NodeExposure, Reach};
+use stead_model::task_network::Bridging;
 use stead_model::{Job, NetworkResource, Port, TaskGroup, glob};
 
 use super::client::{Client, escape};
@@ -37,7 +38,7 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
                 let (exposure, network) = (exposure(node), port.host_network.as_str());
                 let is_default = matches!(network, "" | "default");
                 if is_default || !exposure.addresses(network).is_empty() {
-                    let reach = exposure.reach(network, number, is_bridged(group));
+                    let reach = exposure.reach(network, number, maps_ports(group));
                     let text = with_cni(reach, group.network_mode(), node);
                     is_withheld |= is_default
                         && text.starts_with(&reach.to_string())
@@ -63,7 +64,7 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
         return None;
     }
     let is_bridged = decode_job(job).is_some_and(|job| {
-        job.task_groups.iter().any(|group| group.name == alloc.task_group && is_bridged(group))
+        job.task_groups.iter().any(|group| group.name == alloc.task_group && maps_ports(group))
     });
     let path = format!("/v1/node/{}", escape(&alloc.node_id));
     let node: Option<Node> = try_get(client, &path, &[]).await;
@@ -154,9 +155,9 @@ fn ports<'a>(networks: impl Iterator<Item = &'a NetworkResource>) -> Vec<(&'a Po
     ports
 }
 
-fn is_bridged(group: &TaskGroup) -> bool {
-    let mode = group.network_mode();
-    mode == "bridge"
-        || cni::network_name(mode).is_some()
-        || group.tasks.iter().all(|task| task.is_bridged(mode))
+/// Matters only for ports that are not filtered. A node with such ports runs a mixed group in the
+/// host's network.
+fn maps_ports(group: &TaskGroup) -> bool {
+    matches!(group.bridging(), Bridging::All | Bridging::Partial)
+        || cni::network_name(group.network_mode()).is_some()
 }

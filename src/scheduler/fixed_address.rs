@@ -1,9 +1,10 @@
-//! Keeps two versions of a group from having the same CNI address at once.
+//! Keeps two versions of a group from having the same fixed address at once.
 //!
 //! A node orders its own allocations, but a LAN also connects those of different nodes.
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_model::cni::{self, NetworkInfo};
@@ -11,6 +12,13 @@ use stead_model::{AllocMetric, Allocation, NodeStatus, TaskGroup};
 
 use super::generic::PlanBuilder;
 use super::reconcile::PlaceRequest;
+
+/// Returns the addresses that the group requests, in a CNI network or on the bridge.
+fn requested_addresses(group: &TaskGroup) -> BTreeSet<String> {
+    let mut addresses = cni::requested_addresses(group);
+    addresses.extend(stead_model::fixed_address::written(group).map(|(_, text)| text.to_owned()));
+    addresses
+}
 
 impl PlanBuilder<'_> {
     /// Returns a predecessor of `place` that still runs with an address of `group`. `replaced` is
@@ -43,7 +51,7 @@ impl PlanBuilder<'_> {
         place: &PlaceRequest,
         group: &TaskGroup,
     ) -> Result<(), Box<AllocMetric>> {
-        let mut wanted = cni::requested_addresses(group);
+        let mut wanted = requested_addresses(group);
         // With any other variable, the address can differ between nodes or allocations.
         wanted.retain(|address| !address.replace("${NOMAD_ALLOC_INDEX}", "").contains("${"));
         if wanted.is_empty() {
@@ -52,7 +60,7 @@ impl PlanBuilder<'_> {
         let running = self.input.allocs.iter().filter(|old| {
             old.name == place.name && !old.is_terminal() && !self.placer.has_left(&old.id)
         });
-        let mut held = running.filter_map(|old| old.group()).flat_map(cni::requested_addresses);
+        let mut held = running.filter_map(|old| old.group()).flat_map(requested_addresses);
         let Some(address) = held.find(|address| wanted.contains(address)) else { return Ok(()) };
         let reason = format!(
             "network: a canary cannot share address {address} with the running allocation; set \

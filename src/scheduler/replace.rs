@@ -13,16 +13,20 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use stead_model::exposure::PortPolicy;
 use stead_model::handover::{self, CANARY_PORT_SUFFIX, Handover, HandoverPhase, OVERLAP_META};
+use stead_model::task_network::{Bridging, TaskNetwork, separates_tasks};
 use stead_model::volume_claim::VolumeLocality;
 use stead_model::{
     AllocMetric, Allocation, ClientStatus, Job, NetworkResource, Node, NodeStatus, Port, Task,
-    TaskGroup, host_data,
+    TaskGroup, host_data, host_image,
 };
 
 use super::generic::PlanBuilder;
 use super::placer::{Placement, SelectOptions};
 use super::reconcile::PlaceRequest;
+
+const HOST_NETWORKING: &str = "the group uses host networking";
 
 /// A placement, and its relation to the allocation that it replaces.
 #[derive(Debug)]
@@ -151,8 +155,16 @@ impl PlanBuilder<'_> {
 
     /// Returns the reason why the group cannot run beside `old`, if any.
     fn obstacle(&self, job: &Job, group: &TaskGroup, old: &Allocation) -> Option<String> {
-        if !self.input.lookup.node(&old.node_id).is_some_and(|node| supports_handover(&node)) {
+        let Some(node) = self.input.lookup.node(&old.node_id).filter(|it| supports_handover(it))
+        else {
             return Some("its node runs an older release".to_owned());
+        };
+        // Some nodes run all tasks of a mixed group in the host's network, as 0.1.0 did.
+        let is_mixed = |group: &TaskGroup| group.bridging() == Bridging::Mixed;
+        if (is_mixed(group) && !separates_tasks(&PortPolicy::from_attributes(&node.attributes)))
+            || (old.group().is_some_and(is_mixed) && old.network_status.is_none())
+        {
+            return Some(HOST_NETWORKING.to_owned());
         }
         let running = old.job.as_deref().zip(old.group());
         overlap_obstacle(job, group).or_else(|| {
@@ -213,8 +225,11 @@ fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     if stead_model::cni::network_name(group.network_mode()).is_some() {
         return Some("the ports of a CNI network cannot be handed over".to_owned());
     }
-    if !is_bridged(group) {
-        return Some("the group uses host networking".to_owned());
+    if may_bind_host_ports(group) {
+        return Some(HOST_NETWORKING.to_owned());
+    }
+    if let Some((option, _)) = stead_model::fixed_address::written(group).next() {
+        return Some(format!("the group sets `{option}`"));
     }
     if let Some(volume) = host_data::writable_volumes(group).first() {
         return Some(format!("the group writes to volume `{volume}`"));
@@ -228,13 +243,19 @@ fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     host_data::uses_devices(group).then(|| "the group uses a host device".to_owned())
 }
 
-/// Whether all tasks run in the allocation's own bridged network.
-fn is_bridged(group: &TaskGroup) -> bool {
-    let mode = group.network_mode();
-    group.tasks.iter().all(|task| {
-        let joins = mode == "bridge" && config_text(task, "network_mode") != Some("host");
-        joins || task.is_bridged(mode)
-    })
+/// Whether a task may listen in the host's network. A task that runs once before or after the main
+/// ones, in a group without host ports, is assumed not to.
+fn may_bind_host_ports(group: &TaskGroup) -> bool {
+    let is_lasting = |task: &Task| task.lifecycle.as_ref().is_none_or(|hook| hook.sidecar);
+    let is_on_host = |task: &&Task| group.task_network(task) == TaskNetwork::Host;
+    match group.bridging() {
+        Bridging::All => false,
+        Bridging::None | Bridging::Partial => true,
+        Bridging::Mixed => {
+            !group.host_port_labels().is_empty()
+                || group.tasks.iter().filter(is_on_host).any(is_lasting)
+        }
+    }
 }
 
 fn config_text<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
@@ -273,7 +294,8 @@ fn canary_ports(group: &TaskGroup) -> Vec<Port> {
 fn needs_pull(group: &TaskGroup, old: &Allocation, node: &Node) -> bool {
     let running = old.group().filter(|_| old.node_id == node.id);
     group.tasks.iter().any(|task| {
-        let Some(image) = config_text(task, "image") else { return false };
+        let image = config_text(task, "image").filter(|_| !host_image::is_in_task_dir(task));
+        let Some(image) = image else { return false };
         let option = |task: &'_ Task, key| task.config.as_ref().and_then(|c| c.get(key).cloned());
         let is_same = |before: &Task| {
             config_text(before, "image") == Some(image)
