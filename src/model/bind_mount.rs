@@ -33,6 +33,7 @@ pub fn bind_mounts(config: &Map<String, Value>) -> Vec<BindMount<'_>> {
 /// Returns the host paths in `devices`: Docker's blocks, or Podman's `host[:container][:mode]`.
 pub fn device_paths(config: &Map<String, Value>) -> impl Iterator<Item = &str> {
     items(config, "devices").iter().filter_map(|device| match device.as_str() {
+        Some(name) if name.contains('=') => Some(name),
         Some(text) => text.split(':').next(),
         None => device["host_path"].as_str(),
     })

@@ -27,7 +27,8 @@ pub(in crate::agent) fn lacks(client: &ClientRole, resource: &HostResource) -> b
         HostResource::Address(address) => {
             // The bridge is created with the first allocation that needs it.
             let gateway = client.node.network.as_ref().map(|it| it.settings.subnet_v4.gateway());
-            gateway != Some(*address)
+            let is_alias = *address == stead_network::docker_bridge::ADDRESS;
+            gateway.is_none_or(|gateway| gateway != *address && !is_alias)
                 && fingerprint::addresses().iter().all(|own| own.address != IpAddr::V4(*address))
         }
     }

@@ -7,6 +7,7 @@
 //! - `placement`: requirements that no node meets.
 //! - `cni`: networks, addresses and services that cannot work with CNI.
 //! - `task`: driver options, template functions and timeouts that fail or that the nodes forbid.
+//! - `task_network`: network options of containers that cannot work.
 //! - `mounts`: bind sources and devices that do not exist.
 //! - `devices`: GPUs and USB devices that are missing or too few.
 //! - `references`: names and addresses of Consul, Vault and Docker in a task's configuration.
@@ -21,6 +22,7 @@ mod mounts;
 mod placement;
 mod references;
 mod task;
+mod task_network;
 #[cfg(test)]
 mod tests;
 
@@ -86,10 +88,12 @@ fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {
     let mut found = Preflight::default();
     let usable = placement::usable_nodes(job, &cluster.nodes, &mut found.warnings);
     for (group, nodes) in job.task_groups.iter().zip(&usable) {
+        task_network::check_group(group, nodes, &mut found.warnings);
         // Admission generates the Connect tasks, and warns about Connect.
         for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
             let subject = Subject { job, group, task, nodes };
             task::check(subject, &mut found.warnings);
+            task_network::check_task(subject, &mut found.warnings);
             mounts::check(subject, &mut found);
             devices::check(subject, &mut found);
             references::check(subject, cluster, &mut found);

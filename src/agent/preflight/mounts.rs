@@ -43,9 +43,10 @@ const SYSTEM_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
 pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
     let task = subject.task;
-    let is_container = matches!(task.driver.as_str(), "docker" | "container");
-    let Some(config) = task.config.as_ref().filter(|_| is_container) else { return };
+    let Some(config) = task.config.as_ref().filter(|_| task.is_container()) else { return };
     for mount in bind_mounts(config).into_iter().filter(|mount| !mount.source.contains("${")) {
+        let mount =
+            BindMount { creates_source: mount.creates_source && task.driver != "podman", ..mount };
         if mount.source.starts_with('/') {
             found.host_checks.extend(host_source(subject, mount));
         } else {

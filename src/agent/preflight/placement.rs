@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use stead_model::task::DRIVERS;
+use stead_model::task::is_built_in_driver;
 use stead_model::{Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup};
 use stead_scheduler::NodeSet;
 use stead_scheduler::constraint::{self, ConstraintCache};
@@ -126,9 +126,9 @@ fn unmeetable_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> Option<Strin
 fn drivers(candidates: &mut Candidates<'_, '_>) {
     let group = candidates.group;
     for driver in group.tasks.iter().map(|task| task.driver.as_str()) {
-        if !DRIVERS.contains(&driver) {
+        if !is_built_in_driver(driver) {
             let hint = match driver {
-                "podman" | "containerd-driver" | "containerd" | "nerdctl" => {
+                "containerd-driver" | "containerd" | "nerdctl" => {
                     "use `driver = \"docker\"`, which runs OCI images without a daemon"
                 }
                 "exec2" | "java" => "run the program with `driver = \"exec\"`",

@@ -13,13 +13,19 @@ use super::{Cluster, Subject};
 
 /// The host's address on Docker's default bridge.
 const DOCKER_BRIDGE: &str = "172.17.0.1";
-const DOCKER_BRIDGE_ATTRIBUTE: &str = "attr.driver.docker.bridge_ip";
 const USE_GATEWAY: &str = "use `${attr.unique.network.ip-address}`, or a name with `host-gateway` \
                            in `extra_hosts`";
 
 /// Ways to write the address of the task's own node.
-const THIS_NODE: [&str; 6] =
-    ["127.0.0.1", "localhost", "ip-address", "NOMAD_IP_", "NOMAD_HOST_IP_", DOCKER_BRIDGE];
+const THIS_NODE: [&str; 7] = [
+    "bridge_ip",
+    "127.0.0.1",
+    "localhost",
+    "ip-address",
+    "NOMAD_IP_",
+    "NOMAD_HOST_IP_",
+    DOCKER_BRIDGE,
+];
 
 /// Settings of common programs that read Consul's catalog, with their replacements.
 const CATALOG_READERS: [(&str, &str); 3] = [
@@ -40,9 +46,6 @@ pub(super) fn check(subject: Subject<'_>, cluster: &Cluster<'_>, found: &mut Pre
     let mut uses_docker_bridge = false;
     for line in lines.filter(|line| !is_comment(line)) {
         uses_docker_bridge |= has_docker_bridge(line);
-        if line.contains(DOCKER_BRIDGE_ATTRIBUTE) {
-            problems.push(format!("`{DOCKER_BRIDGE_ATTRIBUTE}` is not set, because stead does not use Docker; hint: {USE_GATEWAY}"));
-        }
         if ["consul", "Consul", "CONSUL", "fabio"].iter().any(|word| line.contains(word)) {
             problems.extend(consul_api(subject, line));
             problems
@@ -93,7 +96,7 @@ fn has_docker_bridge(line: &str) -> bool {
 fn unset_attributes<'a>(subject: Subject<'a>, value: &'a str) -> impl Iterator<Item = String> + 'a {
     let names = value.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim()));
     let of_node = |name: &&str| name.starts_with("attr.") || name.starts_with("meta.");
-    let targets = names.filter(of_node).filter(|name| *name != DOCKER_BRIDGE_ATTRIBUTE);
+    let targets = names.filter(of_node);
     let targets = targets.map(|name| format!("${{{name}}}"));
     let unset =
         targets.filter(move |target| subject.on_all_nodes(|node| resolve(target, node).is_none()));

@@ -7,7 +7,8 @@ use stead_driver::inspect::config_errors;
 use stead_driver::{DriverError, Settings};
 use stead_image::Reference;
 use stead_model::bind_mount::items;
-use stead_model::{Nanos, Node, Task, duration, glob};
+use stead_model::task_network::{NetworkMode, TaskNetwork};
+use stead_model::{Nanos, Node, Task, duration, glob, host_image};
 use stead_template::{called_functions, unavailable_function};
 
 use super::Subject;
@@ -60,9 +61,8 @@ fn describe(error: &DriverError) -> String {
 
 /// Reports an invalid image reference.
 fn image(task: &Task) -> Option<String> {
-    let is_container = matches!(task.driver.as_str(), "docker" | "container");
-    let config =
-        task.config.as_ref().filter(|config| is_container && !config.contains_key("load"))?;
+    let is_pulled = task.is_container() && !host_image::is_in_task_dir(task);
+    let config = task.config.as_ref().filter(|_| is_pulled)?;
     let image = config.get("image")?.as_str().filter(|image| !image.contains("${"))?;
     image.parse::<Reference>().err().map(|error| error.to_string())
 }
@@ -102,14 +102,9 @@ fn user(subject: Subject<'_>) -> Option<String> {
 
 /// Reports a network sysctl that would change the host, because the task has no network of its own.
 fn host_sysctl(subject: Subject<'_>) -> Option<String> {
-    let (config, mode) = (subject.task.config.as_ref()?, subject.group.network_mode());
-    let is_bridged = !matches!(mode, "" | "host")
-        || subject.group.tasks.iter().all(|task| task.is_bridged(mode));
-    let is_host = match config.get("network_mode").and_then(Value::as_str) {
-        Some("host") => true,
-        None | Some("" | "default" | "bridge") => !is_bridged,
-        Some(_) => false,
-    };
+    let config = subject.task.config.as_ref()?;
+    let is_host = subject.group.task_network(subject.task) == TaskNetwork::Host
+        && NetworkMode::of(subject.task) != NetworkMode::Interpolated;
     let mut names = items(config, "sysctl").iter().filter_map(Value::as_object).flat_map(Map::keys);
     let name = names.find(|name| is_host && name.starts_with("net."))?;
     let is_denied = |node: &Node| {

@@ -119,7 +119,6 @@ const UNAVAILABLE: &str = r#"
     template | {{ range nodes }}{{ end }} | `nodes`
     template | {{ with node }}{{ end }} | `node`
     template | {{ sprig_genPrivateKey "rsa" }} | generating keys
-    driver   | podman | use `driver = "docker"`
     driver   | containerd-driver | no driver "containerd-driver"
     driver   | qemu | no driver "qemu"
     driver   | java | no driver "java"
@@ -138,12 +137,17 @@ const UNAVAILABLE: &str = r#"
     task     | csi_plugin {;;id = "p";;type = "node";;} | csi_plugin
     config   | volumes = ["/var/run/docker.sock:/var/run/docker.sock"] | does not serve Docker's API
     config   | dns_servers = ["172.17.0.1"] | Docker's bridge address
-    group    | network {;;dns { servers = ["${attr.driver.docker.bridge_ip}"] };;} | bridge_ip` is not set
+    group    | network {;;dns { servers = ["${attr.driver.docker.bridge_ip}"] };;} | bridge_ip}" is set on no node
     config   | volumes = ["pgdata:/data"] | inside the allocation directory
     config   | mount {;;type = "volume";;source = "/v";;target = "/v";;} | invalid volume name
     config   | volume_driver = "rexray" | invalid volume driver
     group    | network { mode = "cni/macvlan" } | CNI network "macvlan" is on no node
-    config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | invalid value `macvlan`
+    config   | network_mode = "macvlan";;args = ["${NOMAD_PORT_a}"] | stead has no network "macvlan"
+    config   | network_mode = "container:db" | not a task of its group
+    config   | network_mode = "ns:/run/netns/a" | invalid value "ns:/run/netns/a"
+    config   | network_mode = "host";;ipv4_address = "172.26.64.9" | it needs the bridge
+    config   | network_mode = "host";;network_aliases = ["a"] | `network_aliases` has no effect
+    group    | task "h" {;;driver = "exec";;config { command = "x" };;} | `safe_defaults = true`
     group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky
     config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshare"] | invalid mount option
     config   | runtime = "runsc";;args = ["${NOMAD_PORT_a}"] | runtime `runsc`

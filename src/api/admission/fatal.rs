@@ -2,7 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use stead_model::task::DRIVERS;
+use stead_model::task::is_built_in_driver;
 use stead_model::{Service, Task, TaskGroup};
 
 use super::unsupported::{has_unknown_port, has_unsupported_getter, unknown_ports};
@@ -12,7 +12,8 @@ pub fn start_errors(group: &TaskGroup, task: &Task) -> Vec<String> {
     let mut errors: Vec<String> = unknown_ports(group, task)
         .map(|label| format!("port {label:?} is not in the group's `network`"))
         .collect();
-    if !DRIVERS.contains(&task.driver.as_str()) {
+    errors.extend(stead_model::task_network::start_error(group, task));
+    if !is_built_in_driver(&task.driver) {
         errors.push(format!("stead has no driver {:?}", task.driver));
     }
     let unavailable = [

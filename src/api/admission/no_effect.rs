@@ -9,6 +9,7 @@ use serde_json::Value;
 use stead_model::bind_mount::items;
 use stead_model::csi::PluginConfig;
 use stead_model::task::Template;
+use stead_model::task_network::Bridging;
 use stead_model::{Job, JobType, NetworkResource, Service, ServiceCheck, Task, TaskGroup};
 
 use super::errors::MultiError;
@@ -43,9 +44,10 @@ pub(super) fn warnings(job: &Job, warnings: &mut MultiError) {
         for task in group.tasks.iter().filter(|task| !task.kind.starts_with("connect-")) {
             report("task", &task.name, &of_task(job, task));
             report("task", &task.name, &of_propagation(task));
-            if matches!(task.driver.as_str(), "docker" | "container") {
+            if task.is_container() {
                 report("task", &task.name, &of_container(task));
                 report("task", &task.name, &of_mounts(task));
+                report("task", &task.name, &of_podman(task));
             }
             for template in &task.templates {
                 report("template", &template.dest_path, &of_template(template));
@@ -87,8 +89,7 @@ fn of_group(group: &TaskGroup) -> Vec<Row<'static>> {
 
 fn of_network(group: &TaskGroup, network: &NetworkResource) -> Vec<Row<'static>> {
     let mode = network.mode.as_str();
-    // A group with both kinds of task has its own warning.
-    let is_host = matches!(mode, "" | "host") && !group.tasks.iter().any(|t| t.is_bridged(mode));
+    let is_host = matches!(mode, "" | "host") && group.bridging() == Bridging::None;
     let is_mapped = network.ports().any(|port| port.to > 0 && port.to != port.value);
     let assigned = "the node assigns it; hint: select an interface with a port's `host_network`";
     vec![
@@ -227,6 +228,33 @@ fn of_container(task: &Task) -> Vec<Row<'static>> {
             is("security_opt", "label=disable") || is("security_opt", "label:disable"),
             "`security_opt` \"label=disable\"",
             NO_SELINUX,
+        ),
+    ]
+}
+
+fn of_podman(task: &Task) -> Vec<Row<'static>> {
+    let Some(config) = task.config.as_ref().filter(|_| task.driver == "podman") else {
+        return Vec::new();
+    };
+    let has = |key: &str| !items(config, key).is_empty();
+    let mut options = items(config, "security_opt").iter().filter_map(Value::as_str);
+    let has_label =
+        options.any(|option| option.starts_with("label") && !option.ends_with("disable"));
+    vec![
+        (has("init_path"), "`init_path`", "the init is built in; hint: set only `init = true`"),
+        (has("selinux_opts"), "`selinux_opts`", NO_SELINUX),
+        (has_label, "a `label` in `security_opt`", NO_SELINUX),
+        (
+            items(config, "socket").iter().any(|name| *name != "default"),
+            "`socket`",
+            "there is no rootless Podman, so root in the container is root on the host; hint: set \
+             the task's `user`",
+        ),
+        (
+            items(config, "auth").iter().any(|auth| auth["tls_verify"] == false),
+            "`auth.tls_verify`",
+            "only the operator can turn off verification; hint: add the registry to the agent's \
+             `client.insecure_registries`",
         ),
     ]
 }

@@ -12,6 +12,7 @@ use stead_model::named_volume::{mount_options, mount_options_mut};
 use stead_model::network::NetworkResource;
 use stead_model::policy::PeriodicConfig;
 use stead_model::task::secret_references;
+use stead_model::task_network::TaskNetwork;
 use stead_model::{Job, Service, Task, TaskGroup, Timestamp};
 
 use super::errors::MultiError;
@@ -169,16 +170,8 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
             used.push(name);
         }
     };
-    let mode = group.network_mode();
-    let is_bridged = |task: &Task| task.is_bridged(mode);
-    // All tasks of an allocation share one network.
-    let is_mixed = group.tasks.iter().any(is_bridged) && !group.tasks.iter().all(is_bridged);
-    flag_if(
-        is_mixed,
-        "container bridge networking (other tasks of the group use the host network, so all \
-         tasks do)",
-    );
-    let shares = group.tasks.len() > 1 && group.tasks.iter().all(is_bridged);
+    let bridged = group.tasks.iter().filter(|task| group.task_network(task) == TaskNetwork::Group);
+    let shares = matches!(group.network_mode(), "" | "host") && bridged.count() > 1;
     flag_if(
         shares && has_duplicate_target_port(group),
         "two ports with the same `to` (the containers of a group share one network namespace, \
@@ -248,7 +241,7 @@ fn is_unsupported_getter(source: &str) -> bool {
 /// Returns relative mount sources. Docker and Compose treat them as named volumes or host
 /// directories that outlive the container.
 fn named_volumes(task: &Task) -> impl Iterator<Item = &str> {
-    let config = task.config.as_ref().filter(|_| is_container(task));
+    let config = task.config.as_ref().filter(|_| task.is_container());
     let volumes = config.and_then(|config| config.get("volumes")).and_then(Value::as_array);
     let sources = volumes.into_iter().flatten().filter_map(Value::as_str);
     let sources = sources.filter_map(|volume| volume.split_once(':').map(|(source, _)| source));
@@ -268,14 +261,10 @@ fn named_volumes(task: &Task) -> impl Iterator<Item = &str> {
     })
 }
 
-fn is_container(task: &Task) -> bool {
-    matches!(task.driver.as_str(), "docker" | "container")
-}
-
 /// Returns container environment entries of the form `${NAME}`, which Compose would take from the
 /// submitter's environment. Other drivers interpolate them from the agent's environment.
 fn uninterpolated_env(task: &Task) -> impl Iterator<Item = (&String, &String)> {
-    task.env.iter().filter(|_| is_container(task)).filter(|(_, value)| {
+    task.env.iter().filter(|_| task.is_container()).filter(|(_, value)| {
         let name = value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
         name.is_some_and(|name| {
             let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';

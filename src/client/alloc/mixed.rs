@@ -102,7 +102,6 @@ mod tests {
     use std::sync::Arc;
 
     use serde_json::json;
-    use stead_model::exposure::FILTER_ATTRIBUTE;
 
     use super::*;
 
@@ -132,7 +131,7 @@ mod tests {
     fn an_allocation_that_started_in_the_hosts_network_stays_there() {
         let mut node = Node::default();
         assert!(!is_separated(&row(), &node));
-        node.attributes.insert(FILTER_ATTRIBUTE.to_owned(), "all".to_owned());
+        node.attributes.insert("stead.ports.filter".to_owned(), "all".to_owned());
         for phase in [TaskPhase::Pending, TaskPhase::Running] {
             let mut task = TaskRow::default();
             task.state.state = phase;

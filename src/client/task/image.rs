@@ -64,7 +64,7 @@ fn built_by_podman(store: &Store, name: &str) -> Option<Image> {
 
 /// Ensures that the image that `task` requires is in the store. The returned `Image` protects it
 /// from garbage collection. Reports a pull, and the use of a stale image, through `emit`.
-pub(crate) async fn ensure(
+async fn ensure(
     client: &ClientContext,
     task: &Task,
     requirement: &ImageRequirement,

@@ -69,7 +69,9 @@ pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
 /// An empty `enabled` list allows everything that is not disabled.
 fn is_allowed(name: &str, enabled: &[String], disabled: &[String]) -> bool {
     let has = |names: &[String]| {
-        names.iter().any(|other| canonical_driver(other) == canonical_driver(name))
+        // A rule for containers covers `podman` tasks, but one for `podman` covers only those.
+        let is_alias = |other: &str| canonical_driver(other) == canonical_driver(name);
+        names.iter().any(|other| other == name || (other != "podman" && is_alias(other)))
     };
     (enabled.is_empty() || has(enabled)) && !has(disabled)
 }

@@ -58,11 +58,11 @@ fn validate_plan_and_run_print_the_warnings() {
 fn validation_without_an_agent_warns_too() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("app.hcl");
-    std::fs::write(&file, job("service", "podman", "", "")).unwrap();
+    std::fs::write(&file, job("service", "qemu", "", "")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
     command.env_clear().env("STEAD_ADDR", format!("unix://{}/none.sock", dir.path().display()));
     let text = printed(&command.args(["job", "validate"]).arg(file).output().unwrap());
-    assert!(text.contains("stead has no driver \"podman\""), "{text}");
+    assert!(text.contains("stead has no driver \"qemu\""), "{text}");
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn certain_faults_do_not_replace_a_running_version() {
     for (broken, cause) in [
         (text("docker", "image = \"x\"\nports = [\"htp\"]", ""), "port \"htp\""),
         (text("docker", "image = \"BB:1 \"", ""), "image reference"),
-        (text("podman", "image = \"x\"", ""), "no driver"),
+        (text("qemu", "image = \"x\"", ""), "no driver"),
         (text("mock_driver", "run_for = \"1h\"", template), "cannot call `key`"),
         (unchecked.clone(), "checks would not run"),
     ] {
