@@ -103,12 +103,12 @@ impl Namespace {
     }
 
     /// Starts a TCP and UDP server on `port` that replies with each client's address.
-    pub(super) fn serve(&self, port: u16) -> Server {
+    pub(crate) fn serve(&self, port: u16) -> Server {
         self.serve_at("::", port)
     }
 
     /// Like [`Self::serve`], on one address.
-    pub(super) fn serve_at(&self, address: &'static str, port: u16) -> Server {
+    pub(crate) fn serve_at(&self, address: &'static str, port: u16) -> Server {
         let stop = CancellationToken::new();
         let (ready, started) = std::sync::mpsc::channel();
         let until = stop.clone();
@@ -139,7 +139,7 @@ impl Namespace {
 }
 
 /// A running test server. Stops on drop.
-pub(super) struct Server {
+pub(crate) struct Server {
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
