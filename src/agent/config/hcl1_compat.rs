@@ -1,5 +1,5 @@
-//! Rewrites two HCL 1 forms that Nomad configurations use: quoted names (`"user.denylist" = ""`)
-//! and comma-separated settings (`ports { http = 1, rpc = 2 }`).
+//! Rewrites HCL 1 forms that Nomad configurations use: quoted names (`"user.denylist" = ""`),
+//! comma-separated settings (`ports { http = 1, rpc = 2 }`) and hexadecimal numbers.
 //!
 //! Each replacement has the same length as the original, so byte offsets stay valid.
 //!
@@ -52,6 +52,12 @@ pub(super) fn rewrite(text: &str) -> RewrittenSource {
                 rewrite.replace_range(at..=at, "\n");
                 at_line_start = true;
             }
+            '0' if matches!(last, '=' | '[' | ',') => {
+                if let Some(decimal) = hex_as_decimal(rest) {
+                    rewrite.replace_range(at..at + decimal.len(), &decimal);
+                }
+                at_line_start = false;
+            }
             '[' | '(' => states.push(LexState::Value),
             '}' | ']' | ')' => drop(states.pop()),
             _ => at_line_start = false,
@@ -62,6 +68,14 @@ pub(super) fn rewrite(text: &str) -> RewrittenSource {
         at += length;
     }
     RewrittenSource { text: rewrite, names }
+}
+
+/// Converts the hexadecimal number at the start of `rest`, padded to its original length.
+fn hex_as_decimal(rest: &str) -> Option<String> {
+    let digits = rest.strip_prefix("0x")?.split(|c: char| !c.is_ascii_alphanumeric()).next()?;
+    // The decimal form of a 32-bit number is at most two digits longer.
+    let (number, width) = (u32::from_str_radix(digits, 16).ok()?, digits.len() + 2);
+    Some(format!("{number:<width$}"))
 }
 
 fn is_comment(rest: &str) -> bool {
