@@ -15,6 +15,7 @@ pub(crate) mod csi;
 pub(crate) mod csi_plugin;
 mod damaged_files;
 mod data_order;
+mod devices;
 mod docker_bridge;
 mod docker_options;
 mod error_messages;

@@ -107,7 +107,7 @@ fn unsafe_values_are_rejected() {
         json!({"image": "a", "extra_hosts": ["a b:1.1.1.1"]}),
         json!({"image": "a", "ulimit": {"nofile": "5:1"}}),
         json!({"image": "a", "command": "a\u{0}b"}),
-        json!({"image": "a", "runtime": "nvidia"}),
+        json!({"image": "a", "runtime": "runsc"}),
     ] {
         assert!(error_text(&config).contains("driver `docker`: config key"), "{config}");
     }

@@ -4,6 +4,7 @@ mod fixed_address;
 mod harness;
 
 mod constraints;
+mod devices;
 mod handover;
 mod oracle;
 mod placement;

@@ -275,3 +275,33 @@ fn disconnect_and_reconnect_are_recorded() {
     assert_eq!(note(ClientStatus::Unknown), ["unknown"]);
     assert_eq!(note(ClientStatus::Running), ["unknown", "running"]);
 }
+
+#[test]
+fn a_plan_is_rejected_if_its_device_was_taken_or_has_failed() {
+    let mut harness = harness();
+    let job = harness.job("a");
+    let mut rejection = |id: &str, instance: serde_json::Value| {
+        let mut node = node("n");
+        let instances = vec![instance];
+        node.node_resources.devices =
+            vec![stead_model::node::NodeDevice { instances, ..Default::default() }];
+        harness.ok(Operation::RegisterNode(Box::new(node)));
+        let mut alloc = alloc(id, &job, "n");
+        let device_ids = vec!["gpu".to_owned()];
+        alloc.allocated_resources.tasks.get_mut("main").unwrap().devices =
+            vec![stead_model::resources::AllocatedDevice { device_ids, ..Default::default() }];
+        let mut plan = Plan { job: Some(Arc::clone(&job)), ..Plan::default() };
+        plan.node_allocation.insert("n".into(), vec![alloc]);
+        let intent = Operation::ApplyPlan {
+            plan: Box::new(plan),
+            preemption_evals: vec![],
+            on_full: vec![],
+        };
+        result(&harness.ok(intent)).rejected_nodes.values().cloned().collect::<String>()
+    };
+    let gpu = |healthy: bool, shared: bool| serde_json::json!({"ID": "gpu", "Healthy": healthy, "SteadShared": shared});
+    assert_eq!(rejection("1", gpu(false, false)), "devices: gpu is missing or unhealthy");
+    assert_eq!(rejection("1", gpu(true, false)), "");
+    assert_eq!(rejection("2", gpu(true, false)), "devices: gpu (held by job `a`)");
+    assert_eq!(rejection("2", gpu(true, true)), "");
+}
