@@ -17,7 +17,7 @@ pub fn writable_volumes(group: &TaskGroup) -> BTreeSet<&str> {
         let mut mounts = all.filter(|mount| mount.volume == name).peekable();
         mounts.peek().is_none() || is_unconfined(group) || mounts.any(|mount| !mount.read_only)
     };
-    let volumes = group.volumes.iter();
+    let volumes = group.volumes.iter().filter(|(_, volume)| volume.kind != "csi");
     let writable = volumes.filter(|(name, volume)| !volume.read_only && is_written(name));
     writable.map(|(_, volume)| volume.source.as_str()).collect()
 }

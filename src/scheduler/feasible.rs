@@ -193,7 +193,7 @@ pub(crate) fn needs_special_resources(group: &TaskGroup) -> bool {
 /// Returns labels for the unsupported features that `group` needs.
 fn unsupported_features(group: &TaskGroup) -> impl Iterator<Item = String> {
     let volumes = group.volumes.values().filter_map(|volume| match volume.kind.as_str() {
-        "csi" => Some(format!("missing CSI Volume {}", volume.source)),
+        "csi" => None,
         // These are dynamic host volumes, which the servers would have to create.
         _ if volume.sticky || volume.per_alloc => Some(format!(
             "missing compatible host volumes: {} (sticky or per_alloc)",

@@ -17,7 +17,7 @@ use super::outcome::Outcome;
 use super::placer::{Placement, Placer, SelectOptions};
 use super::reconcile::{Changes, PlaceRequest, Reconciler, StopRequest, reason};
 use super::replace::Successor;
-use super::{reschedule, volume_claims};
+use super::{csi, reschedule, volume_claims};
 
 /// Schedules an evaluation of a service or batch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
@@ -152,7 +152,10 @@ impl<'a> PlanBuilder<'a> {
         let penalised = penalised(previous);
         let sticky = previous.filter(|_| group.ephemeral_disk.sticky && !place.reschedule);
         let preferred = writer.as_deref().or(sticky).map(|alloc| &alloc.node_id);
+        let attached = previous.filter(|old| csi::keeps_attachment(old));
+        let preferred = preferred.or_else(|| attached.map(|old| &old.node_id));
         let options = SelectOptions { penalised: &penalised, preferred };
+        self.placer.csi.select(&place.name);
         if let Some((_, alloc)) = &stops {
             self.placer.leave(alloc);
         }
@@ -275,6 +278,7 @@ impl<'a> PlanBuilder<'a> {
     ) -> Allocation {
         let id = AllocId::from(self.placer.fresh_id());
         self.placer.take(&placed.node, group, &id, &placed.resources);
+        self.placer.csi.take(job.group(group), &name, &placed.node.id);
         let preempted_allocations = self.evict(group, &id, &placed);
         Allocation {
             id,

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use stead_model::csi;
 use stead_model::hash::HashMap;
 use stead_model::job::JobType;
 use stead_model::usage::{Capacity, NodeUsage};
@@ -95,6 +96,14 @@ pub trait Lookup: fmt::Debug {
     /// Returns the stored host volume claims of a job.
     fn volume_claims(&self, _owner: &JobKey) -> VolumeClaims {
         VolumeClaims::default()
+    }
+    /// Returns a CSI volume as it is stored.
+    fn csi_volume(&self, _namespace: &str, _id: &str) -> Option<csi::Volume> {
+        None
+    }
+    /// Returns a CSI plugin.
+    fn csi_plugin(&self, _id: &str) -> Option<csi::Plugin> {
+        None
     }
 }
 

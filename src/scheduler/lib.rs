@@ -24,6 +24,7 @@
 
 pub mod assign;
 pub mod constraint;
+mod csi;
 pub mod device;
 pub mod distinct;
 pub mod feasible;

@@ -234,6 +234,9 @@ fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     if let Some(volume) = host_data::writable_volumes(group).first() {
         return Some(format!("the group writes to volume `{volume}`"));
     }
+    if let Some(volume) = super::csi::exclusive_volume(group) {
+        return Some(format!("the group needs CSI volume `{volume}` for itself"));
+    }
     if let Some(path) = host_data::writable_paths(group).next() {
         return Some(format!("the group writes to host path `{path}`"));
     }

@@ -409,6 +409,7 @@ impl SystemScheduler<'_> {
                 // feature, is a placement failure.
                 if metrics.nodes_exhausted > 0
                     || feasible::needs_special_resources(group)
+                    || crate::csi::is_placement_failure(&metrics)
                     || crate::device::are_missing_everywhere(group, &self.builder.input.nodes)
                 {
                     self.record_exhaustion(&group.name, *metrics);

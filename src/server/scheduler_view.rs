@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use stead_model::csi;
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId};
@@ -37,6 +38,14 @@ impl Lookup for SchedulerView {
 
     fn volume_claims(&self, owner: &JobKey) -> VolumeClaims {
         self.0.volume_claims(owner).0
+    }
+
+    fn csi_volume(&self, namespace: &str, id: &str) -> Option<csi::Volume> {
+        self.0.csi_volume(namespace, id)
+    }
+
+    fn csi_plugin(&self, id: &str) -> Option<csi::Plugin> {
+        self.0.csi_plugin(id)
     }
 }
 

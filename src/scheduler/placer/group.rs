@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use stead_model::hash::HashMap;
 use stead_model::job::JobType;
+use stead_model::volume::VolumeRequest;
 use stead_model::{Affinity, AllocMetric, Allocation, Job, Node, NodeId, Resources, TaskGroup};
 
 use super::SelectOptions;
@@ -31,6 +32,7 @@ pub(super) struct Group {
     pub(super) requirements: Requirements,
     pub(super) ask: ResourceAsk,
     pub(super) devices: Vec<DeviceRequest>,
+    pub(super) csi: Vec<VolumeRequest>,
     affinities: Vec<Affinity>,
     spreads: Spreads,
     distinct: Vec<DistinctProperty>,
@@ -99,6 +101,7 @@ impl Group {
             ask: ResourceAsk::of(group, config.memory_oversubscription_enabled),
             limit: limit(kind, nodes.len(), has_preferences, group.count),
             devices,
+            csi: stead_model::csi::requests(group).cloned().collect(),
             affinities,
             spreads,
             distinct,

@@ -23,6 +23,7 @@ use stead_model::{
 };
 
 use super::constraint::ConstraintCache;
+use super::csi::CsiVolumes;
 use super::device::Holder;
 use super::input::{Config, Input, Lookup, NodeSet, may_host};
 use super::preempt;
@@ -57,6 +58,7 @@ pub struct Placer<'a> {
     moved: HashMap<NodeId, (Arc<Node>, Counts)>,
     node_order: NodeOrder,
     groups: Vec<Group>,
+    pub(crate) csi: CsiVolumes<'a>,
     /// Devices of the allocations that the plan places.
     taken_devices: HashMap<NodeId, Vec<Holder>>,
     /// Restrictions on the placement in progress.
@@ -134,6 +136,7 @@ impl<'a> Placer<'a> {
             moved: HashMap::default(),
             node_order,
             groups: Vec::new(),
+            csi: CsiVolumes::new(input.lookup, &input.eval.namespace),
             taken_devices: HashMap::default(),
             required_nodes: Vec::new(),
         }
@@ -293,12 +296,14 @@ impl<'a> Placer<'a> {
         let mut placed = match self.nodes.place(&alloc.node_id) {
             Some(at) => {
                 self.leave(alloc);
+                let instance = self.csi.instance.take();
                 let mut metrics = self.metrics();
                 let options = SelectOptions::default();
                 let found =
                     self.candidate(group, at, &options, PreemptionMode::Disabled, &mut metrics);
                 let placed =
                     found.and_then(|found| self.select_best(group, vec![found], &mut metrics));
+                self.csi.instance = instance;
                 self.stay(alloc);
                 placed?
             }
@@ -421,13 +426,14 @@ impl<'a> Placer<'a> {
             return None;
         }
         self.proposed(at);
-        let Self { groups, cache, proposed, kind, config, removed, preemptor, .. } = self;
+        let Self { groups, cache, proposed, kind, config, removed, preemptor, csi, .. } = self;
         let (group, proposed) = (groups.get_mut(group)?, proposed.get(&at)?);
         if let Err(reason) = group.requirements.allow(nodes, at, cache) {
             record_filtered(metrics, node, reason);
             return None;
         }
-        if let Err(reason) = group.allows(node, &proposed.job_counts) {
+        let allowed = group.allows(node, &proposed.job_counts);
+        if let Err(reason) = allowed.and_then(|()| csi.allow(&group.csi, node, removed)) {
             record_filtered(metrics, node, &reason);
             return None;
         }
@@ -518,6 +524,6 @@ impl<'a> Placer<'a> {
             let name = self.nodes.class_name(class).to_owned();
             *classes.entry(name).or_insert(false) |= feasible;
         }
-        (classes, self.groups.iter().any(|g| g.requirements.escapes()))
+        (classes, self.groups.iter().any(|g| !g.csi.is_empty() || g.requirements.escapes()))
     }
 }
