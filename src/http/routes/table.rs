@@ -13,10 +13,10 @@ use crate::middleware::permissions::Requirement::{
     Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
 };
 use crate::v1::{
-    acl, acl_tokens, agent, allocations, autopilot, client, client_fs, deployments, evaluations,
-    events, exec, images, job_dispatch, job_scale, job_statuses, job_versions, job_write, jobs,
-    keyring, metrics, namespaces, node_pools, nodes, operator, raft, search, services, snapshot,
-    unimplemented, variables, volume_claims,
+    acl, acl_tokens, agent, allocations, autopilot, client, client_fs, csi_plugins, csi_snapshots,
+    csi_volumes, deployments, evaluations, events, exec, images, job_dispatch, job_scale,
+    job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes,
+    operator, raft, search, services, snapshot, unimplemented, variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -300,14 +300,37 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "system/reconcile/summaries", Management, To::State
         => agent::reconcile_summaries(r.cx).await;
 
+    // CSI. Most writes also need `read` on `plugin`, which their handlers check.
+    Delete "volume/csi/*/delete", Any(Request, csi_volumes::WRITE), To::State
+        => csi_volumes::delete(r.cx, r.query, r.id(), r.request.headers()).await;
+    Delete "volume/csi/*/detach", Any(Request, csi_volumes::MOUNT), To::State
+        => csi_volumes::detach(r.cx, r.query, r.id()).await;
+    Put "volume/csi/*/create", Any(Request, csi_volumes::WRITE), To::State
+        => csi_volumes::write(r.cx, r.query, r.body(), true).await;
+    Get "volume/csi/**", Any(Request, csi_volumes::READ), To::State
+        => csi_volumes::read(r.cx, r.query, r.rest()?).await;
+    Put "volume/csi/**", Any(Request, csi_volumes::WRITE), To::State
+        => csi_volumes::write(r.cx, r.query, r.body(), false).await;
+    Delete "volume/csi/**", Any(Request, csi_volumes::WRITE), To::State
+        => csi_volumes::deregister(r.cx, r.query, r.rest()?).await;
+    Get "volumes/external", Any(Request, csi_volumes::LIST), To::Leader
+        => csi_snapshots::external(r.cx, r.query).await;
+    Get "volumes/snapshot", Any(Request, csi_volumes::LIST), To::Leader
+        => csi_snapshots::list(r.cx, r.query, r.request.headers()).await;
+    Put "volumes/snapshot", Any(Request, csi_volumes::WRITE), To::State
+        => csi_snapshots::create(r.cx, r.query, r.body()).await;
+    Delete "volumes/snapshot", Any(Request, csi_volumes::WRITE), To::State
+        => csi_snapshots::delete(r.cx, r.query, r.request.headers()).await;
+    Get "plugins", Plugin(List), To::State => csi_plugins::list(r.cx, r.query).await;
+    Get "plugin/csi/**", Plugin(Read), To::State
+        => csi_plugins::read(r.cx, r.query, r.rest()?).await;
+    Delete "plugin/csi/**", Management, To::State => csi_plugins::delete(r.cx, r.rest()?);
+
     // CSI, which is not implemented.
     Get "volumes", Filtered, To::State => unimplemented::empty_list(r.query);
     Get "volumes/claims", Filtered, To::State => unimplemented::empty_list(r.query);
     Get "volume/**", Any(Request, &[HostVolumeRead]), To::State
         => r.rest().map(|_| unimplemented::not_found("volume"));
-    Get "plugins", Plugin(List), To::State => unimplemented::empty_list(r.query);
-    Get "plugin/**", Plugin(Read), To::State
-        => r.rest().map(|_| unimplemented::not_found("plugin"));
 
     // ACLs. The router responds to all of these itself while ACLs are disabled.
     Put "acl/bootstrap", Management, To::State

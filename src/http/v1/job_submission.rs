@@ -157,8 +157,9 @@ pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), Http
     Err(HttpError::from_error(invalid.kind(), &invalid))
 }
 
-/// Requires permission to mount each host volume that the job uses.
+/// Requires permission to mount each volume that the job uses, and to run its CSI plugins.
 fn check_volumes(query: &Query, job: &Job) -> Result<(), HttpError> {
+    super::csi_volumes::authorize_job(query, job)?;
     let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values());
     for volume in volumes.filter(|volume| volume.kind != "csi") {
         let capability = if volume.read_only {

@@ -10,6 +10,7 @@ use stead_state::{State, Table};
 use stead_sys::error::ErrorKind;
 
 use super::crud::read_permission;
+use super::csi_volumes;
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -101,6 +102,7 @@ fn authorize_context(query: &Query, context: &str) -> Result<(), HttpError> {
     query.require(match context {
         "nodes" => Permission::Node(Level::Read),
         "plugins" => Permission::Plugin(Level::List),
+        "volumes" if query.allows(csi_volumes::list_permission(query)) => return Ok(()),
         // These are authorized per match.
         "node_pools" | "namespaces" | "vars" => return Ok(()),
         _ if query.namespace() == "*" => Permission::Somewhere(READ),
@@ -169,6 +171,8 @@ fn find(state: &State, query: &Query, context: &str, prefix: &str) -> Vec<String
             .map(|key| key.path.to_string())
             .take(MAX_MATCHES + 1)
             .collect(),
+        "plugins" => state.csi_plugins().into_keys().filter(|id| id.starts_with(prefix)).collect(),
+        "volumes" => csi_volumes::visible(state, query, prefix).into_iter().map(|v| v.id).collect(),
         "namespaces" => rows(RowTable::Namespaces),
         "node_pools" => rows(RowTable::NodePools),
         _ => Vec::new(),
