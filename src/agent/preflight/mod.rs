@@ -11,11 +11,13 @@
 //! - `mounts`: bind sources and devices that do not exist.
 //! - `devices`: GPUs and USB devices that are missing or too few.
 //! - `references`: names and addresses of Consul, Vault and Docker in a task's configuration.
+//! - `csi`: CSI volumes that are missing or that the group cannot share.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
 //! The admission code of `stead_api` warns about options without effect.
 
 mod cni;
+mod csi;
 mod devices;
 pub(super) mod host;
 mod mounts;
@@ -81,7 +83,12 @@ pub(crate) fn check(job: &Job, state: Option<&State>) -> Preflight {
         |name: &str| state.is_none_or(|state| state.row(RowTable::Namespaces, name).is_some());
     let has_service =
         |name: &str| state.is_none_or(|state| state.services().any(|(key, _)| &*key.name == name));
-    check_in(job, &Cluster { nodes, has_namespace: &has_namespace, has_service: &has_service })
+    let mut found =
+        check_in(job, &Cluster { nodes, has_namespace: &has_namespace, has_service: &has_service });
+    found.warnings.extend(csi::warnings(job, state));
+    found.warnings.dedup();
+    found.warnings.truncate(MAX_WARNINGS);
+    found
 }
 
 fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {

@@ -110,7 +110,6 @@ const UNAVAILABLE: &str = r#"
     template | {{ with secret "kv/a" }}{{ .Data.a }}{{ end }} | `secret`: it requires Vault
     task     | vault {} | Vault "default" not enabled
     task     | env { A = "http://vault.service.consul:8200" } | stead has no Vault
-    group    | volume "v" {;;type = "csi";;source = "s";;access_mode = "single-node-writer";;attachment_mode = "file-system";;} | CSI volume
     template | {{ key "a" }} | `key`: it requires Consul
     template | {{ range ls "a" }}{{ end }} | `ls`: it requires Consul
     template | {{ range tree "a" }}{{ end }} | `tree`: it requires Consul

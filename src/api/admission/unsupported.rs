@@ -179,10 +179,6 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
     );
     let volumes = || group.volumes.values();
     flag_if(
-        volumes().any(|volume| volume.kind == "csi"),
-        "CSI volume (no node will fit; mount the storage on the host and use a host volume)",
-    );
-    flag_if(
         volumes().any(|volume| volume.kind != "csi" && (volume.sticky || volume.per_alloc)),
         "sticky or per_alloc of a host volume (no node will fit; remove the option)",
     );
