@@ -258,6 +258,7 @@ impl ClientEndpoint {
             };
         let endpoint = self.clone();
         let mut gauges = blocking(move || Ok(endpoint.gauges_since(&before))).await?;
+        gauges.extend(crate::volume::host::gauges(&self.client).await);
         let devices = Sample::of_host(&self.client.devices).await;
         gauges.extend(devices.gauges(&self.node(), &self.live_allocs()));
         Ok(gauges)
