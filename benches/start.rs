@@ -39,7 +39,7 @@ use agent::{Agent, pause};
 use http_client::HttpClient;
 use jobs::{Workload, job, submit, wait_until};
 use peers::{Kind, Peer};
-use serde_json::json;
+use serde_json::{Value, json};
 use stead_sys::clock::monotonic;
 use table::{check_budget, row, show};
 use times::{millis, quantile, ratio};
@@ -60,8 +60,20 @@ struct Series<'a> {
 #[derive(Clone, Copy)]
 enum Method<'a> {
     Stead(Workload<'a>),
+    /// The container of this image, with one named volume.
+    Volume(&'a str, VolumeUse),
     Cli(Kind),
     DockerApi,
+}
+
+#[derive(Clone, Copy)]
+enum VolumeUse {
+    /// The volume of all earlier rounds.
+    Existing,
+    /// A new volume, at a path that the image lacks.
+    New,
+    /// A new volume that gets a file from the image, which must be synced.
+    Filled,
 }
 
 /// The runtimes under test.
@@ -114,6 +126,17 @@ fn series(image: &str) -> Vec<Series<'_>> {
             Method::Stead(Workload::Container { image }),
             [Some(60.0), Some(30.0), Some(700.0)],
         ),
+        one(
+            "stead, container, named volume",
+            Method::Volume(image, VolumeUse::Existing),
+            [None; 3],
+        ),
+        one("stead, container, new named volume", Method::Volume(image, VolumeUse::New), [None; 3]),
+        one(
+            "stead, container, new named volume with a file",
+            Method::Volume(image, VolumeUse::Filled),
+            [None; 3],
+        ),
         one("docker, command line", Method::Cli(Kind::Docker), [None; 3]),
         one("docker, API", Method::DockerApi, [None; 3]),
         one("podman, command line", Method::Cli(Kind::Podman), [None; 3]),
@@ -143,6 +166,10 @@ fn print(all: &[Series<'_>]) {
             if at == 0 && matches!(one.method, Method::Stead(Workload::Container { .. })) {
                 budget.push(format!("to docker {}", check_budget('≤', 0.2, to_docker)));
             }
+            if at == 0 && matches!(one.method, Method::Volume(..)) {
+                let to_plain = ratio(own, &all[0].measured[at]);
+                budget.push(format!("to no volume {}", check_budget('≤', 1.2, to_plain)));
+            }
             row(&[
                 format!("{phase}: {}", one.name),
                 own.len().to_string(),
@@ -163,7 +190,16 @@ impl Runtimes {
     /// Starts and stops one task. Returns `None` if the peer is not installed.
     fn once(&mut self, method: Method<'_>) -> Option<(Duration, Duration)> {
         match method {
-            Method::Stead(work) => Some(self.own(work, 1)),
+            Method::Stead(work) => Some(self.own(work, 1, None)),
+            Method::Volume(image, usage) => {
+                let (source, target) = match usage {
+                    VolumeUse::Existing => ("kept".to_owned(), "/srv"),
+                    VolumeUse::New => (format!("new-{}", self.serial), "/data"),
+                    VolumeUse::Filled => (format!("filled-{}", self.serial), "/srv"),
+                };
+                let mount = json!([{ "type": "volume", "source": source, "target": target }]);
+                Some(self.own(Workload::Container { image }, 1, Some(mount)))
+            }
             Method::Cli(kind) => self.peer(kind).map(by_command_line),
             Method::DockerApi => self.peer(Kind::Docker).map(by_api),
         }
@@ -172,16 +208,25 @@ impl Runtimes {
     /// Starts many tasks concurrently, then removes them.
     fn burst(&mut self, method: Method<'_>) -> Option<Duration> {
         match method {
-            Method::Stead(work) => Some(self.own(work, BURST_SIZE).0),
+            Method::Stead(work) => Some(self.own(work, BURST_SIZE, None).0),
             Method::Cli(kind) => self.peer(kind).map(burst_by_command_line),
-            Method::DockerApi => None,
+            Method::Volume(..) | Method::DockerApi => None,
         }
     }
 
-    fn own(&mut self, work: Workload<'_>, count: usize) -> (Duration, Duration) {
+    fn own(
+        &mut self,
+        work: Workload<'_>,
+        count: usize,
+        mount: Option<Value>,
+    ) -> (Duration, Duration) {
         self.serial += 1;
         let id = format!("bench-{}", self.serial);
-        let body = job(&id, work, count);
+        let mut body: Value = serde_json::from_str(&job(&id, work, count)).unwrap();
+        if let Some(mount) = mount {
+            body["Job"]["TaskGroups"][0]["Tasks"][0]["Config"]["mount"] = mount;
+        }
+        let body = body.to_string();
         let submitted = monotonic();
         submit(&mut self.wire, &body);
         wait_until(&mut self.wire, &id, "running", count);
