@@ -32,6 +32,7 @@ mod killed;
 mod least_privilege;
 mod mixed_groups;
 mod no_change;
+mod node_volumes;
 mod podman;
 mod prometheus;
 mod propagation;
