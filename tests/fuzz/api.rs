@@ -35,4 +35,13 @@ fuzz_target!(|body: &[u8]| {
     let Ok((job, _)) = admit(job, &dropped, &AdmissionContext::default()) else { return };
     assert_eq!(diff::between(Some(&job), Some(&job)).kind, diff::DiffType::None);
     drop(diff::between(None, Some(&job)));
+    for group in &job.task_groups {
+        drop(group.host_port_labels());
+        for task in &group.tasks {
+            let config = task.config.clone().unwrap_or_default();
+            for driver in ["docker", "podman"] {
+                drop(stead_driver::static_config_error(driver, &config));
+            }
+        }
+    }
 });
