@@ -39,7 +39,7 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
                 let is_default = matches!(network, "" | "default");
                 if is_default || !exposure.addresses(network).is_empty() {
                     let reach = exposure.reach(network, number, maps_ports(group));
-                    let text = with_cni(reach, group.network_mode(), node);
+                    let text = with_cni(reach, group.network_mode(), Some(group), node);
                     is_withheld |= is_default
                         && text.starts_with(&reach.to_string())
                         && number.is_some()
@@ -63,18 +63,21 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
     if ports.is_empty() {
         return None;
     }
-    let is_bridged = decode_job(job).is_some_and(|job| {
-        job.task_groups.iter().any(|group| group.name == alloc.task_group && maps_ports(group))
-    });
+    let job = decode_job(job);
+    let group = job.as_ref().and_then(|job| job.group(&alloc.task_group));
+    let is_bridged = group.is_some_and(maps_ports);
     let path = format!("/v1/node/{}", escape(&alloc.node_id));
     let node: Option<Node> = try_get(client, &path, &[]).await;
     let mode = alloc.allocated_resources.shared.networks.first().map_or("", |one| &one.mode);
     let mut rows = vec![row(["Label", "Reachable From"])];
     for (port, number) in ports {
         let reach = match &node {
-            Some(node) => {
-                with_cni(exposure(node).reach(&port.host_network, number, is_bridged), mode, node)
-            }
+            Some(node) => with_cni(
+                exposure(node).reach(&port.host_network, number, is_bridged),
+                mode,
+                group,
+                node,
+            ),
             None => UNKNOWN.to_owned(),
         };
         rows.push(vec![port.label.clone(), reach]);
@@ -84,7 +87,7 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
 
 /// Describes the reach of a port, given that of its host port. In a CNI network, the allocation also
 /// has an address of its own, and may have no host port.
-fn with_cni(reach: Reach, mode: &str, node: &Node) -> String {
+fn with_cni(reach: Reach, mode: &str, group: Option<&TaskGroup>, node: &Node) -> String {
     let Some(name) = cni::network_name(mode) else { return reach.to_string() };
     let Some(info) = NetworkInfo::from_attributes(&node.attributes, name) else {
         return format!("unknown (CNI network {name:?} is not defined)");
@@ -94,7 +97,7 @@ fn with_cni(reach: Reach, mode: &str, node: &Node) -> String {
     } else {
         format!("anyone who reaches CNI network {name:?} (not filtered)")
     };
-    match (info.maps_ports, info.is_routed) {
+    match (info.maps_ports || group.is_some_and(cni::has_host_task), info.is_routed) {
         (true, _) => format!("{reach}, and {own}"),
         (false, true) => format!("{own}; no host port"),
         (false, false) => own,
@@ -159,5 +162,5 @@ fn ports<'a>(networks: impl Iterator<Item = &'a NetworkResource>) -> Vec<(&'a Po
 /// host's network.
 fn maps_ports(group: &TaskGroup) -> bool {
     matches!(group.bridging(), Bridging::All | Bridging::Partial)
-        || cni::network_name(group.network_mode()).is_some()
+        || (cni::network_name(group.network_mode()).is_some() && !cni::has_host_task(group))
 }

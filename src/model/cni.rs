@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use super::group::TaskGroup;
 use super::node::Node;
+use super::task_network::TaskNetwork;
 
 /// Prefix of the network modes that name a CNI network.
 pub const MODE_PREFIX: &str = "cni/";
@@ -23,6 +24,11 @@ pub const MAC_ARG: &str = "MAC";
 /// Returns the CNI network that a network mode names.
 pub fn network_name(mode: &str) -> Option<&str> {
     mode.strip_prefix(MODE_PREFIX)
+}
+
+/// Returns whether a task of `group` stays in the host's network, where it may bind the ports itself.
+pub fn has_host_task(group: &TaskGroup) -> bool {
+    group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host)
 }
 
 /// Properties of a CNI network on one node.

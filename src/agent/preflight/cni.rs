@@ -51,7 +51,7 @@ pub(super) fn warnings(group: &TaskGroup, nodes: &[&Arc<Node>]) -> Vec<String> {
     }
     let is_unmapped =
         |node: &&Arc<Node>| NetworkInfo::of(group, node).is_some_and(|it| !it.maps_ports);
-    if !nodes.is_empty() && nodes.iter().all(is_unmapped) {
+    if !nodes.is_empty() && !cni::has_host_task(group) && nodes.iter().all(is_unmapped) {
         found.extend(group.all_services().filter_map(|service| {
             Some(format!(
                 "{} {:?} uses a host port, but CNI network {name:?} maps no ports; hint: set \

@@ -164,7 +164,9 @@ async fn prepare_host(
 ) -> Result<Option<NetworkPlan>, String> {
     let mut access = crate::exposure::access(alloc, node);
     let info = config.info();
-    access.ports.retain(|_| info.maps_ports);
+    if !info.maps_ports && !alloc.group().is_some_and(stead_model::cni::has_host_task) {
+        access.ports.clear();
+    }
     if access.ports.is_empty() && !info.is_routed {
         return Ok(None);
     }

@@ -267,3 +267,19 @@ fn argument_cannot_add_another_through_a_variable() {
         assert!(site.leases("plain").is_empty());
     });
 }
+
+#[test]
+fn host_network_container_in_a_macvlan_group_is_filtered() {
+    on_site(|site| {
+        site.define_shipped("macvlan-static");
+        let agent = site.agent("");
+        let network = STATIC.replace("to = 80", "\nstatic = 80\nhost_network = \"loopback\"\n");
+        let file = web_job(&agent, "web", "one", &network, "");
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(&file, text.replace("config {", "config {\nnetwork_mode = \"host\"")).unwrap();
+        let output = submit(&agent, &file);
+        assert!(output.contains("this host only (loopback), and anyone"), "{output}");
+        await_page(&site.host, "127.0.0.1:80", "one");
+        assert_eq!(fetch(&site.lan, "192.168.1.2:80"), None);
+    });
+}
