@@ -3,6 +3,7 @@
 
 pub(crate) mod harness;
 
+mod csi;
 mod failures;
 mod lifecycle;
 mod nodes;

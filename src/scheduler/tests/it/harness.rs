@@ -24,6 +24,7 @@ pub(crate) struct Harness {
     pub(crate) deployments: BTreeMap<JobKey, Arc<Deployment>>,
     pub(crate) seed: u64,
     pub(crate) claims: VolumeClaims,
+    pub(crate) csi_volumes: BTreeMap<String, csi::Volume>,
 }
 
 impl Lookup for Harness {
@@ -50,6 +51,18 @@ impl Lookup for Harness {
 
     fn volume_claims(&self, _: &JobKey) -> VolumeClaims {
         self.claims.clone()
+    }
+
+    fn csi_volume(&self, _: &str, id: &str) -> Option<csi::Volume> {
+        self.csi_volumes.get(id).cloned()
+    }
+
+    fn csi_plugin(&self, id: &str) -> Option<csi::Plugin> {
+        let report =
+            |node: &Arc<Node>| Some((node.id.clone(), csi::PluginInfo::node_plugin(node, id)?));
+        let nodes: BTreeMap<_, _> = self.nodes.values().filter_map(report).collect();
+        let nodes_healthy = nodes.values().filter(|info| info.healthy).count();
+        Some(csi::Plugin { nodes, nodes_healthy, ..csi::Plugin::default() })
     }
 
     fn will_roll(&self, _: &JobKey, _: Range<Timestamp>) -> bool {

@@ -4,6 +4,7 @@ mod fixed_address;
 mod harness;
 
 mod constraints;
+mod csi;
 mod devices;
 mod handover;
 mod oracle;
