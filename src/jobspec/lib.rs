@@ -12,6 +12,7 @@
 //!   to interpolate.
 //! - `function`: built-in functions. Files and randomness come from a [`Host`].
 //! - `schema`: every block and attribute of a job, used by both `decode` and `api_json`.
+//! - `volume`: volume specifications, which are HCL 1 or JSON and use the same decoder.
 //!
 //! This crate does not validate jobs: admission decides whether a priority is allowed or a driver
 //! exists. It never panics, and it limits nesting depth, input length, evaluation steps, value size
@@ -39,6 +40,7 @@ mod syntax;
 mod type_expression;
 mod value;
 mod variable;
+mod volume;
 
 use std::borrow::Cow;
 
@@ -58,6 +60,7 @@ use stead_sys::text::{self, EncodingError};
 use syntax::{Block, Body, Input};
 use value::Value;
 use variable::Variables;
+pub use volume::{MAX_VOLUME_SOURCE, MISSING_VOLUME_TYPE, VolumeSpec, VolumeType, parse_volume};
 
 /// Maximum size of a job file or variable file, in bytes.
 pub const MAX_SOURCE: usize = 4 << 20;

@@ -1,5 +1,5 @@
-//! Fuzzes the parsers for HCL, HCL's JSON syntax and API JSON. Every HCL error must have a
-//! location.
+//! Fuzzes the parsers for HCL, HCL's JSON syntax, API JSON and volume specifications. Every HCL
+//! error must have a location.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -15,6 +15,10 @@ fuzz_target!(|text: &str| {
             let has_location = text.contains("fuzz.hcl:") || text.starts_with("<nil>: Missing");
             assert!(has_location, "error without a location: {text}");
         }
+    }
+    if let Err(error) = stead_jobspec::parse_volume(&source) {
+        let is_too_large = text.len() > stead_jobspec::MAX_VOLUME_SOURCE;
+        assert!(is_too_large || error.to_string().contains("fuzz.hcl:"), "no location: {error}");
     }
     drop(stead_jobspec::parse_api_json(&source, &Inputs::default()));
 });

@@ -35,6 +35,8 @@ pub(crate) enum MemberKind {
 pub(crate) enum Content {
     /// The fields of a schema, and `dynamic` blocks.
     Table(&'static BlockSchema),
+    /// The fields of a schema, with literal strings.
+    Literal(&'static BlockSchema),
     /// Attributes only.
     Attributes(StringMode),
     /// A whole job file: `job`, `variable`, `variables` and `locals`.
@@ -244,6 +246,11 @@ fn member_kind(content: Content, name: &str) -> Option<MemberKind> {
                 Some(inner) => MemberKind::Blocks(kind.labels(), Content::Table(inner)),
                 None => MemberKind::Blocks(0, Content::Attributes(StringMode::Templates)),
             })
+        }
+        Content::Literal(table) => {
+            let kind = table.find(name).map(|field| field.kind).filter(|kind| kind.is_block())?;
+            let plain = Content::Attributes(StringMode::Plain);
+            Some(MemberKind::Blocks(0, kind.table().map_or(plain, Content::Literal)))
         }
         Content::File => Some(match name {
             "job" => MemberKind::Blocks(1, Content::Table(&JOB)),

@@ -14,10 +14,12 @@ mod policy;
 mod resources;
 mod service;
 mod task;
+mod volume;
 
 pub(crate) use group::GROUP;
 pub(crate) use job::JOB;
 pub(crate) use policy::SCALING;
+pub(crate) use volume::{CSI_VOLUME, HOST_VOLUME};
 
 /// Schema of a block's body.
 #[derive(Debug)]

@@ -12,6 +12,7 @@
 
 pub(super) mod ast;
 mod errors;
+pub(super) mod hcl1;
 pub(super) mod lexeme;
 mod lower;
 mod prepass;

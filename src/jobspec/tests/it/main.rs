@@ -10,3 +10,4 @@ mod layout;
 mod refused;
 mod support;
 mod syntax;
+mod volumes;
