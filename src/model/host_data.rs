@@ -7,19 +7,20 @@ use super::bind_mount::{bind_mounts, device_paths};
 use super::group::TaskGroup;
 use super::task::Task;
 
-/// Returns the names of the host volumes that the group can write.
-///
-/// A volume is read-only if the request or all of its mounts say so. A volume without mounts counts
-/// as writable, because a `raw_exec` task uses its path directly.
+/// Returns the sources of the `volume` blocks whose host volumes the group can write. For the names
+/// of `per_alloc` and named volumes, see [`crate::volume_use`].
 pub fn writable_volumes(group: &TaskGroup) -> BTreeSet<&str> {
-    let is_written = |name: &str| {
-        let all = group.tasks.iter().flat_map(|task| &task.volume_mounts);
-        let mut mounts = all.filter(|mount| mount.volume == name).peekable();
-        mounts.peek().is_none() || is_unconfined(group) || mounts.any(|mount| !mount.read_only)
-    };
     let volumes = group.volumes.iter().filter(|(_, volume)| volume.kind != "csi");
-    let writable = volumes.filter(|(name, volume)| !volume.read_only && is_written(name));
+    let writable = volumes.filter(|(name, volume)| !volume.read_only && is_written(group, name));
     writable.map(|(_, volume)| volume.source.as_str()).collect()
+}
+
+/// Whether a task can write the group's volume `label`, unless the request is read-only. A volume
+/// without mounts counts as written, because a `raw_exec` task uses its path directly.
+pub(crate) fn is_written(group: &TaskGroup, label: &str) -> bool {
+    let all = group.tasks.iter().flat_map(|task| &task.volume_mounts);
+    let mut mounts = all.filter(|mount| mount.volume == label).peekable();
+    mounts.peek().is_none() || is_unconfined(group) || mounts.any(|mount| !mount.read_only)
 }
 
 /// Returns the host paths that the group's containers bind-mount writable, before interpolation.

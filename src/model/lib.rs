@@ -66,6 +66,7 @@ pub mod variable;
 pub mod volume;
 pub mod volume_call;
 pub mod volume_claim;
+pub mod volume_use;
 
 pub use allocation::{Allocation, ClientStatus, DesiredStatus, TaskEvent, TaskState};
 pub use constraint::{Affinity, Constraint, Spread, SpreadTarget};

@@ -7,11 +7,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Index;
 use super::allocation::{Allocation, ClientStatus};
 use super::id::{JobKey, NodeId};
 use super::job::{Job, JobType};
+use super::named_volume::Backing;
 use super::node::Node;
-use super::{Index, host_data};
+use super::volume_use::{VolumeUse, has_volumes};
 
 /// Location of a host volume's data, as its node reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +51,9 @@ impl VolumeLocality {
 pub struct VolumeClaim {
     /// Name of the host volume.
     pub volume: String,
+    /// UUID of a dynamic volume. The claim ends when that volume is deleted.
+    #[serde(rename = "VolumeID", skip_serializing_if = "String::is_empty")]
+    pub volume_id: String,
     /// Name of the task group.
     pub group: String,
     /// Index in the allocation's name.
@@ -66,15 +71,25 @@ pub struct VolumeClaim {
 }
 
 impl VolumeClaim {
-    /// Whether the claim restricts placement. `node` is the claimed node, if it still exists.
-    pub fn is_binding(&self, node: Option<&Node>) -> bool {
+    /// Whether the claim restricts placement. `node` is the claimed node, if it still exists, and
+    /// `exists` looks up the ID of a dynamic volume.
+    pub fn is_binding(&self, node: Option<&Node>, exists: impl FnOnce(&str) -> bool) -> bool {
+        if !self.volume_id.is_empty() {
+            return !self.released && exists(&self.volume_id);
+        }
         // A volume that has disappeared from its node is probably an unmounted disk.
         let is_exempt = |node: &Node| {
-            node.host_volumes.contains_key(&self.volume)
-                && VolumeLocality::of(node, &self.volume) != Some(VolumeLocality::Local)
+            let volume = node.host_volumes.get(&self.volume);
+            volume.is_some_and(|info| !is_local(node, &self.volume, &info.id))
         };
         !self.released && !node.is_some_and(is_exempt)
     }
+}
+
+/// Whether the volume under `key` ties jobs to the node. `id` is empty for a static volume, which
+/// does so only on a node with safe defaults.
+fn is_local(node: &Node, key: &str, id: &str) -> bool {
+    VolumeLocality::of(node, key).map_or(!id.is_empty(), |found| found == VolumeLocality::Local)
 }
 
 /// The claims of one job.
@@ -97,9 +112,14 @@ impl VolumeClaims {
     pub fn concerns(alloc: &Allocation) -> bool {
         let moves = |job: &Job| matches!(job.kind, JobType::Service | JobType::Batch);
         alloc.job.as_deref().is_some_and(moves)
-            && alloc.group().is_some_and(|group| !group.volumes.is_empty())
+            && alloc.group().is_some_and(has_volumes)
             && (alloc.client_status == ClientStatus::Running
                 || alloc.task_states.values().any(|task| !task.started_at.is_never()))
+    }
+
+    /// Whether such a use makes and honours claims. A sticky volume has the claims of its group.
+    pub fn applies_to(used: &VolumeUse) -> bool {
+        used.writes && used.backing == Backing::Local && !used.is_sticky()
     }
 
     /// Records the local volumes that `alloc` has written on `node`. Returns whether a claim
@@ -107,12 +127,15 @@ impl VolumeClaims {
     pub fn record(&mut self, alloc: &Allocation, node: &Node) -> bool {
         let Some(group) = alloc.group().filter(|_| Self::concerns(alloc)) else { return false };
         let mut has_changed = false;
-        for volume in host_data::writable_volumes(group) {
-            if VolumeLocality::of(node, volume) != Some(VolumeLocality::Local) {
+        for used in VolumeUse::of_alloc(alloc).into_iter().filter(Self::applies_to) {
+            let located = used.locate(node, &alloc.namespace);
+            let Some((_, info)) = located.filter(|(key, info)| is_local(node, key, &info.id))
+            else {
                 continue;
-            }
+            };
             let claim = VolumeClaim {
-                volume: volume.to_owned(),
+                volume: used.name,
+                volume_id: info.id.clone(),
                 group: group.name.clone(),
                 instance: alloc.index().unwrap_or_default(),
                 node_id: node.id.clone(),

@@ -8,13 +8,18 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use stead_model::acl::{AclPolicy, AclRole, AclToken, Secret};
 use stead_model::event::Event;
+use stead_model::host_volume::HostVolume;
 use stead_model::{
     Allocation, Deployment, Evaluation, Index, Job, JobKey, Node, SealedVariable,
     ServiceRegistration, VariableMetadata,
 };
 
 use super::key::RowKey;
+use super::records::{RECORD_TABLE, Record as _};
 use super::row::Row;
+
+const VOLUME_REGISTERED: &str = "HostVolumeRegistered";
+const VOLUME_DELETED: &str = "HostVolumeDeleted";
 
 /// The changed row: its new value, or its last value if it was removed.
 #[derive(Debug, Clone, PartialEq)]
@@ -104,9 +109,11 @@ pub struct StateEvent {
 impl StateEvent {
     /// Returns the event for a change, or `None` if such changes are not published.
     pub(crate) fn from_change(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
+        let is_volume = matches!(&change.row,
+            RowKey::Row(table, key) if *table == RECORD_TABLE && key.starts_with(HostVolume::PREFIX));
         let is_published = match (&change.object, &change.row) {
             (Object::Row(_), RowKey::Row(super::command::RowTable::NodePools, _)) => true,
-            (Object::Row(_) | Object::None, _) => false,
+            (Object::Row(_) | Object::None, _) => is_volume,
             // Nomad publishes no events for deleted evaluations, allocations and deployments.
             (Object::Eval(_) | Object::Alloc(_) | Object::Deployment(_), _) => !change.is_removed,
             (Object::Job(_), RowKey::Job(_)) | (Object::Node(_) | Object::Service(_), _) => true,
@@ -125,10 +132,16 @@ impl StateEvent {
             (Object::Service(_), false) => "ServiceRegistration",
             (Object::Service(_), true) => "ServiceDeregistration",
             (Object::Variable(_), _) => "VariableUpdated",
+            (_, false) if is_volume => VOLUME_REGISTERED,
+            (_, true) if is_volume => VOLUME_DELETED,
             (_, _) => kind,
         };
         let is_removed = change.is_removed;
         is_published.then(|| Self { kind, index, object: change.object.clone(), is_removed })
+    }
+
+    fn is_host_volume(&self) -> bool {
+        matches!(self.kind, VOLUME_REGISTERED | VOLUME_DELETED)
     }
 
     /// Returns the event's topic.
@@ -144,6 +157,7 @@ impl StateEvent {
             Object::AclRole(_) => "ACLRole",
             Object::AclToken(_) => "ACLToken",
             Object::Variable(_) => "Variable",
+            Object::Row(_) if self.is_host_volume() => "HostVolume",
             Object::Row(_) | Object::None => "NodePool",
         }
     }
@@ -161,7 +175,8 @@ impl StateEvent {
             Object::AclRole(role) => &role.id,
             Object::AclToken(token) => &token.accessor_id,
             Object::Variable(variable) => &variable.metadata.key.path,
-            Object::Row(row) => row.value.get("Name").and_then(Value::as_str).unwrap_or_default(),
+            Object::Row(row) if self.is_host_volume() => field(row, "ID"),
+            Object::Row(row) => field(row, "Name"),
             Object::None => "",
         }
     }
@@ -175,6 +190,7 @@ impl StateEvent {
             Object::Deployment(deployment) => &deployment.namespace,
             Object::Service(service) => &service.namespace,
             Object::Variable(variable) => &variable.metadata.key.namespace,
+            Object::Row(row) if self.is_host_volume() => field(row, "Namespace"),
             Object::Node(_)
             | Object::Row(_)
             | Object::AclPolicy(_)
@@ -193,6 +209,9 @@ impl StateEvent {
             Object::Deployment(deployment) => vec![deployment.job_id.clone()],
             Object::Service(service) => {
                 vec![service.job_id.clone(), service.service_name.clone()]
+            }
+            Object::Row(row) if self.is_host_volume() => {
+                ["ID", "Name", "PluginID"].map(|name| field(row, name).to_owned()).into()
             }
             Object::Node(_)
             | Object::Job(_)
@@ -246,11 +265,17 @@ impl StateEvent {
             index: self.index,
             payload: if matches!(self.object, Object::Variable(_)) {
                 json!({ "Metadata": row, "Deleted": self.is_removed })
+            } else if self.is_host_volume() {
+                json!({ "Volume": row })
             } else {
                 json!({ self.topic(): row })
             },
         }
     }
+}
+
+fn field<'a>(row: &'a Row, name: &str) -> &'a str {
+    row.value[name].as_str().unwrap_or_default()
 }
 
 fn value<T: Serialize>(row: &T) -> Value {

@@ -34,6 +34,7 @@ pub mod command;
 mod csi;
 pub mod disk;
 mod event;
+pub mod host_volumes;
 mod index;
 mod key;
 mod read;

@@ -9,6 +9,7 @@ mod allocation;
 mod deployment;
 mod evaluation;
 mod gc;
+mod host_volume;
 mod job;
 mod node;
 mod periodic;

@@ -13,7 +13,7 @@ use stead_model::{
 };
 
 use super::transaction::Transaction;
-use super::{deployment, evaluation, status, summary, volume_claim};
+use super::{deployment, evaluation, host_volume, status, summary, volume_claim};
 use crate::command::FirstPlan;
 use crate::tables::State;
 
@@ -189,6 +189,7 @@ fn check_node(
     if node.scheduling_eligibility == Eligibility::Ineligible || node.drain_strategy.is_some() {
         return Err("node is not eligible".to_owned());
     }
+    host_volume::check_plan(state, plan, node, placed)?;
     check_capacity(state, plan, node, placed)
 }
 
@@ -335,6 +336,9 @@ fn write(
     summary::count_alloc(tx, &alloc, existing);
     deployment::count_alloc(tx, &alloc, existing);
     volume_claim::record(tx, &alloc);
+    if existing.is_none() {
+        host_volume::claim(tx, &alloc);
+    }
     let key = alloc.job_key();
     tx.put_alloc(alloc);
     key

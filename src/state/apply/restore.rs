@@ -32,6 +32,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &RestoreStep) -> Result<Repl
             for pool in &pools {
                 ensure_pool(tx, pool);
             }
+            super::host_volume::follow_restore(tx);
         }
         RestoreStep::Forget => tx.clear_restore_chunks(),
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use stead_model::Index;
 
+use super::host_volume;
 use super::transaction::Transaction;
 use crate::command::{ApplyError, Reply, RowTable};
 use crate::row::Row;
@@ -27,6 +28,9 @@ pub(super) fn put(
         return Err(ApplyError::Invalid(format!("`{key}` is not a JSON object")));
     };
     tx.put_row(table, key.into(), row);
+    if let Some(row) = tx.state.row(table, key).cloned() {
+        host_volume::follow_row(tx, table, key, &row);
+    }
     Ok(Reply::Done)
 }
 
@@ -37,7 +41,9 @@ pub(super) fn delete(
     key: &str,
 ) -> Result<Reply, ApplyError> {
     let removed = tx.remove_row(table, &Arc::from(key));
-    removed.map(|_| Reply::Done).ok_or_else(|| ApplyError::NotFound(format!("`{key}` not found")))
+    let removed = removed.ok_or_else(|| ApplyError::NotFound(format!("`{key}` not found")))?;
+    host_volume::follow_row(tx, table, key, &removed);
+    Ok(Reply::Done)
 }
 
 /// Creates a node pool if it does not exist. As in Nomad, the first node that names a pool creates

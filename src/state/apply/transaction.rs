@@ -187,12 +187,15 @@ impl<'a> Transaction<'a> {
     pub(super) fn put_node(&mut self, mut node: Node) {
         node.modify_index = self.index;
         let node = self.state.insert_node(node);
-        self.record_change(RowKey::Node(node.id.clone()), Object::Node(node));
+        let id = node.id.clone();
+        self.record_change(RowKey::Node(id.clone()), Object::Node(node));
+        super::host_volume::follow_node(self, &id);
     }
 
     pub(super) fn remove_node(&mut self, id: &NodeId) -> Option<Arc<Node>> {
         let node = self.state.remove_node(id)?;
         self.record_removal(RowKey::Node(id.clone()), Object::Node(Arc::clone(&node)));
+        super::host_volume::follow_removal(self, &node);
         Some(node)
     }
 

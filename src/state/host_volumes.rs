@@ -1,0 +1,92 @@
+//! Storage of dynamic host volumes and of the claims of task groups with sticky volumes.
+//!
+//! Both are records with the key `namespace/id`, so they outlive a purge and garbage collection.
+//! `apply::host_volume` derives a volume's state from its node, and writes the claims.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use serde::Deserialize as _;
+use stead_model::host_volume::{HostVolume, TaskGroupClaim};
+use stead_model::volume_use::{NamedVolumeUser, VolumeUse};
+use stead_model::{Allocation, NodeId, named_volume};
+
+use super::records::{RECORD_TABLE, Record};
+use super::tables::State;
+
+impl Record for HostVolume {
+    const PREFIX: &'static str = "host_volumes/";
+}
+
+impl Record for TaskGroupClaim {
+    const PREFIX: &'static str = "task_group_claims/";
+}
+
+/// Returns the key of a volume or claim. With an empty `id`, it is the prefix of a namespace.
+pub fn record_key(namespace: &str, id: &str) -> String {
+    format!("{namespace}/{id}")
+}
+
+impl State {
+    /// Returns a dynamic host volume.
+    pub fn host_volume(&self, namespace: &str, id: &str) -> Option<HostVolume> {
+        self.record(&record_key(namespace, id)).map(|stored| stored.value)
+    }
+
+    /// Returns the dynamic host volumes of a namespace, or of all for `*`, sorted by key.
+    pub fn host_volumes(&self, namespace: &str) -> impl Iterator<Item = HostVolume> + use<'_> {
+        self.records::<HostVolume>(&prefix(namespace)).map(|stored| stored.value)
+    }
+
+    /// Returns the dynamic host volumes of a node. Those of other nodes are not decoded.
+    pub fn host_volumes_on(&self, node: &NodeId) -> Vec<HostVolume> {
+        let range = (Bound::Included(Arc::from(HostVolume::PREFIX)), Bound::Unbounded);
+        let rows = self.plain(RECORD_TABLE).range::<_, Arc<str>>(range);
+        rows.take_while(|(key, _)| key.starts_with(HostVolume::PREFIX))
+            .filter(|(_, row)| row.value["NodeID"] == node.as_str())
+            .filter_map(|(_, row)| HostVolume::deserialize(&row.value).ok())
+            .collect()
+    }
+
+    /// Returns the allocations that use a volume and are not client-terminal.
+    pub fn host_volume_users(&self, volume: &HostVolume) -> Vec<&Arc<Allocation>> {
+        let uses = |alloc: &&Arc<Allocation>| {
+            alloc.namespace == volume.namespace
+                && !alloc.is_client_terminal()
+                && VolumeUse::of_alloc(alloc).iter().any(|used| used.selects(volume))
+        };
+        self.allocs_by_node(&volume.node_id).filter(uses).collect()
+    }
+
+    /// Returns the mounts of local named volumes in a namespace. Visits every live allocation.
+    pub fn named_volume_users(&self, namespace: &str) -> Vec<NamedVolumeUser> {
+        let live = self.nodes().flat_map(|node| self.allocs_by_node_non_terminal(&node.id));
+        let mut users = Vec::new();
+        for alloc in live.filter(|alloc| alloc.namespace == namespace) {
+            if alloc.group().is_some_and(named_volume::is_used_by) {
+                let uses = VolumeUse::of_alloc(alloc).into_iter();
+                users.extend(uses.filter(VolumeUse::is_pinned_by_name).map(|used| {
+                    NamedVolumeUser {
+                        name: used.name,
+                        alloc_id: alloc.id.clone(),
+                        node_id: alloc.node_id.clone(),
+                        create_index: alloc.create_index,
+                    }
+                }));
+            }
+        }
+        users
+    }
+
+    /// Returns the claims of task groups in a namespace, or in all for `*`, sorted by key.
+    pub fn task_group_claims(
+        &self,
+        namespace: &str,
+    ) -> impl Iterator<Item = TaskGroupClaim> + use<'_> {
+        self.records::<TaskGroupClaim>(&prefix(namespace)).map(|stored| stored.value)
+    }
+}
+
+fn prefix(namespace: &str) -> String {
+    if namespace == "*" { String::new() } else { record_key(namespace, "") }
+}
