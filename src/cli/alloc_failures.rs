@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
 use stead_model::task::is_built_in_driver;
-use stead_scheduler::volume_claims::CLAIMED_VOLUME;
+use stead_scheduler::volume_claims::{CLAIMED_VOLUME, NAMED_VOLUME, STICKY_VOLUME};
 
 use super::format;
 use super::response::{Allocation, CheckResults, TaskEvent};
@@ -134,6 +134,16 @@ fn hint(reason: &str) -> Option<String> {
         ));
     }
     let block = match description {
+        NAMED_VOLUME => {
+            let hint = "the job waits for the node that has its volume; `stead volume status` lists \
+                        the volumes, and after `stead volume delete` the job gets an empty one";
+            return Some(hint.to_owned());
+        }
+        STICKY_VOLUME => {
+            let hint = "the group waits for the volume that it has claimed; to use another, run \
+                        `stead volume claim list` and `stead volume claim delete`";
+            return Some(hint.to_owned());
+        }
         "wrong datacenter" | "wrong node pool" | "node unavailable" => {
             return Some(unmatched_hint(description, name).to_owned());
         }

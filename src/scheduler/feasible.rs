@@ -9,11 +9,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
-use stead_model::{Constraint, Job, Node, TaskGroup};
+use stead_model::{Constraint, Job, Node, TaskGroup, host_volume};
 
 use super::constraint::{ConstraintCache, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
 use super::device::DeviceRequest;
 use super::input::NodeSet;
+use super::volume_claims::MISSING_VOLUME;
 
 /// The feasibility checks of one task group.
 #[derive(Debug)]
@@ -38,6 +39,7 @@ enum CheckKind {
     NetworkMode(String),
     HostNetwork(String),
     HostVolume {
+        namespace: String,
         source: String,
         writable: bool,
     },
@@ -87,12 +89,14 @@ impl Requirements {
                 }
             }
         }
-        for volume in group.volumes.values().filter(|v| v.kind == "host" || v.kind.is_empty()) {
+        // The placer checks `per_alloc` volumes, and the state and modes of dynamic ones.
+        for volume in group.volumes.values().filter(|v| host_volume::is_host(v) && !v.per_alloc) {
             let kind = CheckKind::HostVolume {
+                namespace: job.namespace.clone(),
                 source: volume.source.clone(),
                 writable: !volume.read_only,
             };
-            let label = format!("missing compatible host volumes: {}", volume.source);
+            let label = format!("{MISSING_VOLUME}: {}", volume.source);
             all.push(Check { label, kind });
         }
         for request in DeviceRequest::all(group) {
@@ -174,10 +178,10 @@ impl Check {
                 let addresses = node.node_resources.node_networks.iter().flat_map(|n| &n.addresses);
                 addresses.into_iter().any(|address| address.alias == *name)
             }
-            CheckKind::HostVolume { source, writable } => node
-                .host_volumes
-                .get(source.as_str())
-                .is_some_and(|volume| !(*writable && volume.read_only)),
+            CheckKind::HostVolume { namespace, source, writable } => {
+                let found = host_volume::resolve(&node.host_volumes, namespace, source);
+                found.is_some_and(|(_, volume)| !(*writable && volume.read_only))
+            }
             CheckKind::Device(request) => request.is_feasible(node, cache),
             CheckKind::Unsupported => false,
         }
@@ -192,19 +196,9 @@ pub(crate) fn needs_special_resources(group: &TaskGroup) -> bool {
 
 /// Returns labels for the unsupported features that `group` needs.
 fn unsupported_features(group: &TaskGroup) -> impl Iterator<Item = String> {
-    let volumes = group.volumes.values().filter_map(|volume| match volume.kind.as_str() {
-        "csi" => None,
-        // These are dynamic host volumes, which the servers would have to create.
-        _ if volume.sticky || volume.per_alloc => Some(format!(
-            "missing compatible host volumes: {} (sticky or per_alloc)",
-            volume.source
-        )),
-        _ => None,
-    });
     let connect_services = group.all_services().filter(|service| service.connect.is_some());
-    let connect_services = connect_services
-        .map(|service| format!("missing Consul: service {} uses Consul Connect", service.name));
-    volumes.chain(connect_services)
+    connect_services
+        .map(|service| format!("missing Consul: service {} uses Consul Connect", service.name))
 }
 
 /// Whether `driver` is detected and healthy on `node`.
@@ -256,8 +250,8 @@ pub fn computed_class(node: &Node) -> String {
         add("mode", &network.mode);
         network.addresses.iter().for_each(|address| add("alias", &address.alias));
     }
-    for volume in node.host_volumes.values() {
-        add("volume", &volume.name);
+    for (key, volume) in &node.host_volumes {
+        add("volume", key);
         add("volume", if volume.read_only { "ro" } else { "rw" });
     }
     for device in &node.node_resources.devices {

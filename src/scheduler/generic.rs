@@ -156,6 +156,7 @@ impl<'a> PlanBuilder<'a> {
         let preferred = preferred.or_else(|| attached.map(|old| &old.node_id));
         let options = SelectOptions { penalised: &penalised, preferred };
         self.placer.csi.select(&place.name);
+        self.placer.select_volumes(&place.job, group, &place.name, previous);
         if let Some((_, alloc)) = &stops {
             self.placer.leave(alloc);
         }
@@ -279,6 +280,7 @@ impl<'a> PlanBuilder<'a> {
         let id = AllocId::from(self.placer.fresh_id());
         self.placer.take(&placed.node, group, &id, &placed.resources);
         self.placer.csi.take(job.group(group), &name, &placed.node.id);
+        self.placer.take_volumes(&placed.node.id);
         let preempted_allocations = self.evict(group, &id, &placed);
         Allocation {
             id,

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use stead_model::csi;
 use stead_model::hash::HashMap;
+use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::job::JobType;
 use stead_model::usage::{Capacity, NodeUsage};
 use stead_model::volume_claim::VolumeClaims;
+use stead_model::volume_use::NamedVolumeUser;
 use stead_model::{
     AllocId, Allocation, Deployment, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Node,
     NodeId, Timestamp, glob,
@@ -96,6 +98,22 @@ pub trait Lookup: fmt::Debug {
     /// Returns the stored host volume claims of a job.
     fn volume_claims(&self, _owner: &JobKey) -> VolumeClaims {
         VolumeClaims::default()
+    }
+    /// Returns the dynamic host volumes of a namespace.
+    fn host_volumes(&self, _namespace: &str) -> Vec<HostVolume> {
+        Vec::new()
+    }
+    /// Whether a dynamic host volume exists.
+    fn has_host_volume(&self, namespace: &str, id: &str) -> bool {
+        self.host_volumes(namespace).iter().any(|volume| volume.id == id)
+    }
+    /// Returns the claims on sticky volumes in a namespace.
+    fn task_group_claims(&self, _namespace: &str) -> Vec<TaskGroupClaim> {
+        Vec::new()
+    }
+    /// Returns the mounts of local named volumes by the non-terminal allocations of a namespace.
+    fn named_volume_users(&self, _namespace: &str) -> Vec<NamedVolumeUser> {
+        Vec::new()
     }
     /// Returns a CSI volume as it is stored.
     fn csi_volume(&self, _namespace: &str, _id: &str) -> Option<csi::Volume> {

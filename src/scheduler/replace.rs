@@ -15,8 +15,10 @@ use std::sync::Arc;
 use serde_json::Value;
 use stead_model::exposure::PortPolicy;
 use stead_model::handover::{self, CANARY_PORT_SUFFIX, Handover, HandoverPhase, OVERLAP_META};
+use stead_model::named_volume::Backing;
 use stead_model::task_network::{Bridging, TaskNetwork, separates_tasks};
 use stead_model::volume_claim::VolumeLocality;
+use stead_model::volume_use::VolumeUse;
 use stead_model::{
     AllocMetric, Allocation, ClientStatus, Job, NetworkResource, Node, NodeStatus, Port, Task,
     TaskGroup, host_data, host_image,
@@ -25,6 +27,7 @@ use stead_model::{
 use super::generic::PlanBuilder;
 use super::placer::{Placement, SelectOptions};
 use super::reconcile::PlaceRequest;
+use super::volume_claims::instance;
 
 const HOST_NETWORKING: &str = "the group uses host networking";
 
@@ -183,7 +186,8 @@ impl PlanBuilder<'_> {
         group: &TaskGroup,
         replaced: Option<&Arc<Allocation>>,
     ) -> Option<Arc<Allocation>> {
-        let volumes = host_data::writable_volumes(group);
+        let mut volumes = VolumeUse::of_instance(&place.job, group, instance(&place.name));
+        volumes.retain(|used| used.writes);
         if volumes.is_empty() {
             return None;
         }
@@ -192,9 +196,15 @@ impl PlanBuilder<'_> {
             let Some(node) = node.filter(|node| node.status == NodeStatus::Ready) else {
                 return false;
             };
-            let written = old.group().map(host_data::writable_volumes).unwrap_or_default();
-            let mut common = written.intersection(&volumes);
-            common.any(|volume| VolumeLocality::of(&node, volume) == Some(VolumeLocality::Shared))
+            let is_shared = |used: &VolumeUse| {
+                let located = used.locate(&node, &old.namespace);
+                let locality = located.and_then(|(key, _)| VolumeLocality::of(&node, key));
+                used.backing == Backing::Network
+                    || (used.backing == Backing::Local && locality == Some(VolumeLocality::Shared))
+            };
+            let is_common = |used: &VolumeUse| volumes.iter().any(|new| new.name == used.name);
+            let uses = VolumeUse::of_alloc(old);
+            uses.iter().any(|used| used.writes && is_common(used) && is_shared(used))
         };
         let is_stopping = |old: &&Arc<Allocation>| {
             old.name == place.name && (old.is_server_terminal() || self.placer.has_left(&old.id))
@@ -231,7 +241,8 @@ fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     if let Some((option, _)) = stead_model::fixed_address::written(group).next() {
         return Some(format!("the group sets `{option}`"));
     }
-    if let Some(volume) = host_data::writable_volumes(group).first() {
+    if let Some(used) = VolumeUse::of_instance(job, group, 0).iter().find(|used| used.writes) {
+        let volume = used.request.as_ref().map_or(&used.name, |request| &request.source);
         return Some(format!("the group writes to volume `{volume}`"));
     }
     if let Some(volume) = super::csi::exclusive_volume(group) {

@@ -123,6 +123,7 @@ impl SystemScheduler<'_> {
 
     /// Places a successor that waits while `old` keeps running. Returns whether that was possible.
     fn begin_handover(&mut self, job: &Arc<Job>, group: &TaskGroup, old: &Allocation) -> bool {
+        self.builder.placer.select_volumes(job, group, &old.name, None);
         let selected = self.builder.select_system_successor(job, group, old);
         let Some(Successor { placed, handover: Some(handover) }) = selected else { return false };
         self.builder.keep_until_handover(&handover);
@@ -243,6 +244,7 @@ impl SystemScheduler<'_> {
         if has_failure || self.desired.get(&group.name).is_some_and(runs) {
             return;
         }
+        self.builder.placer.select_volumes(job, group, "", None);
         if let Err(metrics) = self.builder.placer.place(job, group, &SelectOptions::default()) {
             self.builder.fail(&group.name, *metrics);
         }
@@ -393,6 +395,7 @@ impl SystemScheduler<'_> {
         let Some(at) = self.builder.input.nodes.place(node) else {
             return PlacementResult::Exhausted;
         };
+        self.builder.placer.select_volumes(job, group, "", None);
         match self.builder.placer.place_on(job, group, at) {
             Ok(placed) => {
                 let name = format!("{}.{}[0]", job.id, group.name);

@@ -2,12 +2,20 @@
 //! Pure: no I/O, clock or randomness.
 
 use stead_model::volume_claim::VolumeClaims;
-use stead_model::{Job, NodeId, TaskGroup, host_data};
+use stead_model::volume_use::{VolumeUse, has_volumes};
+use stead_model::{Job, NodeId, TaskGroup};
 
 use super::input::Input;
 
 /// Start of the placement failure for a claimed volume. The CLI matches it to print a hint.
 pub const CLAIMED_VOLUME: &str = "host volume data is on another node";
+
+/// Start of the placement failure for a sticky volume that the group has claimed.
+pub const STICKY_VOLUME: &str = "sticky host volume is on another node";
+/// Start of the placement failure for a Docker named volume that exists elsewhere.
+pub const NAMED_VOLUME: &str = "named volume is on another node";
+/// Start of the placement failure for a volume that a node lacks, or that the group may not use.
+pub const MISSING_VOLUME: &str = "missing compatible host volumes";
 
 /// The only node on which an allocation may be placed.
 #[derive(Debug, Clone)]
@@ -20,8 +28,8 @@ pub(crate) struct RequiredNode {
 /// Returns the job's stored claims, and those of allocations that started before their node reported
 /// its volumes as local.
 pub(crate) fn of_job(input: &Input<'_>) -> VolumeClaims {
-    let has_volumes = |job: &&Job| job.task_groups.iter().any(|group| !group.volumes.is_empty());
-    let Some(job) = input.job.as_deref().filter(has_volumes) else {
+    let uses_volumes = |job: &&Job| job.task_groups.iter().any(has_volumes);
+    let Some(job) = input.job.as_deref().filter(uses_volumes) else {
         return VolumeClaims::default();
     };
     let mut claims = input.lookup.volume_claims(&VolumeClaims::owner(job));
@@ -33,6 +41,12 @@ pub(crate) fn of_job(input: &Input<'_>) -> VolumeClaims {
     claims
 }
 
+/// Returns the index in the name of an allocation.
+pub(crate) fn instance(name: &str) -> u64 {
+    let index = name.rsplit_once('[').and_then(|(_, rest)| rest.strip_suffix(']')?.parse().ok());
+    index.unwrap_or_default()
+}
+
 /// Returns one requirement for each claimed volume that the allocation `name` would write.
 pub(crate) fn required_nodes(
     input: &Input<'_>,
@@ -41,11 +55,13 @@ pub(crate) fn required_nodes(
     group: &TaskGroup,
     name: &str,
 ) -> Vec<RequiredNode> {
-    let index = name.rsplit_once('[').and_then(|(_, rest)| rest.strip_suffix(']')?.parse().ok());
-    let volumes = host_data::writable_volumes(group).into_iter();
-    volumes
-        .filter_map(|volume| claims.find(job, &group.name, index.unwrap_or_default(), volume))
-        .filter(|claim| claim.is_binding(input.lookup.node(&claim.node_id).as_deref()))
+    let index = instance(name);
+    let uses = VolumeUse::of_instance(job, group, index);
+    let exists = |id: &str| input.lookup.has_host_volume(&job.namespace, id);
+    uses.iter()
+        .filter(|used| VolumeClaims::applies_to(used))
+        .filter_map(|used| claims.find(job, &group.name, index, &used.name))
+        .filter(|claim| claim.is_binding(input.lookup.node(&claim.node_id).as_deref(), exists))
         .map(|claim| RequiredNode {
             node: claim.node_id.clone(),
             reason: format!(

@@ -5,6 +5,7 @@ mod beside;
 mod devices;
 mod explain;
 mod group;
+mod host_volumes;
 mod node_order;
 
 use std::borrow::Cow;
@@ -61,6 +62,7 @@ pub struct Placer<'a> {
     pub(crate) csi: CsiVolumes<'a>,
     /// Devices of the allocations that the plan places.
     taken_devices: HashMap<NodeId, Vec<Holder>>,
+    host_volumes: host_volumes::HostVolumes,
     /// Restrictions on the placement in progress.
     pub(crate) required_nodes: Vec<RequiredNode>,
 }
@@ -138,6 +140,7 @@ impl<'a> Placer<'a> {
             groups: Vec::new(),
             csi: CsiVolumes::new(input.lookup, &input.eval.namespace),
             taken_devices: HashMap::default(),
+            host_volumes: host_volumes::HostVolumes::default(),
             required_nodes: Vec::new(),
         }
     }
@@ -293,6 +296,7 @@ impl<'a> Placer<'a> {
     /// Returns `None` if the new version does not fit on its node.
     pub fn keep(&mut self, job: &Job, group: &TaskGroup, alloc: &Allocation) -> Option<Placement> {
         let group = self.group(job, group);
+        self.host_volumes.selected = None;
         let mut placed = match self.nodes.place(&alloc.node_id) {
             Some(at) => {
                 self.leave(alloc);
@@ -421,8 +425,8 @@ impl<'a> Placer<'a> {
         metrics.nodes_evaluated += 1;
         let (nodes, lookup) = (self.nodes, self.lookup);
         let node = nodes.node(at);
-        if let Some(required) = self.required_nodes.iter().find(|one| one.node != node.id) {
-            record_filtered(metrics, node, &required.reason);
+        if let Err(reason) = self.check_volumes(node) {
+            record_filtered(metrics, node, &reason);
             return None;
         }
         self.proposed(at);
