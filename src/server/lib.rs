@@ -60,6 +60,9 @@ pub use endpoint::allocs::{AllocCursor, NodeAllocs};
 pub use endpoint::csi::{CsiPage, PutCsiVolume};
 pub use endpoint::deployments::{DeploymentChanged, SetAllocHealth};
 pub use endpoint::dispatch::Dispatched;
+pub use endpoint::host_volumes::{
+    DeleteHostVolume, HostVolumeAction, HostVolumeDeleted, HostVolumeWritten,
+};
 pub use endpoint::identity::Workload;
 pub use endpoint::jobs::{
     DeregisterJob, DryRun, ForceReschedule, JobChanged, Preserve, RegisterJob,

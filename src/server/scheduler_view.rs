@@ -5,8 +5,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use stead_model::csi;
+use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
+use stead_model::volume_use::NamedVolumeUser;
 use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId};
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
@@ -38,6 +40,22 @@ impl Lookup for SchedulerView {
 
     fn volume_claims(&self, owner: &JobKey) -> VolumeClaims {
         self.0.volume_claims(owner).0
+    }
+
+    fn host_volumes(&self, namespace: &str) -> Vec<HostVolume> {
+        self.0.host_volumes(namespace).collect()
+    }
+
+    fn has_host_volume(&self, namespace: &str, id: &str) -> bool {
+        self.0.host_volume(namespace, id).is_some()
+    }
+
+    fn task_group_claims(&self, namespace: &str) -> Vec<TaskGroupClaim> {
+        self.0.task_group_claims(namespace).collect()
+    }
+
+    fn named_volume_users(&self, namespace: &str) -> Vec<NamedVolumeUser> {
+        self.0.named_volume_users(namespace)
     }
 
     fn csi_volume(&self, namespace: &str, id: &str) -> Option<csi::Volume> {

@@ -22,8 +22,9 @@ fn current(state: &State, key: &JobKey) -> (JobKey, VolumeClaims, Index) {
     (owner, claims, index)
 }
 
-fn is_binding(state: &State, claim: &VolumeClaim) -> bool {
-    claim.is_binding(state.node(&claim.node_id).map(AsRef::as_ref))
+fn is_binding(state: &State, job: &JobKey, claim: &VolumeClaim) -> bool {
+    let exists = |id: &str| state.host_volume(&job.namespace, id).is_some();
+    claim.is_binding(state.node(&claim.node_id).map(AsRef::as_ref), exists)
 }
 
 impl Server {
@@ -31,7 +32,7 @@ impl Server {
     pub fn volume_claims(&self, key: &JobKey) -> Vec<VolumeClaim> {
         let state = self.state();
         let (_, VolumeClaims { mut claims }, _) = current(&state, key);
-        claims.retain(|claim| is_binding(&state, claim));
+        claims.retain(|claim| is_binding(&state, key, claim));
         claims
     }
 
@@ -46,7 +47,7 @@ impl Server {
         let (owner, mut claims, row_index) = current(&state, key);
         let mut released = Vec::new();
         for claim in &mut claims.claims {
-            if is_binding(&state, claim) && is_selected(claim) {
+            if is_binding(&state, key, claim) && is_selected(claim) {
                 claim.released = true;
                 released.push(claim.clone());
             }

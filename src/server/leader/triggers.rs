@@ -2,9 +2,13 @@
 //! operation is proposed ([`pending_triggers`]) and finalized after it is applied
 //! ([`PendingTriggers::settle`]). Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeMap;
+
+use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::{
     AllocId, ClientStatus, DeploymentId, EvalId, Evaluation, JobKey, NodeId, PlanResult,
 };
+use stead_state::records::Record as _;
 use stead_state::{AclChange, Operation, Reply, RowTable, State};
 
 /// The notifications that an applied command causes.
@@ -41,12 +45,14 @@ pub struct PendingTriggers {
     triggers: Triggers,
     on_full: Vec<EvalId>,
     allocs: Vec<(AllocId, ClientStatus)>,
+    /// Whether a host volume or a claim changed, which can make any node feasible.
+    volumes: bool,
 }
 
 impl PendingTriggers {
     /// Returns the final triggers, given the reply and the resulting state.
     pub fn settle(self, reply: &Reply, state: &State) -> Triggers {
-        let Self { mut triggers, on_full, allocs } = self;
+        let Self { mut triggers, on_full, allocs, volumes } = self;
         match reply {
             Reply::Refused(_) => return Triggers::default(),
             Reply::Plan(result) => {
@@ -56,6 +62,11 @@ impl PendingTriggers {
                 }
             }
             Reply::Done | Reply::Job { .. } | Reply::Variable(_) => {}
+        }
+        if volumes {
+            let ready = state.nodes().filter(|node| node.is_ready());
+            let classes: BTreeMap<_, _> = ready.map(|one| (&one.computed_class, &one.id)).collect();
+            triggers.gained.extend(classes.into_values().cloned());
         }
         for (id, status) in allocs {
             triggers.alloc(&id, status, state);
@@ -139,6 +150,11 @@ pub fn pending_triggers(intent: &Operation) -> PendingTriggers {
         Operation::UpsertDeployment(deployment) => triggers.deployments.push(deployment.id.clone()),
         Operation::PutRow { table: RowTable::SchedulerConfig, .. }
         | Operation::DeleteRow { table: RowTable::SchedulerConfig, .. } => triggers.settings = true,
+        Operation::PutRow { table: RowTable::Salts, key, .. }
+        | Operation::DeleteRow { table: RowTable::Salts, key } => {
+            pending.volumes =
+                key.starts_with(HostVolume::PREFIX) || key.starts_with(TaskGroupClaim::PREFIX);
+        }
         Operation::RotateRootKey { .. } => triggers.root_keys = true,
         Operation::Acl(AclChange::AddToken(token)) => {
             triggers.garbage = !token.expiration_time.is_never();
