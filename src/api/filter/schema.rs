@@ -57,6 +57,7 @@ const MAPS: &[&str] = &[
     "Links",
     "Meta",
     "NodesAvailable",
+    "Parameters",
     "Policy",
     "QueuedAllocations",
     "ResourcesExhausted",

@@ -6,7 +6,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use Capability::{AllocExec, AllocNodeExec, DeregisterJob, ListJobs, PurgeJob, ReadJob, SubmitJob};
-use NamespaceSource::{Alloc, Deployment, Eval, Job, Request, ScalingPolicy};
+use NamespaceSource::{Alloc, Deployment, Eval, Job, Request, ScalingPolicy, Volume};
 use axum::body::Bytes;
 use axum::http::Method;
 use serde::Deserialize;
@@ -34,6 +34,8 @@ pub(crate) enum NamespaceSource {
     Deployment,
     /// The job of the scaling policy in the path.
     ScalingPolicy,
+    /// The host volume in the request body, or else the query parameter.
+    Volume,
 }
 
 /// The permission that a route requires.
@@ -179,13 +181,20 @@ struct NameField {
 #[serde(rename_all = "PascalCase", default)]
 struct JobRequestFields {
     namespace: Option<String>,
-    job: Option<JobFields>,
+    job: Option<NamespaceField>,
 }
 
-/// The namespace field of a job.
+/// A request body that contains a host volume.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct JobFields {
+struct VolumeRequestFields {
+    volume: Option<NamespaceField>,
+}
+
+/// The namespace field of a job or volume.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct NamespaceField {
     namespace: Option<String>,
 }
 
@@ -200,6 +209,11 @@ fn namespace(
     let found = match source {
         Request => None,
         Job => return namespace_of_job(request),
+        Volume => {
+            let VolumeRequestFields { volume } =
+                body::decode_or_default(request.body).unwrap_or_default();
+            volume.and_then(|volume| volume.namespace).filter(|name| !name.is_empty())
+        }
         Alloc => state.alloc(&name.into()).map(|alloc| alloc.namespace.clone()),
         Eval => state.eval(&name.into()).map(|eval| eval.namespace.clone()),
         Deployment => state.deployment(&name.into()).map(|found| found.namespace.clone()),

@@ -6,7 +6,7 @@
 use super::route::{Route, routes};
 use crate::middleware::forward_target::Forwarding as To;
 use crate::middleware::permissions::NamespaceSource::{
-    Alloc, Deployment, Eval, Job, Request, ScalingPolicy,
+    Alloc, Deployment, Eval, Job, Request, ScalingPolicy, Volume,
 };
 use crate::middleware::permissions::Requirement::{
     Agent, Any, AnyInNamespace, Deregister, Exec, Filtered, Management, Node, NodePool, Open,
@@ -14,9 +14,10 @@ use crate::middleware::permissions::Requirement::{
 };
 use crate::v1::{
     acl, acl_tokens, agent, allocations, autopilot, client, client_fs, csi_plugins, csi_snapshots,
-    csi_volumes, deployments, evaluations, events, exec, images, job_dispatch, job_scale,
-    job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes,
-    operator, raft, search, services, snapshot, unimplemented, variables, volume_claims,
+    csi_volumes, deployments, evaluations, events, exec, host_volumes, images, job_dispatch,
+    job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces,
+    node_pools, nodes, operator, raft, search, services, snapshot, unimplemented, variables,
+    volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -326,9 +327,23 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => csi_plugins::read(r.cx, r.query, r.rest()?).await;
     Delete "plugin/csi/**", Management, To::State => csi_plugins::delete(r.cx, r.rest()?);
 
-    // CSI, which is not implemented.
-    Get "volumes", Filtered, To::State => unimplemented::empty_list(r.query);
-    Get "volumes/claims", Filtered, To::State => unimplemented::empty_list(r.query);
+    // Dynamic host volumes, and the list of both kinds.
+    Get "volumes", Filtered, To::State => host_volumes::list(r.cx, r.query).await;
+    Get "volumes/claims", Filtered, To::State => host_volumes::claims(r.cx, r.query).await;
+    Delete "volumes/claim/*", Any(Request, host_volumes::DELETE), To::State
+        => host_volumes::delete_claim(r.cx, r.query, r.id()).await;
+    Put "volume/host/create", Any(Volume, host_volumes::CREATE), To::State
+        => host_volumes::create(r.cx, r.query, r.body()).await;
+    Put "volume/host/register", Any(Volume, host_volumes::REGISTER), To::State
+        => host_volumes::register(r.cx, r.query, r.body()).await;
+    Get "volume/host/*/usage", Any(Request, host_volumes::READ), To::Leader
+        => host_volumes::usage(r.cx, r.query, r.id()).await;
+    Delete "volume/host/*/delete", Any(Request, host_volumes::DELETE), To::State
+        => host_volumes::delete(r.cx, r.query, r.id()).await;
+    Get "volume/host/*", Any(Request, host_volumes::READ), To::State
+        => host_volumes::read(r.cx, r.query, r.id()).await;
+    Delete "volume/host/*", Any(Request, host_volumes::DELETE), To::State
+        => host_volumes::delete(r.cx, r.query, r.id()).await;
     Get "volume/**", Any(Request, &[HostVolumeRead]), To::State
         => r.rest().map(|_| unimplemented::not_found("volume"));
 

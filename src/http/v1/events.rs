@@ -148,7 +148,12 @@ impl Subscriber {
             }
         }
         let namespace = event.namespace();
-        (namespace.is_empty() || self.query.includes_namespace(namespace))
-            && self.topics.iter().any(is_selected)
+        let is_visible = if event.topic() == "HostVolume" {
+            self.query.selects_namespace(namespace)
+                && self.query.allows(topic_permission(event.topic(), namespace))
+        } else {
+            namespace.is_empty() || self.query.includes_namespace(namespace)
+        };
+        is_visible && self.topics.iter().any(is_selected)
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod deployments;
 pub(crate) mod evaluations;
 pub(crate) mod events;
 pub(crate) mod exec;
+pub(crate) mod host_volumes;
 pub(crate) mod images;
 pub(crate) mod job_dispatch;
 pub(crate) mod job_ownership;

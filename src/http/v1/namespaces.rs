@@ -129,12 +129,16 @@ fn blockers(state: &State, name: &str, region: &str) -> Vec<String> {
     let allocs = allocs.find(|a| a.namespace == name && !a.is_terminal());
     let csi = state.csi_volumes().find(|volume| volume.namespace == name);
     let csi = csi.map(|_| format!("namespace \"{name}\" has CSI volumes in regions: [{region}]"));
+    let host = state.host_volumes(name).next();
+    let host =
+        host.map(|_| format!("namespace \"{name}\" has host volumes in regions: [{region}]"));
     let variables = state.variables_by_prefix(name, "").next();
     let variables =
         variables.map(|_| format!("namespace \"{name}\" has variables in regions: [{region}]"));
     jobs.into_iter()
         .chain(allocs.map(|_| message("allocations")))
         .chain(csi)
+        .chain(host)
         .chain(variables)
         .collect()
 }

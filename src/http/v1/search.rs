@@ -10,7 +10,7 @@ use stead_state::{State, Table};
 use stead_sys::error::ErrorKind;
 
 use super::crud::read_permission;
-use super::csi_volumes;
+use super::{csi_volumes, host_volumes};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -102,6 +102,7 @@ fn authorize_context(query: &Query, context: &str) -> Result<(), HttpError> {
     query.require(match context {
         "nodes" => Permission::Node(Level::Read),
         "plugins" => Permission::Plugin(Level::List),
+        "host_volumes" if query.allows(host_volumes::read_permission(query)) => return Ok(()),
         "volumes" if query.allows(csi_volumes::list_permission(query)) => return Ok(()),
         // These are authorized per match.
         "node_pools" | "namespaces" | "vars" => return Ok(()),
@@ -173,6 +174,10 @@ fn find(state: &State, query: &Query, context: &str, prefix: &str) -> Vec<String
             .collect(),
         "plugins" => state.csi_plugins().into_keys().filter(|id| id.starts_with(prefix)).collect(),
         "volumes" => csi_volumes::visible(state, query, prefix).into_iter().map(|v| v.id).collect(),
+        "host_volumes" => {
+            let ids = host_volumes::visible(state, query).map(|volume| volume.id);
+            ids.filter(|id| id.starts_with(prefix)).take(MAX_MATCHES + 1).collect()
+        }
         "namespaces" => rows(RowTable::Namespaces),
         "node_pools" => rows(RowTable::NodePools),
         _ => Vec::new(),
