@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use stead_model::task::is_built_in_driver;
-use stead_model::{Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup};
+use stead_model::volume::VolumeRequest;
+use stead_model::{Constraint, Job, JobType, NetworkResource, Node, Port, TaskGroup, host_volume};
 use stead_scheduler::NodeSet;
 use stead_scheduler::constraint::{self, ConstraintCache};
 use stead_scheduler::feasible::{Requirements, has_driver};
@@ -79,7 +80,7 @@ pub(super) fn usable_nodes<'a>(
         }
         drivers(&mut candidates);
         networks(&mut candidates, &mut cache);
-        volumes(&mut candidates);
+        volumes(&mut candidates, &job.namespace);
         for request in stead_scheduler::device::DeviceRequest::all(group) {
             candidates.require(
                 |node| request.is_feasible(node, &mut cache),
@@ -195,20 +196,18 @@ fn requirements_of(port: &Port) -> Requirements {
     Requirements::of(&Job::default(), &group, &NodeSet::default())
 }
 
-fn volumes(candidates: &mut Candidates<'_, '_>) {
-    let volumes = candidates.group.volumes.values();
-    for volume in
-        volumes.filter(|volume| volume.kind == "host" && !volume.sticky && !volume.per_alloc)
-    {
-        let name = volume.source.as_str();
+fn volumes(candidates: &mut Candidates<'_, '_>, namespace: &str) {
+    for volume in candidates.group.volumes.values().filter(|volume| volume.kind == "host") {
+        let name = host_volume::source_name(volume, 0);
+        let find = |node: &Node| {
+            host_volume::resolve(&node.host_volumes, namespace, &name).map(|(_, info)| info.clone())
+        };
+        let is_dynamic = |node: &Node| find(node).is_some_and(|found| !found.id.is_empty());
+        let before = candidates.nodes.clone();
         candidates.require(
-            |node| {
-                node.host_volumes
-                    .get(name)
-                    .is_some_and(|found| volume.read_only || !found.read_only)
-            },
+            |node| find(node).is_some_and(|found| volume.read_only || !found.read_only),
             |nodes| {
-                if nodes.iter().any(|node| node.host_volumes.contains_key(name)) {
+                if nodes.iter().any(|node| find(node).is_some()) {
                     return format!(
                         "host volume {name:?} is read-only on every node that it may use; hint: \
                          set `read_only = true` in the job's `volume` block"
@@ -217,9 +216,38 @@ fn volumes(candidates: &mut Candidates<'_, '_>) {
                 format!(
                     "host volume {name:?} is on no node that it may use; hint: create the \
                      directory, add `client {{ host_volume {name:?} {{ path = … }} }}` to the \
-                     agent's configuration and restart the agent"
+                     agent's configuration and restart the agent, or run `stead volume create`"
                 )
             },
         );
+        let is_static = candidates.nodes.iter().any(|node| find(node).is_some())
+            && !candidates.nodes.iter().any(|node| is_dynamic(node));
+        if is_static {
+            warn_about_static_volume(candidates, volume);
+        }
+        // The other instances may use other nodes.
+        if volume.per_alloc {
+            candidates.nodes = before;
+        }
+    }
+}
+
+/// Warns about the options that only a dynamic host volume has.
+fn warn_about_static_volume(candidates: &mut Candidates<'_, '_>, volume: &VolumeRequest) {
+    let source = &volume.source;
+    if volume.sticky {
+        candidates.warn(&format!(
+            "`sticky` needs a dynamic host volume, and {source:?} is static; hint: remove \
+             `sticky`, because a job stays with the data of a static volume anyway"
+        ));
+    }
+    let modes =
+        [("access_mode", &volume.access_mode), ("attachment_mode", &volume.attachment_mode)];
+    for (option, _) in modes.into_iter().filter(|(_, mode)| !mode.is_empty()) {
+        candidates.warnings.push(format!(
+            "group {:?}: a volume's `{option}` has no effect: {source:?} is a static host volume, \
+             which has no modes; hint: use `read_only`, or remove it",
+            candidates.group.name
+        ));
     }
 }

@@ -30,7 +30,6 @@ pub(super) fn warnings(job: &Job, warnings: &mut MultiError) {
     };
     report("job", &job.id, &of_job(job));
     for group in &job.task_groups {
-        report("group", &group.name, &of_group(group));
         for network in &group.networks {
             report("group", &group.name, &of_network(group, network));
         }
@@ -71,19 +70,6 @@ fn of_job(job: &Job) -> Vec<Row<'static>> {
         (!job.vault_namespace.is_empty(), "the Vault namespace", no_such_server),
         (is_everywhere && has_affinity, "`affinity`", everywhere),
         (is_everywhere && has_spread, "`spread`", everywhere),
-    ]
-}
-
-fn of_group(group: &TaskGroup) -> Vec<Row<'static>> {
-    let volumes = || group.volumes.values().filter(|volume| volume.kind == "host");
-    let static_volume = "host volumes have no modes; hint: use `read_only`, or remove it";
-    vec![
-        (volumes().any(|v| !v.access_mode.is_empty()), "a volume's `access_mode`", static_volume),
-        (
-            volumes().any(|volume| !volume.attachment_mode.is_empty()),
-            "a volume's `attachment_mode`",
-            static_volume,
-        ),
     ]
 }
 

@@ -177,11 +177,6 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
         "two ports with the same `to` (the containers of a group share one network namespace, \
          so only one can bind the port)",
     );
-    let volumes = || group.volumes.values();
-    flag_if(
-        volumes().any(|volume| volume.kind != "csi" && (volume.sticky || volume.per_alloc)),
-        "sticky or per_alloc of a host volume (no node will fit; remove the option)",
-    );
     let has_policy =
         |scaling: &ScalingPolicy| scaling.policy.as_ref().is_some_and(|policy| !policy.is_empty());
     flag_if(
