@@ -13,11 +13,37 @@ use stead_model::{
     Timestamp,
 };
 
-use super::records::Record;
+use super::event::{Change, Object};
+use super::key::RowKey;
+use super::records::{RECORD_TABLE, Record};
+use super::row::Row;
 use super::tables::State;
 
 impl Record for Volume {
     const PREFIX: &'static str = "csi-volume/";
+}
+
+/// Topic of the events of volumes, and the start of their types.
+pub(crate) const EVENT_TOPIC: &str = "CSIVolume";
+
+/// Returns Nomad's event type if `change` is that of a volume. All writes are the same command, so
+/// the type depends on whether the volume is in use.
+pub(crate) fn event_type(change: &Change) -> Option<&'static str> {
+    let (RowKey::Row(table, key), Object::Row(row)) = (&change.row, &change.object) else {
+        return None;
+    };
+    let kind = match (change.is_removed, row.value.get("Attachments")) {
+        (true, _) => "CSIVolumeDeregistered",
+        (false, Some(_)) => "CSIVolumeClaim",
+        (false, None) => "CSIVolumeRegistered",
+    };
+    (*table == RECORD_TABLE && key.starts_with(Volume::PREFIX)).then_some(kind)
+}
+
+/// Returns the volume of an event, without its plugin's health.
+pub(crate) fn event_payload(row: &Row) -> Value {
+    let volume = Volume::deserialize(&row.value).unwrap_or_default();
+    serde_json::to_value(volume.with_status(None)).unwrap_or_default()
 }
 
 impl State {

@@ -14,6 +14,7 @@ use stead_model::{
     ServiceRegistration, VariableMetadata,
 };
 
+use super::csi;
 use super::key::RowKey;
 use super::records::{RECORD_TABLE, Record as _};
 use super::row::Row;
@@ -109,6 +110,14 @@ pub struct StateEvent {
 impl StateEvent {
     /// Returns the event for a change, or `None` if such changes are not published.
     pub(crate) fn from_change(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
+        if let Some(kind) = csi::event_type(change) {
+            return Some(Self {
+                kind,
+                index,
+                object: change.object.clone(),
+                is_removed: change.is_removed,
+            });
+        }
         let is_volume = matches!(&change.row,
             RowKey::Row(table, key) if *table == RECORD_TABLE && key.starts_with(HostVolume::PREFIX));
         let is_published = match (&change.object, &change.row) {
@@ -144,6 +153,10 @@ impl StateEvent {
         matches!(self.kind, VOLUME_REGISTERED | VOLUME_DELETED)
     }
 
+    fn is_csi_volume(&self) -> bool {
+        self.kind.starts_with(csi::EVENT_TOPIC)
+    }
+
     /// Returns the event's topic.
     pub fn topic(&self) -> &'static str {
         match self.object {
@@ -158,6 +171,7 @@ impl StateEvent {
             Object::AclToken(_) => "ACLToken",
             Object::Variable(_) => "Variable",
             Object::Row(_) if self.is_host_volume() => "HostVolume",
+            Object::Row(_) if self.is_csi_volume() => csi::EVENT_TOPIC,
             Object::Row(_) | Object::None => "NodePool",
         }
     }
@@ -175,7 +189,7 @@ impl StateEvent {
             Object::AclRole(role) => &role.id,
             Object::AclToken(token) => &token.accessor_id,
             Object::Variable(variable) => &variable.metadata.key.path,
-            Object::Row(row) if self.is_host_volume() => field(row, "ID"),
+            Object::Row(row) if self.is_host_volume() || self.is_csi_volume() => field(row, "ID"),
             Object::Row(row) => field(row, "Name"),
             Object::None => "",
         }
@@ -190,7 +204,9 @@ impl StateEvent {
             Object::Deployment(deployment) => &deployment.namespace,
             Object::Service(service) => &service.namespace,
             Object::Variable(variable) => &variable.metadata.key.namespace,
-            Object::Row(row) if self.is_host_volume() => field(row, "Namespace"),
+            Object::Row(row) if self.is_host_volume() || self.is_csi_volume() => {
+                field(row, "Namespace")
+            }
             Object::Node(_)
             | Object::Row(_)
             | Object::AclPolicy(_)
@@ -210,7 +226,7 @@ impl StateEvent {
             Object::Service(service) => {
                 vec![service.job_id.clone(), service.service_name.clone()]
             }
-            Object::Row(row) if self.is_host_volume() => {
+            Object::Row(row) if self.is_host_volume() || self.is_csi_volume() => {
                 ["ID", "Name", "PluginID"].map(|name| field(row, name).to_owned()).into()
             }
             Object::Node(_)
@@ -253,6 +269,7 @@ impl StateEvent {
             Object::Variable(variable) => {
                 value(&VariableMetadata { lock: None, ..variable.metadata.clone() })
             }
+            Object::Row(row) if self.is_csi_volume() => csi::event_payload(row),
             Object::Row(row) => row.value.clone(),
             Object::None => Value::Null,
         };
@@ -265,7 +282,7 @@ impl StateEvent {
             index: self.index,
             payload: if matches!(self.object, Object::Variable(_)) {
                 json!({ "Metadata": row, "Deleted": self.is_removed })
-            } else if self.is_host_volume() {
+            } else if self.is_host_volume() || self.is_csi_volume() {
                 json!({ "Volume": row })
             } else {
                 json!({ self.topic(): row })

@@ -148,7 +148,7 @@ impl Subscriber {
             }
         }
         let namespace = event.namespace();
-        let is_visible = if event.topic() == "HostVolume" {
+        let is_visible = if matches!(event.topic(), "HostVolume" | "CSIVolume") {
             self.query.selects_namespace(namespace)
                 && self.query.allows(topic_permission(event.topic(), namespace))
         } else {

@@ -9,6 +9,7 @@ use stead_server::{PutCsiVolume, Server, ServerConfig, ServerError};
 use stead_state::{RowTable, State};
 
 use super::provider::{Lab, data, plugin_node, spec};
+use crate::server::harness::TIMEOUT;
 
 /// The rows of a snapshot, its manifest, and the key that opens it.
 struct Backup(Vec<StoredRow>, Manifest, String);
@@ -139,5 +140,30 @@ async fn another_namespace_cannot_reach_a_volume_by_its_name_or_external_id() {
     assert_eq!(lab.provider().count("ValidateVolume"), 1);
     let deleted = lab.server.delete_csi_volume("team", "data", Secrets::default()).await;
     assert!(deleted.unwrap_err().to_string().contains("another volume is registered"));
+    lab.shutdown().await;
+}
+
+#[tokio::test]
+async fn changes_are_published_as_events_without_secrets() {
+    let lab = Lab::new().await;
+    let mut events = lab.server.watch().subscribe(Some(0));
+    lab.run("db").await;
+    lab.stop("db").await;
+    lab.until_released().await;
+    lab.server.deregister_csi_volume("default", "data", false).await.unwrap();
+    let mut kinds = Vec::new();
+    while kinds.last() != Some(&"CSIVolumeDeregistered") {
+        let batch = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap();
+        for event in batch.events.iter().filter(|event| event.topic() == "CSIVolume") {
+            assert_eq!((event.namespace(), event.key()), ("default", "data"));
+            let payload = event.to_model().payload["Volume"].to_string();
+            assert!(payload.contains("ext-data"), "{payload}");
+            assert!(
+                !["hunter2", "swordfish", "/dev/sdb"].iter().any(|text| payload.contains(text))
+            );
+            kinds.push(event.kind);
+        }
+    }
+    assert_eq!(kinds[..2], ["CSIVolumeRegistered", "CSIVolumeClaim"]);
     lab.shutdown().await;
 }
