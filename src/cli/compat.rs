@@ -13,7 +13,7 @@ struct IgnoredFlags {
     valued: &'static [&'static str],
 }
 
-const IGNORED_FLAGS: [IgnoredFlags; 6] = [
+const IGNORED_FLAGS: [IgnoredFlags; 7] = [
     IgnoredFlags {
         commands: &["agent"],
         switches: &["log-include-location", "rejoin"],
@@ -61,6 +61,11 @@ const IGNORED_FLAGS: [IgnoredFlags; 6] = [
         switches: &["verbose"],
         valued: &["backoff", "max-retry"],
     },
+    IgnoredFlags {
+        commands: &["volume create", "volume register"],
+        switches: &["policy-override"],
+        valued: &[],
+    },
 ];
 
 /// Nomad's legacy hyphenated commands, which predate subcommands.
@@ -75,7 +80,7 @@ const LEGACY_COMMANDS: [&str; 7] = [
 ];
 
 /// Nomad commands that stead does not implement.
-const UNIMPLEMENTED_COMMANDS: [&str; 20] = [
+const UNIMPLEMENTED_COMMANDS: [&str; 17] = [
     "action",
     "auth-method",
     "binding-rule",
@@ -90,12 +95,9 @@ const UNIMPLEMENTED_COMMANDS: [&str; 20] = [
     "login",
     "metrics",
     "pause",
-    "plugin",
     "quota",
-    "scaling",
     "sentinel",
     "ui",
-    "volume",
 ];
 
 /// Returns the unknown subcommand in `error` if it is an unimplemented Nomad command.
@@ -181,7 +183,7 @@ pub(super) fn ignored_flags_in(matches: &ArgMatches) -> Vec<&'static str> {
 
 /// Error prefixes and statuses for which the recorded Nomad CLI prints
 /// `Unexpected response code: <status> (<message>)`. Scripts may match on that text.
-const STATUS_CODE_ERRORS: [(&str, &[u16]); 25] = [
+const STATUS_CODE_ERRORS: [(&str, &[u16]); 26] = [
     ("Error bootstrapping", &[400]),
     ("Error creating ACL role", &[400]),
     ("Error creating token", &[400]),
@@ -190,6 +192,7 @@ const STATUS_CODE_ERRORS: [(&str, &[u16]); 25] = [
     ("Error deleting namespace", &[500]),
     ("Error deleting node pool", &[500]),
     ("Error deleting service registration", &[500]),
+    ("Error deleting volume", &[500]),
     ("Error during plan", &[500]),
     ("Error failing deployment", &[500]),
     ("Error fetching info on ACL policy", &[404]),
@@ -254,7 +257,7 @@ mod tests {
     #[test]
     fn unimplemented_nomad_commands_are_recognized() {
         let error = |text| Cli::command().try_get_matches_from(words(text)).unwrap_err();
-        assert_eq!(unimplemented_command(&error("stead volume status")), Some("volume"));
+        assert_eq!(unimplemented_command(&error("stead quota list")), Some("quota"));
         assert_eq!(unimplemented_command(&error("stead operator debug")), Some("debug"));
         assert_eq!(unimplemented_command(&error("stead nonsense")), None);
     }

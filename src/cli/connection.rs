@@ -91,6 +91,11 @@ impl Connection {
         self.namespace.clone().or_else(|| env("NAMESPACE"))
     }
 
+    /// Returns these flags with another namespace.
+    pub(super) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { namespace: Some(namespace.to_owned()), ..self.clone() }
+    }
+
     /// Returns the region from the flag or the environment.
     pub(super) fn region(&self) -> Option<String> {
         self.region.clone().or_else(|| env("REGION"))

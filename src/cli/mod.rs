@@ -37,12 +37,14 @@ mod node;
 mod operator;
 mod output;
 mod output_format;
+mod plugin;
 mod port_access;
 #[cfg(test)]
 mod reference;
 mod request;
 mod resolve;
 mod response;
+mod scaling;
 mod server;
 mod service;
 mod setup;
@@ -53,6 +55,7 @@ mod tls;
 mod tls_info;
 mod usage;
 mod var;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -117,6 +120,12 @@ enum Command {
     /// Administer the cluster: Raft, snapshots, keys and scheduler
     #[command(subcommand)]
     Operator(operator::Command),
+    /// Inspect CSI plugins
+    #[command(subcommand)]
+    Plugin(plugin::Command),
+    /// Inspect scaling policies
+    #[command(subcommand)]
+    Scaling(scaling::Command),
     /// Inspect and manage servers
     #[command(subcommand)]
     Server(server::Command),
@@ -136,6 +145,9 @@ enum Command {
     Var(var::Command),
     /// Print the version
     Version,
+    /// Manage dynamic host volumes and CSI volumes
+    #[command(subcommand)]
+    Volume(volume::Command),
 
     // Nomad's top-level aliases.
     /// Alias of `job run`
@@ -317,11 +329,16 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Namespace(command) => namespace::run(command, connection).await,
         Command::Node(command) => node::run(command, connection).await,
         Command::Operator(command) => operator::run(command, connection).await,
+        Command::Plugin(plugin::Command::Status(args)) => {
+            plugin::status(args, &connection.client()).await
+        }
+        Command::Scaling(command) => scaling::run(command, &connection.client()).await,
         Command::Server(command) => server::run(command, connection).await,
         Command::Service(command) => service::run(command, connection).await,
         Command::System(command) => system::run(command, connection).await,
         Command::Status(args) => status::run(args, connection).await,
         Command::Var(command) => var::run(command, connection).await,
+        Command::Volume(command) => volume::run(command, connection).await,
         Command::Run(args) => job::run::run(args, connection).await,
         Command::Plan(args) => job::plan::run(args, connection).await,
         Command::Stop(args) => job::stop::run(args, connection).await,

@@ -1,6 +1,8 @@
 //! The top-level `status` command, which searches for an ID and delegates to the matching `status`
 //! subcommand.
 
+use std::collections::BTreeMap;
+
 use serde_json::json;
 
 use super::connection::Connection;
@@ -8,11 +10,13 @@ use super::exit::{Failure, Outcome};
 use super::output_format::OutputFormat;
 use super::request::{decode, put};
 use super::response::SearchResult;
-use super::{alloc, eval, job, node};
+use super::volume::{self, Kind};
+use super::{alloc, eval, job, node, plugin};
 
 /// List jobs, or show any object by ID or ID prefix
 ///
-/// The ID may belong to a job, allocation, evaluation, deployment or node.
+/// The ID may belong to a job, allocation, evaluation, deployment, node, volume or plugin. A host
+/// volume is also found by its name.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// ID or ID prefix; omit it to list jobs
@@ -32,15 +36,21 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let response =
         put(&connection.client(), "/v1/search", &[], &body, "Error querying search").await?;
     let SearchResult { matches } = decode(response)?;
-    let exact_job = matches.get("jobs").is_some_and(|jobs| jobs.contains(&id));
-    let contexts: Vec<&str> = ["jobs", "allocs", "nodes", "evals", "deployment"]
-        .into_iter()
-        .filter(|context| matches.get(*context).is_some_and(|ids| !ids.is_empty()))
-        .collect();
     let verbose = args.verbose;
-    match contexts.as_slice() {
-        [] => Err(Failure::new(format!("Unable to resolve ID: \"{id}\""))),
-        _ if exact_job => show_job(id, verbose, connection).await,
+    let client = connection.client();
+    let show_volume =
+        |id, kind| volume::status::run(volume::status::Args::new(id, kind, verbose), &client);
+    match contexts(&matches, &id).as_slice() {
+        [] => {
+            let volumes = volume::resolve::list(&client, Kind::Host).await.unwrap_or_default();
+            if volumes.iter().any(|volume| volume.name == id) {
+                return show_volume(id, Kind::Host).await;
+            }
+            Err(Failure::new(format!("Unable to resolve ID: \"{id}\"")))
+        }
+        ["volumes"] => show_volume(id, Kind::Csi).await,
+        ["host_volumes"] => show_volume(id, Kind::Host).await,
+        ["plugins"] => plugin::status(plugin::Args::new(id, verbose), &client).await,
         ["jobs"] => show_job(id, verbose, connection).await,
         ["allocs"] => {
             let args = alloc::status::Args {
@@ -75,6 +85,17 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
              hint: use a longer prefix, or a specific command such as `stead alloc status {id}`",
             several.join(", ")
         ))),
+    }
+}
+
+/// Returns the search contexts that match `id`. An exact match wins, and a job's before any other.
+fn contexts(matches: &BTreeMap<String, Vec<String>>, id: &str) -> Vec<&'static str> {
+    const CONTEXTS: [&str; 8] =
+        ["jobs", "allocs", "nodes", "evals", "deployment", "volumes", "host_volumes", "plugins"];
+    let ids = |context: &str| matches.get(context).map(Vec::as_slice).unwrap_or_default();
+    match CONTEXTS.into_iter().find(|context| ids(context).iter().any(|found| found == id)) {
+        Some(exact) => vec![exact],
+        None => CONTEXTS.into_iter().filter(|context| !ids(context).is_empty()).collect(),
     }
 }
 

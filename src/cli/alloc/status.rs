@@ -76,6 +76,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     for (name, state) in &alloc.task_states {
         let used = stats.tasks.remove(name).unwrap_or_default().resource_usage;
         output::line(format!("\n{}", task(&alloc, name, state, &used)));
+        for text in crate::cli::volume::mounts::of_task(&job, &alloc, name) {
+            output::line(format!("\n{text}"));
+        }
         let devices = &assigned[name]["Devices"];
         if let Some(text) = crate::cli::devices::of_task(devices, &used.device_stats, args.stats) {
             output::line(format!("\n{text}"));

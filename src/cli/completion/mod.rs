@@ -4,6 +4,8 @@
 //! nested three deep. So the scripts here pass the command line to the binary, which translates
 //! between `-flag` and `--flag` around `clap_complete`'s engine. File names are left to the shell.
 
+mod ids;
+
 use std::ffi::OsString;
 
 use clap::{Arg, Command, ValueHint};
@@ -17,8 +19,8 @@ pub(super) const CALLBACK: &str = "__complete";
 
 /// Print a shell completion script
 ///
-/// The script completes commands, flags and flag values. The Debian package installs it for all
-/// three shells. Otherwise, add the matching line to the shell's startup file:
+/// The script completes commands, flags, flag values, volumes and plugins. The Debian package
+/// installs it for all three shells. Otherwise, add the matching line to the shell's startup file:
 ///
 ///   source <(stead completion bash)    # ~/.bashrc
 ///
@@ -52,7 +54,15 @@ pub(super) fn run(args: &Args) -> Outcome {
 
 /// Prints the completions of the last of `words`, one `value<TAB>description` per line.
 pub(super) fn print_candidates(program: Command, words: &[String]) {
-    for (value, description) in candidates(program, words) {
+    let mut found = candidates(program.clone(), words);
+    if let Some((current, before)) = words.split_last()
+        && found.is_empty()
+        && !current.starts_with('-')
+    {
+        let before = preceding_args(&program, before);
+        found = ids::candidates(program, &before, current);
+    }
+    for (value, description) in found {
         output::line(format!("{value}\t{description}"));
     }
 }

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 use stead_api::duration;
 use stead_model::Nanos;
+use stead_model::csi::VolumeStub;
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -13,6 +14,7 @@ use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed, get, try_get};
 use crate::cli::response::{AgentSelf, AllocStats, Allocation, HostStats, Node, NodeStub};
+use crate::cli::volume::mounts;
 use crate::cli::{namespace, resolve};
 
 /// List nodes, or show the status of one node
@@ -77,7 +79,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let node: Node = decode(json)?;
     let stats: Option<HostStats> =
         try_get(&client, "/v1/client/stats", &[("node_id", &node.id)]).await;
-    output::line(detail(&node, stats.as_ref(), &args));
+    let attached = mounts::attached(&client, &node).await;
+    output::line(detail(&node, stats.as_ref(), &attached, &args));
     let allocs = allocations(&client, &node.id).await?;
     if !args.short {
         output::line(format!("\n{}", events(&node, args.verbose)));
@@ -183,7 +186,7 @@ async fn list_row(client: &Client, node: &NodeStub, args: &Args) -> Result<Vec<S
     Ok(cells)
 }
 
-fn detail(node: &Node, stats: Option<&HostStats>, args: &Args) -> String {
+fn detail(node: &Node, stats: Option<&HostStats>, attached: &[VolumeStub], args: &Args) -> String {
     let names =
         |items: &Map<String, Value>| or_none(&items.keys().cloned().collect::<Vec<_>>().join(","));
     let mut rows = vec![
@@ -215,7 +218,8 @@ fn detail(node: &Node, stats: Option<&HostStats>, args: &Args) -> String {
                 format::time(driver.update_time.0),
             ]
         }));
-        return format!("{}\n\nDrivers\n{}", pairs(&rows), table(&drivers));
+        let volumes = mounts::of_node(node, attached);
+        return format!("{}{volumes}\n\nDrivers\n{}", pairs(&rows), table(&drivers));
     }
     let healthy: Vec<&str> = node
         .drivers
@@ -225,6 +229,8 @@ fn detail(node: &Node, stats: Option<&HostStats>, args: &Args) -> String {
         .collect();
     rows.push(("Host Volumes", names(&node.host_volumes)));
     rows.push(("Host Networks", names(&node.host_networks)));
+    let volumes: Vec<&str> = attached.iter().map(|volume| volume.id.as_str()).collect();
+    rows.push(("CSI Volumes", or_none(&volumes.join(","))));
     rows.push((if args.short { "Drivers" } else { "Driver Status" }, healthy.join(",")));
     pairs(&rows)
 }

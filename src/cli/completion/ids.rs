@@ -1,0 +1,119 @@
+//! Completes the IDs of volumes and plugins, which the agent has to list.
+
+use std::time::Duration;
+
+use clap::{ArgMatches, Command, FromArgMatches as _};
+
+use crate::cli::client::Client;
+use crate::cli::connection::Connection;
+use crate::cli::plugin;
+use crate::cli::volume::{Kind, resolve};
+
+/// Time for which a key press waits for the agent.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Stands for the word at the cursor. No real argument contains a NUL.
+const CURSOR: &str = "\0";
+
+/// The objects that an argument names.
+#[derive(Debug, PartialEq, Eq)]
+enum Subject {
+    Volumes(Vec<Kind>),
+    Plugins,
+}
+
+/// Returns the completions of `current`, which follows `before` (program name first). Any error
+/// gives none.
+pub(super) fn candidates(
+    program: Command,
+    before: &[String],
+    current: &str,
+) -> Vec<(String, String)> {
+    let Some((subject, connection)) = subject(program, before) else { return Vec::new() };
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+        return Vec::new();
+    };
+    let listed = runtime.block_on(async {
+        tokio::time::timeout(TIMEOUT, list(&connection.client(), subject)).await
+    });
+    // The shell inserts a candidate without quotes, and other users choose the names.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.[]".contains(c);
+    let mut found = listed.unwrap_or_default();
+    found.retain(|(value, _)| value.starts_with(current) && value.chars().all(is_plain));
+    found.sort();
+    found.dedup();
+    found
+}
+
+fn subject(program: Command, before: &[String]) -> Option<(Subject, Connection)> {
+    let args = before.iter().map(String::as_str).chain([CURSOR]);
+    let matches = program.ignore_errors(true).try_get_matches_from(args).ok()?;
+    let (group, mut leaf) = matches.subcommand()?;
+    let mut name = group;
+    while let Some(inner) = leaf.subcommand() {
+        (name, leaf) = inner;
+    }
+    let subject = match (group, name) {
+        ("volume" | "plugin", _) if is_at_cursor(leaf, "plugin") => Subject::Plugins,
+        ("volume", "create" | "register") if is_at_cursor(leaf, "id") => {
+            Subject::Volumes(vec![Kind::Host])
+        }
+        ("volume", "status" | "delete") if is_at_cursor(leaf, "volume") => {
+            let kind = leaf.try_get_one::<Kind>("kind").ok().flatten();
+            Subject::Volumes(kind.map_or_else(|| vec![Kind::Host, Kind::Csi], |kind| vec![*kind]))
+        }
+        ("volume", _) if is_at_cursor(leaf, "volume") => Subject::Volumes(vec![Kind::Csi]),
+        _ => return None,
+    };
+    Some((subject, Connection::from_arg_matches(leaf).ok()?))
+}
+
+fn is_at_cursor(matches: &ArgMatches, id: &str) -> bool {
+    matches.try_get_one::<String>(id).ok().flatten().is_some_and(|value| value == CURSOR)
+}
+
+async fn list(client: &Client, subject: Subject) -> Vec<(String, String)> {
+    let Subject::Volumes(kinds) = subject else {
+        let plugins = plugin::list(client).await.unwrap_or_default().into_iter();
+        return plugins.map(|plugin| (plugin.id, "CSI plugin".to_owned())).collect();
+    };
+    let mut found = Vec::new();
+    for kind in kinds {
+        for volume in resolve::list(client, kind).await.unwrap_or_default() {
+            if kind == Kind::Host {
+                found.push((volume.name, "Host volume".to_owned()));
+                found.push((volume.id, "Host volume ID".to_owned()));
+            } else {
+                found.push((volume.id, "CSI volume".to_owned()));
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_arguments_that_name_a_volume_or_plugin_query_the_agent() {
+        let volumes = |kinds: &[Kind]| Some(Subject::Volumes(kinds.to_vec()));
+        for (line, expected) in [
+            ("volume status", volumes(&[Kind::Host, Kind::Csi])),
+            ("volume delete --type host --yes", volumes(&[Kind::Host])),
+            ("volume create --id", volumes(&[Kind::Host])),
+            ("volume detach", volumes(&[Kind::Csi])),
+            ("volume snapshot create", volumes(&[Kind::Csi])),
+            ("volume snapshot list --plugin", Some(Subject::Plugins)),
+            ("--namespace prod plugin status", Some(Subject::Plugins)),
+            ("volume detach data", None),
+            ("volume status --node", None),
+            ("volume create", None),
+            ("job status", None),
+        ] {
+            let words: Vec<String> = format!("stead {line}").split(' ').map(Into::into).collect();
+            let found = subject(crate::cli::program(), &words).map(|(subject, _)| subject);
+            assert_eq!(found, expected, "{line}");
+        }
+    }
+}

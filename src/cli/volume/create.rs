@@ -1,0 +1,194 @@
+//! The `volume create` and `volume register` commands.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use stead_jobspec::{MISSING_VOLUME_TYPE, Source, VolumeSpec, VolumeType};
+use stead_model::csi::Volume;
+use stead_model::host_volume::{HostVolume, VolumeState};
+use stead_sys::clock;
+
+use super::Kind;
+use super::resolve::{self, Prefix, VolumeRef};
+use crate::cli::client::{Client, escape};
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::request::{decode, put, watch};
+use crate::cli::{format, input, output};
+
+/// Time that a node has to list a volume that it has created.
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Create a volume with its plugin, or update it
+///
+/// To grow a volume, raise its capacity in the specification and repeat the command, for a host
+/// volume with -id.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct CreateArgs {
+    #[command(flatten)]
+    spec: SpecArgs,
+    /// Return without waiting until a host volume is ready
+    #[arg(long)]
+    detach: bool,
+    /// Show full IDs
+    #[arg(long)]
+    verbose: bool,
+}
+
+/// Register existing storage as a volume, or update it
+///
+/// A host volume needs `node_id` and `host_path` in its specification, and a CSI volume
+/// `external_id`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct RegisterArgs {
+    #[command(flatten)]
+    spec: SpecArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct SpecArgs {
+    /// Volume specification in HCL or JSON; `-` reads stdin
+    #[arg(value_name = "input")]
+    file: String,
+    /// Host volume to update, given by ID, short ID or name
+    #[arg(long)]
+    id: Option<String>,
+}
+
+pub(super) async fn create(args: CreateArgs, connection: &Connection) -> Outcome {
+    const CONTEXT: &str = "Error creating volume";
+    let (client, spec) = prepare(&args.spec, connection).await?;
+    if spec.kind == VolumeType::Csi {
+        let created = put_csi(&client, &spec, "/create", CONTEXT).await?;
+        for Volume { external_id, id, .. } in decode::<Vec<Volume>>(created["Volumes"].clone())? {
+            output::line(format!("Created external volume {external_id} with ID {id}"));
+        }
+        return Ok(0);
+    }
+    let volume = put_host(&client, &spec, "create", CONTEXT).await?;
+    let created = format!("Created host volume {} with ID {}", volume.name, volume.id);
+    if args.detach || volume.state == VolumeState::Ready {
+        output::line(created);
+        return Ok(0);
+    }
+    let progress = |text: String| {
+        output::line(format!("==> {}: {text}", format::time(clock::unix_nanos())));
+    };
+    output::line(format!("==> {created}"));
+    progress(format!("Monitoring volume \"{}\"...", format::id(&volume.id, args.verbose)));
+    let ready = tokio::time::timeout(READY_TIMEOUT, wait_until_ready(&client, &volume)).await;
+    ready.map_err(|_| {
+        let node = volume.node_id.short();
+        Failure::new(format!("Volume \"{}\" was created, but is not ready", volume.name))
+            .hint(format!("its node has not listed it; see `stead node status {node}`"))
+    })??;
+    progress(format!("Volume \"{}\" ready", volume.name));
+    Ok(0)
+}
+
+pub(super) async fn register(args: RegisterArgs, connection: &Connection) -> Outcome {
+    const CONTEXT: &str = "Error registering volume";
+    let (client, spec) = prepare(&args.spec, connection).await?;
+    if spec.kind == VolumeType::Csi {
+        put_csi(&client, &spec, "", CONTEXT).await?;
+        output::line(format!("Volume \"{}\" registered", text(&spec, "ID")));
+    } else {
+        let volume = put_host(&client, &spec, "register", CONTEXT).await?;
+        output::line(format!("Registered host volume {} with ID {}", volume.name, volume.id));
+    }
+    Ok(0)
+}
+
+fn text<'a>(spec: &'a VolumeSpec, field: &str) -> &'a str {
+    spec.volume[field].as_str().unwrap_or_default()
+}
+
+/// Reads the specification and applies `-id`. Returns a client for the volume's namespace: as in
+/// Nomad, the one in the file wins over the flag.
+async fn prepare(
+    args: &SpecArgs,
+    connection: &Connection,
+) -> Result<(Client, VolumeSpec), Failure> {
+    let mut spec = read(&args.file)?;
+    if spec.volume["Secrets"].as_object().is_some_and(|secrets| !secrets.is_empty()) {
+        connection.warn_if_unencrypted("the volume's secret");
+    }
+    let client = match text(&spec, "Namespace") {
+        "" => connection.client(),
+        namespace => connection.in_namespace(namespace).client(),
+    };
+    if let Some(word) = &args.id {
+        if spec.kind == VolumeType::Csi {
+            return Err(Failure::new("-id can only be used with a host volume")
+                .hint("a CSI volume is identified by `id` in its specification"));
+        }
+        let existing = resolve::volume(&client, Some(Kind::Host), word, Prefix::ShortId).await?;
+        spec.volume["ID"] = existing.id.into();
+    }
+    Ok((client, spec))
+}
+
+fn read(path: &str) -> Result<VolumeSpec, Failure> {
+    let bytes = input::bytes(path)
+        .map_err(|error| Failure::with_context(&format!("Error reading {path}"), &error))?;
+    let source = Source::new(if path == "-" { "<stdin>" } else { path }, bytes);
+    let spec = stead_jobspec::parse_volume(&source).map_err(|error| {
+        if error.diagnostics.first().is_some_and(|first| first.summary == MISSING_VOLUME_TYPE) {
+            // Nomad's text.
+            return Failure::new("Error unknown volume type: ")
+                .hint(format!("add `type = \"host\"` or `type = \"csi\"` to {}", source.name));
+        }
+        let diagnostics = stead_jobspec::format_error(&error);
+        Failure::new(format!("Error parsing {}:\n{}", source.name, diagnostics.trim_end()))
+    })?;
+    // Without the source lines, which may hold secrets.
+    for warning in &spec.warnings {
+        output::note(format!("warning: {warning}"));
+    }
+    Ok(spec)
+}
+
+async fn put_csi(
+    client: &Client,
+    spec: &VolumeSpec,
+    suffix: &str,
+    context: &str,
+) -> Result<Value, Failure> {
+    if text(spec, "ID").is_empty() {
+        return Err(Failure::new(format!("{context}: `id` is empty")));
+    }
+    let path = format!("/v1/volume/csi/{}{suffix}", escape(text(spec, "ID")));
+    let response = put(client, &path, &[], &json!({ "Volumes": [spec.volume] }), context).await?;
+    print_warnings(&response);
+    Ok(response)
+}
+
+async fn put_host(
+    client: &Client,
+    spec: &VolumeSpec,
+    action: &str,
+    context: &str,
+) -> Result<HostVolume, Failure> {
+    let path = format!("/v1/volume/host/{action}");
+    let response = put(client, &path, &[], &json!({ "Volume": spec.volume }), context).await?;
+    print_warnings(&response);
+    decode(response["Volume"].clone())
+}
+
+fn print_warnings(response: &Value) {
+    if let Some(warnings) = response["Warnings"].as_str().filter(|text| !text.is_empty()) {
+        output::note(format!("Volume Warnings:\n{warnings}\n"));
+    }
+}
+
+async fn wait_until_ready(client: &Client, created: &HostVolume) -> Result<(), Failure> {
+    let (volume, mut index) = (VolumeRef::from(&created.stub()), 0);
+    let (path, query) = (volume.path(""), volume.query());
+    loop {
+        let current: HostVolume =
+            watch(client, &path, &query, &mut index, "Error querying volume").await?;
+        if current.state == VolumeState::Ready {
+            return Ok(());
+        }
+    }
+}

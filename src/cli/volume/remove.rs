@@ -1,0 +1,177 @@
+//! The `volume delete`, `volume deregister` and `volume detach` commands.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+
+use http::Method;
+use stead_model::csi::Volume;
+use stead_model::host_volume::HOLDS_DATA;
+
+use super::resolve::{self, Prefix, VolumeRef};
+use super::{Kind, client_with_secrets};
+use crate::cli::client::{Client, ClientError, Query};
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::output;
+use crate::cli::request::{failed, get};
+
+const DELETE_CONTEXT: &str = "Error deleting volume";
+
+/// Delete a volume and its data
+///
+/// A host volume that holds data needs a confirmation. The content of a CSI volume is unknown, so
+/// the command always asks on a terminal, and never in a script. The directory of a host volume
+/// that was registered without a plugin is kept.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct DeleteArgs {
+    /// Volume ID or name, or the short ID of a host volume
+    volume: String,
+    /// Type of the volume [default: either]
+    #[arg(long = "type", value_name = "TYPE")]
+    kind: Option<Kind>,
+    /// Remove a host volume from the cluster even if its node is gone
+    #[arg(long)]
+    force: bool,
+    /// Secret for the CSI plugin; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    secret: Vec<String>,
+    /// Delete the data without a confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Remove a CSI volume from the cluster, and keep its data at the provider
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct DeregisterArgs {
+    /// Volume ID or name
+    volume: String,
+    /// Drop the claims of stopped allocations without detaching the volume
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for a confirmation of -force
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Detach a CSI volume from a node whose allocations no longer use it
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct DetachArgs {
+    /// Volume ID, ID prefix or name
+    volume: String,
+    /// Node ID or ID prefix
+    node: String,
+}
+
+async fn send_delete(
+    client: &Client,
+    volume: &VolumeRef,
+    suffix: &str,
+    query: &Query<'_>,
+) -> Result<(), ClientError> {
+    let query = [query, volume.query().as_slice()].concat();
+    client.send(Method::DELETE, &volume.path(suffix), &query, None).await.map(drop)
+}
+
+fn flag(is_set: bool) -> &'static str {
+    if is_set { "true" } else { "false" }
+}
+
+pub(super) async fn delete(args: DeleteArgs, connection: &Connection) -> Outcome {
+    let client = client_with_secrets(connection, &args.secret)?;
+    let found = resolve::volume(&client, args.kind, &args.volume, Prefix::ShortId).await;
+    let volume = match found {
+        // A token may be authorized to delete host volumes, but not to list them.
+        Err(_) if args.kind == Some(Kind::Host) && uuid::Uuid::try_parse(&args.volume).is_ok() => {
+            VolumeRef {
+                kind: Kind::Host,
+                namespace: connection.namespace().unwrap_or_else(|| "default".to_owned()),
+                id: args.volume.clone(),
+                name: args.volume.clone(),
+                node_id: String::new(),
+            }
+        }
+        found => found?,
+    };
+    let is_deleted = match volume.kind {
+        Kind::Host => delete_host(&client, &volume, &args).await?,
+        Kind::Csi => delete_csi(&client, &volume, &args).await?,
+    };
+    if !is_deleted {
+        return Err(Failure::new("The volume was not deleted"));
+    }
+    output::line(format!("Successfully deleted volume \"{}\"!", volume.id));
+    Ok(0)
+}
+
+/// Returns false if the user declines. The node checks for data as part of the deletion, so a file
+/// that is written in between is not lost without a confirmation.
+async fn delete_host(
+    client: &Client,
+    volume: &VolumeRef,
+    args: &DeleteArgs,
+) -> Result<bool, Failure> {
+    let force = ("force", flag(args.force));
+    let mut result = send_delete(client, volume, "", &[force, ("if_empty", flag(!args.yes))]).await;
+    if let Err(ClientError::Status { status: 409, body, .. }) = &result
+        && let Some(details) = body.strip_prefix(HOLDS_DATA)
+    {
+        let details = details.split("; hint").next().unwrap_or_default();
+        let name = &volume.name;
+        let prompt = format!("Volume \"{name}\" holds data{details}. Delete it permanently? [y/N]");
+        if !output::confirm(&prompt)? {
+            return Ok(false);
+        }
+        result = send_delete(client, volume, "", &[force]).await;
+    }
+    result.map(|()| true).map_err(failed(DELETE_CONTEXT))
+}
+
+/// Returns false if the user declines.
+async fn delete_csi(
+    client: &Client,
+    volume: &VolumeRef,
+    args: &DeleteArgs,
+) -> Result<bool, Failure> {
+    let id = &volume.id;
+    if args.force {
+        return Err(Failure::new("-force can only be used with a host volume")
+            .hint(format!("`stead volume deregister -force {id}` drops a CSI volume's claims")));
+    }
+    let prompt = format!("Delete volume \"{id}\" and its data at the provider permanently? [y/N]");
+    if !args.yes && std::io::stdin().is_terminal() && !output::confirm(&prompt)? {
+        return Ok(false);
+    }
+    send_delete(client, volume, "/delete", &[]).await.map(|()| true).map_err(failed(DELETE_CONTEXT))
+}
+
+pub(super) async fn deregister(args: DeregisterArgs, client: &Client) -> Outcome {
+    let volume = resolve::volume(client, Some(Kind::Csi), &args.volume, Prefix::ShortId).await?;
+    let id = &volume.id;
+    let prompt = format!("Are you sure you want to force deregister volume \"{id}\"? [y/N]");
+    if args.force && !args.yes && !output::confirm(&prompt)? {
+        output::line("Cancelling volume deregister");
+        return Ok(0);
+    }
+    let sent = send_delete(client, &volume, "", &[("force", flag(args.force))]).await;
+    sent.map_err(failed("Error deregistering volume"))?;
+    output::line(format!("Successfully deregistered volume \"{id}\"!"));
+    Ok(0)
+}
+
+pub(super) async fn detach(args: DetachArgs, client: &Client) -> Outcome {
+    const CONTEXT: &str = "Error detaching volume";
+    let volume = resolve::volume(client, Some(Kind::Csi), &args.volume, Prefix::Any).await?;
+    // The volume's own records also name nodes that have been garbage-collected.
+    let Volume { claims, attachments, .. } =
+        get(client, &volume.path(""), &volume.query(), CONTEXT).await?;
+    let nodes = claims.values().map(|claim| &claim.node_id).chain(attachments.keys());
+    let matching: BTreeSet<_> = nodes.filter(|id| id.as_str().starts_with(&args.node)).collect();
+    let node = match matching.first() {
+        Some(only) if matching.len() == 1 && !args.node.is_empty() => only.to_string(),
+        _ if uuid::Uuid::try_parse(&args.node).is_ok() => args.node,
+        _ => crate::cli::resolve::node(client, &args.node).await?.id,
+    };
+    let sent = send_delete(client, &volume, "/detach", &[("node", node.as_str())]).await;
+    sent.map_err(failed(CONTEXT))?;
+    Ok(0)
+}
