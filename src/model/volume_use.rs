@@ -40,6 +40,20 @@ pub struct NamedVolumeUser {
     pub create_index: Index,
 }
 
+impl NamedVolumeUser {
+    /// Returns one entry for each local named volume of the allocation whose name is known.
+    pub fn of(alloc: &Allocation) -> Vec<Self> {
+        let uses = VolumeUse::of_alloc(alloc).into_iter().filter(VolumeUse::is_pinned_by_name);
+        let user = |used: VolumeUse| Self {
+            name: used.name,
+            alloc_id: alloc.id.clone(),
+            node_id: alloc.node_id.clone(),
+            create_index: alloc.create_index,
+        };
+        uses.map(user).collect()
+    }
+}
+
 impl VolumeUse {
     /// Returns the uses of the allocation of `group` with this index.
     pub fn of_instance(job: &Job, group: &TaskGroup, index: u64) -> Vec<Self> {

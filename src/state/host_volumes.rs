@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::Deserialize as _;
 use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::volume_use::{NamedVolumeUser, VolumeUse};
-use stead_model::{Allocation, NodeId, named_volume};
+use stead_model::{Allocation, NodeId};
 
 use super::records::{RECORD_TABLE, Record};
 use super::tables::State;
@@ -61,21 +61,8 @@ impl State {
     /// Returns the mounts of local named volumes in a namespace. Visits every live allocation.
     pub fn named_volume_users(&self, namespace: &str) -> Vec<NamedVolumeUser> {
         let live = self.nodes().flat_map(|node| self.allocs_by_node_non_terminal(&node.id));
-        let mut users = Vec::new();
-        for alloc in live.filter(|alloc| alloc.namespace == namespace) {
-            if alloc.group().is_some_and(named_volume::is_used_by) {
-                let uses = VolumeUse::of_alloc(alloc).into_iter();
-                users.extend(uses.filter(VolumeUse::is_pinned_by_name).map(|used| {
-                    NamedVolumeUser {
-                        name: used.name,
-                        alloc_id: alloc.id.clone(),
-                        node_id: alloc.node_id.clone(),
-                        create_index: alloc.create_index,
-                    }
-                }));
-            }
-        }
-        users
+        let own = live.filter(|alloc| alloc.namespace == namespace);
+        own.flat_map(|alloc| NamedVolumeUser::of(alloc)).collect()
     }
 
     /// Returns the claims of task groups in a namespace, or in all for `*`, sorted by key.

@@ -10,6 +10,7 @@ mod disk_rollback;
 mod dns;
 mod forwarding;
 mod harness;
+mod host_volumes;
 mod join_tokens;
 mod late_address;
 mod mtls_rejection;

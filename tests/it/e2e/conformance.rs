@@ -32,6 +32,7 @@ const SECTIONS: &[&str] = &[
     "nodes",
     "node_pools",
     "services",
+    "volumes",
     "search",
     "events",
     "variables",

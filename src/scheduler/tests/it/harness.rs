@@ -6,10 +6,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use stead_model::allocation::AllocDeploymentStatus;
+use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::node::DriverInfo;
 use stead_model::policy::{ReschedulePolicy, UpdateStrategy};
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
+use stead_model::volume_use::NamedVolumeUser;
 use stead_model::*;
 use stead_scheduler::{Config, Input, Lookup, NodeSet, Outcome, invariants, schedule};
 
@@ -24,6 +26,8 @@ pub(crate) struct Harness {
     pub(crate) deployments: BTreeMap<JobKey, Arc<Deployment>>,
     pub(crate) seed: u64,
     pub(crate) claims: VolumeClaims,
+    pub(crate) host_volumes: Vec<HostVolume>,
+    pub(crate) group_claims: Vec<TaskGroupClaim>,
     pub(crate) csi_volumes: BTreeMap<String, csi::Volume>,
 }
 
@@ -51,6 +55,19 @@ impl Lookup for Harness {
 
     fn volume_claims(&self, _: &JobKey) -> VolumeClaims {
         self.claims.clone()
+    }
+
+    fn host_volumes(&self, namespace: &str) -> Vec<HostVolume> {
+        self.host_volumes.iter().filter(|volume| volume.namespace == namespace).cloned().collect()
+    }
+
+    fn task_group_claims(&self, _: &str) -> Vec<TaskGroupClaim> {
+        self.group_claims.clone()
+    }
+
+    fn named_volume_users(&self, _: &str) -> Vec<NamedVolumeUser> {
+        let live = self.allocs.values().filter(|alloc| !alloc.is_terminal());
+        live.flat_map(|alloc| NamedVolumeUser::of(alloc)).collect()
     }
 
     fn csi_volume(&self, _: &str, id: &str) -> Option<csi::Volume> {

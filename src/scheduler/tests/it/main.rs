@@ -7,6 +7,7 @@ mod constraints;
 mod csi;
 mod devices;
 mod handover;
+mod host_volumes;
 mod oracle;
 mod placement;
 mod properties;

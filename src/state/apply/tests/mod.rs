@@ -2,6 +2,7 @@
 
 mod acl;
 mod deployments;
+mod host_volumes;
 mod jobs;
 mod nodes;
 mod plans;

@@ -1,10 +1,12 @@
-//! Host volumes on the node: Docker named volumes, plugins, size limits and recovery.
+//! Dynamic and named host volumes: their API, placement, plugins, size limits and recovery.
 
+mod api;
 mod limits;
 mod named;
 mod plugins;
 mod postgres;
 mod recovery;
+mod scheduling;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
