@@ -12,6 +12,7 @@ use stead_scheduler::volume_claims::{CLAIMED_VOLUME, NAMED_VOLUME, STICKY_VOLUME
 
 use super::format;
 use super::response::{Allocation, CheckResults, TaskEvent};
+use super::volume::hints;
 
 /// Tracks reported failures, so that each is printed once.
 #[derive(Debug, Default)]
@@ -126,6 +127,9 @@ fn hint(reason: &str) -> Option<String> {
                 .to_owned(),
         );
     }
+    if let Some(hint) = hints::csi(reason) {
+        return Some(hint.to_owned());
+    }
     let (description, name) = reason.split_once(": ")?;
     if description == "missing drivers" && !is_built_in_driver(name) {
         return Some(format!(
@@ -150,12 +154,15 @@ fn hint(reason: &str) -> Option<String> {
         "missing compatible host volumes" if !name.contains(' ') => {
             format!("client {{ host_volume \"{name}\" {{ path = \"/srv/{name}\" }} }}")
         }
+        "missing compatible host volumes" => return hints::unusable_host_volume(name),
         "missing drivers" if name == "raw_exec" => {
             "plugin \"raw_exec\" { config { enabled = true } }".to_owned()
         }
         _ => return None,
     };
-    Some(format!("add `{block}` to a node's agent configuration and restart the agent"))
+    let is_volume = description == "missing compatible host volumes";
+    let other = if is_volume { ", or run `stead volume create`" } else { "" };
+    Some(format!("add `{block}` to a node's agent configuration and restart the agent{other}"))
 }
 
 /// Returns the hint for a job that no node was even evaluated for.
@@ -291,6 +298,20 @@ mod tests {
         let reported = placement_hints([decode(metric).unwrap(), AllocMetric::default()].iter());
         assert_eq!(reported.len(), 3, "{reported:?}");
         assert!(reported.iter().any(|hint| hint.contains("host_volume \"photos\"")));
+    }
+
+    #[test]
+    fn volumes_that_cannot_be_used_have_hints() {
+        for (reason, command) in [
+            ("missing CSI Volume db", "stead volume create"),
+            ("CSI plugin disks is unhealthy on client 1", "stead plugin status"),
+            ("CSI volume db has exhausted its available writer claims", "stop the writer"),
+            ("did not meet topology requirement", "stead plugin status -verbose"),
+            ("missing compatible host volumes: db (unavailable)", "`stead volume status db`"),
+        ] {
+            assert!(hint(reason).unwrap().contains(command), "{reason}");
+        }
+        assert_eq!(hint("${meta.state} = is unschedulable"), None);
     }
 
     #[test]
