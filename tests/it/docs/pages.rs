@@ -80,6 +80,7 @@ fn every_hcl_example_is_valid() {
         // The procedure tests apply the files of a procedure, on hosts that have its addresses.
         let sections = page.sections.iter().filter(|section| section.steps.is_empty());
         let blocks = sections.flat_map(|section| &section.blocks);
+        let blocks = blocks.filter(|block| !is_volume_specification(&block.text));
         for block in blocks.filter(|block| block.language == "hcl") {
             let text = block.text.clone();
             let (command, source): (&[&str], _) = match block.title() {
@@ -98,6 +99,26 @@ fn every_hcl_example_is_valid() {
         }
     }
     assert!(checked > 5, "only {checked} examples were found");
+}
+
+#[test]
+fn every_volume_specification_is_valid() {
+    let mut checked = 0;
+    for page in pages() {
+        for block in page.blocks().filter(|block| is_volume_specification(&block.text)) {
+            let source = stead_jobspec::Source::new(&page.path, block.text.as_str());
+            let spec = stead_jobspec::parse_volume(&source).unwrap();
+            assert!(spec.warnings.is_empty(), "{:?}", spec.warnings);
+            checked += 1;
+        }
+    }
+    assert!(checked > 0, "no specification was found");
+}
+
+/// Whether an example has a top-level `type` and `plugin_id` or `host_path`.
+fn is_volume_specification(text: &str) -> bool {
+    let has = |name: &str| text.lines().any(|line| line.starts_with(name));
+    has("type ") && (has("plugin_id ") || has("host_path "))
 }
 
 #[test]

@@ -185,6 +185,7 @@ const CLI_SECTIONS: &[&str] = &[
     "variables",
     "namespaces",
     "operator",
+    "volumes",
     "nodes",
 ];
 
@@ -199,13 +200,10 @@ const UNIMPLEMENTED: &[&str] = &[
     "node pool init",
     "operator api -dryrun",
     "operator utilization",
-    "plugin",
     "quota",
     "recommendation",
-    "scaling",
     "sentinel",
     "ui",
-    "volume",
 ];
 
 /// A recording of Nomad's CLI.
@@ -222,7 +220,7 @@ struct CliRecording {
 const CLI: CliRecording = CliRecording {
     dir: "cli/plain",
     unimplemented: UNIMPLEMENTED,
-    commands: 326,
+    commands: 343,
     allowed: include_str!("conformance.cli.allow.json"),
 };
 

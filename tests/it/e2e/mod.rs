@@ -47,6 +47,7 @@ mod traffic;
 mod upgraded;
 mod user_text;
 mod variables;
+mod volume_commands;
 mod volumes;
 mod workloads;
 
