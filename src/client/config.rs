@@ -66,6 +66,8 @@ pub struct ClientConfig {
     pub allows_exec: bool,
     /// Maximum number of allocations. 0 means unlimited.
     pub node_max_allocs: i64,
+    /// Whether the servers delete the records of the node's dynamic host volumes with the node.
+    pub gc_volumes_on_node_gc: bool,
     /// Whether native service discovery is enabled.
     pub service_discovery: bool,
     /// Whether services are discoverable while their checks are pending or failing, as they always
@@ -212,6 +214,7 @@ impl ClientConfig {
             gc_disk_usage: 95,
             allows_exec: true,
             node_max_allocs: 0,
+            gc_volumes_on_node_gc: false,
             service_discovery: true,
             lists_unhealthy: false,
             host_networks: BTreeMap::new(),

@@ -45,6 +45,7 @@ pub(crate) fn node(
         host_volumes: volumes(found),
         host_networks: networks(config),
         node_max_allocs: config.node_max_allocs,
+        gc_volumes_on_node_gc: config.gc_volumes_on_node_gc,
         ..Node::default()
     }
 }

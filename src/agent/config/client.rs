@@ -88,6 +88,7 @@ impl ClientRole {
             service_discovery: s
                 .flag("client.nomad_service_discovery")
                 .unwrap_or(node.service_discovery),
+            gc_volumes_on_node_gc: s.flag("client.gc_volumes_on_node_gc") == Some(true),
             node_max_allocs: s.number("client.node_max_allocs")?.unwrap_or(node.node_max_allocs),
             gc_disk_usage: s
                 .number("client.gc_disk_usage_threshold")?

@@ -182,6 +182,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     ),
     (Text, Supported, "client.host_volumes_dir client.host_volume_plugin_dir"),
     (Duration, Supported, "client.host_volume_plugin_timeout"),
+    (Bool, Supported, "client.gc_volumes_on_node_gc"),
     (Text, Supported, "client.host_volume.*.path"),
     (Bool, Supported, "client.host_volume.*.read_only client.host_volume.*.shared"),
     (Text, Unimplemented, "client.reservable_cores client.preferred_address_family"),
@@ -203,7 +204,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Unimplemented,
         "client.gc_interval client.gc_parallel_destroys client.gc_inode_usage_threshold",
     ),
-    (Any, Unimplemented, "client.gc_volumes_on_node_gc client.drain_on_shutdown.**"),
+    (Any, Unimplemented, "client.drain_on_shutdown.**"),
     (
         Any,
         Unimplemented,
