@@ -67,6 +67,8 @@ pub struct ClientContext {
     pub(crate) cni: crate::cni::Cni,
     /// CSI plugins and their volumes.
     pub(crate) csi: crate::volume::csi::CsiManager,
+    /// Handovers of sticky ephemeral disks.
+    pub(crate) disks: crate::alloc::disk::Disks,
     /// GPUs and USB devices.
     pub(crate) devices: crate::device::Devices,
     /// Dynamic host volumes.

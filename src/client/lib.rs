@@ -273,6 +273,7 @@ impl ClientEndpoint {
             networks: networks.clone(),
             cni: cni::Cni::new(&config),
             csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
+            disks: alloc::disk::Disks::default(),
             devices: device::Devices::new(config.devices.clone()),
             host_volumes: volume::host::HostVolumes::new(&config),
             resolver: resolver.clone(),

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 
 use super::alloc::dir::AllocDir;
 use super::alloc::handle::{AllocCommand, AllocHandle};
-use super::alloc::{network, runner};
+use super::alloc::{disk, network, runner};
 use super::config::ClientConfig;
 use super::context::{self, ClientContext};
 use super::crash::set_aside;
@@ -263,12 +263,14 @@ impl AllocSupervisor {
         desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
         gc_policy: GcPolicy,
     ) -> Self {
+        let (handles, allocs) = watch::channel(AllocHandles::new());
+        client.disks.attach(allocs);
         Self {
             client,
             updates,
             tasks,
             desired,
-            handles: watch::channel(AllocHandles::new()).0,
+            handles,
             gc_policy,
             settled: BTreeSet::new(),
             orphaned_jobs: BTreeSet::new(),
@@ -497,7 +499,8 @@ impl AllocSupervisor {
                 let state = &task.snapshot.borrow().state;
                 (state.finished_at, state.failed)
             });
-            snapshot.ended.then(|| gc::Run::new(&snapshot.alloc, tasks))
+            let is_free = snapshot.ended && !disk::is_awaited(&self.client, &snapshot.alloc);
+            is_free.then(|| gc::Run::new(&snapshot.alloc, tasks))
         };
         let ended: Vec<gc::Run> = handles.values().filter_map(run).collect();
         let mut left = ended.len();

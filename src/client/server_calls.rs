@@ -11,6 +11,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 use tokio::sync::watch;
 
+use super::alloc::disk;
 use super::context::ClientContext;
 use super::upstream::{UpstreamError, retry_after};
 use super::volume;
@@ -92,6 +93,7 @@ async fn run(client: &Arc<ClientContext>, id: &str, call: Value) {
 async fn dispatch(client: &Arc<ClientContext>, call: Value) -> Result<Value, CallError> {
     match decode(call)? {
         NodeCall::Host(call) => Box::pin(volume::host::serve(client, *call)).await,
+        NodeCall::Disk(call) => Box::pin(disk::serve(client, call)).await,
         NodeCall::Csi(call) => Box::pin(volume::csi::serve(client, *call)).await,
     }
 }

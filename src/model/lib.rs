@@ -27,6 +27,7 @@ pub mod csi;
 pub mod deployment;
 pub mod device;
 pub mod duration;
+pub mod ephemeral_disk;
 pub mod evaluation;
 pub mod event;
 pub mod exposure;

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{csi, host_volume};
+use super::{csi, ephemeral_disk, host_volume};
 
 /// A call from the leader to a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub enum NodeCall {
     Host(Box<host_volume::NodeCall>),
     /// An operation of a CSI plugin.
     Csi(Box<csi::NodeCall>),
+    /// An operation on the ephemeral disk of a stopped allocation.
+    Disk(ephemeral_disk::NodeCall),
 }
 
 /// A call from a node to the leader.
@@ -51,6 +53,8 @@ pub enum ServerCall {
     Host(Box<host_volume::ServerCall>),
     /// An operation on a CSI volume.
     Csi(Box<csi::ServerCall>),
+    /// A request for the ephemeral disk of a predecessor.
+    Disk(ephemeral_disk::ServerCall),
 }
 
 impl From<host_volume::NodeCall> for NodeCall {
@@ -74,6 +78,18 @@ impl From<host_volume::ServerCall> for ServerCall {
 impl From<csi::ServerCall> for ServerCall {
     fn from(call: csi::ServerCall) -> Self {
         Self::Csi(Box::new(call))
+    }
+}
+
+impl From<ephemeral_disk::NodeCall> for NodeCall {
+    fn from(call: ephemeral_disk::NodeCall) -> Self {
+        Self::Disk(call)
+    }
+}
+
+impl From<ephemeral_disk::ServerCall> for ServerCall {
+    fn from(call: ephemeral_disk::ServerCall) -> Self {
+        Self::Disk(call)
     }
 }
 

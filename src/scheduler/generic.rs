@@ -150,7 +150,7 @@ impl<'a> PlanBuilder<'a> {
         let resource = if holder.is_some() { "CNI address" } else { "shared host volume" };
         let writer = holder.or_else(|| self.shared_volume_writer(place, group, replaced.as_ref()));
         let penalised = penalised(previous);
-        let sticky = previous.filter(|_| group.ephemeral_disk.sticky && !place.reschedule);
+        let sticky = previous.filter(|_| stead_model::ephemeral_disk::is_sticky(group));
         let preferred = writer.as_deref().or(sticky).map(|alloc| &alloc.node_id);
         let attached = previous.filter(|old| csi::keeps_attachment(old));
         let preferred = preferred.or_else(|| attached.map(|old| &old.node_id));

@@ -248,6 +248,9 @@ fn overlap_obstacle(job: &Job, group: &TaskGroup) -> Option<String> {
     if let Some(volume) = super::csi::exclusive_volume(group) {
         return Some(format!("the group needs CSI volume `{volume}` for itself"));
     }
+    if stead_model::ephemeral_disk::is_sticky(group) {
+        return Some("the group has a sticky `ephemeral_disk`".to_owned());
+    }
     if let Some(path) = host_data::writable_paths(group).next() {
         return Some(format!("the group writes to host path `{path}`"));
     }

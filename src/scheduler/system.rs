@@ -370,9 +370,11 @@ impl SystemScheduler<'_> {
             if covered.contains(&id) {
                 continue;
             }
-            // Link to the previous allocation if it is terminal or marked for migration.
+            // Link to the previous allocation if it is terminal or marked for migration. One of a
+            // purged job is no predecessor, so its sticky disk is not inherited.
             let is_replaceable = |alloc: &&Arc<Allocation>| {
-                alloc.is_client_terminal() || alloc.desired_transition.should_migrate()
+                (alloc.is_client_terminal() || alloc.desired_transition.should_migrate())
+                    && alloc.job.as_ref().is_none_or(|old| old.create_index == job.create_index)
             };
             let previous = newest.get(&id).copied().filter(is_replaceable);
             let is_updated = newest.get(&id).is_some_and(|alloc| is_current(job, alloc));

@@ -170,6 +170,7 @@ impl Server {
                 Ok(Value::Null)
             }
             ServerCall::Host(call) => Box::pin(self.host_volume_call(node, *call)).await,
+            ServerCall::Disk(call) => Box::pin(self.disk_call(node, call)).await,
             ServerCall::Csi(call) => Box::pin(self.csi_call(node, *call)).await,
         }
     }

@@ -147,7 +147,7 @@ const UNAVAILABLE: &str = r#"
     config   | network_mode = "host";;ipv4_address = "172.26.64.9" | it needs the bridge
     config   | network_mode = "host";;network_aliases = ["a"] | `network_aliases` has no effect
     group    | task "h" {;;driver = "exec";;config { command = "x" };;} | `safe_defaults = true`
-    group    | ephemeral_disk { sticky = true } | ephemeral_disk sticky
+    group    | ephemeral_disk { sticky = true };;update { canary = 1 } | sticky ephemeral_disk for canaries
     config   | volumes = ["${meta.a}:/a", "/mnt:/mnt:rshare"] | invalid mount option
     config   | runtime = "runsc";;args = ["${NOMAD_PORT_a}"] | runtime `runsc`
     config   | runtime = "nvidia" | device "nvidia/gpu" of task

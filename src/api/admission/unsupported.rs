@@ -185,8 +185,10 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
     );
     flag_if(group.consul.is_some(), "consul");
     flag_if(
-        group.ephemeral_disk.sticky || group.ephemeral_disk.migrate,
-        "ephemeral_disk sticky and migrate (an update loses the data; use a host volume)",
+        stead_model::ephemeral_disk::is_sticky(group)
+            && group.update.as_ref().is_some_and(|update| update.canary > 0),
+        "a sticky ephemeral_disk for canaries (they start empty, and the old data is lost at the \
+         promotion; set `canary = 0` or use a volume)",
     );
     used
 }

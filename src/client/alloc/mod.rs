@@ -16,6 +16,7 @@
 //! - `runner` is the event loop, and `background` runs its slow operations.
 //! - `setup` and [`dir`] create and remove the directories and the network.
 //! - `bridge_options` applies the network options of the tasks.
+//! - `disk` hands a sticky ephemeral disk to the successor.
 //! - `services` runs the checks.
 //! - `switch` takes over the static ports of a predecessor.
 
@@ -23,6 +24,7 @@ mod background;
 mod bridge_options;
 pub mod check;
 pub mod dir;
+pub(crate) mod disk;
 pub(crate) mod handle;
 mod handover;
 pub mod health;

@@ -12,7 +12,7 @@ use stead_network::{Mode, NetworkPlan, NetworkStatus, etc_files};
 use stead_sys::{error, remove_tree};
 
 use super::dir::{AllocDir, DirError};
-use super::{bridge_options, network};
+use super::{bridge_options, disk, network};
 use crate::context::ClientContext;
 use crate::journal::{AllocRow, Entry};
 use crate::task::env::identity;
@@ -46,6 +46,7 @@ pub(super) async fn set_up_alloc(
     let (built, status) =
         tokio::join!(create_dirs(&client, dir, group, &row), set_up_network(&client, &row));
     built?;
+    disk::receive(&client, &row).await?;
     let mut sandbox = TaskSandbox { is_made: true, ..TaskSandbox::default() };
     if let Some(status) = status? {
         let plan = serde_json::to_value(&status.plan);
@@ -90,6 +91,7 @@ pub(super) async fn create_dirs(
     group: TaskGroup,
     row: &AllocRow,
 ) -> Result<(), String> {
+    disk::expect(client, &row.alloc, &dir).await?;
     let (private, payload) = (client.private_dir(&row.alloc.id), payload(row));
     let create = move || {
         dir.build(&group)?;
@@ -192,8 +194,8 @@ fn etc_dir(client: &ClientContext, alloc: &str) -> PathBuf {
     client.settings.state_dir.join("etc").join(alloc)
 }
 
-/// Removes the volume mounts, the network and the secrets, but keeps the other files. Continues after a failure and
-/// returns all errors. Idempotent.
+/// Removes the volume mounts, the network and the secrets, but keeps the other files. Continues
+/// after a failure and returns all errors. Idempotent.
 pub(super) async fn tear_down(
     client: Arc<ClientContext>,
     row: AllocRow,
@@ -236,7 +238,7 @@ pub(super) async fn remove(
         // The task list is lost, so no task runner will stop the processes.
         client.drivers.end_unknown(&client.settings.cgroup_parent, id.as_str()).await;
     }
-    let mut failures = tear_down(client, row, dir.clone()).await;
+    let mut failures = tear_down(Arc::clone(&client), row, dir.clone()).await;
     let removed = blocking(move || {
         let mut failures: Vec<String> =
             dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
@@ -249,6 +251,9 @@ pub(super) async fn remove(
         Ok(failures)
     });
     failures.extend(removed.await.unwrap_or_else(|failure| vec![failure]));
+    if failures.is_empty() {
+        failures.extend(disk::settle(&client, &id).await.err());
+    }
     failures
 }
 

@@ -8,6 +8,7 @@ mod config;
 pub(crate) mod csi;
 pub(crate) mod deployments;
 pub(crate) mod dispatch;
+mod ephemeral_disk;
 pub(crate) mod host_volumes;
 pub(crate) mod identity;
 pub(crate) mod jobs;

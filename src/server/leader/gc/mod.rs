@@ -17,6 +17,7 @@ use stead_model::job::JobType;
 use stead_model::{
     AllocId, Allocation, ClientStatus, DeploymentId, DesiredStatus, EvalId, Evaluation, Job,
     JobKey, JobStatus, KeyId, Nanos, NodeId, NodeStatus, RootKey, RootKeyState, Timestamp,
+    ephemeral_disk,
 };
 use stead_state::{Operation, State};
 
@@ -195,6 +196,7 @@ fn evals(
 ) {
     let new: Vec<&Arc<Evaluation>> =
         state.evals().filter(|eval| !found.evals.contains(&eval.id)).collect();
+    let awaited = awaited_disks(state);
     for eval in new {
         let job = state.job(&eval.job_key());
         let is_batch = matches!(eval.kind.as_str(), "batch" | "sysbatch");
@@ -218,6 +220,7 @@ fn evals(
         let collectable = |alloc: &&&Arc<Allocation>| {
             is_alloc_collectable(alloc, job, retention, now)
                 && !is_current_batch(alloc)
+                && !awaited.contains(&alloc.id)
                 && !failures.allocs.contains(&alloc.id)
         };
         let gone: Vec<AllocId> = allocs
@@ -230,6 +233,21 @@ fn evals(
         }
         found.allocs.extend(gone);
     }
+}
+
+/// Returns the allocations that may hold the sticky disk of a successor that has not started.
+fn awaited_disks(state: &State) -> BTreeSet<&AllocId> {
+    let waits = |alloc: &&Arc<Allocation>| {
+        !alloc.is_server_terminal()
+            && alloc.next_allocation.is_empty()
+            && !ephemeral_disk::has_started(alloc)
+    };
+    let lookup = |id: &AllocId| state.alloc(id).map(|alloc| &**alloc);
+    let waiting = state.allocs().filter(waits);
+    waiting
+        .flat_map(|alloc| ephemeral_disk::predecessors(alloc, lookup))
+        .map(|one| &one.id)
+        .collect()
 }
 
 fn is_eval_collectable(eval: &Evaluation, retention: Nanos, now: Timestamp) -> bool {
