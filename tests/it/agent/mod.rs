@@ -8,6 +8,7 @@ mod cluster;
 mod csi;
 mod disk_rollback;
 mod dns;
+mod ephemeral_disk;
 mod forwarding;
 mod harness;
 mod host_volumes;

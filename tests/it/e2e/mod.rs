@@ -18,6 +18,7 @@ mod data_order;
 mod devices;
 mod docker_bridge;
 mod docker_options;
+mod ephemeral_disk;
 mod error_messages;
 pub(crate) mod examples;
 mod exec;
