@@ -3,8 +3,10 @@
 #
 #   machine_begin [STEAD_BINARY]   installs the tools and builds the base image, cached under target/vm; $more lists
 #                                  additional packages for the image
-#   machine_disk SCRIPT            creates the disk; SCRIPT runs as root on each boot, and the VM then powers off
+#   machine_disk SCRIPT            creates the disk; SCRIPT runs as root on each boot, and the VM then powers off;
+#                                  the tree under $overlay is copied to the disk
 #   machine_boot [ARG…]            boots with these kernel arguments; sets $qemu to the PID and logs to $work/console
+#   machine_run [ARG…]             boots, waits for the power-off, prints the checks, and exits unless they passed
 #
 # Needs root (to create the disk), mmdebstrap, qemu-system-x86_64 and about 2 GiB of disk space. The VM has no network
 # except loopback. Set STEAD_VM_DEBIAN=13 for Debian 13, STEAD_VM_CPUS for the number of CPUs, and STEAD_VM_SECONDS for the
@@ -71,6 +73,7 @@ machine_disk() {
   echo "served inside the machine" >"$work/files/www/index.html"
   chmod -R go+rX "$work/files"
   bash examples/image.sh "$root/srv/image" web "$work/files" '["/bin/sh"]' busybox-static
+  if [ -n "${overlay:-}" ]; then cp -r "$overlay/." "$root"; fi
   cp "$root"/boot/vmlinuz-* "$work/vmlinuz"
   cp "$root"/boot/initrd.img-* "$work/initrd"
   truncate --size=2G "$work/disk"
@@ -86,4 +89,17 @@ machine_boot() {
     -append "root=/dev/vda rw console=ttyS0 quiet panic=-1 systemd.show_status=0 $*" \
     </dev/null >"$work/console" 2>&1 &
   qemu=$!
+}
+
+machine_run() {
+  echo "booting $*"
+  machine_boot "$@"
+  # The VM powers itself off. If it hangs, the exit trap kills it.
+  if ! timeout "$boot_seconds" tail --pid="$qemu" -f /dev/null; then
+    echo "the VM did not power off within $boot_seconds seconds" >&2
+    tail -n 60 "$work/console" >&2
+    exit 1
+  fi
+  sed -n '/== /,$p' "$work/console" | tr -d '\r'
+  grep -qa '== passed' "$work/console" || { tail -n 60 "$work/console" >&2; exit 1; }
 }

@@ -10,30 +10,17 @@ cd "$(dirname "$0")/../.."
 parts=("${@:2}")
 if [ ${#parts[@]} = 0 ]; then parts=(host containers); fi
 
-boot() { # [KERNEL_ARG…]
-  echo "booting $*"
-  machine_boot "$@"
-  # The VM powers itself off. If it hangs, the exit trap kills it.
-  if ! timeout "$boot_seconds" tail --pid="$qemu" -f /dev/null; then
-    echo "the VM did not power off within $boot_seconds seconds" >&2
-    tail -n 60 "$work/console" >&2
-    exit 1
-  fi
-  sed -n '/== /,$p' "$work/console" | tr -d '\r'
-  grep -qa '== passed' "$work/console" || { tail -n 60 "$work/console" >&2; exit 1; }
-}
-
 machine_begin "${1:-}"
 for part in "${parts[@]}"; do
   case $part in
     host)
       machine_disk tests/vm/inside.sh
-      boot
+      machine_run
       ;;
     containers)
       machine_disk tests/vm/containers.sh
-      boot
-      boot cgroup_disable=memory
+      machine_run
+      machine_run cgroup_disable=memory
       ;;
     *) echo "invalid part $part: expected host or containers" >&2; exit 2 ;;
   esac

@@ -1,10 +1,6 @@
 #!/usr/bin/env bash
 # Runs as root in the VM, twice on the same disk. PostgreSQL must keep the rows on its named volume across the reboot, and a
 # volume of examples/loop-volume.sh must be mounted again.
-#
-# Debian packages: postgresql, e2fsprogs
-# Kernel modules: loop
-# Files in /srv: tests/postgres-image.sh, examples/loop-volume.sh
 # shellcheck disable=SC2317 # the functions are called through ok and until_ok
 set -uo pipefail
 . /srv/checks.sh
@@ -16,8 +12,6 @@ write_loop_file() { echo kept >"$(echo /var/lib/stead/host_volumes/*/data)/file"
 
 first_boot() {
   say "first boot"
-  # The package's own server is not needed.
-  systemctl disable --now postgresql
   cat >/srv/db.hcl <<'JOB'
 job "db" {
   group "db" {
@@ -40,7 +34,6 @@ JOB
   printf 'type = "host"\nname = "loop"\nplugin_id = "loop"\ncapacity_max = "16MiB"\n' >/srv/loop.hcl
   printf 'capability {\n access_mode = "single-node-writer"\n attachment_mode = "file-system"\n}\n' >>/srv/loop.hcl
   ok "the plugin is installed" install -D /srv/loop-volume.sh /var/lib/stead/host_volume_plugins/loop
-  ok "the image is built" bash /srv/postgres-image.sh /srv/postgres.tar
   ok "stead setup" /srv/stead setup -yes
   until_ok "the image is loaded" stead image load /srv/postgres.tar
   until_ok "the job is submitted" stead job run -detach /srv/db.hcl
