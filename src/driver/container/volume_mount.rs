@@ -85,8 +85,8 @@ fn attach(options: &MountOptions, mount_point: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs `work` in a child process, which shares the mount namespace and is killed after `timeout`.
-/// The caller must be single-threaded.
+/// Runs `work` in a child process, which shares the mount namespace and is killed after `timeout`
+/// or when the agent exits. The caller must be single-threaded.
 #[expect(unsafe_code, reason = "fork(2) and _exit(2) have no safe wrappers")]
 fn with_timeout(timeout: Duration, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let (mut reader, mut writer) = io::pipe()?;
@@ -104,10 +104,18 @@ fn with_timeout(timeout: Duration, work: impl FnOnce() -> io::Result<()>) -> io:
     };
     drop(writer);
     let limit = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
-    if poll(&mut [PollFd::new(reader.as_fd(), PollFlags::POLLIN)], limit)? == 0 {
+    // The standard output is a pipe to the agent. The next agent must not have to wait for this start.
+    let agent = io::stdout();
+    let mut fds = [
+        PollFd::new(reader.as_fd(), PollFlags::POLLIN),
+        PollFd::new(agent.as_fd(), PollFlags::empty()),
+    ];
+    let is_late = poll(&mut fds, limit)? == 0;
+    if fds[0].any() != Some(true) {
         // The shim reaps its children after a failed start.
         kill(child, Signal::SIGKILL)?;
-        return Err(io::Error::other(format!("timed out after {} s", timeout.as_secs())));
+        let timed_out = format!("timed out after {} s", timeout.as_secs());
+        return Err(io::Error::other(if is_late { &timed_out } else { "the agent has stopped" }));
     }
     let mut reason = String::new();
     reader.read_to_string(&mut reason)?;
