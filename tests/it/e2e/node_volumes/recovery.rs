@@ -5,8 +5,8 @@ use std::process::{Child, Command, Stdio};
 use stead_testkit::require_root;
 
 use super::{
-    MANY_FILES, agent_with, assert_has, entries, finish, mounting, requesting, run, spec, submit,
-    volume, volumes, volumes_dir, wait_for_node_event,
+    MANY_FILES, Unmount, agent_with, assert_has, entries, finish, mounting, node, requesting, run,
+    spec, submit, succeed, volume, volumes, volumes_dir, wait_for_node_event,
 };
 use crate::e2e::killed::killed_at;
 use crate::e2e::{Agent, eventually};
@@ -134,4 +134,40 @@ fn lost_records_lose_no_volume_and_a_missing_disk_yields_no_empty_one() {
     std::fs::rename(&away, &dir).unwrap();
     volume(&agent, "named", "ready");
     assert_intact(&agent);
+}
+
+#[test]
+fn a_registered_mount_point_needs_its_mount_and_volumes_follow_their_directory() {
+    if !require_root() {
+        return;
+    }
+    let mut agent = Agent::start();
+    let (disk, moved) = (agent.dir().join("disk"), agent.dir().join("moved"));
+    let mount = || {
+        succeed(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(&disk));
+        Unmount(disk.clone())
+    };
+    std::fs::create_dir(&disk).unwrap();
+    let mounted = mount();
+    let place = format!("node_id = {}\nhost_path = \"{}\"", node(&agent)["ID"], disk.display());
+    agent.ok(&["volume", "register", &spec(&agent, "disk", "", &place)]);
+    agent.ok(&["volume", "create", &spec(&agent, "plain", "mkdir", "")]);
+
+    agent.terminate();
+    drop(mounted);
+    std::fs::rename(volumes_dir(&agent), &moved).unwrap();
+    let config = std::fs::read_to_string(agent.dir().join("agent.hcl")).unwrap();
+    let setting = format!("client {{\nhost_volumes_dir = \"{}\"\n}}\n", moved.display());
+    std::fs::write(agent.dir().join("agent.hcl"), config + &setting).unwrap();
+    agent.launch();
+    wait_for_node_event(&agent, "nothing is mounted there");
+    volume(&agent, "disk", "unavailable");
+    eventually("the volume has its new path", || {
+        volume(&agent, "plain", "ready").path.starts_with(&moved).then_some(())
+    });
+
+    let _mounted = mount();
+    std::fs::write(disk.join("file"), "").unwrap();
+    volume(&agent, "disk", "ready").delete(&agent, "");
+    assert_eq!((volumes(&agent).len(), entries(&disk)), (1, vec!["file".to_owned()]));
 }
