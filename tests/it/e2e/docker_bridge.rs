@@ -90,7 +90,7 @@ fn address_yields_to_a_lan_and_to_docker() {
         node.agent.kill();
         node.host.sh("ip link add docker0 up type bridge; ip addr add 172.17.0.1/16 dev docker0");
         let _on_docker = node.host.serve_at(ADDRESS, 7001);
-        let netns = format!("$(find /run/stead -name {client} -path '*netns*')");
+        let netns = format!("$(grep -m1 -o '/[^ ]*netns/{client}' /proc/mounts)");
         let seen = node
             .host
             .sh(&format!("nsenter --net={netns} /bin/busybox nc {ADDRESS} 7001 </dev/null"));
