@@ -51,6 +51,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     let job = json.get("Job").cloned().unwrap_or_default();
     let assigned = json["AllocatedResources"]["Tasks"].clone();
+    let network = json["NetworkStatus"].clone();
     let alloc: Allocation = decode(json)?;
     if args.short {
         output::line(short(&alloc));
@@ -58,6 +59,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     output::line(header(&alloc, args.verbose));
     if let Some(text) = addresses(&alloc) {
+        output::line(format!("\n{text}"));
+    }
+    if let Some(text) = cni_addresses(&alloc, &network) {
         output::line(format!("\n{text}"));
     }
     if let Some(text) = crate::cli::port_access::of_alloc(&client, &alloc, &job).await {
@@ -167,6 +171,19 @@ fn addresses(alloc: &Allocation) -> Option<String> {
     let mode = network.map(|network| &network.mode).filter(|mode| !mode.is_empty());
     let mode = mode.map(|mode| format!(" (mode = \"{mode}\")")).unwrap_or_default();
     Some(format!("Allocation Addresses{mode}:\n{}", table(&rows)))
+}
+
+/// Formats the addresses that CNI plugins assigned, given the allocation's `NetworkStatus`.
+fn cni_addresses(alloc: &Allocation, status: &serde_json::Value) -> Option<String> {
+    let mode = &alloc.allocated_resources.shared.networks.first()?.mode;
+    let network = stead_model::cni::network_name(mode)?;
+    let interface = status["InterfaceName"].as_str()?;
+    let mut addresses = vec![status["Address"].as_str()?];
+    addresses.extend(status["AddressIPv6"].as_str().filter(|address| !address.is_empty()));
+    addresses.dedup();
+    let mut rows = vec![row(["Network", "Interface", "Address"])];
+    rows.extend(addresses.into_iter().map(|address| row([network, interface, address])));
+    Some(format!("CNI Addresses:\n{}", table(&rows)))
 }
 
 /// Returns a task's `lifecycle` block. Main tasks have none.

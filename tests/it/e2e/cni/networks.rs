@@ -50,7 +50,7 @@ fn macvlan_container_keeps_its_lan_address_across_a_restart_and_an_update() {
         await_page(&site.lan, "192.168.1.50:80", "one");
         let alloc = agent.alloc_with("web", "running");
         let status = agent.ok(&["alloc", "status", &alloc]);
-        assert!(status.contains("(not filtered)"), "{status}");
+        assert!(status.contains("(not filtered)") && status.contains("192.168.1.50"), "{status}");
         await_text(&agent, "/v1/service/web", "192.168.1.50");
         let seen = inside(&agent, &alloc, "echo $NOMAD_ALLOC_ADDR_http; cat /etc/hosts");
         assert!(
