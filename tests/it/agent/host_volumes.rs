@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use super::harness::{Agent, Cluster, Lan, client_of};
-use crate::e2e::{eventually, examples};
+use crate::e2e::eventually;
+use crate::e2e::handover::busybox_archive;
 
-/// Starts a server and two clients. The second client must outlive the cluster.
+/// Starts a server and two clients with the image `web:1`. The separate client must outlive the cluster.
 fn two_nodes(lan: &Lan) -> (Agent, Cluster) {
     let mut server = lan.agent("server", "server {\n  enabled = true\n}");
     server.launch();
@@ -18,13 +19,16 @@ fn two_nodes(lan: &Lan) -> (Agent, Cluster) {
     let (other, client) = (start(), start());
     let cluster = Cluster { server, client };
     cluster.server.wait_for_nodes("ready", 2);
+    for client in [&other, &cluster.client] {
+        std::fs::write(client.dir.join("web.tar"), busybox_archive(&json!({}))).unwrap();
+        client.ok(&["image", "load", "web.tar"]);
+    }
     (other, cluster)
 }
 
 /// Returns a service that appends its name to `/data/log` and sleeps. `group`, `task` and `config`
 /// are added to those blocks.
 fn job(name: &str, group: &str, task: &str, config: &str) -> String {
-    let image = examples::image().trim_start_matches("image=");
     format!(
         r#"job "{name}" {{
   group "app" {{
@@ -34,7 +38,7 @@ fn job(name: &str, group: &str, task: &str, config: &str) -> String {
       kill_signal = "SIGKILL"
       {task}
       config {{
-        image        = "{image}"
+        image        = "web:1"
         network_mode = "none"
         command      = "/bin/busybox"
         args         = ["sh", "-c", "echo {name} >> /data/log; exec /bin/busybox sleep 600"]

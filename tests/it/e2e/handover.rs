@@ -71,7 +71,7 @@ job "web" {
 
 /// Returns a Docker archive of an image with only busybox, tagged `web:1` and `web:2`. `settings` is
 /// the `config` object of its configuration.
-pub(super) fn busybox_archive(settings: &Value) -> Vec<u8> {
+pub(crate) fn busybox_archive(settings: &Value) -> Vec<u8> {
     let archive = |files: &[(&str, &[u8])]| {
         let mut builder = tar::Builder::new(Vec::new());
         for (path, data) in files {

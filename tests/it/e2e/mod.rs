@@ -23,7 +23,7 @@ mod error_messages;
 pub(crate) mod examples;
 mod exec;
 mod first_job;
-mod handover;
+pub(crate) mod handover;
 mod https;
 mod image_volumes;
 mod isolated;
