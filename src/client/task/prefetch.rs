@@ -15,7 +15,7 @@ use crate::context::ClientContext;
 /// a prestart task, which has not run.
 const RENDER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prepares `task` without its network and returns its image, if it has one.
+/// Returns the image of `task`, if it has one.
 ///
 /// Fails only with an error that the real start would also have.
 pub(crate) async fn prefetch(
@@ -45,8 +45,8 @@ pub(crate) async fn prefetch(
         emit(TaskEventKind::Driver(message.to_owned()));
         return Ok(None);
     }
-    match prepare::prepare(client, alloc, &task.name, &sandbox, templates, emit).await {
-        Ok(prepared) => Ok(prepared.image),
+    match prepare::pull(client, alloc, &task.name, &sandbox, templates, emit).await {
+        Ok(image) => Ok(image),
         Err(
             error @ (PrepareError::Image(_)
             | PrepareError::PullTimeout { .. }

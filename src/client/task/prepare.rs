@@ -291,6 +291,36 @@ pub(super) async fn prepare(
     Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
 }
 
+/// Provides only the image of `task`. Unlike [`prepare`], it claims no volume and no device, which
+/// the task's predecessor may still use.
+pub(super) async fn pull(
+    client: &ClientContext,
+    alloc: &Allocation,
+    task: &str,
+    sandbox: &TaskSandbox,
+    templates: Option<&TemplateHandle>,
+    emit: impl Fn(TaskEventKind),
+) -> Result<Option<Image>, PrepareError> {
+    let task_ref = TaskRef::find(alloc, task)?;
+    let driver = client.drivers.get(&task_ref.task.driver)?;
+    let node = Arc::clone(&client.node.borrow());
+    let (mut environment, dirs) = env_and_dirs(client, alloc, task, sandbox)?;
+    if let Some(templates) = templates {
+        environment.extend(templates.render().await.map_err(PrepareError::Template)?);
+    }
+    env::check(&environment).map_err(PrepareError::Secret)?;
+    let interpolator =
+        Interpolator { node: &node, region: &client.settings.region, env: &environment };
+    let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
+    super::network::resolve_mode(task_ref, interpolator, &mut config)?;
+    let plan = driver.plan(&TaskConfig { config })?;
+    let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
+    if let (Some(store), Some(image)) = (&client.images, &image) {
+        store.note_task(image);
+    }
+    Ok(image)
+}
+
 /// Interpolates the driver configuration. Secrets are substituted only in `auth` and in the mount
 /// options of volumes, because most other fields are visible in process and container listings.
 fn config(

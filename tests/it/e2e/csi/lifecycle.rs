@@ -57,6 +57,18 @@ fn a_volume_keeps_its_data_from_creation_to_deletion() {
 }
 
 #[test]
+fn an_update_pulls_its_image_while_the_old_version_has_the_volume() {
+    let Some(lab) = Lab::with_volume() else { return };
+    let first = lab.run(User::new("app", "data"));
+    lab.sh(&first, "echo kept > /data/file");
+    // An image name with a variable is always pulled before the old version stops.
+    let meta = format!("meta {{ image = \"{}\" }}\n restart {{", csi_plugin::IMAGE);
+    let text = User::new("app", "data").text().replace(csi_plugin::IMAGE, "${NOMAD_META_image}");
+    let second = lab.replace("app", &text.replacen("restart {", &meta, 1));
+    assert_eq!(lab.sh(&second, "cat /data/file"), "kept\n");
+}
+
+#[test]
 fn a_snapshot_is_restored_into_a_volume_per_allocation() {
     let Some(lab) = Lab::with_volume() else { return };
     let app = lab.run(User::new("app", "data"));
