@@ -45,6 +45,9 @@ enum Outcome {
     Finished(Received),
     /// The predecessor has no disk.
     Missing,
+    /// The predecessor's disk cannot be fetched, for this reason. If there is an earlier predecessor,
+    /// this one never ran, and the earlier one may still have the data.
+    OutOfReach(String),
     /// The predecessor is still running.
     InUse,
 }
@@ -127,8 +130,9 @@ impl Import<'_> {
         // The usual case needs no server.
         match self.move_from(&self.alloc.previous_allocation).await? {
             Outcome::Finished(received) => return Ok(Some(received)),
-            Outcome::Missing | Outcome::InUse => {}
+            Outcome::Missing | Outcome::OutOfReach(_) | Outcome::InUse => {}
         }
+        let mut reason = "no previous allocation has the data".to_owned();
         let call = ServerCall::Sources(self.alloc.id.clone());
         for source in self.client.call_server::<Vec<Source>>(call).await? {
             let outcome = if source.node == self.alloc.node_id {
@@ -139,10 +143,11 @@ impl Import<'_> {
             match outcome {
                 Outcome::Finished(received) => return Ok(Some(received)),
                 Outcome::InUse => return Ok(None),
+                Outcome::OutOfReach(cause) => reason = cause,
                 Outcome::Missing => {}
             }
         }
-        Ok(Some(Received::empty("no previous allocation has the data")))
+        Ok(Some(Received::empty(&reason)))
     }
 
     async fn move_from(&self, source: &AllocId) -> Result<Outcome, ImportError> {
@@ -162,11 +167,11 @@ impl Import<'_> {
         let (id, node) = (source.alloc.short(), &source.node_name);
         if !self.alloc.group().is_some_and(|group| group.ephemeral_disk.migrate) {
             let reason = format!("allocation {id} ran on node {node}, and `migrate` is not set");
-            return Ok(Outcome::Finished(Received::empty(&reason)));
+            return Ok(Outcome::OutOfReach(reason));
         }
         if !source.is_reachable {
             let reason = format!("node {node} of allocation {id} is down or runs version 0.1");
-            return Ok(Outcome::Finished(Received::empty(&reason)));
+            return Ok(Outcome::OutOfReach(reason));
         }
         match self.forward(&source.alloc, Operation::Probe).await? {
             DiskState::Missing => return Ok(Outcome::Missing),
