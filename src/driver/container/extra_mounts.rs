@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
+use nix::sys::statvfs::statvfs;
 use stead_sys::fs::open_in_root;
 
 use super::copy_tree::copy_tree;
@@ -28,15 +29,26 @@ pub(super) fn mount_tmpfs<'a>(
     context: &TaskContext,
     root: &Path,
 ) -> Result<Vec<(OwnedFd, &'a Path, Access)>, String> {
-    let mut sources = Vec::new();
+    let (mut sources, mut copied) = (Vec::new(), 0_u64);
+    let memory = context.resources.memory_limit();
     for (number, tmpfs) in extras.tmpfs.iter().enumerate() {
         let dir = context.dirs.state.join(format!("tmpfs{number}"));
-        let source = create(tmpfs, &dir, root, context.resources.memory_limit())
-            .map_err(failed_to(format!("mount a tmpfs at {}", tmpfs.target.display())))?;
+        let failed = || failed_to(format!("mount a tmpfs at {}", tmpfs.target.display()));
+        let source = create(tmpfs, &dir, root, memory).map_err(failed())?;
+        copied += used_bytes(&dir).map_err(failed())?;
+        if memory.is_some_and(|limit| copied > limit) {
+            let reason = "the image's files in all `tmpfs` entries exceed the task's memory limit";
+            return Err(format!("{reason}; hint: raise `memory`, or add the option `notmpcopyup`"));
+        }
         let access = if tmpfs.read_only { Access::ReadOnly } else { Access::ReadWrite };
         sources.push((source, tmpfs.target.as_path(), access));
     }
     Ok(sources)
+}
+
+fn used_bytes(mount_point: &Path) -> io::Result<u64> {
+    let stat = statvfs(mount_point)?;
+    Ok(stat.blocks().saturating_sub(stat.blocks_free()) * stat.fragment_size())
 }
 
 fn create(tmpfs: &Tmpfs, dir: &Path, root: &Path, memory: Option<u64>) -> io::Result<OwnedFd> {

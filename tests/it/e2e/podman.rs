@@ -45,6 +45,10 @@ fn options_have_podmans_names_and_meanings() {
         let missing = task("t", "podman", "volumes = [\"data:/data\"]", "", "true");
         let events = node.batch("missing", &missing).unwrap_err();
         assert!(events.contains("failed to mount data"), "{events}");
+        // Each copy of `/bin` fits into the task's memory, but not all of them.
+        let copies = task("t", "podman", &format!("tmpfs = {:?}", ["/bin"; 64]), "", "true");
+        let events = node.batch("copies", &copies).unwrap_err();
+        assert!(events.contains("exceed the task's memory limit"), "{events}");
         let refused = task("t", "podman", "userns = \"keep-id\"", "", "true");
         let warning = node.submit("refused", "batch", &refused);
         assert!(warning.contains("driver `podman`: config key `userns`"), "{warning}");
