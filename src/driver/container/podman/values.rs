@@ -9,6 +9,7 @@ use crate::DriverError;
 use crate::config::Keys;
 use crate::container::extras::{Extras, Restriction, Tmpfs};
 use crate::container::mounts::parse_target;
+use crate::container::named_volumes::parse_size;
 
 /// Maximum number of entries in `tmpfs`.
 const MAX_TMPFS: usize = 64;
@@ -16,20 +17,8 @@ const MAX_TMPFS: usize = 64;
 /// Reads a size such as `128m`, in bytes.
 pub(super) fn size(keys: &Keys<'_>, key: &str) -> Result<Option<u64>, DriverError> {
     let Some(text) = keys.text(key)?.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let reason = format!("invalid size {text:?}: expected a whole number and `b`, `k`, `m` or `g`");
+    let reason = format!("invalid size {text:?}: expected a number and `b`, `k`, `m` or `g`");
     parse_size(&text).map(Some).ok_or_else(|| keys.invalid(key, reason))
-}
-
-fn parse_size(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" => 10,
-        "m" | "mb" => 20,
-        "g" | "gb" => 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
 /// Translates `host[:container][:permissions]` to Docker's blocks.
