@@ -273,7 +273,7 @@ impl ClientEndpoint {
             networks: networks.clone(),
             cni: cni::Cni::new(&config),
             csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
-            disks: alloc::disk::Disks::default(),
+            disks: alloc::disk::Disks::new(&tasks),
             devices: device::Devices::new(config.devices.clone()),
             host_volumes: volume::host::HostVolumes::new(&config),
             resolver: resolver.clone(),
@@ -293,24 +293,18 @@ impl ClientEndpoint {
         });
         let updates = Arc::new(PendingUpdates::default());
         let (desired_out, desired) = watch::channel(None);
-        let mut supervisor = AllocSupervisor::new(
-            Arc::clone(&client),
-            Arc::clone(&updates),
-            tasks.clone(),
-            desired,
-            GcPolicy { allocs: config.gc_max_allocs, disk_usage: config.gc_disk_usage },
-        );
+        let gc = GcPolicy { allocs: config.gc_max_allocs, disk_usage: config.gc_disk_usage };
+        let (context, pending) = (Arc::clone(&client), Arc::clone(&updates));
+        let mut supervisor = AllocSupervisor::new(context, pending, tasks.clone(), desired, gc);
         let (restored, ()) = tokio::join!(networks.take_over(plans), supervisor.recover(recovered));
         if let Err(error) = restored {
             tasks.shutdown(config.grace).await;
             return Err(StartError::Network(error));
         }
         let allocs = supervisor.handles.subscribe();
-        let stop = || tasks.stop_token();
-        let host_monitor = HostMonitor::new(&config, node_out.clone());
-        let registered = spawn_server_sync(&client, host_monitor, desired_out, &tasks).await;
-        tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, stop()));
-        tasks.spawn("supervisor", supervisor.run(stop()));
+        let registered = spawn_server_sync(&client, &config, desired_out, &tasks).await;
+        tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, tasks.stop_token()));
+        tasks.spawn("supervisor", supervisor.run(tasks.stop_token()));
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
         let running = ClientHandle {
             standby: Standby::take_over(&config.state_dir, &tasks),
@@ -410,10 +404,11 @@ fn spawn_maintenance(
 /// registrations.
 async fn spawn_server_sync(
     client: &Arc<ClientContext>,
-    host_monitor: HostMonitor,
+    config: &ClientConfig,
     desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
     tasks: &TaskSet,
 ) -> watch::Receiver<u64> {
+    let host_monitor = HostMonitor::new(config, client.node_out.clone());
     let (registered_out, registered) = watch::channel(0);
     volume::host::start(client, registered.clone(), tasks).await;
     let (stop, upstream) = (|| tasks.stop_token(), Arc::clone(&client.upstream));

@@ -101,7 +101,11 @@ pub fn mount_options_mut(config: &mut Map<String, Value>) -> Vec<&mut Value> {
     fn blocks(value: &mut Value) -> &mut [Value] {
         match value {
             Value::Array(items) => items,
-            single => std::slice::from_mut(single),
+            Value::Null
+            | Value::Bool(_)
+            | Value::Number(_)
+            | Value::String(_)
+            | Value::Object(_) => std::slice::from_mut(value),
         }
     }
     let mounts = config.iter_mut().filter(|(key, _)| matches!(key.as_str(), "mount" | "mounts"));

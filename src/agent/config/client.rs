@@ -52,14 +52,7 @@ impl ClientRole {
                 "`all` is reserved for the union of all pools and cannot be assigned to a node";
             return Err(s.invalid("client.node_pool", text));
         }
-        let min_dynamic_port =
-            s.number("client.min_dynamic_port")?.unwrap_or(node.min_dynamic_port);
-        let max_dynamic_port =
-            s.number("client.max_dynamic_port")?.unwrap_or(node.max_dynamic_port);
-        if min_dynamic_port == 0 || min_dynamic_port > max_dynamic_port {
-            let text = "expected a port from 1 to max_dynamic_port";
-            return Err(s.invalid("client.min_dynamic_port", text));
-        }
+        let (min_dynamic_port, max_dynamic_port) = dynamic_ports(s, &node)?;
         let cgroup_parent = s.text("client.cgroup_parent").unwrap_or(node.cgroup_parent);
         let interface = o.network_interface.as_ref();
         let plugins = Plugins::new(s, o.dev);
@@ -120,6 +113,16 @@ impl ClientRole {
         let registry_sources = super::registries::sources(s, &plugins)?;
         Ok(Self { node, drivers, registry, registry_sources, servers: servers(s, o)? })
     }
+}
+
+fn dynamic_ports(s: &Settings, node: &ClientConfig) -> Result<(u16, u16), ConfigError> {
+    let min_dynamic_port = s.number("client.min_dynamic_port")?.unwrap_or(node.min_dynamic_port);
+    let max_dynamic_port = s.number("client.max_dynamic_port")?.unwrap_or(node.max_dynamic_port);
+    if min_dynamic_port == 0 || min_dynamic_port > max_dynamic_port {
+        let text = "expected a port from 1 to max_dynamic_port";
+        return Err(s.invalid("client.min_dynamic_port", text));
+    }
+    Ok((min_dynamic_port, max_dynamic_port))
 }
 
 /// Resolves the proxy and CA settings of pulls and downloads.

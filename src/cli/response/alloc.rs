@@ -128,6 +128,7 @@ pub(in crate::cli) struct TaskStats {
 /// A sample of CPU and memory usage.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_field_names, reason = "the names of the API")]
 pub(in crate::cli) struct ResourceUsage {
     pub cpu_stats: CpuStats,
     pub memory_stats: MemoryStats,

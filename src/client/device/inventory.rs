@@ -99,7 +99,10 @@ pub(super) fn merge(
         if is_kept && all.iter().all(|new| new.id() != old.id()) {
             let mut missing = old.clone();
             missing.instance.healthy = false;
-            missing.instance.health_description = scan.error.as_deref().unwrap_or(cause).to_owned();
+            scan.error
+                .as_deref()
+                .unwrap_or(cause)
+                .clone_into(&mut missing.instance.health_description);
             // The driver numbers the remaining GPUs anew.
             let is_reused = |index| all.iter().any(|new| new.instance.index == Some(index));
             missing.instance.index = old.instance.index.filter(|index| !is_reused(*index));

@@ -25,7 +25,7 @@ pub(super) async fn nvidia(settings: &Arc<DeviceSettings>, timeout: Duration) ->
 /// Scans the render nodes and USB devices.
 pub(super) async fn others(settings: &Arc<DeviceSettings>, timeout: Duration) -> Scan {
     let settings = Arc::clone(settings);
-    query(&SYSFS, "a kernel driver in sysfs", timeout, move |_: &mut ()| sysfs::scan(&settings))
+    query(&SYSFS, "a kernel driver in sysfs", timeout, move |(): &mut ()| sysfs::scan(&settings))
         .await
 }
 

@@ -184,23 +184,24 @@ pub(in crate::cluster) async fn handle(
             let result = server.serve_node_call(&credentials.node, call).await;
             encode(&result.map_err(|error| rpc_error(&error))?)
         }
-        "update" => {
-            let UpdateAllocsRequest { proof: credentials, allocs } = decode(body)?;
-            authenticate(server, &credentials)?;
-            let state = server.state();
-            let is_own = |update: &Allocation| {
-                state.alloc(&update.id).is_none_or(|alloc| alloc.node_id == credentials.node)
-            };
-            if !allocs.iter().all(is_own) {
-                let reason =
-                    format!("node {}: cannot update allocations of other nodes", credentials.node);
-                return Err(RpcError::new(ErrorKind::Denied, reason));
-            }
-            server.update_allocs(allocs).await.map_err(|error| rpc_error(&error))?;
-            encode(&())
-        }
+        "update" => update_allocs(server, decode(body)?).await,
         _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
+}
+
+async fn update_allocs(server: &Server, request: UpdateAllocsRequest) -> Result<Bytes, RpcError> {
+    let UpdateAllocsRequest { proof: credentials, allocs } = request;
+    authenticate(server, &credentials)?;
+    let state = server.state();
+    let is_own = |update: &Allocation| {
+        state.alloc(&update.id).is_none_or(|alloc| alloc.node_id == credentials.node)
+    };
+    if !allocs.iter().all(is_own) {
+        let reason = format!("node {}: cannot update allocations of other nodes", credentials.node);
+        return Err(RpcError::new(ErrorKind::Denied, reason));
+    }
+    server.update_allocs(allocs).await.map_err(|error| rpc_error(&error))?;
+    encode(&())
 }
 
 fn heartbeat_response(lease: &NodeLease, server: &Server) -> HeartbeatResponse {

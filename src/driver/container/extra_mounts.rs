@@ -23,12 +23,15 @@ use super::spec::Bind;
 use crate::context::TaskContext;
 use crate::error::failed_to;
 
-/// Mounts each tmpfs, and returns its source, target and access mode.
+/// The source, target and access mode of a mounted tmpfs.
+type MountedTmpfs<'a> = (OwnedFd, &'a Path, Access);
+
+/// Mounts each tmpfs.
 pub(super) fn mount_tmpfs<'a>(
     extras: &'a Extras,
     context: &TaskContext,
     root: &Path,
-) -> Result<Vec<(OwnedFd, &'a Path, Access)>, String> {
+) -> Result<Vec<MountedTmpfs<'a>>, String> {
     let (mut sources, mut copied) = (Vec::new(), 0_u64);
     let memory = context.resources.memory_limit();
     for (number, tmpfs) in extras.tmpfs.iter().enumerate() {

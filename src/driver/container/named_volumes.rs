@@ -169,7 +169,8 @@ pub(super) fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let unit = unit.strip_suffix("ib").or_else(|| unit.strip_suffix('b')).unwrap_or(unit);
     let power = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == unit)?;
-    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim_end(), ""));
+    let (whole, fraction) =
+        number.trim().split_once('.').unwrap_or_else(|| (number.trim_end(), ""));
     let digits = u128::from(format!("{whole}{fraction}").parse::<u64>().ok()?);
     let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
     i64::try_from((digits << (10 * power)) / scale).ok().map(i64::unsigned_abs)

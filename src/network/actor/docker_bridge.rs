@@ -18,6 +18,7 @@ use crate::{dns, etc_files};
 
 /// Facts about the host, and the installed rules.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct DockerBridge {
     /// Docker, a LAN or a VPN uses the address.
     is_taken: bool,

@@ -73,11 +73,12 @@ impl Runtime {
                 let plain = Attachment { args: BTreeMap::new(), ..attachment.clone() };
                 done = self.call(&plain, plugin, "DEL").await;
             }
-            deleted = deleted.and(done.map(drop));
+            deleted = deleted.and(done).map(drop);
         }
         let path = self.netns(&attachment.alloc_id);
         let removed = blocking(move || netns::delete(&path)).await;
-        deleted.and(removed.map_err(|source| CniError::Namespace { action: "remove", source }))
+        deleted?;
+        removed.map_err(|source| CniError::Namespace { action: "remove", source })
     }
 
     /// Replaces the rules of the `portmap` plugin with those for the attachment's current mappings.

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use stead_model::ephemeral_disk::{DiskState, NodeCall, Operation};
 use stead_model::volume_call::{CallError, encode};
-use stead_sys::tasks::blocking;
+use stead_sys::tasks::{TaskSet, blocking};
 use tokio::sync::mpsc;
 
 use super::archive;
@@ -26,8 +26,13 @@ const CHUNK_BYTES: usize = 512 << 10;
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Transfers in progress, by ID.
-#[derive(Debug, Default)]
-pub(super) struct Exports(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Transfer>>>>);
+#[derive(Debug)]
+pub(super) struct Exports {
+    transfers: Mutex<BTreeMap<String, SharedTransfer>>,
+    tasks: TaskSet,
+}
+
+type SharedTransfer = Arc<tokio::sync::Mutex<Transfer>>;
 
 #[derive(Debug)]
 struct Transfer {
@@ -79,13 +84,17 @@ pub(crate) async fn serve(client: &ClientContext, call: NodeCall) -> Result<Valu
 }
 
 impl Exports {
+    pub(super) fn new(tasks: TaskSet) -> Self {
+        Self { transfers: Mutex::default(), tasks }
+    }
+
     /// Returns a transfer. If it is new, `start` is the allocation directory and the parts to pack.
     fn find(
         self: &Arc<Self>,
         id: &str,
         start: Option<(PathBuf, Vec<Part>)>,
-    ) -> Result<Arc<tokio::sync::Mutex<Transfer>>, CallError> {
-        let mut transfers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    ) -> Result<SharedTransfer, CallError> {
+        let mut transfers = self.transfers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = transfers.get(id) {
             return Ok(Arc::clone(known));
         }
@@ -93,17 +102,19 @@ impl Exports {
         let (sender, chunks) = mpsc::channel(1);
         let transfer = Arc::new(tokio::sync::Mutex::new(Transfer { chunks, latest: None }));
         transfers.insert(id.to_owned(), Arc::clone(&transfer));
-        let (exports, id) = (Arc::downgrade(self), id.to_owned());
-        tokio::spawn(async move {
+        let (exports, id) = (Arc::clone(self), id.to_owned());
+        let export = async move {
             let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender.clone()));
             let packed = blocking(move || archive::pack(&root, &parts, writer)).await;
             if sender.send_timeout(packed.map(|()| Vec::new()), IDLE_TIMEOUT).await.is_ok() {
                 // The last chunks have yet to be read.
                 tokio::time::sleep(IDLE_TIMEOUT).await;
             }
-            if let Some(exports) = exports.upgrade() {
-                exports.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
-            }
+        };
+        let stop = self.tasks.stop_token();
+        self.tasks.spawn("disk export", async move {
+            stop.run_until_cancelled(export).await;
+            exports.transfers.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         });
         Ok(transfer)
     }

@@ -191,10 +191,11 @@ impl Import<'_> {
         let reader = ChunkReader { chunks, current: io::Cursor::default() };
         let unpacked = blocking(move || {
             // No task has this directory, because a task name cannot contain a backslash.
-            let staging = root.join("\\incoming");
+            let staging = root.join("disk\\incoming");
             let moved = archive::unpack(reader, &staging)
                 .and_then(|()| rename::move_parts(&parts, &staging, &root));
-            moved.and(remove_tree::remove(&staging))
+            let removed = remove_tree::remove(&staging);
+            moved.and(removed)
         });
         let fetched = async move {
             let transfer = ids::uuid();

@@ -18,6 +18,7 @@ pub(crate) use import::receive;
 use stead_model::ephemeral_disk::{DiskState, is_sticky};
 use stead_model::{AllocId, Allocation, ClientStatus};
 use stead_sys::error;
+use stead_sys::tasks::TaskSet;
 use tokio::sync::watch;
 
 use super::dir::AllocDir;
@@ -29,13 +30,17 @@ use crate::run::AllocHandles;
 const PENDING: &str = "pending_disk";
 
 /// State that the disk handovers of a node share.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Disks {
     allocs: OnceLock<watch::Receiver<AllocHandles>>,
     exports: Arc<export::Exports>,
 }
 
 impl Disks {
+    pub(crate) fn new(tasks: &TaskSet) -> Self {
+        Self { allocs: OnceLock::new(), exports: Arc::new(export::Exports::new(tasks.clone())) }
+    }
+
     /// Provides the node's allocations. Call it before the first one is started.
     pub(crate) fn attach(&self, allocs: watch::Receiver<AllocHandles>) {
         self.allocs.get_or_init(|| allocs);

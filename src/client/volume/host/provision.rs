@@ -251,7 +251,8 @@ async fn resume(client: &ClientContext, mut record: Record) -> Result<Record, St
     stop_orphans(client, &record).await;
     if record.phase == Phase::Deleting {
         let subject = record.subject();
-        return delete(client, record).await.and(Err(format!("{subject} was deleted")));
+        delete(client, record).await?;
+        return Err(format!("{subject} was deleted"));
     }
     create(client, &mut record).await?;
     // The leader's call may have been lost with the previous agent.

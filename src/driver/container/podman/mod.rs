@@ -255,7 +255,7 @@ fn platform(keys: &Keys<'_>) -> Result<Option<String>, DriverError> {
     }))
 }
 
-/// SELinux options are dropped, because no label is applied.
+/// `SELinux` options are dropped, because no label is applied.
 fn security_options(keys: &Keys<'_>) -> Result<Vec<String>, DriverError> {
     keys.strings("selinux_opts")?;
     let mut options = Vec::new();

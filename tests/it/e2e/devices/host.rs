@@ -37,7 +37,7 @@ impl Host {
         let host = Self::new()?;
         host.pci("0000:01:00.0", "0x10de");
         let library = format!("{LIBRARIES}/libnvidia-ml.so.550.54.14");
-        let state = format!("-DSTATE={:?}", host.0.path());
+        let state = format!("-DSTATE=\"{}\"", host.0.path().display());
         host.compile("nvml.c", &library, &["-shared", "-fPIC", &state]);
         host.compile("smi.c", "usr/bin/nvidia-smi", &["-ldl"]);
         for name in ["cuda.so.550.54.14", "cuda.so.535.1", "nvidia-encode.so.550.54.14"] {
@@ -107,7 +107,10 @@ impl Host {
     /// Starts an agent on this host, and waits until it offers `count` devices.
     pub(super) fn agent(&self, config: &str, count: usize) -> Agent {
         let root = self.0.path();
-        let agent = Agent::with(&format!("client {{\n  device_root = {root:?}\n}}\n{config}"));
+        let agent = Agent::with(&format!(
+            "client {{\n  device_root = \"{}\"\n}}\n{config}",
+            root.display()
+        ));
         eventually("the node has its devices", || (instances(&agent).len() == count).then_some(()));
         agent
     }

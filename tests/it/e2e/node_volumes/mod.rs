@@ -23,7 +23,8 @@ const MANY_FILES: usize = 300;
 /// Starts an agent with the image `app:1`. Besides busybox, it has three directories of user 70:
 /// `/seeded` with one file, `/many` and the empty `/empty`.
 fn agent_with(config: &str) -> Agent {
-    let archive = |entries: &[(String, u64, Option<&[u8]>)]| {
+    type Entry<'a> = (String, u64, Option<&'a [u8]>);
+    let archive = |entries: &[Entry<'_>]| {
         let mut builder = tar::Builder::new(Vec::new());
         for (path, owner, data) in entries {
             let mut header = tar::Header::new_gnu();
