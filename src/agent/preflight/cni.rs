@@ -1,5 +1,6 @@
 //! Explains why a group cannot work in its CNI network. Pure: no I/O, clock or randomness.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_model::cni::{self, INVALID_FILES_ATTRIBUTE, NetworkInfo};
@@ -22,8 +23,12 @@ pub(super) fn unavailable(nodes: &[&Arc<Node>], name: &str) -> String {
         let errors = node.attributes.get(INVALID_FILES_ATTRIBUTE)?;
         Some(format!(", or correct the invalid files of node {:?}: {errors}", node.name))
     });
+    let prefix = format!("{}link.", cni::ATTRIBUTE_PREFIX);
+    let attributes = nodes.iter().flat_map(|node| node.attributes.keys());
+    let known: BTreeSet<_> = attributes.filter_map(|key| key.strip_prefix(&prefix)).collect();
+    let known = if known.is_empty() { String::new() } else { format!("use one of {known:?}, or ") };
     format!(
-        "CNI network {name:?} is on no node that it may use; hint: add a file with this `name` to \
+        "CNI network {name:?} is on no node that it may use; hint: {known}add a file with this `name` to \
          the node's `cni_config_dir`, by default /opt/cni/config{}",
         invalid.unwrap_or_default()
     )

@@ -133,11 +133,15 @@ fn task_warnings(group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
             task.name
         ));
     }
+    let remedy = if task.driver == "podman" {
+        "for data that persists, use a `volume` block and `volume_mount`"
+    } else {
+        "for a named volume that persists, use `volumes` with `volume_driver = \"local\"`"
+    };
     for volume in named_volumes(task) {
         warnings.push(format!(
             "task \"{}\": volume \"{volume}\" is inside the allocation directory, so \
-             its data is lost when the allocation is replaced; for a named volume that \
-             persists, use `volumes` with `volume_driver = \"local\"`",
+             its data is lost when the allocation is replaced; {remedy}",
             task.name
         ));
     }

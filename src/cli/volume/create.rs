@@ -9,6 +9,7 @@ use stead_model::host_volume::{HostVolume, VolumeState};
 use stead_sys::clock;
 
 use super::Kind;
+use super::errors::explain;
 use super::resolve::{self, Prefix, VolumeRef};
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -65,6 +66,12 @@ pub(super) async fn create(args: CreateArgs, connection: &Connection) -> Outcome
         }
         return Ok(0);
     }
+    if !text(&spec, "HostPath").is_empty() && text(&spec, "ID").is_empty() {
+        output::note(
+            "warning: `host_path` is ignored, and the new volume is empty; hint: offer an existing \
+            directory with `stead volume register`",
+        );
+    }
     let volume = put_host(&client, &spec, "create", CONTEXT).await?;
     let created = format!("Created host volume {} with ID {}", volume.name, volume.id);
     if args.detach || volume.state == VolumeState::Ready {
@@ -117,6 +124,11 @@ async fn prepare(
         "" => connection.client(),
         namespace => connection.in_namespace(namespace).client(),
     };
+    let node = text(&spec, "NodeID");
+    if !node.is_empty() && uuid::Uuid::try_parse(node).is_err() {
+        let node = crate::cli::resolve::node(&client, node).await?;
+        spec.volume["NodeID"] = node.id.into();
+    }
     if let Some(word) = &args.id {
         if spec.kind == VolumeType::Csi {
             return Err(Failure::new("-id can only be used with a host volume")
@@ -158,7 +170,9 @@ async fn put_csi(
         return Err(Failure::new(format!("{context}: `id` is empty")));
     }
     let path = format!("/v1/volume/csi/{}{suffix}", escape(text(spec, "ID")));
-    let response = put(client, &path, &[], &json!({ "Volumes": [spec.volume] }), context).await?;
+    let response = put(client, &path, &[], &json!({ "Volumes": [spec.volume] }), context)
+        .await
+        .map_err(explain)?;
     print_warnings(&response);
     Ok(response)
 }
@@ -170,7 +184,9 @@ async fn put_host(
     context: &str,
 ) -> Result<HostVolume, Failure> {
     let path = format!("/v1/volume/host/{action}");
-    let response = put(client, &path, &[], &json!({ "Volume": spec.volume }), context).await?;
+    let response = put(client, &path, &[], &json!({ "Volume": spec.volume }), context)
+        .await
+        .map_err(explain)?;
     print_warnings(&response);
     decode(response["Volume"].clone())
 }

@@ -3,6 +3,7 @@
 mod claim;
 mod create;
 mod csi_status;
+mod errors;
 pub(super) mod hints;
 mod host_status;
 mod init;

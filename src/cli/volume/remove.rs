@@ -123,7 +123,7 @@ async fn delete_host(
         }
         result = send_delete(client, volume, "", &[force]).await;
     }
-    result.map(|()| true).map_err(failed(DELETE_CONTEXT))
+    result.map(|()| true).map_err(failed(DELETE_CONTEXT)).map_err(super::errors::explain)
 }
 
 /// Returns false if the user declines.

@@ -88,6 +88,7 @@ const SCHEMA: Schema = Schema {
         ("depends_on", "run prerequisites as tasks with `lifecycle { hook = \"prestart\" }`"),
         ("env_file", "use a `template` with `env = true` in the task"),
         ("environment", "use `env { … }` in the task"),
+        ("gpus", "use `resources { device \"nvidia/gpu\" {} }` in the task"),
         ("healthcheck", "use `service { … check { … } }`"),
         ("links", "tasks find each other through services; use the `service` block"),
         ("memory", "use `resources { memory = 256 }` in the task"),

@@ -160,7 +160,8 @@ pub(crate) async fn delete(cx: &Context, query: &Query, id: &str) -> HandlerResu
         HostVolumeDeleted::HoldsData(usage) => {
             let (size, files) = (stead_api::size::binary(usage.used_bytes), usage.files);
             let bound = if usage.partial { "at least " } else { "" };
-            let text = format!("{HOLDS_DATA}: {bound}{size} in {files} files and directories");
+            let noun = if files == 1 { "file or directory" } else { "files and directories" };
+            let text = format!("{HOLDS_DATA}: {bound}{size} in {files} {noun}");
             Err(HttpError::standard(ErrorKind::Conflict, text))
         }
     }
