@@ -70,9 +70,12 @@ fn readme_is_short_and_links_to_every_page() {
 fn every_hcl_example_is_valid() {
     let agent = Agent::start();
     let task = |body: &str| {
-        format!(
-            "task \"t\" {{\ndriver = \"exec\"\nconfig {{ command = \"/bin/true\" }}\n{body}}}\n"
-        )
+        let driver = if body.lines().any(|line| line.starts_with("config {")) {
+            "driver = \"docker\""
+        } else {
+            "driver = \"exec\"\nconfig { command = \"/bin/true\" }"
+        };
+        format!("task \"t\" {{\n{driver}\n{body}}}\n")
     };
     let job = |group: &str| format!("job \"j\" {{\ngroup \"g\" {{\n{group}}}\n}}\n");
     let mut checked = 0;
