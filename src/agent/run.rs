@@ -273,12 +273,12 @@ fn resolve_config(files: &[(String, String)], options: &Options) -> anyhow::Resu
 struct Hangup(Option<Signal>);
 
 impl Hangup {
-    /// Leaves SIGHUP ignored if it already is, as under `nohup`.
-    fn listen() -> anyhow::Result<Self> {
+    /// If the signal would stop the agent, it stays ignored if it already is, as under `nohup`.
+    fn listen(stops_agent: bool) -> anyhow::Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
         let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-        if ignored.is_some_and(|mask| mask & 1 == 1) {
+        if stops_agent && ignored.is_some_and(|mask| mask & 1 == 1) {
             return Ok(Self(None));
         }
         Ok(Self(Some(signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?)))
@@ -324,7 +324,7 @@ async fn run_until_signal(
 ) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
-    let mut hangup = Hangup::listen()?;
+    let mut hangup = Hangup::listen(config.ephemeral)?;
     let stop = CancellationToken::new();
     let has_run = config.client.as_ref().is_some_and(|client| client.node.state_dir.exists());
     if end_tasks && !has_run {
