@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use stead_model::csi::REDACTED;
 use stead_model::volume_call::CallError;
-use stead_sys::{error, text};
+use stead_sys::text;
 use tonic::{Code, Status};
 
 /// Maximum number of characters that are kept of a plugin's error message.
@@ -55,7 +55,7 @@ impl Cause {
     pub(crate) fn of(status: &Status, hidden: &[&str]) -> Self {
         // Only a status that the client's transport created has a source.
         match status.source() {
-            Some(source) => Self::Disconnected(error::chain(source)),
+            Some(source) => Self::Disconnected(stead_sys::error::chain(source)),
             None => Self::Status { code: status.code(), message: clean(status.message(), hidden) },
         }
     }

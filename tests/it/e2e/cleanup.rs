@@ -187,3 +187,22 @@ job "left" {
     second.wait().unwrap();
     assert!(dev_dirs().is_empty(), "{log}");
 }
+
+/// Removes the record of sysctls that stay changed for another bridge, if this thread is in a network
+/// namespace that ends with its test. The runtime directory goes too, unless it holds anything else.
+pub(super) fn forget_sysctls_of_namespace(data_dir: &Path) {
+    use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+    let namespace = |of: &str| std::fs::read_link(format!("/proc/{of}/ns/net")).ok();
+    if namespace("thread-self") == namespace("self") {
+        return;
+    }
+    let mut hasher = DefaultHasher::new();
+    data_dir.hash(&mut hasher);
+    let dir = format!("/run/stead-{:08x}", hasher.finish() & 0xffff_ffff);
+    for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().contains("sysctls.json") {
+            std::fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    drop(std::fs::remove_dir(dir));
+}

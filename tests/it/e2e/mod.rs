@@ -386,5 +386,6 @@ impl Drop for Agent {
         }
         self.as_root(&["system", "gc"]);
         self.terminate();
+        cleanup::forget_sysctls_of_namespace(&self.dir().join("data"));
     }
 }

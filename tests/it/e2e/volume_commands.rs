@@ -207,8 +207,9 @@ fn csi_volumes_plugins_and_snapshots_are_shown() {
 fn the_hetzner_example_is_valid_and_consistent() {
     let agent = Agent::with(AGENT_CONFIG);
     let file = |name: &str| example(&format!("hetzner-csi/{name}"));
-    let [controller, node, redis] = ["controller", "node", "redis"].map(|name| {
-        let path = file(&format!("{name}.nomad.hcl"));
+    let jobs = ["controller.nomad.hcl", "node.nomad.hcl", "redis.nomad.hcl"];
+    let [controller, node, redis] = jobs.map(|name| {
+        let path = file(name);
         agent.ok(&["job", "validate", &path]);
         let job: Value =
             serde_json::from_str(&agent.ok(&["job", "run", "-output", &path])).unwrap();
