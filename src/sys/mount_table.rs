@@ -63,7 +63,7 @@ pub fn points_under(root: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns the path under `/proc` that refers to the open file `fd`.
-pub fn fd_path(fd: impl AsFd) -> PathBuf {
+pub fn fd_path(fd: &impl AsFd) -> PathBuf {
     format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd()).into()
 }
 
@@ -90,7 +90,7 @@ impl Location {
         let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", fd.as_fd().as_raw_fd()))?;
         let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
         let mount = read()?.into_iter().find(|entry| Some(entry.id) == id);
-        Ok(Self { path: fs::read_link(fd_path(fd))?, mount })
+        Ok(Self { path: fs::read_link(fd_path(&fd))?, mount })
     }
 
     /// Returns whether the file is the root of its mount.
