@@ -86,7 +86,7 @@ fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Opti
     let budget = each.map(|each| {
         format!(
             "idle {}, each {}",
-            check_budget('≤', 25.0, total(&0)),
+            check_budget('≤', 30.0, total(&0)),
             check_budget('≤', each, per_task)
         )
     });

@@ -66,8 +66,10 @@ enum Method<'a> {
     DockerApi,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum VolumeUse {
+    /// No volume, for comparison.
+    Without,
     /// The volume of all earlier rounds.
     Existing,
     /// A new volume, at a path that the image lacks.
@@ -126,6 +128,9 @@ fn series(image: &str) -> Vec<Series<'_>> {
             Method::Stead(Workload::Container { image }),
             [Some(60.0), Some(30.0), Some(700.0)],
         ),
+        // The baseline of the volume series. Like them, it starts while the kernel is still removing
+        // the network of the previous container.
+        one("stead, container, no volume", Method::Volume(image, VolumeUse::Without), [None; 3]),
         one(
             "stead, container, named volume",
             Method::Volume(image, VolumeUse::Existing),
@@ -166,8 +171,10 @@ fn print(all: &[Series<'_>]) {
             if at == 0 && matches!(one.method, Method::Stead(Workload::Container { .. })) {
                 budget.push(format!("to docker {}", check_budget('≤', 0.2, to_docker)));
             }
-            if at == 0 && matches!(one.method, Method::Volume(..)) {
-                let to_plain = ratio(own, &all[0].measured[at]);
+            if at == 0
+                && matches!(one.method, Method::Volume(_, usage) if usage != VolumeUse::Without)
+            {
+                let to_plain = ratio(own, &all[1].measured[at]);
                 budget.push(format!("to no volume {}", check_budget('≤', 1.2, to_plain)));
             }
             row(&[
@@ -193,6 +200,9 @@ impl Runtimes {
             Method::Stead(work) => Some(self.own(work, 1, None)),
             Method::Volume(image, usage) => {
                 let (source, target) = match usage {
+                    VolumeUse::Without => {
+                        return Some(self.own(Workload::Container { image }, 1, None));
+                    }
                     VolumeUse::Existing => ("kept".to_owned(), "/srv"),
                     VolumeUse::New => (format!("new-{}", self.serial), "/data"),
                     VolumeUse::Filled => (format!("filled-{}", self.serial), "/srv"),
