@@ -69,7 +69,7 @@ pub enum ServerCall {
 pub struct NodeCall {
     /// The predecessor.
     pub source: AllocId,
-    /// What to do with its disk.
+    /// The operation on its disk.
     pub operation: Operation,
 }
 

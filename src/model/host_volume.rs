@@ -332,7 +332,7 @@ pub enum Deletion {
 /// A call from a node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerCall {
-    /// Asks for the record of a Docker named volume that a task mounts and the node lacks. The node
+    /// Requests the record of a Docker named volume that a task mounts and the node lacks. The node
     /// sends this before it creates the volume, and retries while no leader is reachable.
     ///
     /// The leader creates the record in the allocation's namespace, unless the node has one for the

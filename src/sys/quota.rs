@@ -82,8 +82,8 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o700))
 }
 
-/// Limits the directory `path` to `bytes`, or removes its limit if that is 0. The error says why the
-/// file system cannot, with a hint.
+/// Limits the directory `path` to `bytes`, or removes its limit if that is 0. An error includes the
+/// cause and a hint.
 pub fn set_limit(path: &Path, bytes: u64) -> io::Result<()> {
     let dir = File::open(path)?;
     if !is_btrfs(&dir) {

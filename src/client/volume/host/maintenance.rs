@@ -219,7 +219,7 @@ async fn adopt(client: &ClientContext, record: Record) {
     if volumes.entry(&key).is_some() {
         return;
     }
-    // The task that asked for a pending named volume may not have created it yet.
+    // The task that requested a pending named volume may not have created it yet.
     let is_pending = record.volume.is_named() && record.volume.state == VolumeState::Pending;
     let exists = |path: &Path| path.metadata().map(drop);
     if is_pending && volumes.access(record.path(), IO_TIMEOUT, exists).await.is_err() {

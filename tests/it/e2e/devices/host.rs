@@ -17,7 +17,7 @@ use crate::e2e::{Agent, eventually};
 /// file mode and the cgroup have allowed it.
 pub(super) const MAJOR: u64 = 60;
 pub(super) const NO_DRIVER: &str = "No such device or address";
-/// Where Debian installs the NVIDIA libraries. The loader does not search it.
+/// Debian's directory for the NVIDIA libraries. The loader does not search it.
 pub(super) const LIBRARIES: &str = "usr/lib/nvidia/current";
 
 pub(super) struct Host(TempDir);

@@ -11,7 +11,7 @@ use super::{
 use crate::e2e::killed::processes;
 use crate::e2e::{Agent, eventually};
 
-/// Logs its environment, mounts a tmpfs, and then behaves as the volume's name says.
+/// Logs its environment, mounts a tmpfs, and selects its behaviour by volume name.
 const PLUGIN: &str = r#"#!/bin/sh
 [ "$1" = fingerprint ] && exec echo '{"version": "1.2.3"}'
 path=$DHV_VOLUMES_DIR/$DHV_VOLUME_ID
