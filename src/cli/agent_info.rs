@@ -1,11 +1,12 @@
 //! The `agent-info` command.
 
+use stead_view::AgentSelf;
+
 use super::connection::Connection;
 use super::exit::Outcome;
 use super::format;
 use super::output_format::OutputFormat;
 use super::request::get;
-use super::response::AgentSelf;
 
 /// Show status information about an agent
 #[derive(Debug, clap::Args)]

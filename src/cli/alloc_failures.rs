@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use stead_model::AllocMetric;
 use stead_model::task::is_built_in_driver;
 use stead_scheduler::volume_claims::{CLAIMED_VOLUME, NAMED_VOLUME, STICKY_VOLUME};
+use stead_view::{Allocation, CheckResults, TaskEvent};
 
 use super::format;
-use super::response::{Allocation, CheckResults, TaskEvent};
 use super::volume::hints;
 
 /// Tracks reported failures, so that each is printed once.

@@ -2,8 +2,7 @@
 //! the file. Pure: no I/O, clock or randomness.
 
 use base64::Engine as _;
-
-use super::response::StreamFrame;
+use stead_view::StreamFrame;
 
 /// Incremental frame decoder. Buffers an incomplete frame between calls.
 #[derive(Debug, Default)]

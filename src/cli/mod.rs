@@ -43,7 +43,6 @@ mod port_access;
 mod reference;
 mod request;
 mod resolve;
-mod response;
 mod scaling;
 mod server;
 mod service;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use stead_model::AllocMetric;
 use stead_sys::clock;
+use stead_view::{Allocation, Deployment, Evaluation, WriteResult};
 
 use super::alloc::checks;
 use super::alloc_failures::{self, FailureReporter};
@@ -16,7 +17,6 @@ use super::exit::{Failure, Outcome};
 use super::job::no_change::command;
 use super::request::{get, watch};
 use super::resolve::JobRef;
-use super::response::{Allocation, Deployment, Evaluation, WriteResult};
 use super::{format, output};
 
 const ALL_NAMESPACES: &Query<'static> = &[("namespace", "*")];

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use http::Method;
 use serde_json::{Value, json};
 use stead_sys::error::ErrorKind;
+use stead_view::{Described, Namespace};
 
 use super::client::{Client, escape};
 use super::connection::Connection;
@@ -13,7 +14,6 @@ use super::format::{self, or_none};
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
 use super::request::{decode, failed, get, put};
-use super::response::{Described, Namespace};
 use super::spec;
 
 #[derive(Debug, clap::Subcommand)]

@@ -7,11 +7,11 @@ use stead_model::cni::{self, NetworkInfo};
 use stead_model::exposure::{NodeExposure, Reach};
 use stead_model::task_network::Bridging;
 use stead_model::{Job, NetworkResource, Port, TaskGroup, glob};
+use stead_view::{Allocation, Node, NodeStub};
 
 use super::client::{Client, escape};
 use super::output::{row, table};
 use super::request::try_get;
-use super::response::{Allocation, Node, NodeStub};
 
 /// Maximum number of nodes whose settings are read for one job.
 const MAX_NODES: usize = 16;

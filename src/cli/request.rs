@@ -21,6 +21,13 @@ pub(super) fn decode<T: DeserializeOwned>(json: Value) -> Result<T, Failure> {
     })
 }
 
+/// Decodes the jobs of a version history.
+pub(super) fn decode_versions(
+    history: &stead_view::JobVersions,
+) -> Result<Vec<stead_view::Job>, Failure> {
+    history.versions.iter().cloned().map(decode).collect()
+}
+
 /// Sends a GET request and decodes the response. With `T = Value` the JSON is unchanged.
 pub(super) async fn get<T: DeserializeOwned>(
     client: &Client,

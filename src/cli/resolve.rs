@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_view::{Allocation, Deployment, JobStub, Node, PrefixMatch, WriteResult};
 
 use super::client::{Client, escape};
 use super::exit::{Failure, Outcome};
@@ -9,7 +10,6 @@ use super::format;
 use super::output::{self, row, table};
 use super::output_format::OutputFormat;
 use super::request::{decode, get, put};
-use super::response::{Allocation, Deployment, JobStub, Node, PrefixMatch, WriteResult};
 
 /// Prints the list at `path` in the `-json` or `-t` format.
 pub(super) async fn all(client: &Client, path: &str, format: &OutputFormat) -> Outcome {

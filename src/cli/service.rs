@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::Value;
 use stead_model::service::ServiceRegistration;
+use stead_view::{CheckResult, NamespaceServices};
 
 use super::alloc::checks;
 use super::client::{Client, escape};
@@ -15,7 +16,6 @@ use super::format;
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
 use super::request::{decode, failed, get};
-use super::response::{CheckResult, NamespaceServices};
 
 /// Timeout for fetching check results from a node.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(2);

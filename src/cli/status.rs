@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use stead_view::SearchResult;
 
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::output_format::OutputFormat;
 use super::request::{decode, put};
-use super::response::SearchResult;
 use super::volume::{self, Kind};
 use super::{alloc, eval, job, node, plugin};
 

@@ -3,6 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 use stead_model::acl::JobAcl;
+use stead_view::{AclPolicy, Described};
 
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
@@ -11,7 +12,6 @@ use crate::cli::input;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{failed, get, put};
-use crate::cli::response::{AclPolicy, Described};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

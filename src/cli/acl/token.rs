@@ -4,6 +4,7 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_model::Timestamp;
 use stead_sys::clock;
+use stead_view::{AclToken, Described};
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -11,7 +12,6 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed, get, put, try_get};
-use crate::cli::response::{AclToken, Described};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

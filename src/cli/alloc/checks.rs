@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use stead_view::{CheckResult, CheckResults};
+
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output::{row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{get, try_get};
-use crate::cli::response::{CheckResult, CheckResults};
 use crate::cli::{format, resolve};
 
 /// Show the health check results of an allocation

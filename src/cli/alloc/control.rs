@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::json;
+use stead_view::WriteResult;
 
 use super::select_task;
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::request::{failed, send};
-use crate::cli::response::WriteResult;
 use crate::cli::{monitor, output, resolve};
 
 /// Send a signal to an allocation's tasks

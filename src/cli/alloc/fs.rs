@@ -1,5 +1,7 @@
 //! The `alloc fs` command.
 
+use stead_view::FileInfo;
+
 use super::select_alloc;
 use super::tail::{Tail, TailOffset};
 use crate::cli::client::escape;
@@ -8,7 +10,6 @@ use crate::cli::exit::Outcome;
 use crate::cli::format;
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{failed, get};
-use crate::cli::response::FileInfo;
 
 /// List or print files in an allocation's directory
 #[derive(Debug, clap::Args)]

@@ -9,11 +9,12 @@ mod session;
 pub(super) mod status;
 mod tail;
 
+use stead_view::Allocation;
+
 use super::client::Client;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::resolve;
-use super::response::Allocation;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

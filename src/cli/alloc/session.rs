@@ -9,6 +9,7 @@ use futures::stream::SplitSink;
 use futures::{SinkExt as _, StreamExt as _};
 use nix::sys::termios::{self, SetArg, Termios};
 use serde_json::{Value, json};
+use stead_view::ExecFrame;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
@@ -16,7 +17,6 @@ use tokio_tungstenite::tungstenite::Message;
 use crate::cli::client::Socket;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
-use crate::cli::response::ExecFrame;
 
 /// Session settings.
 #[derive(Debug, Clone, Copy)]

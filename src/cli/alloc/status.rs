@@ -7,6 +7,7 @@ use stead_model::AllocMetric;
 use stead_model::resources::AllocatedPort;
 use stead_model::task::Lifecycle;
 use stead_sys::clock;
+use stead_view::{AllocStats, Allocation, ResourceUsage, TaskState};
 
 use super::checks;
 use crate::cli::client::escape;
@@ -16,7 +17,6 @@ use crate::cli::format::{self, ago, or_none};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, try_get};
-use crate::cli::response::{AllocStats, Allocation, ResourceUsage, TaskState};
 use crate::cli::{monitor, resolve};
 
 /// Show the status of an allocation

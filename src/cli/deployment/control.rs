@@ -1,13 +1,13 @@
 //! The `deployment promote`, `fail`, `pause`, `resume` and `unblock` commands.
 
 use serde_json::json;
+use stead_view::Deployment;
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::monitor::MonitorArgs;
 use crate::cli::request::{decode, put};
-use crate::cli::response::Deployment;
 use crate::cli::{output, resolve};
 
 /// Remedy for a promotion without canaries.

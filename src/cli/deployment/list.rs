@@ -1,12 +1,13 @@
 //! The `deployment list` command.
 
+use stead_view::Deployment;
+
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::format;
 use crate::cli::output::{row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::get;
-use crate::cli::response::Deployment;
 
 /// List deployments
 #[derive(Debug, clap::Args)]

@@ -1,11 +1,12 @@
 //! The `deployment status` command.
 
+use stead_view::Deployment;
+
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output::{pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::decode;
-use crate::cli::response::Deployment;
 use crate::cli::{format, monitor, resolve};
 
 /// Show the status of a deployment

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
+use stead_view::{DeletedEvals, Evaluation, SchedulerConfigResponse};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{decode, failed, get};
-use crate::cli::response::{DeletedEvals, Evaluation, SchedulerConfigResponse};
 use crate::cli::{output, resolve};
 
 /// Delete evaluations

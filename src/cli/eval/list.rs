@@ -1,6 +1,7 @@
 //! The `eval list` command.
 
 use serde_json::Value;
+use stead_view::Evaluation;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
@@ -8,7 +9,6 @@ use crate::cli::format::{self, or_none};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed};
-use crate::cli::response::Evaluation;
 
 /// List evaluations, newest first
 #[derive(Debug, clap::Args)]

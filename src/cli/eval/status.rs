@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
+use stead_view::{Allocation, Evaluation};
 
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
@@ -13,7 +14,6 @@ use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, get};
-use crate::cli::response::{Allocation, Evaluation};
 use crate::cli::{monitor, resolve};
 
 /// Show the status of an evaluation

@@ -1,12 +1,12 @@
 //! The `image gc` command.
 
 use http::Method;
+use stead_view::RemovedImages;
 
 use super::counted;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::request::send;
-use crate::cli::response::RemovedImages;
 use crate::cli::{format, output};
 
 pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {

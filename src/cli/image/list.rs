@@ -1,6 +1,7 @@
 //! The `image list` command.
 
 use serde_json::Value;
+use stead_view::Image;
 
 use super::short;
 use crate::cli::connection::Connection;
@@ -8,7 +9,6 @@ use crate::cli::exit::Outcome;
 use crate::cli::format;
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{decode, get};
-use crate::cli::response::Image;
 
 /// List the node's images
 ///

@@ -14,9 +14,9 @@ use super::client::BodyStream;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::request::failed;
-use super::response::{Image, ImageEvent};
 use super::{format, output};
 use progress::Display;
+use stead_view::{Image, ImageEvent};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use stead_view::{ImageEvent, LayerProgress};
 
 use super::short;
-use crate::cli::response::{ImageEvent, LayerProgress};
 use crate::cli::{format, output};
 
 const BYTES_TEMPLATE: &str =

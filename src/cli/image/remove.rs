@@ -1,13 +1,13 @@
 //! The `image remove` command.
 
 use http::Method;
+use stead_view::RemovedImages;
 
 use super::short;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{decode, failed};
-use crate::cli::response::RemovedImages;
 use crate::cli::{format, output};
 
 /// Remove images or image names

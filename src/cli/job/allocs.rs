@@ -1,12 +1,13 @@
 //! The `job allocs` command.
 
+use stead_view::Allocation;
+
 use super::status::allocs_table;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::get;
 use crate::cli::resolve;
-use crate::cli::response::Allocation;
 
 /// List the allocations of a job
 #[derive(Debug, clap::Args)]

@@ -1,9 +1,10 @@
 //! The `job deployments` command.
 
+use stead_view::Deployment;
+
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output_format::OutputFormat;
-use crate::cli::response::Deployment;
 use crate::cli::{deployment, resolve};
 
 /// List the deployments of a job

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use serde_json::json;
+use stead_view::{Allocation, Job, WriteResult};
 
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
@@ -14,7 +15,6 @@ use crate::cli::monitor::{self, MonitorArgs};
 use crate::cli::output::{self, pairs};
 use crate::cli::request::{decode, put, watch};
 use crate::cli::resolve::{self, JobKind, JobRef};
-use crate::cli::response::{Allocation, Job, WriteResult};
 
 /// Dispatch an instance of a parameterized job
 #[derive(Debug, clap::Args)]

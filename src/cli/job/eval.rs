@@ -1,11 +1,11 @@
 //! The `job eval` command.
 
 use serde_json::json;
+use stead_view::WriteResult;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::monitor::{self, MonitorArgs};
-use crate::cli::response::WriteResult;
 use crate::cli::{format, output, resolve};
 
 /// Create a new evaluation for a job

@@ -4,13 +4,13 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use stead_api::variable::Variable;
+use stead_view::VariableStub;
 
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::request::get;
-use crate::cli::response::VariableStub;
 
 /// Write an example job file
 #[derive(Debug, clap::Args)]

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 use stead_model::job::JobSubmission;
+use stead_view::{Job, JobVersions};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::request::{decode, get};
-use crate::cli::response::{Job, JobVersions};
+use crate::cli::request::{decode, decode_versions, get};
 use crate::cli::{format, output, output_format, resolve};
 
 /// Print a submitted job as JSON
@@ -40,7 +40,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         None => job.get(&client, "", context).await?,
         Some(version) => {
             let history: JobVersions = job.get(&client, "/versions", context).await?;
-            let position = history.jobs()?.iter().position(|job| job.version == version);
+            let position = decode_versions(&history)?.iter().position(|job| job.version == version);
             let json = position.and_then(|position| history.versions.into_iter().nth(position));
             json.ok_or_else(|| {
                 Failure::new(format!("{context}: job {} with version {version} not found", job.id))

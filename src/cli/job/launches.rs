@@ -1,6 +1,7 @@
 //! The launches of periodic and parameterized jobs, and the outcome of batch runs.
 
 use stead_model::job::GroupSummary;
+use stead_view::{Allocation, JobStub};
 
 use super::no_change::command;
 use crate::cli::alloc_failures::FailureReporter;
@@ -9,7 +10,6 @@ use crate::cli::exit::Failure;
 use crate::cli::output;
 use crate::cli::request::get;
 use crate::cli::resolve::JobRef;
-use crate::cli::response::{Allocation, JobStub};
 
 /// Maximum number of launches that a message names.
 const MAX_NAMED: usize = 10;

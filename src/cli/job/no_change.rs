@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use stead_model::plan::DesiredUpdates;
+use stead_view::{Allocation, Deployment, Evaluation, Job};
 
 use crate::cli::client::{Client, escape};
 use crate::cli::request::{try_get, watch};
 use crate::cli::resolve::JobRef;
-use crate::cli::response::{Allocation, Deployment, Evaluation, Job};
 use crate::cli::{format, output};
 
 /// Maximum wait for the evaluation, which normally takes milliseconds.

@@ -6,6 +6,7 @@ use stead_api::diff::{self, JobDiff};
 use stead_model::Timestamp;
 use stead_model::plan::DesiredUpdates;
 use stead_sys::clock;
+use stead_view::{Allocation, DiffHeader, JobPlan};
 
 use super::source::{self, SourceArgs};
 use crate::cli::client::escape;
@@ -13,7 +14,6 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{decode, put};
-use crate::cli::response::{Allocation, DiffHeader, JobPlan};
 use crate::cli::{alloc_failures, format, monitor};
 
 /// Preview the changes that submitting a job would make

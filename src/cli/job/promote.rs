@@ -1,9 +1,10 @@
 //! The `job promote` command.
 
+use stead_view::Deployment;
+
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::monitor::MonitorArgs;
-use crate::cli::response::Deployment;
 use crate::cli::{deployment, resolve};
 
 /// Promote the canaries of a job's latest deployment

@@ -7,13 +7,13 @@ use serde_json::json;
 use stead_api::duration;
 use stead_model::{Nanos, Timestamp};
 use stead_sys::clock;
+use stead_view::{Allocation, CheckResult, CheckResults, Job, TaskState};
 
 use crate::cli::alloc::checks;
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{failed, get, put, watch};
-use crate::cli::response::{Allocation, CheckResult, CheckResults, Job, TaskState};
 use crate::cli::{format, output, resolve};
 
 /// Maximum time for one allocation to become healthy again.

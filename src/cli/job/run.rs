@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 use stead_sys::clock;
+use stead_view::{Job, WriteResult};
 
 use super::no_change;
 use super::source::{self, SourceArgs};
@@ -12,7 +13,6 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{decode, failed, try_get};
 use crate::cli::resolve::JobRef;
-use crate::cli::response::{Job, WriteResult};
 use crate::cli::{format, monitor, output};
 
 /// Submit a new job or update an existing one

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use stead_view::{GroupScaleStatus, Job, ScaleStatus};
 
 use super::no_change;
 use crate::cli::client::Client;
@@ -13,7 +14,6 @@ use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, row, table};
 use crate::cli::request::try_get;
 use crate::cli::resolve::{self, JobRef};
-use crate::cli::response::{GroupScaleStatus, Job, ScaleStatus};
 
 async fn groups(
     client: &Client,

@@ -5,10 +5,10 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use stead_sys::http_client::HttpClientConfig;
 use stead_sys::text;
+use stead_view::JobValidation;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
-use crate::cli::response::JobValidation;
 
 /// Job file and variable flags
 #[derive(Debug, clap::Args)]

@@ -7,6 +7,7 @@ use stead_model::Timestamp;
 use stead_model::job::{ChildrenSummary, JobSummary};
 use stead_model::policy::ParameterizedJobConfig;
 use stead_sys::clock;
+use stead_view::{Allocation, Deployment, Evaluation, Job, JobAction, JobStub};
 
 use super::launches;
 use crate::cli::alloc_failures::{self, FailureReporter};
@@ -20,7 +21,6 @@ use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{get, try_get};
 use crate::cli::resolve::{self, JobRef};
-use crate::cli::response::{Allocation, Deployment, Evaluation, Job, JobAction, JobStub};
 
 /// List jobs, or show the status of one job
 #[derive(Debug, Default, clap::Args)]

@@ -1,6 +1,7 @@
 //! The `job stop` command.
 
 use http::Method;
+use stead_view::WriteResult;
 
 use super::launches;
 use super::no_change::command;
@@ -9,7 +10,6 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::send;
 use crate::cli::resolve::{self, JobRef};
-use crate::cli::response::WriteResult;
 use crate::cli::{monitor, output};
 
 /// Stop jobs

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::json;
+use stead_view::JobValidation;
 
 use super::source::{self, SourceArgs};
 use crate::cli::client::ClientError;
@@ -10,7 +11,6 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::request::{decode, failed};
-use crate::cli::response::JobValidation;
 
 /// Check a job file without submitting it
 ///

@@ -4,6 +4,7 @@ use http::Method;
 use serde_json::{Value, json};
 use stead_api::diff::text::Color;
 use stead_api::diff::{self, JobDiff};
+use stead_view::{Job, JobVersions};
 
 use super::no_change::{self, command};
 use crate::cli::client::{Client, escape};
@@ -13,9 +14,8 @@ use crate::cli::format;
 use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, pairs};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{failed, get};
+use crate::cli::request::{decode_versions, failed, get};
 use crate::cli::resolve::{self, JobRef};
-use crate::cli::response::{Job, JobVersions};
 
 /// The base that each job version is diffed against.
 #[derive(Clone, Copy)]
@@ -72,7 +72,8 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
         (None, None) => Diffs::None,
     };
     let history = versions(&client, &job, diffs).await?;
-    let mut selected: Vec<(usize, Job)> = history.jobs()?.into_iter().enumerate().collect();
+    let mut selected: Vec<(usize, Job)> =
+        decode_versions(&history)?.into_iter().enumerate().collect();
     selected.retain(|(_, job)| args.version.is_none_or(|version| job.version == version));
     if selected.is_empty() {
         return Err(Failure::new("Error printing job history for non-existing job or job version"));
@@ -139,7 +140,7 @@ pub(in crate::cli) async fn revert(args: RevertArgs, connection: &Connection) ->
         version
     } else {
         let name = &args.version;
-        let history = versions(&client, &job, Diffs::None).await?.jobs()?;
+        let history = decode_versions(&versions(&client, &job, Diffs::None).await?)?;
         let tagged = history
             .iter()
             .find(|job| job.version_tag.as_ref().is_some_and(|tag| tag.name == *name));
@@ -183,7 +184,7 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
     let mut code = 0;
     for prefix in &args.jobs {
         let job = resolve::job(&client, prefix).await?;
-        let history = versions(&client, &job, Diffs::None).await?.jobs()?;
+        let history = decode_versions(&versions(&client, &job, Diffs::None).await?)?;
         if !history.first().is_some_and(|latest| latest.stop) {
             return Err(Failure::new(format!("Job \"{}\" is not stopped", job.id)).hint(format!(
                 "restart its tasks with {}, or try a failed job again with `stead job run`",

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use stead_sys::clock;
+use stead_view::{Allocation, JobStub, Node};
 
 use super::Target;
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::{get, put, try_get, watch};
-use crate::cli::response::{Allocation, JobStub, Node};
 use crate::cli::{format, output};
 
 /// Start or cancel migrating all allocations off a node

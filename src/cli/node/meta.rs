@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use http::Method;
 use serde_json::json;
+use stead_view::NodeMeta;
 
 use crate::cli::client::Client;
 use crate::cli::connection::Connection;
@@ -11,7 +12,6 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::namespace::metadata;
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{failed, get, put};
-use crate::cli::response::NodeMeta;
 use crate::cli::{output, resolve};
 
 #[derive(Debug, clap::Subcommand)]

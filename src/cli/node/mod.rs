@@ -6,12 +6,13 @@ mod meta;
 mod pool;
 pub(super) mod status;
 
+use stead_view::Node;
+
 use super::client::Client;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::request::decode;
 use super::resolve;
-use super::response::Node;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -61,7 +62,7 @@ impl Target {
 
 /// Whether no node but `id` accepts allocations. False if the nodes cannot be listed.
 async fn is_last_eligible(client: &Client, id: &str) -> bool {
-    let accepts = |node: &super::response::NodeStub| {
+    let accepts = |node: &stead_view::NodeStub| {
         node.id != id && node.status == "ready" && node.scheduling_eligibility == "eligible"
     };
     let nodes: Option<Vec<_>> = super::request::try_get(client, "/v1/nodes", &[]).await;

@@ -2,6 +2,7 @@
 
 use http::Method;
 use stead_api::duration;
+use stead_view::{Described, JobStub, NodePool, NodeStub};
 
 use crate::cli::client::escape;
 use crate::cli::connection::Connection;
@@ -10,7 +11,6 @@ use crate::cli::format::{self, or_none};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed, get, put};
-use crate::cli::response::{Described, JobStub, NodePool, NodeStub};
 use crate::cli::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]

@@ -4,6 +4,7 @@ use serde_json::{Map, Value};
 use stead_api::duration;
 use stead_model::Nanos;
 use stead_model::csi::VolumeStub;
+use stead_view::{AgentSelf, AllocStats, Allocation, HostStats, Node, NodeStub};
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -13,7 +14,6 @@ use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed, get, try_get};
-use crate::cli::response::{AgentSelf, AllocStats, Allocation, HostStats, Node, NodeStub};
 use crate::cli::volume::mounts;
 use crate::cli::{namespace, resolve};
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
+use stead_view::{AutopilotConfig, ClusterHealth};
 
 use crate::cli::client::{BodyStream, Client, ClientError, buffered};
 use crate::cli::connection::Connection;
@@ -10,7 +11,6 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed, get, put};
-use crate::cli::response::{AutopilotConfig, ClusterHealth};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

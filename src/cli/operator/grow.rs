@@ -4,13 +4,13 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
 use stead_sys::error::chain;
+use stead_view::{AgentSelf, RaftConfiguration, RaftPeer, ResizeEvent};
 
 use crate::cli::client::{Client, buffered};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::request::{failed, get};
-use crate::cli::response::{AgentSelf, RaftConfiguration, RaftPeer, ResizeEvent};
 
 /// Promote joined servers to voters
 ///

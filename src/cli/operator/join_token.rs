@@ -1,12 +1,12 @@
 //! The `operator join-token` command.
 
 use http::Method;
+use stead_view::JoinToken;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output;
 use crate::cli::request::send;
-use crate::cli::response::JoinToken;
 
 /// Create a token that lets another host join the cluster
 ///

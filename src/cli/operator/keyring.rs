@@ -3,6 +3,7 @@
 use http::Method;
 use stead_api::duration;
 use stead_sys::clock;
+use stead_view::{RootKey, RotatedKey};
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -10,7 +11,6 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, time};
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{failed, get, send};
-use crate::cli::response::{RootKey, RotatedKey};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Root {

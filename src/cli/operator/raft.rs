@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use http::Method;
 use serde_json::Value;
+use stead_view::{AgentSelf, RaftConfiguration, RaftInfo};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::request::{failed, get, try_get};
-use crate::cli::response::{AgentSelf, RaftConfiguration, RaftInfo};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

@@ -1,13 +1,13 @@
 //! The `operator scheduler get-config` and `set-config` commands.
 
 use serde_json::Value;
+use stead_view::{SchedulerConfig, SchedulerConfigResponse, SchedulerConfigUpdate};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, pairs};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, failed, put};
-use crate::cli::response::{SchedulerConfig, SchedulerConfigResponse, SchedulerConfigUpdate};
 
 const PATH: &str = "/v1/operator/scheduler/configuration";
 

@@ -1,12 +1,12 @@
 //! The `server join` and `server force-leave` commands.
 
 use http::Method;
+use stead_view::{JoinResult, Member, Members};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::request::{failed, send, try_get};
-use crate::cli::response::{JoinResult, Member, Members};
 
 /// Join the local server to an existing cluster
 #[derive(Debug, clap::Args)]

@@ -1,13 +1,13 @@
 //! The `server members` command.
 
 use serde_json::Value;
+use stead_view::{Member, Members};
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::OutputFormat;
 use crate::cli::request::{decode, get, try_get};
-use crate::cli::response::{Member, Members};
 
 /// List the servers and their status
 #[derive(Debug, clap::Args)]

@@ -1,12 +1,12 @@
 //! The `var list` command.
 
 use serde_json::Value;
+use stead_view::VariableStub;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{decode, failed};
-use crate::cli::response::VariableStub;
 use crate::cli::{format, output_format};
 
 /// List variables

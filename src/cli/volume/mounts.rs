@@ -5,13 +5,13 @@ use stead_model::csi::VolumeStub;
 use stead_model::host_volume::source_name;
 use stead_model::node::HostVolumeInfo;
 use stead_model::volume::{VolumeMount, VolumeRequest};
+use stead_view::{Allocation, Node};
 
 use super::csi_status;
 use crate::cli::client::Client;
 use crate::cli::format::or_none;
 use crate::cli::output::{row, table};
 use crate::cli::request::{decode, try_get};
-use crate::cli::response::{Allocation, Node};
 
 /// Lists the CSI volumes that are attached to a node, as far as the token may list them.
 pub(in crate::cli) async fn attached(client: &Client, node: &Node) -> Vec<VolumeStub> {

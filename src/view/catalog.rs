@@ -8,7 +8,7 @@ use stead_model::acl::{JobAcl, RoleLink};
 /// A namespace.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Namespace {
+pub struct Namespace {
     pub name: String,
     pub description: String,
     pub quota: String,
@@ -19,7 +19,7 @@ pub(in crate::cli) struct Namespace {
 /// The drivers and network modes that a namespace allows.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct NamespaceCapabilities {
+pub struct NamespaceCapabilities {
     pub enabled_task_drivers: Vec<String>,
     pub disabled_task_drivers: Vec<String>,
     pub enabled_network_modes: Vec<String>,
@@ -29,7 +29,7 @@ pub(in crate::cli) struct NamespaceCapabilities {
 /// The name and description of a namespace, node pool or policy.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Described {
+pub struct Described {
     pub name: String,
     pub description: String,
 }
@@ -37,7 +37,7 @@ pub(in crate::cli) struct Described {
 /// The services in one namespace.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct NamespaceServices {
+pub struct NamespaceServices {
     pub namespace: String,
     pub services: Vec<ServiceStub>,
 }
@@ -45,7 +45,7 @@ pub(in crate::cli) struct NamespaceServices {
 /// A service in a list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ServiceStub {
+pub struct ServiceStub {
     pub service_name: String,
     pub tags: Vec<String>,
 }
@@ -53,7 +53,7 @@ pub(in crate::cli) struct ServiceStub {
 /// A variable in a list, without its items.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct VariableStub {
+pub struct VariableStub {
     pub namespace: String,
     pub path: String,
     pub modify_time: i64,
@@ -62,7 +62,7 @@ pub(in crate::cli) struct VariableStub {
 /// An ACL policy. List stubs have no rules.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct AclPolicy {
+pub struct AclPolicy {
     pub name: String,
     pub description: String,
     pub rules: String,
@@ -75,7 +75,7 @@ pub(in crate::cli) struct AclPolicy {
 /// An ACL token. List stubs have no secret.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct AclToken {
+pub struct AclToken {
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
     #[serde(rename = "SecretID")]
@@ -95,7 +95,7 @@ pub(in crate::cli) struct AclToken {
 /// The result of a prefix search.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct SearchResult {
+pub struct SearchResult {
     /// Matching IDs by object type, such as `jobs` or `allocs`.
     pub matches: BTreeMap<String, Vec<String>>,
 }
@@ -103,7 +103,7 @@ pub(in crate::cli) struct SearchResult {
 /// The fields of any listed object that prefix resolution needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct PrefixMatch {
+pub struct PrefixMatch {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(rename = "JobID")]

@@ -13,7 +13,7 @@ use stead_model::node::{
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct Node {
+pub struct Node {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
@@ -40,7 +40,7 @@ pub(in crate::cli) struct Node {
 /// A node in a list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct NodeStub {
+pub struct NodeStub {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
@@ -59,7 +59,7 @@ pub(in crate::cli) struct NodeStub {
 /// A node's metadata, merged and by origin.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct NodeMeta {
+pub struct NodeMeta {
     pub meta: BTreeMap<String, String>,
     pub dynamic: BTreeMap<String, String>,
     #[serde(rename = "Static")]
@@ -69,7 +69,7 @@ pub(in crate::cli) struct NodeMeta {
 /// Resource usage of a node's host.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct HostStats {
+pub struct HostStats {
     /// Seconds.
     pub uptime: i64,
     /// MHz.
@@ -83,7 +83,7 @@ pub(in crate::cli) struct HostStats {
 /// Host memory in bytes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct HostMemory {
+pub struct HostMemory {
     pub used: u64,
     pub total: u64,
 }
@@ -91,7 +91,7 @@ pub(in crate::cli) struct HostMemory {
 /// Space on one filesystem in bytes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct HostDisk {
+pub struct HostDisk {
     pub used: u64,
     pub size: u64,
 }
@@ -99,7 +99,7 @@ pub(in crate::cli) struct HostDisk {
 /// A node pool.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct NodePool {
+pub struct NodePool {
     pub name: String,
     pub description: String,
     pub meta: BTreeMap<String, String>,
@@ -110,7 +110,7 @@ pub(in crate::cli) struct NodePool {
 /// An image in a node's store.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Image {
+pub struct Image {
     #[serde(rename = "ID")]
     pub id: String,
     pub references: Vec<String>,
@@ -123,7 +123,7 @@ pub(in crate::cli) struct Image {
 /// A task that uses an image.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ImageUser {
+pub struct ImageUser {
     #[serde(rename = "AllocID")]
     pub alloc_id: String,
 }
@@ -131,7 +131,7 @@ pub(in crate::cli) struct ImageUser {
 /// One line of a pull's or load's progress stream. Exactly one field is set.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ImageEvent {
+pub struct ImageEvent {
     /// Number of layers in the image.
     pub layers: Option<u64>,
     pub layer: Option<LayerProgress>,
@@ -143,7 +143,7 @@ pub(in crate::cli) struct ImageEvent {
 /// Download progress of one layer.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct LayerProgress {
+pub struct LayerProgress {
     #[serde(rename = "ID")]
     pub id: String,
     /// `present`, `pulling` or `done`.
@@ -155,7 +155,7 @@ pub(in crate::cli) struct LayerProgress {
 /// The response to removing or garbage-collecting images.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct RemovedImages {
+pub struct RemovedImages {
     pub images: Vec<String>,
     pub layers: u64,
     pub bytes: u64,

@@ -11,7 +11,7 @@ use super::Job;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct Allocation {
+pub struct Allocation {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(rename = "EvalID")]
@@ -48,11 +48,11 @@ pub(in crate::cli) struct Allocation {
 
 impl Allocation {
     /// Returns the version of the job that the allocation runs.
-    pub(in crate::cli) fn version(&self) -> i64 {
+    pub fn version(&self) -> i64 {
         self.job_version.unwrap_or(self.job.version)
     }
 
-    pub(in crate::cli) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.client_status == "running"
     }
 }
@@ -60,7 +60,7 @@ impl Allocation {
 /// An allocation's status within its deployment.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct AllocHealth {
+pub struct AllocHealth {
     /// `None` until the client has decided.
     pub healthy: Option<bool>,
     pub canary: bool,
@@ -69,7 +69,7 @@ pub(in crate::cli) struct AllocHealth {
 /// The state and history of one task.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct TaskState {
+pub struct TaskState {
     pub state: String,
     pub restarts: u64,
     pub last_restart: String,
@@ -81,7 +81,7 @@ pub(in crate::cli) struct TaskState {
 /// One entry in a task's history.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct TaskEvent {
+pub struct TaskEvent {
     #[serde(rename = "Type")]
     pub kind: String,
     pub time: i64,
@@ -92,7 +92,7 @@ pub(in crate::cli) struct TaskEvent {
 /// The latest result of a health check.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct CheckResult {
+pub struct CheckResult {
     #[serde(rename = "ID")]
     pub id: String,
     pub check: String,
@@ -108,12 +108,12 @@ pub(in crate::cli) struct CheckResult {
 }
 
 /// An allocation's check results, by check ID.
-pub(in crate::cli) type CheckResults = BTreeMap<String, CheckResult>;
+pub type CheckResults = BTreeMap<String, CheckResult>;
 
 /// Resource usage of an allocation and of each of its tasks.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct AllocStats {
+pub struct AllocStats {
     pub resource_usage: ResourceUsage,
     pub tasks: BTreeMap<String, TaskStats>,
 }
@@ -121,7 +121,7 @@ pub(in crate::cli) struct AllocStats {
 /// Resource usage of one task.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct TaskStats {
+pub struct TaskStats {
     pub resource_usage: ResourceUsage,
 }
 
@@ -129,7 +129,7 @@ pub(in crate::cli) struct TaskStats {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_field_names, reason = "the names of the API")]
-pub(in crate::cli) struct ResourceUsage {
+pub struct ResourceUsage {
     pub cpu_stats: CpuStats,
     pub memory_stats: MemoryStats,
     pub device_stats: serde_json::Value,
@@ -138,7 +138,7 @@ pub(in crate::cli) struct ResourceUsage {
 /// CPU usage.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct CpuStats {
+pub struct CpuStats {
     /// MHz. `None` if it was not measured.
     pub total_ticks: Option<f64>,
     pub percent: f64,
@@ -148,7 +148,7 @@ pub(in crate::cli) struct CpuStats {
 /// Memory usage in bytes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct MemoryStats {
+pub struct MemoryStats {
     #[serde(rename = "RSS")]
     pub rss: Option<u64>,
     pub cache: u64,
@@ -157,7 +157,7 @@ pub(in crate::cli) struct MemoryStats {
 
 impl MemoryStats {
     /// Returns the total usage, or the RSS if the driver reports only that.
-    pub(in crate::cli) fn used(&self) -> Option<u64> {
+    pub fn used(&self) -> Option<u64> {
         self.usage.or(self.rss)
     }
 }
@@ -165,7 +165,7 @@ impl MemoryStats {
 /// A file in an allocation's directory.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct FileInfo {
+pub struct FileInfo {
     pub name: String,
     pub is_dir: bool,
     pub size: u64,
@@ -177,7 +177,7 @@ pub(in crate::cli) struct FileInfo {
 /// One frame of a log or file stream.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct StreamFrame {
+pub struct StreamFrame {
     /// Base64. `None` in a heartbeat.
     pub data: Option<String>,
 }
@@ -185,7 +185,7 @@ pub(in crate::cli) struct StreamFrame {
 /// One message from the agent in an exec session.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::cli) struct ExecFrame {
+pub struct ExecFrame {
     pub stdout: ExecOutput,
     pub stderr: ExecOutput,
     pub exited: bool,
@@ -195,7 +195,7 @@ pub(in crate::cli) struct ExecFrame {
 /// A chunk of an exec command's output.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::cli) struct ExecOutput {
+pub struct ExecOutput {
     /// Base64.
     pub data: Option<String>,
 }
@@ -203,6 +203,6 @@ pub(in crate::cli) struct ExecOutput {
 /// The result of an exec command.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::cli) struct ExecResult {
+pub struct ExecResult {
     pub exit_code: i64,
 }

@@ -10,7 +10,7 @@ use stead_model::plan::PlanAnnotations;
 /// An evaluation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Evaluation {
+pub struct Evaluation {
     #[serde(rename = "ID")]
     pub id: String,
     pub namespace: String,
@@ -42,12 +42,12 @@ pub(in crate::cli) struct Evaluation {
 
 impl Evaluation {
     /// Whether this evaluation set its job aside, because the scheduler cannot process it.
-    pub(in crate::cli) fn is_set_aside(&self) -> bool {
+    pub fn is_set_aside(&self) -> bool {
         self.status_description.starts_with(stead_model::evaluation::SET_ASIDE_PREFIX)
     }
 
     /// Formats the "Placement Failures" column of evaluation tables.
-    pub(in crate::cli) fn placement_failures(&self) -> String {
+    pub fn placement_failures(&self) -> String {
         if self.status == "blocked" {
             "N/A - In Progress".to_owned()
         } else {
@@ -59,14 +59,14 @@ impl Evaluation {
 /// The response to deleting evaluations.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct DeletedEvals {
+pub struct DeletedEvals {
     pub count: u64,
 }
 
 /// A deployment.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Deployment {
+pub struct Deployment {
     #[serde(rename = "ID")]
     pub id: String,
     pub namespace: String,
@@ -83,7 +83,7 @@ pub(in crate::cli) struct Deployment {
 /// The response to reading the scheduler configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct SchedulerConfigResponse {
+pub struct SchedulerConfigResponse {
     pub scheduler_config: SchedulerConfig,
 }
 
@@ -91,7 +91,7 @@ pub(in crate::cli) struct SchedulerConfigResponse {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct SchedulerConfig {
+pub struct SchedulerConfig {
     pub scheduler_algorithm: String,
     pub memory_oversubscription_enabled: bool,
     pub reject_job_registration: bool,
@@ -105,7 +105,7 @@ pub(in crate::cli) struct SchedulerConfig {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct PreemptionConfig {
+pub struct PreemptionConfig {
     pub system_scheduler_enabled: bool,
     pub service_scheduler_enabled: bool,
     pub batch_scheduler_enabled: bool,
@@ -115,7 +115,7 @@ pub(in crate::cli) struct PreemptionConfig {
 /// The response to changing the scheduler configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct SchedulerConfigUpdate {
+pub struct SchedulerConfigUpdate {
     /// False if the check-and-set index did not match.
     pub updated: bool,
 }

@@ -1,11 +1,14 @@
-//! Typed views of API responses, with only the fields that commands read.
+//! Typed views of API responses, with only the fields that the CLI and the web UI read.
 //!
-//! The agent may be older or newer than the CLI, so decoding is lenient. `request::decode` treats
-//! `null` and missing fields as zero values and ignores unknown fields. Statuses are strings rather
-//! than `model`'s enums, so that an unknown status is printed instead of rejected. Nested objects
-//! without enums reuse `model`'s types.
+//! The agent may be older or newer than the CLI, so decoding is lenient. `stead_api::decode`
+//! treats `null` and missing fields as zero values and ignores unknown fields. Statuses are
+//! strings rather than `model`'s enums, so that an unknown status is shown instead of rejected.
+//! Nested objects without enums reuse `model`'s types.
 //!
 //! These types are never serialized: `-json` and `-t` print the server's JSON, not a copy of it.
+//! They gain fields in any release, and are not part of the stable interface.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod alloc;
 mod catalog;
@@ -14,38 +17,21 @@ mod job;
 mod node;
 mod scheduling;
 
-pub(super) use alloc::{
-    AllocStats, Allocation, CheckResult, CheckResults, ExecFrame, FileInfo, ResourceUsage,
-    StreamFrame, TaskEvent, TaskState,
-};
-pub(super) use catalog::{
-    AclPolicy, AclToken, Described, Namespace, NamespaceServices, PrefixMatch, SearchResult,
-    VariableStub,
-};
-pub(super) use cluster::{
-    AgentSelf, AutopilotConfig, ClusterHealth, JoinResult, JoinToken, Member, Members,
-    RaftConfiguration, RaftInfo, RaftPeer, ResizeEvent, RootKey, RotatedKey,
-};
-pub(super) use job::{
-    DiffHeader, GroupScaleStatus, Job, JobAction, JobPlan, JobStub, JobValidation, JobVersions,
-    ScaleStatus, WriteResult,
-};
-pub(super) use node::{
-    HostStats, Image, ImageEvent, LayerProgress, Node, NodeMeta, NodePool, NodeStub, RemovedImages,
-};
-pub(super) use scheduling::{
-    DeletedEvals, Deployment, Evaluation, SchedulerConfig, SchedulerConfigResponse,
-    SchedulerConfigUpdate,
-};
+pub use alloc::*;
+pub use catalog::*;
+pub use cluster::*;
+pub use job::*;
+pub use node::*;
+pub use scheduling::*;
 
 #[cfg(test)]
 mod tests {
     use serde::de::value::Error;
     use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor};
     use serde_json::{Value, json};
+    use stead_api::decode::from_value as decode;
 
     use super::*;
-    use crate::cli::request::decode;
 
     /// A deserializer that only records the field names of the struct that it is used for.
     struct FieldNames<'a>(&'a mut &'static [&'static str]);
@@ -81,8 +67,8 @@ mod tests {
         assert!(T::deserialize(FieldNames(&mut fields)).is_err() && !fields.is_empty(), "{name}");
         let nulls = fields.iter().map(|field| (*field, Value::Null)).collect();
         for json in [Value::Null, json!({}), nulls, json!({ "AddedLater": [{ "A": 1 }] })] {
-            if let Err(failure) = decode::<T>(json.clone()) {
-                panic!("{name} from {json}: {}", failure.text);
+            if let Err(error) = decode::<T>(json.clone()) {
+                panic!("{name} from {json}: {error}");
             }
         }
     }
@@ -90,23 +76,23 @@ mod tests {
     #[test]
     fn job_and_allocation_types_tolerate_null_missing_and_unknown_fields() {
         check::<Allocation>();
-        check::<alloc::AllocHealth>();
+        check::<AllocHealth>();
         check::<TaskState>();
         check::<TaskEvent>();
         check::<CheckResult>();
         check::<AllocStats>();
-        check::<alloc::TaskStats>();
+        check::<TaskStats>();
         check::<ResourceUsage>();
-        check::<alloc::CpuStats>();
-        check::<alloc::MemoryStats>();
+        check::<CpuStats>();
+        check::<MemoryStats>();
         check::<FileInfo>();
         check::<StreamFrame>();
         check::<ExecFrame>();
-        check::<alloc::ExecOutput>();
-        check::<alloc::ExecResult>();
+        check::<ExecOutput>();
+        check::<ExecResult>();
         check::<Job>();
-        check::<job::TaskGroup>();
-        check::<job::Task>();
+        check::<TaskGroup>();
+        check::<Task>();
         check::<JobStub>();
         check::<JobVersions>();
         check::<DiffHeader>();
@@ -116,13 +102,13 @@ mod tests {
         check::<JobValidation>();
         check::<ScaleStatus>();
         check::<GroupScaleStatus>();
-        check::<job::ScalingEvent>();
+        check::<ScalingEvent>();
         check::<Evaluation>();
         check::<DeletedEvals>();
         check::<Deployment>();
         check::<SchedulerConfigResponse>();
         check::<SchedulerConfig>();
-        check::<scheduling::PreemptionConfig>();
+        check::<PreemptionConfig>();
         check::<SchedulerConfigUpdate>();
     }
 
@@ -132,27 +118,27 @@ mod tests {
         check::<NodeStub>();
         check::<NodeMeta>();
         check::<HostStats>();
-        check::<node::HostMemory>();
-        check::<node::HostDisk>();
+        check::<HostMemory>();
+        check::<HostDisk>();
         check::<NodePool>();
         check::<Image>();
-        check::<node::ImageUser>();
+        check::<ImageUser>();
         check::<ImageEvent>();
         check::<LayerProgress>();
         check::<RemovedImages>();
         check::<Namespace>();
-        check::<catalog::NamespaceCapabilities>();
+        check::<NamespaceCapabilities>();
         check::<Described>();
         check::<NamespaceServices>();
-        check::<catalog::ServiceStub>();
+        check::<ServiceStub>();
         check::<VariableStub>();
         check::<AclPolicy>();
         check::<AclToken>();
         check::<SearchResult>();
         check::<PrefixMatch>();
         check::<AgentSelf>();
-        check::<cluster::AgentConfig>();
-        check::<cluster::ServerConfig>();
+        check::<AgentConfig>();
+        check::<ServerConfig>();
         check::<Members>();
         check::<Member>();
         check::<JoinResult>();
@@ -163,7 +149,7 @@ mod tests {
         check::<ResizeEvent>();
         check::<AutopilotConfig>();
         check::<ClusterHealth>();
-        check::<cluster::ServerHealth>();
+        check::<ServerHealth>();
         check::<RootKey>();
         check::<RotatedKey>();
     }
@@ -204,7 +190,7 @@ mod tests {
     #[test]
     fn a_field_of_the_wrong_type_is_named_in_the_error() {
         let alloc = json!({ "TaskStates": { "web": { "Restarts": "many" } } });
-        let failure = decode::<Allocation>(alloc).unwrap_err();
-        assert!(failure.text.contains("TaskStates.web.Restarts: "), "{}", failure.text);
+        let error = decode::<Allocation>(alloc).unwrap_err().to_string();
+        assert!(error.contains("TaskStates.web.Restarts: "), "{error}");
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 /// An agent's description of itself.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::cli) struct AgentSelf {
+pub struct AgentSelf {
     pub config: AgentConfig,
     /// The agent as a server. Has no tags on a client-only agent.
     pub member: Member,
@@ -18,7 +18,7 @@ pub(in crate::cli) struct AgentSelf {
 
 impl AgentSelf {
     /// Returns the ID of the agent's node, or `None` if the agent is not a client.
-    pub(in crate::cli) fn node_id(&self) -> Option<&str> {
+    pub fn node_id(&self) -> Option<&str> {
         self.stats.get("client")?.get("node_id")?.as_str().filter(|id| !id.is_empty())
     }
 }
@@ -26,28 +26,28 @@ impl AgentSelf {
 /// An agent's configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct AgentConfig {
+pub struct AgentConfig {
     pub server: ServerConfig,
 }
 
 /// The `server` block of an agent's configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ServerConfig {
+pub struct ServerConfig {
     pub enabled: Option<bool>,
 }
 
 /// The server list. With `T = Value` it stays undecoded.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Members<T = Vec<Member>> {
+pub struct Members<T = Vec<Member>> {
     pub members: T,
 }
 
 /// One server.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Member {
+pub struct Member {
     pub name: String,
     pub addr: String,
     pub port: u64,
@@ -60,7 +60,7 @@ pub(in crate::cli) struct Member {
 /// The response to `server join`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::cli) struct JoinResult {
+pub struct JoinResult {
     pub num_joined: u64,
     pub error: String,
 }
@@ -68,7 +68,7 @@ pub(in crate::cli) struct JoinResult {
 /// A new join token.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct JoinToken {
+pub struct JoinToken {
     pub token: String,
     pub expires: String,
     /// Address of the server to join.
@@ -78,12 +78,12 @@ pub(in crate::cli) struct JoinToken {
 /// The Raft membership.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct RaftConfiguration {
+pub struct RaftConfiguration {
     pub servers: Vec<RaftPeer>,
 }
 
 impl RaftConfiguration {
-    pub(in crate::cli) fn voters(&self) -> usize {
+    pub fn voters(&self) -> usize {
         self.servers.iter().filter(|server| server.voter).count()
     }
 }
@@ -91,7 +91,7 @@ impl RaftConfiguration {
 /// One server in the Raft membership.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct RaftPeer {
+pub struct RaftPeer {
     #[serde(rename = "ID")]
     pub id: String,
     pub node: String,
@@ -104,7 +104,7 @@ pub(in crate::cli) struct RaftPeer {
 /// The state of one server's Raft log.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct RaftInfo {
+pub struct RaftInfo {
     pub path: String,
     pub first_index: i64,
     pub last_index: i64,
@@ -116,7 +116,7 @@ pub(in crate::cli) struct RaftInfo {
 /// One line of a voter change's progress stream. Exactly one field is set.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ResizeEvent {
+pub struct ResizeEvent {
     pub waiting: String,
     pub done: Option<String>,
     pub error: Option<String>,
@@ -126,7 +126,7 @@ pub(in crate::cli) struct ResizeEvent {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct AutopilotConfig {
+pub struct AutopilotConfig {
     pub cleanup_dead_servers: bool,
     pub last_contact_threshold: String,
     pub max_trailing_logs: u64,
@@ -141,7 +141,7 @@ pub(in crate::cli) struct AutopilotConfig {
 /// The autopilot health report.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ClusterHealth {
+pub struct ClusterHealth {
     pub healthy: bool,
     pub failure_tolerance: i64,
     pub leader: String,
@@ -153,7 +153,7 @@ pub(in crate::cli) struct ClusterHealth {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct ServerHealth {
+pub struct ServerHealth {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
@@ -174,7 +174,7 @@ pub(in crate::cli) struct ServerHealth {
 /// Metadata of a root key.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct RootKey {
+pub struct RootKey {
     #[serde(rename = "KeyID")]
     pub key_id: String,
     pub state: String,
@@ -185,6 +185,6 @@ pub(in crate::cli) struct RootKey {
 /// The response to a key rotation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct RotatedKey {
+pub struct RotatedKey {
     pub key: RootKey,
 }

@@ -9,15 +9,12 @@ use stead_model::job::{JobSummary, JobVersionTag};
 use stead_model::plan::PlanAnnotations;
 use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig};
 
-use crate::cli::exit::Failure;
-use crate::cli::request::decode;
-
 /// A full job.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
 #[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct Job {
+pub struct Job {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
@@ -44,7 +41,7 @@ pub(in crate::cli) struct Job {
 /// A group in a job.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct TaskGroup {
+pub struct TaskGroup {
     pub name: String,
     pub tasks: Vec<Task>,
 }
@@ -52,7 +49,7 @@ pub(in crate::cli) struct TaskGroup {
 /// A task in a group.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct Task {
+pub struct Task {
     pub name: String,
 }
 
@@ -60,7 +57,7 @@ pub(in crate::cli) struct Task {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
-pub(in crate::cli) struct JobStub {
+pub struct JobStub {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(rename = "ParentID")]
@@ -80,24 +77,17 @@ pub(in crate::cli) struct JobStub {
 /// A job's versions, newest first.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct JobVersions {
+pub struct JobVersions {
     /// Undecoded, because `job history` and `job inspect` print them unchanged.
     pub versions: Vec<Value>,
     /// The diff of each version, if requested.
     pub diffs: Vec<Value>,
 }
 
-impl JobVersions {
-    /// Decodes the versions, in order.
-    pub(in crate::cli) fn jobs(&self) -> Result<Vec<Job>, Failure> {
-        self.versions.iter().cloned().map(decode).collect()
-    }
-}
-
 /// The top level of a job diff.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct DiffHeader {
+pub struct DiffHeader {
     /// `None`, `Added`, `Deleted` or `Edited`.
     #[serde(rename = "Type")]
     pub kind: String,
@@ -106,7 +96,7 @@ pub(in crate::cli) struct DiffHeader {
 /// A named command that can be run in a task.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct JobAction {
+pub struct JobAction {
     pub name: String,
     pub task_group_name: String,
     pub task_name: String,
@@ -115,7 +105,7 @@ pub(in crate::cli) struct JobAction {
 /// The response to a write that may create an evaluation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct WriteResult {
+pub struct WriteResult {
     /// Empty if no evaluation was created.
     #[serde(rename = "EvalID")]
     pub eval_id: String,
@@ -131,7 +121,7 @@ pub(in crate::cli) struct WriteResult {
 
 impl WriteResult {
     /// Whether the write left the job's specification as it was.
-    pub(in crate::cli) fn is_unchanged(&self) -> bool {
+    pub fn is_unchanged(&self) -> bool {
         (1..self.index).contains(&self.job_modify_index)
     }
 }
@@ -139,7 +129,7 @@ impl WriteResult {
 /// The result of a scheduler dry run.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct JobPlan {
+pub struct JobPlan {
     /// Undecoded, so that a diff in an unknown format does not fail the whole plan.
     pub diff: Value,
     pub annotations: PlanAnnotations,
@@ -153,7 +143,7 @@ pub(in crate::cli) struct JobPlan {
 /// The result of validating a job.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct JobValidation {
+pub struct JobValidation {
     pub validation_errors: Vec<String>,
     pub error: String,
     pub warnings: String,
@@ -162,21 +152,21 @@ pub(in crate::cli) struct JobValidation {
 /// The scaling status of a job's groups.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ScaleStatus {
+pub struct ScaleStatus {
     pub task_groups: BTreeMap<String, GroupScaleStatus>,
 }
 
 /// The scaling status of one group.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct GroupScaleStatus {
+pub struct GroupScaleStatus {
     pub events: Vec<ScalingEvent>,
 }
 
 /// One change, or attempted change, of a group's count.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(in crate::cli) struct ScalingEvent {
+pub struct ScalingEvent {
     pub count: Option<i64>,
     pub previous_count: i64,
     pub error: bool,
