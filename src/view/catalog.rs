@@ -75,6 +75,7 @@ pub struct AclPolicy {
 /// An ACL token. List stubs have no secret.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(missing_debug_implementations, reason = "contains a secret")]
 pub struct AclToken {
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,

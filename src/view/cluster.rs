@@ -68,6 +68,7 @@ pub struct JoinResult {
 /// A new join token.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(missing_debug_implementations, reason = "contains a secret")]
 pub struct JoinToken {
     pub token: String,
     pub expires: String,

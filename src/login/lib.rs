@@ -1,0 +1,1 @@
+//! JWT verification, the OIDC client and binding rules.

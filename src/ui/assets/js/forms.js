@@ -1,0 +1,162 @@
+// Submits forms without leaving the page, so that an error never loses what the user typed.
+
+import { csrfToken, element, find, on, parse } from "./dom.js";
+import { refresh } from "./live.js";
+import { toast, toastAfterNavigation } from "./toast.js";
+import { syncWidgets } from "./widgets.js";
+
+const FILTER_DELAY_MS = 120;
+
+/** @typedef {Partial<Record<"message" | "location" | "html" | "error" | "hint", string | null>>} Outcome */
+
+/**
+ * Forms with `data-guard` whose changes have not been saved.
+ * @type {Set<Element>}
+ */
+const unsaved = new Set();
+
+/** @returns {void} */
+export function startForms() {
+  on("submit", "form[method=post]", (form, event) => {
+    event.preventDefault();
+    if (form instanceof HTMLFormElement) submit(form, event.submitter);
+  });
+  on("input", "form[data-guard]", (form) => unsaved.add(form));
+  window.addEventListener("beforeunload", (event) => {
+    if (unsaved.size > 0) event.preventDefault();
+  });
+
+  let timer = 0;
+  on("submit", "form[data-filter]", (_, event) => event.preventDefault());
+  on("input", "form[data-filter]", (form) => {
+    clearTimeout(timer);
+    timer = setTimeout(() => form instanceof HTMLFormElement && filter(form), FILTER_DELAY_MS);
+  });
+  on("click", "a[data-filter]", (link, event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    history.replaceState(null, "", link.getAttribute("href"));
+    refresh();
+  });
+}
+
+/**
+ * @param {HTMLFormElement} form
+ * @param {HTMLElement | null} [button]
+ * @returns {URLSearchParams}
+ */
+function fieldsOf(form, button) {
+  const fields = new URLSearchParams();
+  for (const [name, value] of new FormData(form, button)) {
+    if (typeof value === "string") fields.append(name, value);
+  }
+  return fields;
+}
+
+/**
+ * Copies the form's fields into the page's URL.
+ * @param {HTMLFormElement} form
+ * @returns {void}
+ */
+function filter(form) {
+  const url = new URL(location.href);
+  url.searchParams.delete("page");
+  for (const input of form.querySelectorAll("[name]")) {
+    url.searchParams.delete(input.getAttribute("name") ?? "");
+  }
+  for (const [name, value] of fieldsOf(form)) if (value) url.searchParams.append(name, value);
+  history.replaceState(null, "", url);
+  refresh();
+}
+
+/**
+ * @param {HTMLElement} button A button with `data-confirm` and `data-confirm-text`.
+ * @returns {Promise<boolean>}
+ */
+function confirm(button) {
+  const dialog = find(document, "#confirm", HTMLDialogElement);
+  const accept = find(dialog, "#confirm-button", HTMLElement);
+  find(dialog, "h2", HTMLElement).textContent = button.dataset.confirm ?? "";
+  find(dialog, "p", HTMLElement).textContent = button.dataset.confirmText ?? "";
+  accept.textContent = button.ariaLabel ?? button.textContent;
+  accept.className = button.matches(".danger") ? "button danger solid" : "button primary";
+  dialog.returnValue = "";
+  dialog.showModal();
+  return new Promise((resolve) => {
+    dialog.addEventListener("close", () => resolve(dialog.returnValue === "confirm"), { once: true });
+  });
+}
+
+/**
+ * @param {string} url
+ * @param {URLSearchParams} body
+ * @returns {Promise<Outcome>}
+ */
+async function post(url, body) {
+  /** @type {(token: string) => Promise<Response>} */
+  const send = (token) => fetch(url, { method: "POST", headers: { "x-stead-csrf": token }, body });
+  try {
+    let response = await send(csrfToken());
+    // After a login in another tab, this page has the token of the previous session.
+    if (response.status === 403 && (await renewCsrfToken())) response = await send(csrfToken());
+    return await response.json();
+  } catch {
+    return { error: "The agent did not respond.", hint: "Check whether the change was applied before you retry." };
+  }
+}
+
+/** @returns {Promise<boolean>} Whether the token has changed. */
+async function renewCsrfToken() {
+  const page = parse(await (await fetch("/ui/login")).text());
+  const token = page.querySelector("meta[name=csrf-token]")?.getAttribute("content");
+  if (!token || token === csrfToken()) return false;
+  find(document, "meta[name=csrf-token]", HTMLMetaElement).content = token;
+  return true;
+}
+
+/**
+ * @param {HTMLFormElement} form
+ * @param {HTMLElement | null} button
+ * @returns {Promise<void>}
+ */
+async function submit(form, button) {
+  if (form.ariaBusy === "true") return;
+  // Read now: a live update can change the form while the confirmation is open.
+  const url = button?.getAttribute("formaction") ?? form.getAttribute("action") ?? "";
+  const fields = fieldsOf(form, button);
+  const targetId = form.getAttribute("data-target") ?? "";
+  if (button?.dataset.confirm && !(await confirm(button))) return;
+  form.ariaBusy = "true";
+  const outcome = await post(url, fields);
+  const errors = form.querySelector(".form-error");
+  errors?.replaceChildren();
+  if (outcome.location) {
+    unsaved.delete(form);
+    if (outcome.message) toastAfterNavigation(outcome.message);
+    location.assign(outcome.location);
+  }
+  form.ariaBusy = null;
+  if (outcome.location) return;
+  if (outcome.error) {
+    const text = [outcome.error, outcome.hint].filter(Boolean).join("\n");
+    if (errors) errors.append(element("p", "notice bad prewrap", text));
+    else toast("bad", text);
+    errors?.scrollIntoView({ block: "nearest" });
+    return;
+  }
+  if (typeof outcome.html === "string") {
+    const target = document.getElementById(targetId);
+    target?.replaceChildren(parse(outcome.html));
+    syncWidgets();
+    target?.dispatchEvent(new Event("result", { bubbles: true }));
+    if (target && form.closest("dialog")?.contains(target)) return;
+  }
+  if (outcome.message) {
+    unsaved.delete(form);
+    toast("good", outcome.message);
+  }
+  const dialog = form.closest("dialog");
+  if (dialog) form.reset();
+  dialog?.close();
+  refresh();
+}

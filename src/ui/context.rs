@@ -1,0 +1,85 @@
+//! The request as a handler sees it.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::{HeaderMap, header};
+use stead_model::acl::{Acl, Permission};
+use tokio::sync::Semaphore;
+
+use crate::api::Api;
+use crate::link;
+use crate::params::Params;
+use crate::session::{Session, Sessions};
+use crate::settings::Settings;
+
+/// State shared by all requests.
+#[derive(Debug)]
+pub(crate) struct Ui {
+    pub(crate) api: Router,
+    pub(crate) settings: Settings,
+    pub(crate) sessions: Sessions,
+    /// Limits the large forms that are buffered at once.
+    pub(crate) large_forms: Semaphore,
+    /// Limits the open event streams.
+    pub(crate) streams: Arc<Semaphore>,
+}
+
+/// One request.
+#[derive(Debug, Clone)]
+pub(crate) struct Context {
+    pub(crate) ui: Arc<Ui>,
+    pub(crate) api: Api,
+    pub(crate) session: Session,
+    /// The caller's permissions. Use them only to decide what to offer; the API enforces them.
+    pub(crate) acl: Acl,
+    pub(crate) headers: HeaderMap,
+    /// The path as requested, still percent-encoded.
+    pub(crate) path: String,
+    /// Decoded values of the route's wildcards.
+    pub(crate) wildcards: Vec<String>,
+    pub(crate) query: Params,
+    /// Fields of a POST request.
+    pub(crate) form: Params,
+    /// Time of the request or the latest live update, in Unix nanoseconds.
+    pub(crate) now: i64,
+}
+
+impl Context {
+    /// Returns the value of a wildcard of the route, by position.
+    pub(crate) fn param(&self, position: usize) -> &str {
+        self.wildcards.get(position).map_or("", String::as_str)
+    }
+
+    /// Returns the namespace and the name in the first wildcard, `<name>@<namespace>`.
+    pub(crate) fn namespaced(&self) -> (&str, &str) {
+        link::split_namespace(self.param(0))
+    }
+
+    pub(crate) fn allows(&self, permission: Permission<'_>) -> bool {
+        self.acl.allows(permission)
+    }
+
+    /// Whether ACLs are disabled, so that there is no login.
+    pub(crate) fn is_open(&self) -> bool {
+        self.session.token.is_none() && self.acl == Acl::Everything
+    }
+
+    /// Returns this page's URL with some query fields replaced. An empty value removes a field.
+    pub(crate) fn url_with(&self, changes: &[(&str, &str)]) -> String {
+        let is_kept = |(name, _): &(&str, &str)| changes.iter().all(|(changed, _)| changed != name);
+        let fields: Vec<_> =
+            self.query.iter().filter(is_kept).chain(changes.iter().copied()).collect();
+        link::with_query(&self.path, &fields)
+    }
+
+    /// Returns the value of a request header, or an empty string.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    }
+
+    /// Returns the `host:port` by which the browser reached the agent.
+    pub(crate) fn host(&self) -> &str {
+        self.header(header::HOST.as_str())
+    }
+}

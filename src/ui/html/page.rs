@@ -1,0 +1,199 @@
+//! A page: its place in the navigation, its header and its body.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+
+use super::{Icon, empty, format, link_button};
+use crate::context::Context;
+use crate::error::UiError;
+use crate::link;
+
+/// Time after which a page is rendered again although no response changed.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// An entry of the navigation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Section {
+    pub(crate) label: &'static str,
+    pub(crate) url: &'static str,
+    pub(crate) icon: Icon,
+    /// The key that opens the section after `g`.
+    pub(crate) key: char,
+}
+
+impl Section {
+    pub(crate) const OVERVIEW: Self = Self::new("Overview", "/ui/", Icon::OVERVIEW, 'o');
+    pub(crate) const JOBS: Self = Self::new("Jobs", "/ui/jobs", Icon::JOBS, 'j');
+    pub(crate) const SERVICES: Self = Self::new("Services", "/ui/services", Icon::SERVICES, 's');
+    pub(crate) const VOLUMES: Self = Self::new("Volumes", "/ui/volumes", Icon::VOLUMES, 'u');
+    pub(crate) const IMAGES: Self = Self::new("Images", "/ui/images", Icon::IMAGES, 'i');
+    pub(crate) const VARIABLES: Self = Self::new("Variables", "/ui/variables", Icon::KEY, 'v');
+    pub(crate) const NODES: Self = Self::new("Nodes", "/ui/nodes", Icon::NODES, 'n');
+    pub(crate) const SERVERS: Self = Self::new("Servers", "/ui/servers", Icon::SERVERS, 'r');
+    pub(crate) const ACCESS: Self = Self::new("Access", "/ui/access", Icon::SHIELD, 'a');
+    pub(crate) const DOCTOR: Self = Self::new("Doctor", "/ui/doctor", Icon::DOCTOR, 'd');
+
+    /// The navigation, by group.
+    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 3] = [
+        ("", &[Self::OVERVIEW]),
+        ("Workloads", &[Self::JOBS, Self::SERVICES, Self::VOLUMES, Self::IMAGES, Self::VARIABLES]),
+        ("Cluster", &[Self::NODES, Self::SERVERS, Self::ACCESS, Self::DOCTOR]),
+    ];
+
+    const fn new(label: &'static str, url: &'static str, icon: Icon, key: char) -> Self {
+        Self { label, url, icon, key }
+    }
+}
+
+/// A link below the page's title.
+#[derive(Debug, Clone)]
+pub(crate) struct Tab {
+    pub(crate) label: &'static str,
+    pub(crate) url: String,
+}
+
+impl Tab {
+    pub(crate) fn new(label: &'static str, url: impl Into<String>) -> Self {
+        Self { label, url: url.into() }
+    }
+}
+
+/// A rendered page, without the surrounding document.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(super) status: StatusCode,
+    pub(super) section: Option<Section>,
+    pub(super) title: String,
+    /// Labels and URLs of the pages above this one.
+    pub(super) crumbs: Vec<(String, String)>,
+    pub(super) badges: Markup,
+    pub(super) subtitle: Markup,
+    pub(super) actions: Markup,
+    pub(super) tabs: Vec<Tab>,
+    pub(super) current_tab: &'static str,
+    pub(super) body: Markup,
+    pub(super) frame: Frame,
+    /// `None` if the page has no live updates.
+    pub(super) interval: Option<Duration>,
+}
+
+/// The surroundings of a page's body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Frame {
+    Standard,
+    /// The body fills the window, and scrolls by itself.
+    Full,
+    /// No header.
+    Headless,
+    /// No navigation and no header.
+    Bare,
+}
+
+impl Page {
+    /// Returns an empty page with live updates.
+    pub(crate) fn new(section: Section, title: impl Into<String>) -> Self {
+        Self { section: Some(section), ..Self::framed(Frame::Standard, title) }
+    }
+
+    /// Returns a page without navigation or live updates. Its body must contain the `h1`.
+    pub(crate) fn bare(title: impl Into<String>) -> Self {
+        Self::framed(Frame::Bare, title).fixed()
+    }
+
+    fn framed(frame: Frame, title: impl Into<String>) -> Self {
+        Self {
+            status: StatusCode::OK,
+            section: None,
+            title: title.into(),
+            crumbs: Vec::new(),
+            badges: Markup::default(),
+            subtitle: Markup::default(),
+            actions: Markup::default(),
+            tabs: Vec::new(),
+            current_tab: "",
+            body: Markup::default(),
+            frame,
+            interval: Some(DEFAULT_INTERVAL),
+        }
+    }
+
+    /// Returns the page for an error. It turns into the real page when the cause is gone.
+    pub(crate) fn error(cx: &Context, error: &UiError) -> Self {
+        let (icon, title) = match error {
+            error if error.is_denied() => (Icon::LOCK, "Your token does not allow this"),
+            error if error.is_not_found() => (Icon::SEARCH, "Not found"),
+            error if error.status.is_server_error() => {
+                (Icon::ALERT, "This page cannot be shown right now")
+            }
+            _ => (Icon::ALERT, "Invalid request"),
+        };
+        let details = html! {
+            p.prewrap { (format::capitalize(&error.message)) }
+            @if let Some(hint) = &error.hint { p { (format::capitalize(hint)) } }
+            @if error.status.is_server_error() { p { "The page retries by itself." } }
+            .buttons {
+                (link_button(Icon::OVERVIEW, "Go to the overview", "/ui/"))
+                @if error.is_denied() {
+                    (link_button(Icon::KEY, "Log in with another token", &link::login(&cx.url_with(&[]))))
+                }
+            }
+        };
+        let page = Self::framed(Frame::Headless, title).body(empty(icon, title, &details));
+        let interval =
+            if error.status.is_server_error() { RETRY_INTERVAL } else { DEFAULT_INTERVAL };
+        Self { status: error.status, ..page.refresh(interval) }
+    }
+
+    /// Adds a page above this one. The section is the first, and is added automatically.
+    pub(crate) fn crumb(mut self, label: impl Into<String>, url: impl Into<String>) -> Self {
+        self.crumbs.push((label.into(), url.into()));
+        self
+    }
+
+    /// Sets the badges next to the title.
+    pub(crate) fn badges(self, badges: Markup) -> Self {
+        Self { badges, ..self }
+    }
+
+    /// Sets the line below the title. Its `span` children are separated by dots.
+    pub(crate) fn subtitle(self, subtitle: Markup) -> Self {
+        Self { subtitle, ..self }
+    }
+
+    /// Sets the buttons in the header.
+    pub(crate) fn actions(self, actions: Markup) -> Self {
+        Self { actions, ..self }
+    }
+
+    /// Sets the tabs. `current` is the label of the selected one.
+    pub(crate) fn tabs(self, tabs: Vec<Tab>, current: &'static str) -> Self {
+        Self { tabs, current_tab: current, ..self }
+    }
+
+    /// Sets the body. Its top-level elements are stacked with even spacing.
+    pub(crate) fn body(self, body: Markup) -> Self {
+        Self { body, ..self }
+    }
+
+    /// Makes the body fill the window. Its child with the class `fill` takes the free height.
+    pub(crate) fn full_height(self) -> Self {
+        Self { frame: Frame::Full, ..self }
+    }
+
+    /// Renders the page at least this often, for data without blocking queries.
+    pub(crate) fn refresh(self, interval: Duration) -> Self {
+        Self { interval: Some(interval.min(DEFAULT_INTERVAL)), ..self }
+    }
+
+    /// Disables live updates, for a page that is mostly a form.
+    pub(crate) fn fixed(self) -> Self {
+        Self { interval: None, ..self }
+    }
+
+    pub(crate) fn interval(&self) -> Duration {
+        self.interval.unwrap_or(DEFAULT_INTERVAL)
+    }
+}

@@ -1,0 +1,51 @@
+//! The pages, by area. Each area lists its routes in `ROUTES`.
+
+mod search;
+
+use axum::http::Method;
+
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::Page;
+use crate::response::Outcome;
+use crate::route::{self, Handler, Route, action, page};
+
+/// The routes of all areas. The first match applies.
+const AREAS: &[&[Route]] = &[search::ROUTES];
+
+static UNKNOWN_PAGE: Route = page!("**", unknown_page);
+static UNKNOWN_ACTION: Route = action!("**", unknown_action).public();
+
+/// Returns the route for the path after `/ui/`, and the values of its wildcards.
+pub(crate) fn find(method: &Method, path: &str) -> (&'static Route, Vec<String>) {
+    let is_post = method == Method::POST;
+    let unknown = if is_post { &UNKNOWN_ACTION } else { &UNKNOWN_PAGE };
+    (AREAS.iter().copied().flatten())
+        .filter(|route| matches!(route.handler, Handler::Action(_)) == is_post)
+        .find_map(|route| Some((route, route::matches(route.pattern, path)?)))
+        .unwrap_or_else(|| (unknown, Vec::new()))
+}
+
+fn unknown_page(_: &Context) -> impl Future<Output = Result<Page>> {
+    std::future::ready(Err(UiError::not_found("There is no page at this address.")))
+}
+
+fn unknown_action(_: &Context) -> impl Future<Output = Result<Outcome>> {
+    let error = UiError::not_found("This agent does not know the action.").hint("Reload the page.");
+    std::future::ready(Err(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_route_is_hidden_by_an_earlier_one() {
+        for route in AREAS.iter().copied().flatten() {
+            let is_action = matches!(route.handler, Handler::Action(_));
+            let method = if is_action { Method::POST } else { Method::GET };
+            let (found, _) = find(&method, &route.pattern.replace('*', "x"));
+            assert_eq!(found.pattern, route.pattern);
+        }
+    }
+}
