@@ -174,7 +174,9 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     if let Some(sockets) = client.as_mut().and_then(ClientHandle::task_sockets) {
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
-    let listener = serve(&routes, listeners, https.as_ref(), &tasks, stop);
+    let listener = stop.child_token();
+    let public = super::ui::mount(routes.clone(), &config, &tasks, &listener);
+    serve(&public, listeners, https.as_ref(), &tasks, &listener);
     let path = config.data_dir.join(SOCKET);
     let socket = bind_admin_socket(&config.data_dir)
         .with_context(|| format!("failed to listen on {}", path.display()))?;
@@ -400,10 +402,9 @@ fn serve(
     tls: Option<&Arc<Reloading<TlsAcceptor>>>,
     tasks: &TaskSet,
     stop: &CancellationToken,
-) -> CancellationToken {
-    let listening = stop.child_token();
+) {
     for listener in listeners {
-        let (routes, stop) = (routes.clone(), listening.clone());
+        let (routes, stop) = (routes.clone(), stop.clone());
         match tls {
             None => tasks.spawn("http", stead_http::serve(listener, routes, stop)),
             Some(tls) => {
@@ -412,7 +413,6 @@ fn serve(
             }
         }
     }
-    listening
 }
 
 /// Binds the root-only API socket, replacing a stale one from an earlier agent.

@@ -35,6 +35,7 @@ pub mod registry_auth;
 pub mod run;
 mod safe_defaults;
 mod self_info;
+mod ui;
 mod upstream;
 
 pub use admin_socket::{admin_address, default_port_admin_address};

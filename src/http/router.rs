@@ -128,7 +128,7 @@ impl Pipeline {
             return self.well_known(request, name, query).await;
         }
         if path.starts_with("/ui") {
-            let text = "stead has no web UI yet; run `stead status` to list jobs\n";
+            let text = "the web UI is not served here; run `stead ui` to get its address\n";
             return Err(HttpError::not_found(text));
         }
         let path = path.strip_prefix("/v1/").ok_or_else(HttpError::unknown_path)?;
