@@ -19,6 +19,7 @@ mod api;
 mod assets;
 mod context;
 mod error;
+mod graph;
 mod html;
 mod link;
 mod live;

@@ -13,6 +13,7 @@
 mod alloc;
 mod catalog;
 mod cluster;
+mod history;
 mod job;
 mod node;
 mod scheduling;
@@ -20,6 +21,7 @@ mod scheduling;
 pub use alloc::*;
 pub use catalog::*;
 pub use cluster::*;
+pub use history::*;
 pub use job::*;
 pub use node::*;
 pub use scheduling::*;
@@ -120,6 +122,9 @@ mod tests {
         check::<HostStats>();
         check::<HostMemory>();
         check::<HostDisk>();
+        check::<UsageHistory>();
+        check::<UsageSeries>();
+        check::<UsageFigures>();
         check::<NodePool>();
         check::<Image>();
         check::<ImageUser>();
