@@ -7,12 +7,11 @@
 use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
-use stead_model::task::is_built_in_driver;
-use stead_scheduler::volume_claims::{CLAIMED_VOLUME, NAMED_VOLUME, STICKY_VOLUME};
+use stead_view::failures::{failures, image_error, missing_variable};
+use stead_view::placement::hint;
 use stead_view::{Allocation, CheckResults, TaskEvent};
 
 use super::format;
-use super::volume::hints;
 
 /// Tracks reported failures, so that each is printed once.
 #[derive(Debug, Default)]
@@ -119,79 +118,6 @@ pub(super) fn placement_hints<'a>(
     reasons.filter_map(|reason| hint(reason)).collect()
 }
 
-fn hint(reason: &str) -> Option<String> {
-    if reason.starts_with(CLAIMED_VOLUME) {
-        return Some(
-            "the job waits for the node that has its data; to start it elsewhere, copy the data \
-             and run `stead job release-volumes JOB`"
-                .to_owned(),
-        );
-    }
-    if let Some(hint) = hints::csi(reason) {
-        return Some(hint.to_owned());
-    }
-    let (description, name) = reason.split_once(": ")?;
-    if description == "missing drivers" && !is_built_in_driver(name) {
-        return Some(format!(
-            "unknown driver \"{name}\": the built-in drivers are `container` (alias \
-             `docker`), `exec` and `raw_exec`"
-        ));
-    }
-    let block = match description {
-        NAMED_VOLUME => {
-            let hint = "the job waits for the node that has its volume; `stead volume status` lists \
-                        the volumes, and after `stead volume delete` the job gets an empty one";
-            return Some(hint.to_owned());
-        }
-        STICKY_VOLUME => {
-            let hint = "the group waits for the volume that it has claimed; to use another, run \
-                        `stead volume claim list` and `stead volume claim delete`";
-            return Some(hint.to_owned());
-        }
-        "wrong datacenter" | "wrong node pool" | "node unavailable" => {
-            return Some(unmatched_hint(description, name).to_owned());
-        }
-        "missing compatible host volumes" if !name.contains(' ') => {
-            format!("client {{ host_volume \"{name}\" {{ path = \"/srv/{name}\" }} }}")
-        }
-        "missing compatible host volumes" => return hints::unusable_host_volume(name),
-        "missing drivers" if name == "raw_exec" => {
-            "plugin \"raw_exec\" { config { enabled = true } }".to_owned()
-        }
-        _ => return None,
-    };
-    let is_volume = description == "missing compatible host volumes";
-    let other = if is_volume { ", or run `stead volume create`" } else { "" };
-    Some(format!("add `{block}` to a node's agent configuration and restart the agent{other}"))
-}
-
-/// Returns the hint for a job that no node was even evaluated for.
-fn unmatched_hint(description: &str, detail: &str) -> &'static str {
-    match (description, detail) {
-        ("wrong datacenter", _) => {
-            "set `datacenters` in the job to that of a node, or remove it to allow any"
-        }
-        ("wrong node pool", _) => {
-            "set `node_pool` in the job to that of a node, or `client { node_pool }` on a node"
-        }
-        (_, "draining") => "end the drain with `stead node drain -disable NODE`",
-        (_, "ineligible") => "allow placements with `stead node eligibility -enable NODE`",
-        _ => "start the node's agent; `stead node status` lists the nodes",
-    }
-}
-
-/// Extracts the path of the variable that a template is blocked on from an event message.
-fn missing_variable(description: &str) -> Option<&str> {
-    let (_, rest) = description.split_once("nomad.var.block(")?;
-    rest.split_once('@').map(|(path, _)| path)
-}
-
-fn image_error(event: &TaskEvent) -> Option<String> {
-    let is_before_start = matches!(event.kind.as_str(), "Driver Failure" | "Setup Failure");
-    (is_before_start && event.display_message.contains("image"))
-        .then(|| event.display_message.clone())
-}
-
 fn describe(event: &TaskEvent) -> String {
     format!("{}: {}", event.kind, event.display_message)
 }
@@ -203,30 +129,10 @@ fn line(id: &str, task: &str, description: &str) -> String {
     format!("Allocation \"{id}\", task \"{task}\": {description}{hint}")
 }
 
-/// Returns the events that indicate a failure of the task itself.
-fn failures(events: &[TaskEvent]) -> impl Iterator<Item = &TaskEvent> {
-    let previous = std::iter::once("").chain(events.iter().map(|event| event.kind.as_str()));
-    // Later events were caused by the sibling's failure.
-    let own = events.iter().take_while(|event| event.kind != "Sibling Task Failed");
-    own.zip(previous).filter_map(|(event, previous)| {
-        let is_failure = match event.kind.as_str() {
-            "Driver Failure"
-            | "Setup Failure"
-            | "Failed Validation"
-            | "Failed Artifact Download"
-            | "Failed Restoring Task"
-            | "Alloc Unhealthy" => true,
-            "Template" => event.display_message.contains("Missing: "),
-            "Terminated" => event.exit_code != 0 && previous != "Killing",
-            _ => false,
-        };
-        is_failure.then_some(event)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use stead_view::placement;
 
     use super::*;
     use crate::cli::request::decode;
@@ -312,6 +218,15 @@ mod tests {
             assert!(hint(reason).unwrap().contains(command), "{reason}");
         }
         assert_eq!(hint("${meta.state} = is unschedulable"), None);
+    }
+
+    #[test]
+    fn the_hints_match_the_reasons_of_the_scheduler() {
+        use stead_scheduler::volume_claims as reasons;
+        assert_eq!(
+            [reasons::CLAIMED_VOLUME, reasons::NAMED_VOLUME, reasons::STICKY_VOLUME],
+            [placement::CLAIMED_VOLUME, placement::NAMED_VOLUME, placement::STICKY_VOLUME]
+        );
     }
 
     #[test]

@@ -13,9 +13,11 @@
 mod alloc;
 mod catalog;
 mod cluster;
+pub mod failures;
 mod history;
 mod job;
 mod node;
+pub mod placement;
 mod scheduling;
 
 pub use alloc::*;

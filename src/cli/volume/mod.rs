@@ -4,7 +4,6 @@ mod claim;
 mod create;
 mod csi_status;
 mod errors;
-pub(super) mod hints;
 mod host_status;
 mod init;
 pub(super) mod mounts;
