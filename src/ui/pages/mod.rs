@@ -1,5 +1,6 @@
 //! The pages, by area. Each area lists its routes in `ROUTES`.
 
+pub(crate) mod jobs;
 mod search;
 
 use axum::http::Method;
