@@ -106,6 +106,8 @@ async fn dispatch(ui: Arc<Ui>, request: Parts, body: Body) -> Response {
         (_, Err(error), _) if error.status == StatusCode::UNAUTHORIZED => {
             login_required(&cx, &error)
         }
+        // A one-time token is used on the login page, even if this page needs no other login.
+        _ if !route.is_public && !cx.query.get("ott").is_empty() => to_login(&cx),
         (Handler::Page(handler), Ok(()), None) => match handler(&cx).await {
             Ok(page) => layout::document(&cx, &page),
             Err(error) => layout::document(&cx, &Page::error(&cx, &error)),
@@ -172,7 +174,11 @@ fn login_required(cx: &Context, error: &UiError) -> Response {
     if cx.header("accept").contains("text/event-stream") || !cx.header("upgrade").is_empty() {
         return (error.status, error.message.clone()).into_response();
     }
-    // Nomad's CLI puts a one-time token on the page that it opens.
+    to_login(cx)
+}
+
+/// Redirects to the login page, with the one-time token that Nomad's CLI puts on any page.
+fn to_login(cx: &Context) -> Response {
     let login = link::login(&cx.url_with(&[("ott", "")]));
     response::redirect(&link::with_query(&login, &[("ott", cx.query.get("ott"))]))
 }

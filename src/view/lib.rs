@@ -11,6 +11,7 @@
 //! Pure: no I/O, clock or randomness.
 
 mod alloc;
+mod auth;
 mod catalog;
 mod cluster;
 pub mod failures;
@@ -21,6 +22,7 @@ pub mod placement;
 mod scheduling;
 
 pub use alloc::*;
+pub use auth::*;
 pub use catalog::*;
 pub use cluster::*;
 pub use history::*;
@@ -141,6 +143,13 @@ mod tests {
         check::<VariableStub>();
         check::<AclPolicy>();
         check::<AclToken>();
+        check::<AuthMethod>();
+        check::<AuthMethodConfig>();
+        check::<BindingRule>();
+        check::<AuthUrl>();
+        check::<CreatedOneTimeToken>();
+        check::<OneTimeToken>();
+        check::<ExchangedToken>();
         check::<SearchResult>();
         check::<PrefixMatch>();
         check::<AgentSelf>();
