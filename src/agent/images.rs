@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
@@ -19,6 +19,7 @@ use stead_image::{
     Auth, Digest, Event, Image, ImageError, Platform, Progress, PullPolicy, Reference, Removed,
     Request, Store, Summary,
 };
+use stead_model::Timestamp;
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::Notify;
 
@@ -273,6 +274,11 @@ impl PullStream {
 impl ImageApi for LocalImageApi {
     fn list(&self) -> Vec<ImageInfo> {
         self.infos(|_| true)
+    }
+
+    fn stored_at(&self, id: &str) -> Option<Timestamp> {
+        let time = self.store.stored_at(&id.parse().ok()?)?;
+        Some(Timestamp(time.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()?))
     }
 
     fn pull(&self, request: PullRequest) -> BoxFuture<'_, NodeApiResult<ImageEvents>> {

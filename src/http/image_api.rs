@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
+use stead_model::Timestamp;
 use stead_sys::node_api_error::NodeApiError;
 
 type ImageResult<T> = Result<T, NodeApiError>;
@@ -134,6 +135,10 @@ pub struct RemovedImages {
 pub trait ImageApi: fmt::Debug + Send + Sync {
     /// Lists all images.
     fn list(&self) -> Vec<ImageInfo>;
+    /// Returns the time at which the image with this ID was pulled or loaded, if it is known.
+    fn stored_at(&self, _id: &str) -> Option<Timestamp> {
+        None
+    }
     /// Pulls an image. A failure before the first event is returned directly and not through the
     /// stream.
     fn pull(&self, request: PullRequest) -> BoxFuture<'_, ImageResult<ImageEvents>>;

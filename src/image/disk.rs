@@ -161,7 +161,7 @@ impl Disk {
         self.root.join("tmp")
     }
 
-    fn image(&self, id: &Digest) -> PathBuf {
+    pub(crate) fn image(&self, id: &Digest) -> PathBuf {
         self.root.join("images").join(format!("{}.json", id.hex()))
     }
 

@@ -425,6 +425,11 @@ impl Store {
         catalog.images().map(summary).collect()
     }
 
+    /// Returns the time at which an image was pulled or loaded.
+    pub fn stored_at(&self, id: &Digest) -> Option<std::time::SystemTime> {
+        self.inner.disk.image(id).metadata().ok()?.modified().ok()
+    }
+
     /// Removes a name, and the image too if that was its last name. An ID removes the image with
     /// all its names. Removing an image that is in use fails.
     pub async fn remove(&self, reference: &Reference) -> Result<Removed, ImageError> {

@@ -1,7 +1,7 @@
 //! `/v1/client/images…`: the image store of a node. Nomad has no equivalent.
 //!
 //! ```text
-//! GET    images                            [{ID, References, Size, Layers, InUse, Users}]
+//! GET    images                            [{ID, References, Size, Layers, InUse, Users, StoredAt}]
 //! PUT    images/pull   {Reference, …}      events
 //! PUT    images/load   an archive          events      ?name= names its only image
 //! PUT    images/load?path=/on/the/node     events
@@ -18,13 +18,15 @@ use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::{Request, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, TryStreamExt as _};
+use serde::Serialize;
 use serde_json::json;
+use stead_model::Timestamp;
 
 use super::client::check_node;
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::image_api::{ImageApi, ImageEvents, PullRequest};
+use crate::image_api::{ImageApi, ImageEvents, ImageInfo, PullRequest};
 use crate::middleware::min_rate::{self, MinRateBody};
 use crate::node_api::NodeApiError;
 use crate::query::Query;
@@ -34,12 +36,26 @@ use crate::response::{self, HandlerResult};
 /// error.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedImage {
+    #[serde(flatten)]
+    image: ImageInfo,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stored_at: Option<String>,
+}
+
 fn store_error(error: &NodeApiError) -> HttpError {
     HttpError::standard(error.kind, error.text.clone())
 }
 
 pub(crate) fn list(cx: &Context, query: &Query) -> HandlerResult {
-    response::plain(query, &store(cx, query)?.list())
+    let store = store(cx, query)?;
+    let listed = |image: ImageInfo| ListedImage {
+        stored_at: store.stored_at(&image.id).map(Timestamp::rfc3339),
+        image,
+    };
+    response::plain(query, &store.list().into_iter().map(listed).collect::<Vec<_>>())
 }
 
 pub(crate) async fn remove(cx: &Context, query: &Query) -> HandlerResult {
