@@ -1,8 +1,9 @@
-//! Entry point. Dispatches to the task shim or the DNS standby before any thread or async runtime
-//! exists, and otherwise runs the CLI.
+//! Entry point. Dispatches to the task shim, the DNS standby or the agent's host checks before any
+//! thread or async runtime exists, and otherwise runs the CLI.
 
 use std::process::ExitCode;
 
+use stead::setup::doctor;
 use stead_client::dns_standby;
 
 fn main() -> ExitCode {
@@ -13,6 +14,7 @@ fn main() -> ExitCode {
     match words.nth(1) {
         Some(word) if word == "__shim" => return stead_driver::shim::main(words),
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
+        Some(word) if word == doctor::VERB => return doctor::main(),
         Some(_) | None => {}
     }
     stead::cli::run(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))

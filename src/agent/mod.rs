@@ -14,6 +14,7 @@
 //! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
 //!   and membership for agents on different hosts.
 //! - `preflight` finds the reasons why a submitted job will not work.
+//! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
 mod admin_socket;
@@ -22,6 +23,7 @@ mod cluster;
 pub mod config;
 mod data_check;
 mod dev_cleanup;
+pub(crate) mod doctor;
 mod https;
 mod images;
 mod last_config;

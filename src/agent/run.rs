@@ -22,7 +22,7 @@ use super::config::{self, Config, HostFacts, Options};
 use super::data_check::{self, FileProblem};
 use super::last_config::{self, Fallback};
 use super::late_address::{self, LateAddresses};
-use super::{dev_cleanup, logging, notify, safe_defaults};
+use super::{dev_cleanup, doctor, logging, notify, safe_defaults};
 
 #[doc(hidden)]
 pub use crate::compat::agent_run::*;
@@ -42,6 +42,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     };
     let Some(config) = config else { return Ok(()) };
     logging::init(&config);
+    doctor::enable(options);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
@@ -139,12 +140,18 @@ pub struct ConfigReport {
 
 /// Validates the configuration without starting an agent.
 pub fn check(options: &Options) -> anyhow::Result<ConfigReport> {
-    let config = load_config(options)?;
-    build::check_certificates(&config)?;
-    let (obstacles, warnings_for_host) = (unavailable_addresses(&config), host_warnings(&config));
-    let Config { mut warnings, http_port, rpc_port, data_dir, .. } = config;
-    warnings.extend(warnings_for_host);
-    Ok(ConfigReport { warnings, obstacles, ports: [http_port, rpc_port], data_dir })
+    check_config(&load_config(options)?)
+}
+
+/// Checks a resolved configuration against this host.
+pub(crate) fn check_config(config: &Config) -> anyhow::Result<ConfigReport> {
+    build::check_certificates(config)?;
+    Ok(ConfigReport {
+        warnings: config.warnings.iter().cloned().chain(host_warnings(config)).collect(),
+        obstacles: unavailable_addresses(config),
+        ports: [config.http_port, config.rpc_port],
+        data_dir: config.data_dir.clone(),
+    })
 }
 
 /// Returns the bind addresses that this host does not have.
@@ -209,8 +216,8 @@ fn host_warnings(config: &Config) -> Vec<String> {
 }
 
 /// Checks the databases and key files of the configured agent, which may be running.
-pub(crate) fn check_data(options: &Options) -> anyhow::Result<Vec<FileProblem>> {
-    Ok(data_check::check_all(&load_config(options)?))
+pub(crate) fn check_data(config: &Config) -> Vec<FileProblem> {
+    data_check::check_all(config)
 }
 
 /// Resolves the configuration for `-end-tasks`, from the last working files if `files` are invalid.
@@ -240,7 +247,21 @@ pub(crate) fn load_config(options: &Options) -> anyhow::Result<Config> {
     resolve_config(&config::read::read(&options.config)?, options)
 }
 
+/// Like [`load_config`], for the agent in another process, whose `-dev` directory is its own.
+pub(crate) fn load_config_of(agent: &doctor::Request) -> anyhow::Result<Config> {
+    let files = config::read::read(&agent.options.config)?;
+    resolve_config_in(&files, &agent.options, agent.data_dir.clone())
+}
+
 fn resolve_config(files: &[(String, String)], options: &Options) -> anyhow::Result<Config> {
+    resolve_config_in(files, options, dev_cleanup::dev_dir())
+}
+
+fn resolve_config_in(
+    files: &[(String, String)],
+    options: &Options,
+    dev_dir: PathBuf,
+) -> anyhow::Result<Config> {
     let hostname = nix::unistd::gethostname().context("failed to read the hostname")?;
     // Skip variables that are not valid UTF-8.
     let environment = std::env::vars_os()
@@ -248,7 +269,7 @@ fn resolve_config(files: &[(String, String)], options: &Options) -> anyhow::Resu
         .collect();
     let machine = HostFacts {
         hostname: hostname.to_string_lossy().into_owned(),
-        temporary: dev_cleanup::dev_dir(),
+        temporary: dev_dir,
         environment,
         is_root: nix::unistd::geteuid().is_root(),
         addresses: LazyCell::new(fingerprint::addresses),

@@ -4,10 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value, json};
 use stead_api::admission::JobLimits;
 use stead_client::ClientEndpoint;
+use stead_http::node_api::NodeApiResult;
 use stead_http::preflight::{HostResource, Preflight};
 use stead_http::{Acl, AgentInfoSource, LeaderContact, Telemetry};
 use stead_model::{NOMAD_VERSION, NodeId};
@@ -272,6 +274,10 @@ impl AgentInfoSource for AgentInfo {
 
     fn lacks(&self, resource: &HostResource) -> bool {
         self.config.client.as_ref().is_some_and(|client| preflight::host::lacks(client, resource))
+    }
+
+    fn doctor(&self) -> Option<BoxFuture<'static, NodeApiResult<Value>>> {
+        Some(Box::pin(super::doctor::findings(self.config.data_dir.clone())))
     }
 
     fn region(&self) -> String {

@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::http::{Request, Response};
 use bytes::Bytes;
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value};
 use stead_api::acl::TokenTtlBounds;
@@ -19,7 +20,7 @@ use stead_state::{State, Watch};
 
 use super::error::HttpError;
 use super::forwarder::{Destination, ForwardError, Forwarder, NO_LEADER};
-use super::node_api::NodeApi;
+use super::node_api::{NodeApi, NodeApiResult};
 use super::preflight::{HostResource, Preflight};
 use super::telemetry::Telemetry;
 
@@ -102,6 +103,10 @@ pub trait AgentInfoSource: Send + Sync {
     /// Returns whether this node's host certainly lacks `resource`. May block.
     fn lacks(&self, _resource: &HostResource) -> bool {
         false
+    }
+    /// Runs the checks of `stead doctor` and returns its JSON. `None` if the agent has no checks.
+    fn doctor(&self) -> Option<BoxFuture<'static, NodeApiResult<Value>>> {
+        None
     }
     /// Streams new log lines at the given level or more severe. Empty if the agent has no log.
     fn log(&self, _min_level: tracing::Level) -> BoxStream<'static, Bytes> {

@@ -262,6 +262,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "agent/schedulers/config", Agent(Write), To::Node
         => unimplemented::feature("schedulers/config");
     Any "agent/keyring/*", Agent(Write), To::Node => unimplemented::gossip_keyring();
+    Get "agent/doctor", Management, To::Node => agent::doctor(r.cx, r.query).await;
     Get "agent/host", Agent(Read), To::Node => unimplemented::debug_endpoint();
     Get "agent/monitor", Agent(Read), To::NodeOrLeader => agent::monitor(r.cx, r.query);
     Get "agent/monitor/export", Agent(Read), To::Node => unimplemented::monitor_export();

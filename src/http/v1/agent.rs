@@ -27,6 +27,14 @@ pub(crate) fn servers(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
 }
 
+/// Returns the findings of `stead doctor` for the agent's host. Not in Nomad.
+pub(crate) async fn doctor(cx: &Context, query: &Query) -> HandlerResult {
+    client::check_node(cx, query)?;
+    let checks = cx.facts.doctor().ok_or_else(|| HttpError::unsupported_feature("doctor"))?;
+    let findings = checks.await.map_err(|error| HttpError::standard(error.kind, error.text))?;
+    response::plain(query, &findings)
+}
+
 /// Streams the agent's log as Nomad's frames, or as raw lines with `?plain`.
 pub(crate) fn monitor(cx: &Context, query: &Query) -> HandlerResult {
     let level = query.non_empty("log_level").unwrap_or("info");

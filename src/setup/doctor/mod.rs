@@ -1,4 +1,4 @@
-//! Host diagnostics for the `doctor` command.
+//! Host diagnostics for the `doctor` command and `/v1/agent/doctor`.
 //!
 //! `probe` collects facts about the host, and `checks` turns them into findings with suggested
 //! fixes.
@@ -9,29 +9,53 @@ mod exposure;
 mod firewall;
 mod probe;
 
+use std::io;
 use std::path::Path;
+use std::process::ExitCode;
 
 pub use checks::{Finding, Severity};
 
+use crate::agent::config::Config;
+use crate::agent::doctor::{Request, TIMEOUT_SECS};
+use crate::agent::{Options, run};
+
+#[doc(hidden)]
+pub use crate::agent::doctor::VERB;
 #[doc(hidden)]
 pub use crate::compat::setup_doctor::*;
 
 /// Runs all checks for an agent with the configuration at `config`. Takes about a second, mostly to
 /// measure disk latency.
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
-    let mut findings = checks::evaluate(&probe::collect(config));
-    findings.extend(data_dir::findings(config));
-    if nix::unistd::geteuid().is_root() {
-        let config = resolved(config);
-        findings.extend(firewall::findings(config.as_ref()));
-        findings.extend(config.iter().flat_map(exposure::findings));
-    }
-    findings
+    let installed = Some(Path::new(super::plan::CONFIG_DIR)).filter(|dir| dir.is_dir());
+    let path = config.or(installed);
+    let options =
+        Options { config: path.map(Path::to_owned).into_iter().collect(), ..Options::default() };
+    let config = run::load_config(&options);
+    let facts = probe::collect(path.map(|_| &config), None);
+    findings(&facts, config.as_ref().ok())
 }
 
-/// Returns the agent's configuration, or `None` if it is invalid, which another check reports.
-fn resolved(config: Option<&Path>) -> Option<crate::agent::config::Config> {
-    let installed = Some(Path::new(super::plan::CONFIG_DIR)).filter(|dir| dir.is_dir());
-    let config = config.or(installed).map(Path::to_owned).into_iter().collect();
-    crate::agent::run::load_config(&crate::agent::Options { config, ..Default::default() }).ok()
+/// Entry point of the process in which a running agent checks its host.
+#[doc(hidden)]
+pub fn main() -> ExitCode {
+    // The signal ends this process, even if the agent has exited.
+    nix::unistd::alarm::set(TIMEOUT_SECS);
+    let printed = serde_json::from_reader(io::stdin().lock()).and_then(|agent: Request| {
+        let config = run::load_config_of(&agent);
+        let facts = probe::collect(Some(&config), Some(&agent));
+        serde_json::to_writer(io::stdout().lock(), &findings(&facts, config.as_ref().ok()))
+    });
+    if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// `config` is `None` if it is invalid, which `facts` reports.
+fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
+    let mut findings = checks::evaluate(facts);
+    if facts.is_root {
+        findings.extend(config.into_iter().flat_map(data_dir::findings));
+        findings.extend(firewall::findings(config));
+        findings.extend(config.into_iter().flat_map(exposure::findings));
+    }
+    findings
 }

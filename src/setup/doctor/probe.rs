@@ -10,13 +10,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use stead_network::port_owner::{self, PortOwnerInfo};
+use stead_network::types::Protocol;
 use stead_sys::clock::monotonic;
 use stead_sys::command::command;
 use stead_sys::open_files::OpenFiles;
 
 use super::checks::{Facts, PortUse};
 use crate::agent;
-use crate::setup::plan::{CONFIG_DIR, DATA};
+use crate::agent::config::Config;
+use crate::agent::doctor::Request;
+use crate::setup::plan::DATA;
 
 /// Default HTTP and RPC ports.
 const DEFAULT_PORTS: [u16; 2] = [4646, 4647];
@@ -27,15 +30,23 @@ const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Process name of the agent.
 const AGENT_PROCESS_NAME: &str = "stead";
 
-/// Collects the facts. Without `config_path`, uses the configuration that `stead setup` installs.
-pub(super) fn collect(named: Option<&Path>) -> Facts {
+/// Collects the facts. `config` is `None` if the host has no configuration. `running` is the agent
+/// that requested the checks, if any.
+pub(super) fn collect(config: Option<&anyhow::Result<Config>>, running: Option<&Request>) -> Facts {
     let is_root = nix::unistd::geteuid().is_root();
     let refused = if is_root { stead_network::missing_features() } else { Vec::new() };
-    let default_dir = Some(Path::new(CONFIG_DIR)).filter(|default_dir| default_dir.is_dir());
-    let config = named.or(default_dir).map(config);
+    let resolved = config.and_then(|config| config.as_ref().ok());
+    let config = config.map(report);
     let good = config.as_ref().and_then(|config| config.as_ref().ok());
-    let ports = good.map_or(DEFAULT_PORTS, |good| good.ports);
-    let disk = data_disk(good.map_or_else(|| Path::new(DATA), |good| &good.data_dir));
+    let data_dir = running.map(|agent| &agent.data_dir).or_else(|| good.map(|it| &it.data_dir));
+    let disk = data_disk(data_dir.map_or_else(|| Path::new(DATA), PathBuf::as_path));
+    let (ports, files) = if let Some(agent) = running {
+        let ports = resolved.map(|config| listeners(config, agent.pid));
+        (ports.unwrap_or_default(), OpenFiles::of(agent.pid).ok())
+    } else {
+        let ports = good.map_or(DEFAULT_PORTS, |good| good.ports);
+        (ports.iter().map(|port| (*port, port_use(*port))).collect(), open_files(ports))
+    };
     Facts {
         is_root,
         kernel: nix::sys::utsname::uname()
@@ -47,8 +58,8 @@ pub(super) fn collect(named: Option<&Path>) -> Facts {
             .map(|(name, error)| ((*name).to_owned(), error.to_string()))
             .collect(),
         controllers: controllers(),
-        short_of_files: short_of_files(ports),
-        ports: ports.iter().map(|port| (*port, port_use(*port))).collect(),
+        short_of_files: files.filter(|it| it.is_short()).map(|it| (it.count, it.most)),
+        ports,
         synchronized: synchronized(),
         // Other users cannot write to the data directory, which would be misreported as a disk
         // fault.
@@ -90,17 +101,30 @@ fn port_use(port: u16) -> PortUse {
 }
 
 fn port_owner(port: u16) -> PortOwnerInfo {
-    port_owner::find(stead_network::types::Protocol::Tcp, LOCAL, port)
+    port_owner::find(Protocol::Tcp, LOCAL, port)
 }
 
-fn short_of_files(ports: [u16; 2]) -> Option<(u64, u64)> {
-    let files = ports.into_iter().find_map(|port| match port_owner(port) {
+/// Returns the status of the fixed ports that the agent `pid` is configured to listen on.
+fn listeners(config: &Config, pid: i32) -> Vec<(u16, PortUse)> {
+    let http = config.http_bind.first().map(|address| (*address, config.http_port));
+    let rpc = agent::build::rpc_address(config).map(|address| (address, config.rpc_port));
+    let status = |address, port| match port_owner::find(Protocol::Tcp, address, port) {
+        PortOwnerInfo::Process(process) if process.pid == pid => PortUse::Own,
+        PortOwnerInfo::Unseen if TcpListener::bind((address, port)).is_ok() => PortUse::Free,
+        owner => PortUse::Taken(owner.to_string()),
+    };
+    let fixed = http.into_iter().chain(rpc).filter(|(_, port)| *port != 0);
+    fixed.map(|(address, port)| (port, status(address, port))).collect()
+}
+
+/// Returns the open files of the agent that listens on one of `ports`.
+fn open_files(ports: [u16; 2]) -> Option<OpenFiles> {
+    ports.into_iter().find_map(|port| match port_owner(port) {
         PortOwnerInfo::Process(process) if process.name == AGENT_PROCESS_NAME => {
             OpenFiles::of(process.pid).ok()
         }
         PortOwnerInfo::Process(_) | PortOwnerInfo::Unseen => None,
-    });
-    files.filter(|files| files.is_short()).map(|files| (files.count, files.most))
+    })
 }
 
 fn synchronized() -> Option<bool> {
@@ -183,9 +207,9 @@ fn succeeds(program: &str, arguments: &[&str]) -> bool {
     command(program).args(arguments).output().is_ok_and(|output| output.status.success())
 }
 
-fn config(path: &Path) -> Result<agent::ConfigReport, String> {
-    let options = agent::Options { config: vec![path.to_owned()], ..Default::default() };
-    agent::check(&options).map_err(|error| format!("{error:#}"))
+fn report(config: &anyhow::Result<Config>) -> Result<agent::ConfigReport, String> {
+    let config = config.as_ref().map_err(|error| format!("{error:#}"))?;
+    agent::run::check_config(config).map_err(|error| format!("{error:#}"))
 }
 
 /// Returns the configuration's warnings, or an error if the agent could not start on this host.
