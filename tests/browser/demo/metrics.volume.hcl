@@ -1,0 +1,9 @@
+type      = "host"
+name      = "metrics"
+namespace = "monitoring"
+plugin_id = "mkdir"
+
+capability {
+  access_mode     = "single-node-writer"
+  attachment_mode = "file-system"
+}

@@ -1,0 +1,7 @@
+namespace "default" {
+  policy = "write"
+}
+
+host_volume "media" {
+  policy = "read"
+}
