@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use stead_model::cni::{self, NetworkInfo};
-use stead_model::exposure::{NodeExposure, Reach};
-use stead_model::task_network::Bridging;
-use stead_model::{Job, NetworkResource, Port, TaskGroup, glob};
-use stead_view::{Allocation, Node, NodeStub};
+use stead_model::exposure::Reach;
+use stead_model::{Job, Port, TaskGroup, glob};
+use stead_view::{Allocation, Node, NodeStub, maps_ports, published_ports};
 
 use super::client::{Client, escape};
 use super::output::{row, table};
@@ -35,11 +33,11 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
         for (port, number) in group_ports(group) {
             let mut found: BTreeMap<(Reach, String), Vec<&str>> = BTreeMap::new();
             for node in nodes.iter().flatten() {
-                let (exposure, network) = (exposure(node), port.host_network.as_str());
+                let (exposure, network) = (node.exposure(), port.host_network.as_str());
                 let is_default = matches!(network, "" | "default");
                 if is_default || !exposure.addresses(network).is_empty() {
                     let reach = exposure.reach(network, number, maps_ports(group));
-                    let text = with_cni(reach, group.network_mode(), Some(group), node);
+                    let text = node.describe_reach(reach, group.network_mode(), Some(group));
                     is_withheld |= is_default
                         && text.starts_with(&reach.to_string())
                         && number.is_some()
@@ -59,7 +57,7 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
 
 /// Formats who reaches each port of `alloc`. `job` is its job as API JSON.
 pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -> Option<String> {
-    let ports = ports(alloc.allocated_resources.shared.networks.iter());
+    let ports = published_ports(alloc.allocated_resources.shared.networks.iter());
     if ports.is_empty() {
         return None;
     }
@@ -72,11 +70,10 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
     let mut rows = vec![row(["Label", "Reachable From"])];
     for (port, number) in ports {
         let reach = match &node {
-            Some(node) => with_cni(
-                exposure(node).reach(&port.host_network, number, is_bridged),
+            Some(node) => node.describe_reach(
+                node.exposure().reach(&port.host_network, number, is_bridged),
                 mode,
                 group,
-                node,
             ),
             None => UNKNOWN.to_owned(),
         };
@@ -85,33 +82,9 @@ pub(super) async fn of_alloc(client: &Client, alloc: &Allocation, job: &Value) -
     Some(format!("Port Access:\n{}", table(&rows)))
 }
 
-/// Describes the reach of a port, given that of its host port. In a CNI network, the allocation also
-/// has an address of its own, and may have no host port.
-fn with_cni(reach: Reach, mode: &str, group: Option<&TaskGroup>, node: &Node) -> String {
-    let Some(name) = cni::network_name(mode) else { return reach.to_string() };
-    let Some(info) = NetworkInfo::from_attributes(&node.attributes, name) else {
-        return format!("unknown (CNI network {name:?} is not defined)");
-    };
-    let own = if info.is_routed {
-        format!("CNI network {name:?}")
-    } else {
-        format!("anyone who reaches CNI network {name:?} (not filtered)")
-    };
-    match (info.maps_ports || group.is_some_and(cni::has_host_task), info.is_routed) {
-        (true, _) => format!("{reach}, and {own}"),
-        (false, true) => format!("{own}; no host port"),
-        (false, false) => own,
-    }
-}
-
 fn decode_job(json: &Value) -> Option<Job> {
     // The priority is not used here.
     Some(stead_api::job::Job::decode(json.clone()).ok()?.0.canonical(50))
-}
-
-fn exposure(node: &Node) -> NodeExposure<'_> {
-    let networks = &node.node_resources.node_networks;
-    NodeExposure::new(&node.attributes, networks, |name| node.host_networks.contains_key(name))
 }
 
 /// Returns the ready nodes in the job's datacenters and pool, or `None` if they cannot be listed.
@@ -144,23 +117,7 @@ fn describe(found: &BTreeMap<(Reach, String), Vec<&str>>) -> String {
 }
 
 fn group_ports(group: &TaskGroup) -> Vec<(&Port, Option<u16>)> {
-    ports(group.networks.iter().chain(group.tasks.iter().flat_map(|task| &task.resources.networks)))
-}
-
-/// Returns each published port, with its number if it is static.
-fn ports<'a>(networks: impl Iterator<Item = &'a NetworkResource>) -> Vec<(&'a Port, Option<u16>)> {
-    let mut ports = Vec::new();
-    for network in networks.filter(|network| network.mode != "none") {
-        let fixed = network.reserved_ports.iter();
-        ports.extend(fixed.map(|port| (port, u16::try_from(port.value).ok())));
-        ports.extend(network.dynamic_ports.iter().map(|port| (port, None)));
-    }
-    ports
-}
-
-/// Matters only for ports that are not filtered. A node with such ports runs a mixed group in the
-/// host's network.
-fn maps_ports(group: &TaskGroup) -> bool {
-    matches!(group.bridging(), Bridging::All | Bridging::Partial)
-        || (cni::network_name(group.network_mode()).is_some() && !cni::has_host_task(group))
+    published_ports(
+        group.networks.iter().chain(group.tasks.iter().flat_map(|task| &task.resources.networks)),
+    )
 }

@@ -17,6 +17,7 @@ pub struct Allocation {
     #[serde(rename = "EvalID")]
     pub eval_id: String,
     pub name: String,
+    pub namespace: String,
     #[serde(rename = "NodeID")]
     pub node_id: String,
     pub node_name: String,
@@ -39,6 +40,8 @@ pub struct Allocation {
     pub deployment_id: String,
     pub deployment_status: AllocHealth,
     pub next_allocation: String,
+    /// Only in full allocations.
+    pub previous_allocation: String,
     #[serde(rename = "FollowupEvalID")]
     pub followup_eval_id: String,
     pub create_index: u64,
@@ -50,6 +53,22 @@ impl Allocation {
     /// Returns the version of the job that the allocation runs.
     pub fn version(&self) -> i64 {
         self.job_version.unwrap_or(self.job.version)
+    }
+
+    /// Whether the allocation should run, and has not exited.
+    pub fn is_active(&self) -> bool {
+        self.desired_status == "run" && !self.has_exited()
+    }
+
+    /// Whether the status that the node reported is final.
+    pub fn has_exited(&self) -> bool {
+        matches!(self.client_status.as_str(), "complete" | "failed" | "lost")
+    }
+
+    /// Returns the name without the job: `group[index]`.
+    pub fn instance(&self) -> &str {
+        let start = self.name.rfind(&format!(".{}[", self.task_group));
+        start.map_or(&self.name, |start| &self.name[start + 1..])
     }
 
     pub fn is_running(&self) -> bool {
@@ -71,11 +90,35 @@ pub struct AllocHealth {
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskState {
     pub state: String,
+    pub failed: bool,
     pub restarts: u64,
     pub last_restart: String,
     pub started_at: String,
     pub finished_at: String,
     pub events: Vec<TaskEvent>,
+}
+
+impl TaskState {
+    /// Returns the events that indicate a failure of the task itself.
+    pub fn failures(&self) -> impl Iterator<Item = &TaskEvent> {
+        let kinds = self.events.iter().map(|event| event.kind.as_str());
+        // Later events were caused by the sibling's failure.
+        let own = self.events.iter().take_while(|event| event.kind != "Sibling Task Failed");
+        own.zip(std::iter::once("").chain(kinds)).filter_map(|(event, previous)| {
+            let is_failure = match event.kind.as_str() {
+                "Driver Failure"
+                | "Setup Failure"
+                | "Failed Validation"
+                | "Failed Artifact Download"
+                | "Failed Restoring Task"
+                | "Alloc Unhealthy" => true,
+                "Template" => event.display_message.contains("Missing: "),
+                "Terminated" => event.exit_code != 0 && previous != "Killing",
+                _ => false,
+            };
+            is_failure.then_some(event)
+        })
+    }
 }
 
 /// One entry in a task's history.
@@ -87,6 +130,7 @@ pub struct TaskEvent {
     pub time: i64,
     pub display_message: String,
     pub exit_code: i64,
+    pub details: BTreeMap<String, String>,
 }
 
 /// The latest result of a health check.
@@ -180,6 +224,10 @@ pub struct FileInfo {
 pub struct StreamFrame {
     /// Base64. `None` in a heartbeat.
     pub data: Option<String>,
+    /// Path of the file in the allocation's directory.
+    pub file: String,
+    /// Position in the file after `data`.
+    pub offset: u64,
 }
 
 /// One message from the agent in an exec session.

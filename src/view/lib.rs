@@ -19,6 +19,7 @@ mod history;
 mod job;
 mod node;
 pub mod placement;
+mod port;
 mod scheduling;
 
 pub use alloc::*;
@@ -28,6 +29,7 @@ pub use cluster::*;
 pub use history::*;
 pub use job::*;
 pub use node::*;
+pub use port::*;
 pub use scheduling::*;
 
 #[cfg(test)]

@@ -1,0 +1,112 @@
+//! Describes the state of an allocation and the cause of its failure in plain words.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use maud::{Markup, html};
+use stead_view::{Allocation, TaskEvent, TaskState};
+
+use crate::html::{Tone, badge};
+
+/// The event that explains why an allocation failed or does not start.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cause<'a> {
+    pub(crate) task: &'a str,
+    pub(crate) event: &'a TaskEvent,
+}
+
+impl Cause<'_> {
+    /// Returns a sentence without the task's name, such as `Exited with code 1`.
+    pub(crate) fn text(&self) -> String {
+        describe(self.event)
+    }
+}
+
+/// Returns whether the task has stopped and waits for its next start.
+pub(super) fn is_restarting(task: &TaskState) -> bool {
+    task.state == "pending" && task.events.iter().any(|event| event.kind == "Restarting")
+}
+
+/// Returns the tone and the label of an allocation's state.
+pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
+    let is_wanted = alloc.desired_status == "run";
+    match alloc.client_status.as_str() {
+        "failed" => (Tone::Bad, "Failed"),
+        "lost" => (Tone::Bad, "Lost"),
+        "unknown" => (Tone::Warning, "Disconnected"),
+        "complete" if is_wanted => (Tone::Neutral, "Completed"),
+        "complete" => (Tone::Neutral, "Stopped"),
+        _ if !is_wanted => (Tone::Info, "Stopping"),
+        _ if alloc.task_states.values().any(is_restarting) => (Tone::Warning, "Restarting"),
+        _ if alloc.deployment_status.healthy == Some(false) => (Tone::Bad, "Unhealthy"),
+        "running" => (Tone::Good, "Running"),
+        _ if cause(alloc).is_some() => (Tone::Warning, "Waiting"),
+        _ => (Tone::Info, "Starting"),
+    }
+}
+
+/// Returns the badge of the state, and one for a canary.
+pub(crate) fn badges(alloc: &Allocation) -> Markup {
+    let (tone, label) = state(alloc);
+    html! {
+        (badge(tone, label))
+        @if alloc.deployment_status.canary { span.tag { "Canary" } }
+    }
+}
+
+/// Returns the latest failure of a task that has not recovered from it.
+pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
+    let is_unhealthy = alloc.deployment_status.healthy == Some(false);
+    let is_affected = |task: &TaskState| task.failed || task.state == "pending" || is_unhealthy;
+    let tasks = alloc.task_states.iter().filter(|(_, task)| is_affected(task));
+    let causes = tasks.flat_map(|(task, state)| {
+        state.failures().map(move |event| Cause { task: task.as_str(), event })
+    });
+    // These two events give only the consequence.
+    causes.max_by_key(|Cause { event, .. }| {
+        (!matches!(event.kind.as_str(), "Alloc Unhealthy" | "Failed Restoring Task"), event.time)
+    })
+}
+
+/// Returns whether the event is an exit by the OOM killer.
+pub(super) fn is_out_of_memory(event: &TaskEvent) -> bool {
+    event.details.get("oom_killed").is_some_and(|value| value == "true")
+}
+
+/// Describes an event in one sentence.
+pub(super) fn describe(event: &TaskEvent) -> String {
+    let detail = |name: &str| event.details.get(name).map_or("", String::as_str);
+    let message = &event.display_message;
+    match event.kind.as_str() {
+        "Received" => "Assigned to the node".to_owned(),
+        "Started" => "Started".to_owned(),
+        "Terminated" if is_out_of_memory(event) => "Ran out of memory and was killed".to_owned(),
+        "Terminated" => {
+            let exit = match detail("signal") {
+                "" | "0" => format!("Exited with code {}", event.exit_code),
+                signal => format!("Killed by signal {signal}"),
+            };
+            match detail("exit_message") {
+                "" => exit,
+                text => format!("{exit}: {text}"),
+            }
+        }
+        "Signaling" if !detail("signal").is_empty() => format!("Sent {}", detail("signal")),
+        "Killed" if detail("kill_error").is_empty() => "Stopped".to_owned(),
+        "Driver Failure" | "Setup Failure" => format!("Failed to start: {message}"),
+        "Failed Validation" => format!("Invalid configuration: {message}"),
+        "Not Restarting" => format!("Not restarted: {message}"),
+        "Restart Signaled" => format!("Restart requested: {message}"),
+        "Template" => match missing_variable(event) {
+            Some(path) => format!("Waiting for the variable {path}"),
+            None => format!("Template: {message}"),
+        },
+        _ if message.is_empty() => event.kind.clone(),
+        _ => message.clone(),
+    }
+}
+
+/// Returns the path of the variable that a template is blocked on.
+pub(super) fn missing_variable(event: &TaskEvent) -> Option<&str> {
+    let (_, rest) = event.display_message.split_once("nomad.var.block(")?;
+    rest.split_once('@').map(|(path, _)| path)
+}
