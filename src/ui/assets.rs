@@ -46,7 +46,8 @@ static ICON: &str = include_str!("assets/icon.svg");
 pub(crate) static CORE_MODULES: &[(&str, &str)] =
     modules!["app", "dom", "forms", "jump", "live", "morph", "toast", "widgets"];
 /// Modules that are loaded for an element with `data-widget`, and those that they import.
-static WIDGET_MODULES: &[(&str, &str)] = modules!["login"];
+static WIDGET_MODULES: &[(&str, &str)] =
+    modules!["editor", "highlight", "indent", "source", "login"];
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let modules = CORE_MODULES.iter().chain(WIDGET_MODULES).map(|(_, text)| *text);

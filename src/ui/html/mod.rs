@@ -4,6 +4,8 @@
 
 mod action;
 mod components;
+pub(crate) mod diff;
+pub(crate) mod editor;
 pub(crate) mod format;
 mod icon;
 pub(crate) mod layout;
@@ -16,6 +18,8 @@ pub(crate) use components::{
     card, card_with, code, command, copy, empty, external_link, facts, link_button, meter, notice,
     search_box, segments, stat, table,
 };
+pub(crate) use diff::{job_diff, text_diff};
+pub(crate) use editor::{Problem, editor, problems, source_view};
 pub(crate) use icon::Icon;
 pub(crate) use page::{Page, Section, Tab};
 pub(crate) use pager::paginate;
