@@ -36,6 +36,9 @@ pub struct Job {
     pub task_groups: Vec<TaskGroup>,
     pub submit_time: i64,
     pub create_index: u64,
+    #[serde(rename = "ParentID")]
+    pub parent_id: String,
+    pub meta: BTreeMap<String, String>,
 }
 
 /// A group in a job.
@@ -44,6 +47,16 @@ pub struct Job {
 pub struct TaskGroup {
     pub name: String,
     pub tasks: Vec<Task>,
+    pub count: i64,
+    pub scaling: Option<CountLimits>,
+}
+
+/// The bounds that a `scaling` block sets for a group's count.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CountLimits {
+    pub min: i64,
+    pub max: i64,
 }
 
 /// A task in a group.
@@ -51,6 +64,9 @@ pub struct TaskGroup {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Task {
     pub name: String,
+    pub driver: String,
+    pub config: Value,
+    pub resources: stead_model::resources::Resources,
 }
 
 /// A job in a list.

@@ -78,6 +78,8 @@ pub struct Deployment {
     pub status: String,
     pub status_description: String,
     pub create_index: u64,
+    pub create_time: i64,
+    pub modify_time: i64,
 }
 
 /// The response to reading the scheduler configuration.

@@ -15,9 +15,9 @@ use crate::middleware::permissions::Requirement::{
 use crate::v1::{
     acl, acl_tokens, agent, allocations, autopilot, client, client_fs, csi_plugins, csi_snapshots,
     csi_volumes, deployments, evaluations, events, exec, host_volumes, images, job_dispatch,
-    job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces,
-    node_pools, nodes, operator, raft, search, services, snapshot, unimplemented, variables,
-    volume_claims,
+    job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
+    namespaces, node_pools, nodes, operator, raft, search, services, snapshot, unimplemented,
+    variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -42,6 +42,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => jobs::parse(r.query, r.body());
     Any "jobs/statuses", Any(Request, &[ReadJob]), To::State
         => job_statuses::statuses(r.cx, r.request.method(), r.query, r.body()).await;
+    Get "jobs/health", Any(Request, &[ReadJob]), To::State => job_health::list(r.cx, r.query).await;
     Put "validate/job", Any(Job, &[ReadJob]), To::State
         => job_write::validate(r.cx, r.query, r.body()).await;
     Get "job/**/allocations", Any(Request, &[ReadJob]), To::State

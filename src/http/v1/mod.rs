@@ -18,6 +18,7 @@ pub(crate) mod exec;
 pub(crate) mod host_volumes;
 pub(crate) mod images;
 pub(crate) mod job_dispatch;
+pub(crate) mod job_health;
 pub(crate) mod job_ownership;
 pub(crate) mod job_preflight;
 pub(crate) mod job_scale;
