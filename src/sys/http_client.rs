@@ -137,8 +137,30 @@ impl HttpClientConfig {
         verify: TlsVerify,
         redirects: Policy,
     ) -> Result<Client, ClientBuildError> {
+        self.spawn_build(verify, redirects, Vec::new()).await
+    }
+
+    /// Builds a client that also trusts the certificates in the PEM text `certificates`.
+    pub async fn client_trusting(
+        &self,
+        certificates: &str,
+        redirects: Policy,
+    ) -> Result<Client, ClientBuildError> {
+        let trusted = CertificateDer::pem_slice_iter(certificates.as_bytes());
+        let trusted = trusted.collect::<Result<_, _>>();
+        let trusted = trusted.map_err(|error| ClientBuildError::Ended(error.to_string()))?;
+        self.spawn_build(TlsVerify::Certified, redirects, trusted).await
+    }
+
+    async fn spawn_build(
+        &self,
+        verify: TlsVerify,
+        redirects: Policy,
+        trusted: Vec<CertificateDer<'static>>,
+    ) -> Result<Client, ClientBuildError> {
         let config = self.clone();
-        let built = tokio::task::spawn_blocking(move || config.build(verify, redirects)).await;
+        let build = move || config.build(verify, redirects, trusted);
+        let built = tokio::task::spawn_blocking(build).await;
         built.unwrap_or_else(|error| Err(ClientBuildError::Ended(error.to_string())))
     }
 
@@ -178,10 +200,15 @@ impl HttpClientConfig {
         Ok(trusted)
     }
 
-    fn build(&self, verify: TlsVerify, redirects: Policy) -> Result<Client, ClientBuildError> {
+    fn build(
+        &self,
+        verify: TlsVerify,
+        redirects: Policy,
+        mut trusted: Vec<CertificateDer<'static>>,
+    ) -> Result<Client, ClientBuildError> {
         // An error means that a provider is already installed, which is fine.
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
-        let trusted = self.trusted_certificates()?;
+        trusted.extend(self.trusted_certificates()?);
         let builder = Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
