@@ -18,8 +18,16 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("indicatif", &["src/cli/"]),
     ("libcontainer", &["src/driver/container/"]),
     ("libseccomp", &["src/driver/container/"]),
-    ("reqwest", &["src/sys/http_client.rs", "src/image/registry/", "src/client/artifact/"]),
-    ("ring", &["src/server/secrets/"]),
+    (
+        "reqwest",
+        &[
+            "src/sys/http_client.rs",
+            "src/image/registry/",
+            "src/client/artifact/",
+            "src/login/fetch.rs",
+        ],
+    ),
+    ("ring", &["src/server/secrets/", "src/login/", "src/ui/session/"]),
     ("rusqlite", &["src/raft/", "src/state/disk", "src/client/journal"]),
     ("x509_parser", &["src/cluster/", "src/cli/tls_info.rs"]),
 ];
