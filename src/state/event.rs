@@ -14,10 +14,10 @@ use stead_model::{
     ServiceRegistration, VariableMetadata,
 };
 
-use super::csi;
 use super::key::RowKey;
 use super::records::{RECORD_TABLE, Record as _};
 use super::row::Row;
+use super::{csi, login};
 
 const VOLUME_REGISTERED: &str = "HostVolumeRegistered";
 const VOLUME_DELETED: &str = "HostVolumeDeleted";
@@ -110,7 +110,7 @@ pub struct StateEvent {
 impl StateEvent {
     /// Returns the event for a change, or `None` if such changes are not published.
     pub(crate) fn from_change(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
-        if let Some(kind) = csi::event_type(change) {
+        if let Some(kind) = csi::event_type(change).or_else(|| login::event_type(change)) {
             return Some(Self {
                 kind,
                 index,
@@ -157,6 +157,14 @@ impl StateEvent {
         self.kind.starts_with(csi::EVENT_TOPIC)
     }
 
+    fn is_auth_method(&self) -> bool {
+        self.kind.starts_with(login::METHOD_TOPIC)
+    }
+
+    fn is_binding_rule(&self) -> bool {
+        self.kind.starts_with(login::RULE_TOPIC)
+    }
+
     /// Returns the event's topic.
     pub fn topic(&self) -> &'static str {
         match self.object {
@@ -172,6 +180,8 @@ impl StateEvent {
             Object::Variable(_) => "Variable",
             Object::Row(_) if self.is_host_volume() => "HostVolume",
             Object::Row(_) if self.is_csi_volume() => csi::EVENT_TOPIC,
+            Object::Row(_) if self.is_auth_method() => login::METHOD_TOPIC,
+            Object::Row(_) if self.is_binding_rule() => login::RULE_TOPIC,
             Object::Row(_) | Object::None => "NodePool",
         }
     }
@@ -190,6 +200,7 @@ impl StateEvent {
             Object::AclToken(token) => &token.accessor_id,
             Object::Variable(variable) => &variable.metadata.key.path,
             Object::Row(row) if self.is_host_volume() || self.is_csi_volume() => field(row, "ID"),
+            Object::Row(row) if self.is_binding_rule() => field(row, "ID"),
             Object::Row(row) => field(row, "Name"),
             Object::None => "",
         }
@@ -284,6 +295,8 @@ impl StateEvent {
                 json!({ "Metadata": row, "Deleted": self.is_removed })
             } else if self.is_host_volume() || self.is_csi_volume() {
                 json!({ "Volume": row })
+            } else if self.is_auth_method() {
+                json!({ "AuthMethod": row })
             } else {
                 json!({ self.topic(): row })
             },

@@ -37,6 +37,7 @@ mod event;
 pub mod host_volumes;
 mod index;
 mod key;
+mod login;
 mod read;
 pub mod records;
 pub mod restore;

@@ -2,7 +2,8 @@
 //!
 //! They share [`RECORD_TABLE`] with other rows, because 0.1.0 cannot read a new table. Garbage
 //! collection leaves them alone. A snapshot restore keeps the current records and adds those that
-//! only the snapshot has, because the storage that they describe is not rolled back.
+//! only the snapshot has, because the storage that they describe is not rolled back. Records
+//! under `acl/` are the exception: the snapshot replaces them, as it replaces policies.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -136,9 +136,9 @@ pub(crate) async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> Ha
     }
 }
 
-/// Hides the secrets of CSI volumes, also while ACLs are disabled.
+/// Hides the secrets of CSI volumes and auth methods, also while ACLs are disabled.
 fn check_not_reserved(key: &VariableKey) -> Result<(), HttpError> {
-    if *key.namespace == *stead_model::csi::SECRETS_NAMESPACE {
+    if stead_model::acl::is_reserved_namespace(&key.namespace) {
         return Err(HttpError::nomad(ErrorKind::Denied, "Permission denied"));
     }
     Ok(())

@@ -7,12 +7,14 @@
 //!
 //! - [`rules`]: the policy language and the expansion of its shorthands.
 //! - [`access`]: the only place where authorization is decided.
+//! - [`login`]: auth methods, binding rules and one-time tokens.
 //!
 //! All types serialize to Nomad's JSON.
 //!
 //! Pure: no I/O, clock or randomness.
 
 pub mod access;
+pub mod login;
 pub mod rules;
 
 use std::fmt;
@@ -27,6 +29,11 @@ use super::{Index, Timestamp, go_json, time};
 
 /// Name of the policy that applies to requests without a token.
 pub const ANONYMOUS: &str = "anonymous";
+
+/// Whether the variables of `namespace` are the servers' own secrets, which no caller can access.
+pub fn is_reserved_namespace(namespace: &str) -> bool {
+    [crate::csi::SECRETS_NAMESPACE, login::SECRETS_NAMESPACE].contains(&namespace)
+}
 
 /// A token's secret. Hidden from `Debug` output and compared in constant time.
 #[derive(Clone, Default, Eq, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ use super::row::ensure_pool;
 use super::transaction::Transaction;
 use crate::command::{ApplyError, Reply, RowTable};
 use crate::key::Table;
+use crate::login::ACL_PREFIX;
 use crate::restore::{RestoreChunk, RestoreStep};
 use crate::tables::State;
 
@@ -72,9 +73,12 @@ fn restored(tx: &Transaction<'_>) -> Result<State, ApplyError> {
         state.allocs.insert(alloc.id.clone(), Arc::new(alloc));
     }
     // Keep the current salts: a leaked secret that was rotated must not become valid again.
-    for (key, salt) in tx.state.rows(RowTable::Salts) {
+    for (key, salt) in
+        tx.state.rows(RowTable::Salts).filter(|(key, _)| !key.starts_with(ACL_PREFIX))
+    {
         state.plain_mut(RowTable::Salts).insert(Arc::clone(key), Arc::clone(salt));
     }
+    state.remove_one_time_tokens();
     state.keep_csi_secrets(tx.state);
     if state.cluster_id.is_none() {
         state.cluster_id.clone_from(&tx.state.cluster_id);

@@ -17,7 +17,6 @@ use super::rules::{
     OperatorCapability, Rule, Rules, VariableCapability,
 };
 use crate::VariableKey;
-use crate::csi::SECRETS_NAMESPACE;
 
 /// The permissions of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,7 +134,7 @@ impl Acl {
 
     /// Whether the permission is granted.
     pub fn allows(&self, permission: Permission<'_>) -> bool {
-        if matches!(permission, Permission::Variable(key, _) if *key.namespace == *SECRETS_NAMESPACE)
+        if matches!(permission, Permission::Variable(key, _) if super::is_reserved_namespace(&key.namespace))
         {
             return false;
         }

@@ -59,6 +59,28 @@ fn restored_state_matches_the_snapshot() {
 }
 
 #[test]
+fn restore_replaces_acl_records_and_keeps_the_others() {
+    let with_records = |keys: &[&str]| {
+        let mut harness = Harness::new();
+        for key in keys {
+            harness.ok(Operation::PutRow {
+                table: crate::records::RECORD_TABLE,
+                key: (*key).to_owned(),
+                row: serde_json::json!({}),
+                check_index: None,
+            });
+        }
+        harness
+    };
+    let saved = with_records(&["acl/auth-method/old", "acl/one-time-token/used"]);
+    let mut harness = with_records(&["acl/binding-rule/new", "acl/one-time-token/new", "other"]);
+    restore(&mut harness, &saved.state, 10);
+    let rows = harness.state.rows(crate::records::RECORD_TABLE);
+    let keys: Vec<String> = rows.map(|(key, _)| key.to_string()).collect();
+    assert_eq!(keys, ["acl/auth-method/old", "other"]);
+}
+
+#[test]
 fn restore_is_atomic_and_restores_do_not_interleave() {
     let mut harness = Harness::new();
     harness.register(job("web"));
