@@ -99,7 +99,10 @@ impl AgentInfo {
         let member = member
             .map_or_else(|| json!({ "Name": c.name, "Tags": {} }), |member| self.member(member));
         let mut stats = json!({
-            "stead": { "version": env!("CARGO_PKG_VERSION") },
+            "stead": {
+                "version": env!("CARGO_PKG_VERSION"),
+                "accepts_agents": super::build::rpc_address(c).is_some_and(|ip| !ip.is_loopback()).to_string(),
+            },
             "nomad": {
                 "server": c.server.is_some().to_string(),
                 "leader": is_leader.to_string(),

@@ -141,6 +141,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
 
     // Services and scaling policies.
     Get "services", Services, To::State => services::list_names(r.cx, r.query).await;
+    Get "services/instances", Services, To::State => services::list_instances(r.cx, r.query).await;
     Get "service/*", Services, To::State => services::instances(r.cx, r.query, r.id()).await;
     Delete "service/*/*", Any(Request, &[SubmitJob, DeleteServiceRegistration]), To::State
         => services::delete(r.cx, r.query, r.id(), r.params[1]).await;

@@ -48,6 +48,28 @@ pub(crate) async fn list_names(cx: &Context, query: &Query) -> HandlerResult {
     )
 }
 
+/// `GET /v1/services/instances` (not in Nomad): the instances of all services, or of `?name=`, with
+/// the `Status` of their checks and their `NodeName`.
+pub(crate) async fn list_instances(cx: &Context, query: &Query) -> HandlerResult {
+    let name = query.non_empty("name");
+    let is_selected = |key: &ServiceKey| {
+        query.includes_namespace(&key.namespace) && name.is_none_or(|name| *key.name == *name)
+    };
+    blocking_query::rows(cx, query, &[Topic::Table(Table::Services)], |state| {
+        let mut rows = BTreeMap::new();
+        for (key, alloc) in state.services().filter(|(key, _)| is_selected(key)) {
+            for service in alloc.service_registrations().filter(|s| *s.service_name == *key.name) {
+                let mut fields = view::value(&service);
+                fields["Status"] = view::value(&service.status);
+                fields["NodeName"] = view::value(&alloc.node_name);
+                rows.insert(format!("{}.{}", service.namespace, service.id), fields);
+            }
+        }
+        (state.table_index(Table::Services), rows.into_iter().collect())
+    })
+    .await
+}
+
 /// `DELETE /v1/service/<name>/<id>`. Both values are percent-encoded.
 pub(crate) async fn delete(cx: &Context, query: &Query, name: &str, id: &str) -> HandlerResult {
     let key = ServiceKey::new(query.namespace(), unescape(name));
