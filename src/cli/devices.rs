@@ -5,28 +5,13 @@ use serde_json::Value;
 use stead_model::device::attribute_text;
 use stead_model::node::NodeDevice;
 use stead_model::resources::AllocatedDevice;
+use stead_view::devices::{stat_text, stats_of};
 
 use super::format::or_none;
 use super::output::{pairs, row, table};
 
-/// Returns the statistics of one instance in a `DeviceStats` list, or null.
-fn stats_of<'a>(stats: &'a Value, id: &str) -> &'a Value {
-    let groups = stats.as_array().into_iter().flatten();
-    groups
-        .map(|group| &group["InstanceStats"][id])
-        .find(|found| !found.is_null())
-        .unwrap_or(&Value::Null)
-}
-
-/// Formats a value as in `512 / 8192 MiB`.
 fn stat(value: &Value) -> String {
-    let numbers = ["IntNumeratorVal", "IntDenominatorVal"].map(|key| value[key].as_i64());
-    let unit = value["Unit"].as_str().unwrap_or_default();
-    match numbers {
-        [Some(used), Some(total)] => format!("{used} / {total} {unit}"),
-        [Some(value), None] => format!("{value} {unit}"),
-        [None, _] => or_none(""),
-    }
+    stat_text(value).unwrap_or_else(|| or_none(""))
 }
 
 /// Returns the name and value of each of an instance's statistics.

@@ -50,6 +50,37 @@ pub struct ServiceStub {
     pub tags: Vec<String>,
 }
 
+/// A service instance with the result of its health checks.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceInstance {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub service_name: String,
+    pub namespace: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub node_name: String,
+    #[serde(rename = "JobID")]
+    pub job_id: String,
+    #[serde(rename = "AllocID")]
+    pub alloc_id: String,
+    pub tags: Vec<String>,
+    pub address: String,
+    pub port: u16,
+    /// `success`, `pending` or `failure`. An instance without checks has `success`.
+    pub status: String,
+}
+
+/// Formats the address of a service instance. Port 0 is left out.
+pub fn host_port(host: &str, port: u16) -> String {
+    match port {
+        0 => host.to_owned(),
+        port if host.contains(':') => format!("[{host}]:{port}"),
+        port => format!("{host}:{port}"),
+    }
+}
+
 /// A variable in a list, without its items.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

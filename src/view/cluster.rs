@@ -37,6 +37,19 @@ pub struct ServerConfig {
     pub enabled: Option<bool>,
 }
 
+/// The result of one of `doctor`'s checks.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Finding {
+    pub check: String,
+    /// `good`, `warning` or `bad`.
+    pub state: String,
+    pub found: String,
+    /// The suggested fix. Empty if the check passed.
+    #[serde(rename = "Cure")]
+    pub fix: String,
+}
+
 /// The server list. With `T = Value` it stays undecoded.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -12,8 +12,10 @@
 
 mod alloc;
 mod auth;
+mod capacity;
 mod catalog;
 mod cluster;
+pub mod devices;
 pub mod failures;
 mod health;
 mod history;
@@ -25,6 +27,7 @@ mod scheduling;
 
 pub use alloc::*;
 pub use auth::*;
+pub use capacity::*;
 pub use catalog::*;
 pub use cluster::*;
 pub use health::*;
@@ -147,6 +150,8 @@ mod tests {
         check::<Described>();
         check::<NamespaceServices>();
         check::<ServiceStub>();
+        check::<ServiceInstance>();
+        check::<Finding>();
         check::<VariableStub>();
         check::<AclPolicy>();
         check::<AclToken>();

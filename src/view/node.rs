@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use stead_model::Nanos;
 use stead_model::node::{
-    DrainStrategy, DriverInfo, NodeEvent, NodeReservedResources, NodeResources,
+    DrainMetadata, DrainStrategy, DriverInfo, HostVolumeInfo, NodeEvent, NodeReservedResources,
+    NodeResources,
 };
 
 /// A full node.
@@ -35,6 +36,11 @@ pub struct Node {
     pub csi_controller_plugins: Map<String, Value>,
     #[serde(rename = "CSINodePlugins")]
     pub csi_node_plugins: Map<String, Value>,
+    #[serde(rename = "HTTPAddr")]
+    pub http_addr: String,
+    /// Unix seconds.
+    pub status_updated_at: i64,
+    pub last_drain: Option<DrainMetadata>,
 }
 
 /// A node in a list.
@@ -54,6 +60,10 @@ pub struct NodeStub {
     pub scheduling_eligibility: String,
     /// Only has `os.name`, and only if requested.
     pub attributes: BTreeMap<String, String>,
+    /// Only if requested, as is the next field.
+    pub node_resources: NodeResources,
+    pub reserved_resources: NodeReservedResources,
+    pub host_volumes: BTreeMap<String, HostVolumeInfo>,
 }
 
 /// A node's metadata, merged and by origin.
@@ -78,6 +88,8 @@ pub struct HostStats {
     pub memory: HostMemory,
     pub disk_stats: Vec<HostDisk>,
     pub device_stats: Value,
+    /// The filesystem of the allocation directories.
+    pub alloc_dir_stats: HostDisk,
 }
 
 /// Host memory in bytes.
@@ -118,6 +130,8 @@ pub struct Image {
     pub layers: u64,
     pub in_use: bool,
     pub users: Vec<ImageUser>,
+    /// Time of the pull or load, in RFC 3339 format.
+    pub stored_at: String,
 }
 
 /// A task that uses an image.
@@ -126,6 +140,8 @@ pub struct Image {
 pub struct ImageUser {
     #[serde(rename = "AllocID")]
     pub alloc_id: String,
+    #[serde(rename = "JobID")]
+    pub job_id: String,
 }
 
 /// One line of a pull's or load's progress stream. Exactly one field is set.

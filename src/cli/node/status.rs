@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use stead_api::duration;
 use stead_model::Nanos;
 use stead_model::csi::VolumeStub;
-use stead_view::{AgentSelf, AllocStats, Allocation, HostStats, Node, NodeStub};
+use stead_view::{AgentSelf, AllocStats, Allocation, Capacity, HostStats, Node, NodeStub};
 
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
@@ -273,36 +273,12 @@ async fn used_by_allocs(client: &Client, node: &Node, allocs: &[Allocation]) -> 
     ])
 }
 
-/// An amount of each schedulable resource.
-#[derive(Default)]
-struct Resources {
-    cpu_mhz: i64,
-    memory_mib: i64,
-    disk_mib: i64,
-}
-
-/// Returns the node's resources minus those reserved for the host.
-fn capacity(node: &Node) -> Resources {
-    let (total, reserved) = (&node.node_resources, &node.reserved_resources);
-    Resources {
-        cpu_mhz: total.cpu.cpu_shares - reserved.cpu.cpu_shares,
-        memory_mib: total.memory.memory_mb - reserved.memory.memory_mb,
-        disk_mib: total.disk.disk_mb - reserved.disk.disk_mb,
-    }
+fn capacity(node: &Node) -> Capacity {
+    Capacity::of_node(&node.node_resources, &node.reserved_resources)
 }
 
 fn allocated(node: &Node, allocs: &[Allocation]) -> String {
-    let is_active =
-        |alloc: &&Allocation| matches!(alloc.client_status.as_str(), "pending" | "running");
-    let (mut used, mut count) = (Resources::default(), 0);
-    for alloc in allocs.iter().filter(is_active) {
-        count += 1;
-        used.disk_mib += alloc.allocated_resources.shared.disk_mb;
-        for task in alloc.allocated_resources.tasks.values() {
-            used.cpu_mhz += task.cpu.cpu_shares;
-            used.memory_mib += task.memory.memory_mb;
-        }
-    }
+    let (used, count) = Capacity::reserved_by(allocs);
     let capacity = capacity(node);
     let sizes = |used, total| format!("{}/{}", format::mebibytes(used), format::mebibytes(total));
     table(&[
