@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs the unit and integration tests of all crates, and ends with the number of skipped tests and the reasons.
+# Runs the tests of all crates and then the browser tests, and ends with the number of skipped tests and the reasons.
 # Fails if a test fails or leaves anything on the host. As root, it first installs missing packages, and the
-# tests that create containers and networks run too. Arguments are passed to `cargo test`.
+# tests that create containers and networks run too. Arguments are passed to `cargo test`, and omit the browser tests.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "$(id -u)" = 0 ]; then bash tests/packages.sh build image test; fi
@@ -31,6 +31,7 @@ done
 bash tests/leftovers.sh | sort >"$work/before"
 status=0
 if cargo test "${scope[@]}" --no-fail-fast "$@" | tee "$work/log"; then
+  if [ $# = 0 ]; then bash tests/browser/run.sh "${CARGO_TARGET_DIR:-target}/debug/stead" || status=1; fi
   left=$(bash tests/leftovers.sh | sort | comm -13 "$work/before" -)
   if [ -n "$left" ]; then
     printf 'the tests left these on the host:\n%s\n' "$left" >&2

@@ -23,7 +23,7 @@ impl Source {
         let mut found = Vec::new();
         for entry in fs::read_dir(Path::new(ROOT).join(dir)).unwrap().map(Result::unwrap) {
             let path = format!("{dir}/{}", entry.file_name().to_string_lossy());
-            if entry.path().is_dir() {
+            if entry.path().is_dir() && entry.file_name() != "node_modules" {
                 found.extend(Self::below(&path, suffix));
             } else if path.ends_with(suffix) {
                 found.push(Self::read(&path));

@@ -30,7 +30,7 @@ job "uptime" {
         data        = <<-END
           log() { printf '\033[2m%s\033[0m \033[%sm%-5s\033[0m %s \033[36murl\033[0m=%s\n' "$(date +%FT%TZ)" "$@"; }
           probe() {
-            if wget -q -T 3 -O /dev/null -U uptime/1.0 --header "Host: $1.example.com" "http://proxy.default.service.stead$2" 2>/dev/null; then
+            if wget -q -O /dev/null -U uptime/1.0 --header "Host: $1.example.com" "http://proxy.default.service.stead$2" 2>/dev/null; then
               log 32 INFO "site is up" "http://$1.example.com$2"
             else
               log $3 $4 "request failed" "http://$1.example.com$2"

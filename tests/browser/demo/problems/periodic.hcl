@@ -27,7 +27,7 @@ job "offsite-sync" {
         image        = "busybox:1.35"
         network_mode = "host"
         command      = "sh"
-        args         = ["-c", "echo uploading media.tar.gz; wget -T 2 -O - --post-data archive http://10.0.0.2:8000/media.tar.gz"]
+        args         = ["-c", "echo uploading media.tar.gz; wget -O - --post-data archive http://10.0.0.2:8000/media.tar.gz"]
       }
 
       resources {

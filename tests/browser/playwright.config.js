@@ -1,0 +1,32 @@
+import { execSync } from "node:child_process";
+
+import { defineConfig } from "@playwright/test";
+
+export default defineConfig({
+  testDir: "specs",
+  outputDir: process.env.STEAD_BROWSER_OUTPUT ?? "../../target/browser",
+  // All tests share one agent, and the limits allow for a debug build on a busy machine.
+  workers: 1,
+  timeout: 180_000,
+  expect: { timeout: 45_000 },
+  forbidOnly: Boolean(process.env.CI),
+  reporter: "list",
+  use: {
+    baseURL: process.env.STEAD_UI_URL ?? process.env.NOMAD_ADDR,
+    viewport: { width: 1280, height: 800 },
+    locale: "en-GB",
+    permissions: ["clipboard-read", "clipboard-write"],
+    actionTimeout: 45_000,
+    navigationTimeout: 45_000,
+    screenshot: "only-on-failure",
+    launchOptions: {
+      executablePath: process.env.CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim(),
+      args: ["--disable-gpu", "--font-render-hinting=none"],
+    },
+  },
+  // The first test that needs the demo's data seeds the cluster, so these run in order.
+  projects: [
+    { name: "empty", testMatch: "empty.spec.js", use: { demo: false } },
+    { name: "demo", testIgnore: "empty.spec.js" },
+  ],
+});

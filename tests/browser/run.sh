@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Runs the browser tests against a new agent, and removes it afterwards. See fixtures.js.
+#
+#   run.sh BINARY [PLAYWRIGHT_ARGUMENT…]
+set -euo pipefail
+binary=$(realpath "${1:?usage: run.sh BINARY [PLAYWRIGHT_ARGUMENT…]}")
+shift
+cd "$(dirname "$0")"
+
+# Records the skip in the format of src/testkit/skip.rs.
+skip() {
+  echo "skipped: browser tests: $1"
+  printf 'browser tests\t%s\n' "$1" >>"${STEAD_SKIP_LOG:-/dev/null}"
+  exit 0
+}
+[ "$(id -u)" = 0 ] || skip "needs root"
+for program in "${CHROMIUM:-chromium}" node npm busybox nginx redis-server prometheus psql; do
+  command -v "$program" >/dev/null || skip "needs the program \`$program\`"
+done
+node -e 'process.exit(Number(parseInt(process.versions.node) < 18))' || skip "needs Node 18 or later"
+bash install.sh
+
+work=$(mktemp -d)
+trap 'bash cluster.sh down "$work/cluster"; rm -rf "$work"' EXIT
+mkdir "$work/tmp"
+bash cluster.sh up "$work/cluster" "$binary"
+# Playwright and Chromium write their caches and profiles to these directories.
+export TMPDIR=$work/tmp XDG_CONFIG_HOME=$work/tmp XDG_CACHE_HOME=$work/tmp
+if ! bash cluster.sh exec "$work/cluster" node_modules/.bin/playwright test "$@"; then
+  echo "-- end of the agent's log --"
+  tail -n 40 "$work/cluster/agent.log" | cut -c 1-400
+  exit 1
+fi
