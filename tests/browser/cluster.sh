@@ -8,8 +8,9 @@
 #   cluster.sh down DIR              Kills the agent and its tasks, and removes DIR.
 #
 # The network has a LAN address and a public address, but no link to the real host.
+# shellcheck disable=SC2016 # Quoted scripts are expanded by the shell in the namespaces.
 set -euo pipefail
-[ $# -ge 2 ] || { sed -n '2,/^set /s/^# \?//p' "$0" >&2; exit 2; }
+[ $# -ge 2 ] || { sed -n '2,8s/^# \?//p' "$0" >&2; exit 2; }
 here=$(dirname "$(realpath "$0")")
 action=$1 dir=$(realpath -m "$2")
 shift 2
