@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use stead_model::AllocMetric;
-use stead_view::failures::{failures, image_error, missing_variable};
+use stead_view::failures::{image_error, missing_variable};
 use stead_view::placement::hint;
 use stead_view::{Allocation, CheckResults, TaskEvent};
 
@@ -28,7 +28,7 @@ impl FailureReporter {
         let mut lines = Vec::new();
         for alloc in allocs {
             for (task, state) in &alloc.task_states {
-                for event in failures(&state.events) {
+                for event in state.failures() {
                     // "Alloc Unhealthy" adds nothing once its cause has been reported.
                     if event.kind == "Alloc Unhealthy"
                         && self.reported.iter().any(|[id, ..]| *id == alloc.id)
@@ -53,7 +53,7 @@ impl FailureReporter {
         let events = alloc
             .task_states
             .iter()
-            .flat_map(|(task, state)| failures(&state.events).map(move |event| (task, event)));
+            .flat_map(|(task, state)| state.failures().map(move |event| (task, event)));
         // Prefer an event that gives the cause over one that only gives the consequence.
         let gives_cause = |event: &TaskEvent| {
             !matches!(event.kind.as_str(), "Alloc Unhealthy" | "Failed Restoring Task")

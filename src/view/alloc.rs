@@ -131,9 +131,6 @@ pub struct TaskEvent {
     pub display_message: String,
     pub exit_code: i64,
     pub details: BTreeMap<String, String>,
-    /// Only in `/v1/jobs/health`.
-    #[serde(rename = "OOMKilled")]
-    pub oom_killed: bool,
 }
 
 /// The latest result of a health check.

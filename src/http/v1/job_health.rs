@@ -220,7 +220,7 @@ fn task_view(task: &TaskState) -> Value {
             "Time": event.time,
             "DisplayMessage": shorten(&event.display_message),
             "ExitCode": event.details.get("exit_code").and_then(|code| code.parse::<i64>().ok()),
-            "OOMKilled": event.details.get("oom_killed").is_some_and(|flag| flag == "true"),
+            "Details": { "oom_killed": event.details.get("oom_killed"), "signal": event.details.get("signal") },
         })
     });
     json!({ "State": task.state, "Restarts": task.restarts, "Events": events.collect::<Value>() })
