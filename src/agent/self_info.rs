@@ -1,5 +1,6 @@
 //! Data behind `/v1/agent/self`, `/v1/agent/members` and `/v1/status/*`.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -129,13 +130,28 @@ impl AgentInfo {
                 "Server": { "Enabled": c.server.is_some() },
                 "Client": { "Enabled": c.client.is_some() },
                 "ACL": acl(c.acl),
-                "UI": { "Enabled": false, "ShowCLIHints": false },
+                "UI": { "Enabled": c.ui.enabled, "Label": { "Text": c.ui.label }, "ShowCLIHints": false },
+                "Stead": effective_settings(c),
                 "Version": { "Version": NOMAD_VERSION, "Revision": "", "VersionPrerelease": "", "VersionMetadata": "" },
             },
             "member": member,
             "stats": stats,
         })
     }
+}
+
+/// Builds the `Stead` section, with the settings that Nomad's fields do not report.
+fn effective_settings(config: &Config) -> Value {
+    let listeners = config.http_bind.iter().map(|ip| SocketAddr::new(*ip, config.http_port));
+    json!({
+        "HTTP": {
+            "Listeners": listeners.collect::<Vec<_>>(),
+            "Advertised": config.http_advertise,
+            "TLS": config.https.is_some(),
+            "VerifiesClients": config.https.as_ref().is_some_and(|files| files.clients.is_some()),
+        },
+        "TokenMaxTTL": config.acl.map_or(0, |acl| acl.lifetime.max.0),
+    })
 }
 
 /// Builds the `ACL` section as Nomad reports it by default: token TTL bounds of 0 and cache TTLs of

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::Value;
+use stead_model::acl::Secret;
 
 use crate::AclToken;
 
@@ -30,23 +32,56 @@ impl AuthMethod {
     }
 }
 
-/// The provider settings of an auth method, without its secrets.
+/// The provider settings of an auth method. It has every field, so that the CLI can report an
+/// unknown key in a configuration file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
 pub struct AuthMethodConfig {
     #[serde(rename = "JWTValidationPubKeys")]
     pub public_keys: Vec<String>,
     #[serde(rename = "JWKSURL")]
     pub jwks_url: String,
+    #[serde(rename = "JWKSCACert")]
+    pub jwks_ca_cert: String,
     #[serde(rename = "OIDCDiscoveryURL")]
     pub discovery_url: String,
     #[serde(rename = "OIDCClientID")]
     pub client_id: String,
+    #[serde(rename = "OIDCClientSecret")]
+    pub client_secret: Secret,
+    #[serde(rename = "OIDCClientAssertion")]
+    pub client_assertion: Option<ClientAssertion>,
+    #[serde(rename = "OIDCEnablePKCE")]
+    pub enable_pkce: bool,
+    #[serde(rename = "OIDCDisableUserInfo")]
+    pub disable_user_info: bool,
+    #[serde(rename = "OIDCScopes")]
+    pub scopes: Vec<String>,
     pub bound_audiences: Vec<String>,
+    pub bound_issuer: Vec<String>,
     #[serde(rename = "AllowedRedirectURIs")]
     pub allowed_redirect_uris: Vec<String>,
+    pub discovery_ca_pem: Vec<String>,
+    pub signing_algs: Vec<String>,
+    /// This and the other leeways are a duration string or a number of nanoseconds.
+    pub expiration_leeway: Value,
+    pub not_before_leeway: Value,
+    pub clock_skew_leeway: Value,
     pub claim_mappings: BTreeMap<String, String>,
     pub list_claim_mappings: BTreeMap<String, String>,
+    pub verbose_logging: bool,
+}
+
+/// The signed assertion that replaces an OIDC client secret.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ClientAssertion {
+    pub key_source: String,
+    pub key_algorithm: String,
+    pub audience: Vec<String>,
+    pub extra_headers: BTreeMap<String, String>,
+    pub private_key: BTreeMap<String, Secret>,
 }
 
 /// A binding rule. List stubs have no selector and no binding.

@@ -28,6 +28,41 @@ impl AgentSelf {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AgentConfig {
     pub server: ServerConfig,
+    #[serde(rename = "UI")]
+    pub ui: UiConfig,
+    pub stead: SteadConfig,
+}
+
+/// The `ui` block of an agent's configuration.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct UiConfig {
+    pub enabled: bool,
+}
+
+/// The effective settings that Nomad's fields do not report. A stead extension.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SteadConfig {
+    #[serde(rename = "HTTP")]
+    pub http: AgentHttp,
+    /// Longest TTL of a token, in nanoseconds. 0 if unknown.
+    #[serde(rename = "TokenMaxTTL")]
+    pub token_max_ttl: i64,
+}
+
+/// An agent's HTTP listeners.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AgentHttp {
+    /// Bind addresses, with their port.
+    pub listeners: Vec<String>,
+    /// The advertised `host:port`.
+    pub advertised: String,
+    #[serde(rename = "TLS")]
+    pub is_https: bool,
+    /// Whether a client needs a certificate.
+    pub verifies_clients: bool,
 }
 
 /// The `server` block of an agent's configuration.

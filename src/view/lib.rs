@@ -157,6 +157,7 @@ mod tests {
         check::<AclToken>();
         check::<AuthMethod>();
         check::<AuthMethodConfig>();
+        check::<ClientAssertion>();
         check::<BindingRule>();
         check::<AuthUrl>();
         check::<CreatedOneTimeToken>();
@@ -166,6 +167,9 @@ mod tests {
         check::<PrefixMatch>();
         check::<AgentSelf>();
         check::<AgentConfig>();
+        check::<UiConfig>();
+        check::<SteadConfig>();
+        check::<AgentHttp>();
         check::<ServerConfig>();
         check::<Members>();
         check::<Member>();

@@ -23,6 +23,7 @@ mod schema;
 pub mod server;
 mod settings;
 mod syntax;
+mod ui;
 
 #[cfg(test)]
 mod documented;
@@ -47,6 +48,7 @@ use stead_network::NetworkConfig;
 use stead_network::rules::DEFAULT_BRIDGE;
 use stead_template::InterfaceAddress;
 pub use syntax::SourceLocation;
+pub use ui::UiConfig;
 
 pub use crate::cluster::pki::tls::TlsFiles;
 
@@ -96,6 +98,8 @@ pub struct Config {
     pub https: Option<HttpsFiles>,
     /// Join token that is exchanged for the agent's first certificate.
     pub join_token: Option<String>,
+    /// Settings of the web UI.
+    pub ui: UiConfig,
     /// Selection of the published metrics.
     pub telemetry: Telemetry,
     /// Whether other hosts can read the metrics without a token.
@@ -252,6 +256,7 @@ impl ConfigResolver<'_> {
             tls: self.tls(&data_dir)?,
             https: self.https()?,
             join_token: o.join_token.clone(),
+            ui: UiConfig::resolve(s, &mut warnings),
             server: None,
             client: None,
             safe_defaults: self.safe_defaults(&data_dir, &mut warnings),

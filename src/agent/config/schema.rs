@@ -244,6 +244,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Ignored,
         "telemetry.disable_rpc_rate_metrics_labels telemetry.disable_allocation_hook_metrics telemetry.disable_quota_utilization_metrics",
     ),
+    // 0.1.0 accepted values of any type here.
+    (Any, Supported, "ui.enabled ui.label.text"),
     // Tokens are not cached: each request reads the state.
     (Any, Ignored, "acl.token_ttl acl.policy_ttl acl.role_ttl"),
     (
