@@ -80,10 +80,8 @@ const LEGACY_COMMANDS: [&str; 7] = [
 ];
 
 /// Nomad commands that stead does not implement.
-const UNIMPLEMENTED_COMMANDS: [&str; 17] = [
+const UNIMPLEMENTED_COMMANDS: [&str; 13] = [
     "action",
-    "auth-method",
-    "binding-rule",
     "check",
     "client-state",
     "debug",
@@ -92,12 +90,10 @@ const UNIMPLEMENTED_COMMANDS: [&str; 17] = [
     "identity",
     "intro",
     "license",
-    "login",
     "metrics",
     "pause",
     "quota",
     "sentinel",
-    "ui",
 ];
 
 /// Returns the unknown subcommand in `error` if it is an unimplemented Nomad command.

@@ -96,6 +96,13 @@ impl Connection {
         Self { namespace: Some(namespace.to_owned()), ..self.clone() }
     }
 
+    /// Returns these flags with another token, which is not sent if it is empty. The agent stays
+    /// the same, although the default address depends on whether there is a token.
+    pub(super) fn with_token(&self, token: String) -> Self {
+        let address = Some(self.client().config().address.clone());
+        Self { address, token: Some(token), ..self.clone() }
+    }
+
     /// Returns the region from the flag or the environment.
     pub(super) fn region(&self) -> Option<String> {
         self.region.clone().or_else(|| env("REGION"))

@@ -22,3 +22,12 @@ pub(super) fn text(path: &str) -> Result<String, Failure> {
     let bytes = bytes(path).map_err(|error| Failure::with_context(&context, &error))?;
     text::normalize(&bytes).map_err(|error| Failure::with_context(&context, &error))
 }
+
+/// Returns the value of a flag that accepts `@FILE` for a file's text, and `-` for stdin.
+pub(super) fn value(argument: &str) -> Result<String, Failure> {
+    match argument.strip_prefix('@') {
+        Some(path) => text(path),
+        None if argument == "-" => text(argument),
+        None => Ok(argument.to_owned()),
+    }
+}

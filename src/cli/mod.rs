@@ -17,6 +17,7 @@ mod completion;
 mod config;
 mod connection;
 mod deployment;
+mod desktop;
 mod devices;
 mod doctor;
 #[cfg(test)]
@@ -30,6 +31,7 @@ mod frames;
 mod image;
 mod input;
 mod job;
+mod login;
 mod man;
 mod monitor;
 mod namespace;
@@ -52,6 +54,7 @@ mod status;
 mod system;
 mod tls;
 mod tls_info;
+mod ui;
 mod usage;
 mod var;
 mod volume;
@@ -82,7 +85,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Manage ACL policies, roles and tokens
+    /// Manage ACL policies, roles, tokens and auth methods
     #[command(subcommand)]
     Acl(acl::Command),
     Agent(Box<agent::Args>),
@@ -108,6 +111,7 @@ enum Command {
     #[command(subcommand)]
     Job(job::Command),
     Fmt(fmt::Args),
+    Login(login::Args),
     ManPages(man::Args),
     Monitor(agent_monitor::Args),
     /// Manage namespaces
@@ -139,6 +143,7 @@ enum Command {
     /// Create and inspect TLS certificates
     #[command(subcommand)]
     Tls(tls::Command),
+    Ui(ui::Args),
     /// Manage variables (encrypted configuration and secrets)
     #[command(subcommand)]
     Var(var::Command),
@@ -324,6 +329,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,
         Command::Job(command) => job::perform(command, connection).await,
+        Command::Login(args) => login::run(args, connection).await,
         Command::Monitor(args) => agent_monitor::run(args, connection).await,
         Command::Namespace(command) => namespace::run(command, connection).await,
         Command::Node(command) => node::run(command, connection).await,
@@ -336,6 +342,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Service(command) => service::run(command, connection).await,
         Command::System(command) => system::run(command, connection).await,
         Command::Status(args) => status::run(args, connection).await,
+        Command::Ui(args) => ui::run(args, connection).await,
         Command::Var(command) => var::run(command, connection).await,
         Command::Volume(command) => volume::run(command, connection).await,
         Command::Run(args) => job::run::run(args, connection).await,

@@ -114,8 +114,8 @@ pub(super) fn run(args: &Args) -> Outcome {
     line(if args.remove {
         "stead has been removed"
     } else {
-        "stead is running. Check the host with `stead doctor`, and create an example job with \
-         `stead job init`."
+        "stead is running. Open the web UI with `stead ui`, check the host with `stead doctor`, \
+         and create an example job with `stead job init`."
     });
     Ok(0)
 }

@@ -185,7 +185,7 @@ fn apply(fields: TokenArgs, token: &mut Value) -> OutputFormat {
 }
 
 /// Formats a time as Go's `Time.String` does.
-fn time(rfc3339: &str) -> String {
+pub(super) fn time(rfc3339: &str) -> String {
     match rfc3339 {
         "" => "<none>".to_owned(),
         time => format!("{} +0000 UTC", time.trim_end_matches('Z').replace('T', " ")),
@@ -193,7 +193,7 @@ fn time(rfc3339: &str) -> String {
 }
 
 /// Formats a token, including its secret.
-pub(super) fn detail(token: AclToken) -> String {
+pub(in crate::cli) fn detail(token: AclToken) -> String {
     let is_management = token.kind == "management";
     let policies =
         if is_management { "n/a".to_owned() } else { format!("[{}]", token.policies.join(" ")) };

@@ -203,7 +203,6 @@ const UNIMPLEMENTED: &[&str] = &[
     "quota",
     "recommendation",
     "sentinel",
-    "ui",
 ];
 
 /// A recording of Nomad's CLI.
@@ -220,14 +219,14 @@ struct CliRecording {
 const CLI: CliRecording = CliRecording {
     dir: "cli/plain",
     unimplemented: UNIMPLEMENTED,
-    commands: 343,
+    commands: 344,
     allowed: include_str!("conformance.cli.allow.json"),
 };
 
 const ACL_CLI: CliRecording = CliRecording {
     dir: "cli/acl",
-    unimplemented: &["acl auth-method", "acl binding-rule", "login", "node intro", "ui"],
-    commands: 44,
+    unimplemented: &["node intro"],
+    commands: 56,
     allowed: include_str!("conformance.cli.acl.allow.json"),
 };
 

@@ -1,0 +1,189 @@
+//! The `acl binding-rule` commands: `create`, `delete`, `info`, `list` and `update`.
+
+use http::Method;
+use serde_json::{Map, Value};
+use stead_view::BindingRule;
+
+use super::token::time;
+use crate::cli::client::{Client, escape};
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::format::or_none;
+use crate::cli::output::{self, pairs, row, table};
+use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{failed, get, put};
+
+const NO_BIND_TYPE: &str = "ACL binding rule bind type must be specified using the -bind-type flag";
+
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum Command {
+    Create(CreateArgs),
+    /// Delete a binding rule
+    Delete {
+        /// ID of the binding rule
+        #[arg(value_name = "acl_binding_rule_id")]
+        id: String,
+    },
+    /// Show a binding rule
+    Info {
+        /// ID of the binding rule
+        #[arg(value_name = "acl_binding_rule_id")]
+        id: String,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
+    /// List binding rules
+    List {
+        #[command(flatten)]
+        format: OutputFormat,
+    },
+    Update(UpdateArgs),
+}
+
+/// Binding rule fields shared by `create` and `update`
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Fields {
+    /// Description of the rule
+    #[arg(long)]
+    description: Option<String>,
+    /// Condition on the mapped claims, such as 'admins in list.groups'; empty matches every login
+    #[arg(long, value_name = "EXPRESSION")]
+    selector: Option<String>,
+    /// Kind of access that a matching login gets
+    #[arg(long, value_name = "TYPE", value_parser = ["role", "policy", "management"])]
+    bind_type: Option<String>,
+    /// Name of the role or policy, which may use claims, as in 'team-${value.team}'
+    #[arg(long, value_name = "NAME")]
+    bind_name: Option<String>,
+}
+
+/// Create a binding rule, which grants access to the logins of an auth method
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct CreateArgs {
+    /// Name of the auth method; required
+    #[arg(long, value_name = "NAME")]
+    auth_method: Option<String>,
+    #[command(flatten)]
+    fields: Fields,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+/// Update a binding rule
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct UpdateArgs {
+    #[command(flatten)]
+    fields: Fields,
+    /// Replace the rule instead of merging: fields without a flag are cleared
+    #[arg(long)]
+    no_merge: bool,
+    #[command(flatten)]
+    format: OutputFormat,
+    /// ID of the binding rule
+    #[arg(value_name = "acl_binding_rule_id")]
+    id: String,
+}
+
+fn path(id: &str) -> String {
+    format!("/v1/acl/binding-rule/{}", escape(id))
+}
+
+impl Fields {
+    /// Returns the API's fields for the flags that have a value. As in Nomad, an empty value is
+    /// ignored, so an unset shell variable cannot clear a selector and admit every login.
+    fn into_json(self) -> Map<String, Value> {
+        let fields = [
+            ("Description", self.description),
+            ("Selector", self.selector),
+            ("BindType", self.bind_type),
+            ("BindName", self.bind_name),
+        ];
+        let given = fields.into_iter().filter_map(|(key, value)| {
+            Some((key.to_owned(), value.filter(|value| !value.is_empty())?.into()))
+        });
+        given.collect()
+    }
+}
+
+pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+    let client = connection.client();
+    match command {
+        Command::Create(args) => create(args, &client).await,
+        Command::Update(args) => update(args, &client).await,
+        Command::Delete { id } => {
+            let deleted = client.send(Method::DELETE, &path(&id), &[], None).await;
+            deleted.map_err(failed("Error deleting ACL binding rule"))?;
+            output::line(format!("ACL binding rule {id} successfully deleted"));
+            Ok(0)
+        }
+        Command::Info { id, format } => {
+            let rule = get(&client, &path(&id), &[], "Error reading ACL binding rule").await?;
+            format.print(rule, detail)
+        }
+        Command::List { format } => {
+            let context = "Error listing ACL binding rules";
+            format.print(get(&client, "/v1/acl/binding-rules", &[], context).await?, list_table)
+        }
+    }
+}
+
+async fn create(args: CreateArgs, client: &Client) -> Outcome {
+    let method = args.auth_method.ok_or_else(|| {
+        Failure::new("ACL binding rule auth method must be specified using the -auth-method flag")
+    })?;
+    if args.fields.bind_type.is_none() {
+        return Err(Failure::new(NO_BIND_TYPE));
+    }
+    let mut rule = args.fields.into_json();
+    rule.insert("AuthMethod".to_owned(), method.into());
+    let context = "Error creating ACL binding rule";
+    let created = put(client, "/v1/acl/binding-rule", &[], &rule.into(), context).await?;
+    args.format.print(created, detail)
+}
+
+async fn update(args: UpdateArgs, client: &Client) -> Outcome {
+    let is_management = args.fields.bind_type.as_deref() == Some("management");
+    if args.no_merge && args.fields.bind_type.is_none() {
+        return Err(Failure::new(NO_BIND_TYPE));
+    }
+    let (path, changes) = (path(&args.id), args.fields.into_json());
+    if changes.is_empty() {
+        return Err(Failure::new("Please provide at least one update for the ACL binding rule")
+            .hint("to clear a field, pass -no-merge with the fields to keep"));
+    }
+    let read = client.newest_json(&path).await;
+    let mut rule: Map<String, Value> =
+        read.map_err(failed("Error when retrieving ACL binding rule"))?;
+    if args.no_merge {
+        rule.retain(|key, _| matches!(key.as_str(), "ID" | "AuthMethod"));
+    } else if is_management {
+        rule.remove("BindName");
+    }
+    rule.extend(changes);
+    let context = "Error updating ACL binding rule";
+    args.format.print(put(client, &path, &[], &rule.into(), context).await?, detail)
+}
+
+fn detail(rule: BindingRule) -> String {
+    pairs(&[
+        ("ID", rule.id),
+        ("Description", or_none(&rule.description)),
+        ("Auth Method", rule.auth_method),
+        ("Selector", Value::from(rule.selector).to_string()),
+        ("Bind Type", rule.bind_type),
+        ("Bind Name", or_none(&rule.bind_name)),
+        ("Create Time", time(&rule.create_time)),
+        ("Modify Time", time(&rule.modify_time)),
+        ("Create Index", rule.create_index.to_string()),
+        ("Modify Index", rule.modify_index.to_string()),
+    ])
+}
+
+fn list_table(rules: Vec<BindingRule>) -> String {
+    if rules.is_empty() {
+        return "No ACL binding rules found".to_owned();
+    }
+    let mut rows = vec![row(["ID", "Description", "Auth Method"])];
+    rows.extend(rules.into_iter().map(|it| vec![it.id, or_none(&it.description), it.auth_method]));
+    table(&rows)
+}
