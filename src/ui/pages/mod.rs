@@ -1,6 +1,7 @@
 //! The pages, by area. Each area lists its routes in `ROUTES`.
 
 pub(crate) mod allocations;
+mod editor;
 pub(crate) mod jobs;
 mod login;
 mod search;
@@ -14,7 +15,7 @@ use crate::response::Outcome;
 use crate::route::{self, Handler, Route, action, page};
 
 /// The routes of all areas. The first match applies.
-const AREAS: &[&[Route]] = &[login::ROUTES, allocations::ROUTES, search::ROUTES];
+const AREAS: &[&[Route]] = &[editor::ROUTES, login::ROUTES, allocations::ROUTES, search::ROUTES];
 
 static UNKNOWN_PAGE: Route = page!("**", unknown_page);
 static UNKNOWN_ACTION: Route = action!("**", unknown_action).public();

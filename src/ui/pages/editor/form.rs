@@ -1,0 +1,142 @@
+//! The editor's two pages, which share one form.
+
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_model::acl::{Capability, Permission};
+use stead_view::Namespace;
+
+use super::draft::MAX_SOURCE_BYTES;
+use super::examples::EXAMPLES;
+use super::source::{self, Source};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{Icon, Page, Section, Tone, editor, empty, format, notice};
+use crate::link;
+
+fn may_plan(cx: &Context, namespace: &str) -> bool {
+    cx.allows(Permission::In(namespace, &[Capability::SubmitJob, Capability::PlanJob]))
+}
+
+/// `jobs/run`.
+pub(super) async fn run(cx: &Context) -> Result<Page> {
+    let listed: Option<Vec<Namespace>> = cx.api.optional("/v1/namespaces").await?;
+    let mut namespaces: Vec<String> = listed.into_iter().flatten().map(|it| it.name).collect();
+    namespaces.retain(|name| may_plan(cx, name));
+    let is_allowed = !namespaces.is_empty() || may_plan(cx, "default");
+    let selected = [cx.query.get("namespace"), "default"]
+        .into_iter()
+        .find(|wanted| namespaces.iter().any(|name| name == wanted));
+    let fields = html! {
+        @if namespaces.iter().any(|name| name != "default") {
+            label.inline {
+                span.muted { "Namespace" }
+                select name="namespace" {
+                    @for name in &namespaces {
+                        option value=(name) selected[Some(name.as_str()) == selected] { (name) }
+                    }
+                }
+            }
+        }
+    };
+    let example = EXAMPLES.iter().find(|example| example.id == cx.query.get("example"));
+    let text = example.map_or("", |example| example.source).to_owned();
+    let body = form(&Source { text, ..Source::default() }, &fields, &examples(cx), is_allowed);
+    let subtitle =
+        html! { span { "Paste a job in HCL or JSON. Nothing changes until you apply the plan." } };
+    Ok(Page::new(Section::JOBS, "Run a job").subtitle(subtitle).body(body).fixed())
+}
+
+/// `jobs/*/edit`.
+pub(super) async fn edit(cx: &Context) -> Result<Page> {
+    let (namespace, id) = cx.namespaced();
+    let job: Value = cx.api.get(&link::job_api(namespace, id, "")).await?;
+    // The path can have an alias of the ID.
+    let id = job["ID"].as_str().unwrap_or(id);
+    let source = source::load(cx, namespace, id, &job).await?;
+    let fields = html! {
+        input type="hidden" name="namespace" value=(namespace);
+        input type="hidden" name="edited" value=(id);
+        input type="hidden" name="opened" value=(job["JobModifyIndex"].to_string());
+    };
+    let parent = job["ParentID"].as_str().filter(|parent| !parent.is_empty());
+    let placeholder = html! {
+        @if let Some(parent) = parent {
+            (notice(Tone::Warning, "This is a single run", &html! {
+                p {
+                    "To change future runs, "
+                    a href={ (link::job(namespace, parent)) "/edit" } { "edit " (format::truncate(parent, 80)) } "."
+                }
+            }))
+        }
+        @if job["Stop"] == true {
+            (notice(Tone::Neutral, "This job is stopped", &html! { p { "Applying starts it again." } }))
+        }
+        (empty(Icon::EYE, "Plan shows what would change", &html! {
+            p { "It checks the job, and lists the allocations that would be started, replaced or stopped." }
+        }))
+    };
+    let subtitle = html! {
+        span { "Version " (job["Version"].to_string()) }
+        @if namespace != "default" { span { "Namespace " (namespace) } }
+        span { "Nothing changes until you apply the plan" }
+    };
+    let page = Page::new(Section::JOBS, format!("Edit {id}")).crumb(id, link::job(namespace, id));
+    let body = form(&source, &fields, &placeholder, may_plan(cx, namespace));
+    Ok(page.subtitle(subtitle).body(body).fixed())
+}
+
+/// `placeholder` is shown until the first plan.
+fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool) -> Markup {
+    html! {
+        @if !is_allowed {
+            (notice(Tone::Neutral, "Your token cannot run jobs", &html! {
+                p { "Planning and applying need the capability " code { "submit-job" } " in the job's namespace." }
+            }))
+        }
+        (source.notices)
+        form.run method="post" action="/ui/jobs/run" data-target="plan" data-guard data-widget="run" {
+            .run-input {
+                (editor("source", "Job specification", &source.text))
+                details.run-variables open[!source.variables.is_empty()] {
+                    summary { "HCL variables " span.muted { "one " code { "name = \"value\"" } " per line, stored with the job" } }
+                    (editor("variables", "HCL variables", &source.variables))
+                }
+                .toolbar {
+                    button #open-file.button type="button" { (Icon::FILE) "Open file" }
+                    input type="file" hidden data-max-bytes=(MAX_SOURCE_BYTES);
+                    (fields)
+                    button #plan-button.button.primary.end aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
+                        title=(if is_allowed { "Ctrl+Enter" } else { "Your token does not allow this" }) {
+                        (Icon::EYE) "Plan"
+                    }
+                }
+            }
+            .run-output {
+                .form-error role="alert" {}
+                #plan-outdated hidden {
+                    (notice(Tone::Neutral, "The text has changed", &html! { p { "Plan again before you apply it." } }))
+                }
+                section #plan aria-label="Result of the plan" tabindex="-1" { (placeholder) }
+                p #plan-status.visually-hidden role="status" {}
+            }
+        }
+    }
+}
+
+fn examples(cx: &Context) -> Markup {
+    html! {
+        section.card {
+            header { h2 { "Start from an example" } }
+            .rows.run-examples {
+                @for example in &EXAMPLES {
+                    a href=(cx.url_with(&[("example", example.id)]))
+                        aria-current=[(example.id == cx.query.get("example")).then_some("true")] {
+                        span.empty-icon { (example.icon) }
+                        span { strong { (example.title) } " " span.muted { (example.summary) } }
+                    }
+                }
+            }
+        }
+        p.muted { "Job files for Nomad work unchanged. You can also drop a file on the editor." }
+    }
+}
