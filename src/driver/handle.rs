@@ -22,7 +22,7 @@ use stead_sys::{clock, remove_tree};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::OnceCell;
 
-use super::cgroup::{self, Cgroup, stats};
+use super::cgroup::{self, Cgroup, stats, usage};
 use super::context::TaskContext;
 use super::error::error_chain;
 use super::notices::Notices;
@@ -34,7 +34,7 @@ use super::shim::state_files::{
 };
 use super::shim::streams;
 use super::shim::wire::ExecRequest;
-use super::{DriverError, TaskStats, mock};
+use super::{DriverError, TaskCounters, TaskStats, mock};
 
 /// Delay before retrying an operation that failed for lack of host resources.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -210,6 +210,14 @@ impl TaskHandle {
             Inner::Shim(task) => Ok(stats::read(&task.cgroup()?)),
             Inner::Mock(_) => Ok(TaskStats::default()),
         }
+    }
+
+    /// Returns the counters for the usage history, or `None` if the task has no running process.
+    /// `disks` are the `major:minor` numbers of the devices whose I/O counts; empty means all.
+    pub fn counters(&self, disks: &[String]) -> Option<TaskCounters> {
+        let Inner::Shim(task) = &self.0 else { return None };
+        let counters = usage::read(&task.cgroup().ok()?, disks);
+        task.process.as_ref()?.is_alive().then_some(counters)
     }
 
     /// Kills the task and removes its cgroup, mounts and state directory. Logs are retained.

@@ -45,6 +45,7 @@ use stead_sys::fs::Owner;
 
 use self::cgroup::scope::Scope;
 pub use self::cgroup::stats::TaskStats;
+pub use self::cgroup::usage::TaskCounters;
 use self::container::apparmor::{self, Profiles};
 use self::container::injection::RUNTIMES;
 pub use self::container::injection::{DeviceEdits, is_cdi_name};

@@ -13,6 +13,7 @@ pub(crate) mod limits;
 pub(crate) mod oom;
 pub(crate) mod scope;
 pub(crate) mod stats;
+pub(crate) mod usage;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};

@@ -46,7 +46,7 @@ fn number(dir: &Path, file: &str) -> u64 {
     fs::read_to_string(dir.join(file)).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-fn text(dir: &Path, file: &str) -> String {
+pub(super) fn text(dir: &Path, file: &str) -> String {
     fs::read_to_string(dir.join(file)).unwrap_or_default()
 }
 
