@@ -106,6 +106,8 @@ pub struct ClientConfig {
     /// Time an image is retained after its last task stops. `None` disables image garbage
     /// collection. The default is three minutes, as in Nomad.
     pub image_delay: Option<Duration>,
+    /// Time between two samples of the usage history, in whole seconds. `None` turns it off.
+    pub usage_history: Option<Duration>,
     /// Timeout for a graceful shutdown.
     pub grace: Duration,
     /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
@@ -231,6 +233,7 @@ impl ClientConfig {
             artifacts: artifact::Limits::default(),
             web: HttpClientConfig::default(),
             image_delay: Some(Duration::from_mins(3)),
+            usage_history: Some(crate::history::DEFAULT_INTERVAL),
             grace: Duration::from_secs(5),
             safe_defaults: true,
         }

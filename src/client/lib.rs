@@ -17,6 +17,7 @@
 //! - `server_calls` runs the leader's calls about storage.
 //! - `Resolver` serves DNS for services.
 //! - `image_gc` removes unused images, and `cores` keeps tasks off reserved cores.
+//! - [`history`] records the resource usage of the node and its tasks.
 //!
 //! Everything needed to reattach to a task is written to the [`journal`] before the task is
 //! created. The agent can therefore be killed at any time, and the next agent recovers without
@@ -45,6 +46,7 @@ mod exposure;
 pub mod fingerprint;
 mod gc;
 mod heartbeat_stop;
+pub mod history;
 pub mod identity;
 mod image_gc;
 mod init;
@@ -81,6 +83,7 @@ use dns_standby::Standby;
 pub use endpoint::ClientEndpoint;
 pub use error::ClientError;
 use heartbeat_stop::LastContact;
+use history::History;
 use identity::{Identity, IdentityError};
 pub use init::InitializedClient;
 use journal::{AllocRow, JournalError, Recovered};
@@ -306,6 +309,7 @@ impl ClientEndpoint {
         tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, tasks.stop_token()));
         tasks.spawn("supervisor", supervisor.run(tasks.stop_token()));
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
+        let history = History::start(&config, client.node.clone(), allocs.clone(), &tasks);
         let running = ClientHandle {
             standby: Standby::take_over(&config.state_dir, &tasks),
             tasks,
@@ -320,7 +324,8 @@ impl ClientEndpoint {
             resolver,
         };
         let (meta, samples) = (Arc::new(Mutex::new(meta)), Arc::default());
-        Ok((Self { client, handles: allocs, registered, node: node_out, meta, samples }, running))
+        let (handles, node) = (allocs, node_out);
+        Ok((Self { client, handles, registered, node, meta, samples, history }, running))
     }
 }
 

@@ -4,8 +4,15 @@
 use libfuzzer_sys::fuzz_target;
 
 /// The parser of each format. New formats go at the end, so that the seeds keep their meaning.
-const FORMATS: &[fn(&[u8])] =
-    &[cdi_spec, cni_config, cni_output, loader_cache, volume_plugin_output, mount_options];
+const FORMATS: &[fn(&[u8])] = &[
+    cdi_spec,
+    cni_config,
+    cni_output,
+    loader_cache,
+    volume_plugin_output,
+    mount_options,
+    stead_client::history::fuzz::segment,
+];
 
 fn cdi_spec(bytes: &[u8]) {
     drop(stead_client::device::cdi::parse(bytes));

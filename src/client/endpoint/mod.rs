@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 pub use files::{FileInfo, OpenedFile};
+pub(crate) use stats::host_memory;
 pub use stats::{
     AllocUsage, CoreUsage, CpuStats, DiskUsage, HostMemory, HostUsage, MemoryStats, TaskUsage,
     Usage,
@@ -30,6 +31,7 @@ use super::alloc::handle::AllocHandle;
 use super::context::ClientContext;
 use super::device::usage::Sample;
 use super::error::ClientError;
+use super::history::{History, Selection, Window};
 use super::metadata::Metadata;
 use super::run::AllocHandles;
 use super::task::handle::TaskRunnerHandle;
@@ -46,6 +48,7 @@ pub struct ClientEndpoint {
     pub(crate) meta: Arc<Mutex<Metadata>>,
     /// Recent samples for [`ClientEndpoint::gauges`], newest first. Never held across an await.
     pub(crate) samples: Arc<Mutex<StatsSamples>>,
+    pub(crate) history: History,
 }
 
 /// Shortest interval that gives a meaningful CPU average.
@@ -241,6 +244,18 @@ impl ClientEndpoint {
                 .await?;
         usage.device_stats = Sample::of_host(&self.client.devices).await.host_stats();
         Ok(usage)
+    }
+
+    /// Returns recorded usage, in the format of the `stats/history` routes.
+    pub async fn usage_history(
+        &self,
+        selection: Selection,
+        window: Window,
+    ) -> Result<serde_json::Value, ClientError> {
+        self.history.query(selection, window).await.map_err(|error| {
+            let text = format!("failed to read the usage history: {error}");
+            ClientError::File { text, missing: false }
+        })
     }
 
     /// Returns the node's metrics. Sampling happens only on request, so CPU percentages are

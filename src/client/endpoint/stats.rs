@@ -92,7 +92,7 @@ pub struct CpuStats {
     pub measured: Option<Vec<&'static str>>,
 }
 
-/// Delay between the two CPU samples of a request. There is no background sampling.
+/// Delay between the two CPU samples of a request.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the current counters of the allocation's running tasks.
@@ -237,8 +237,7 @@ pub struct DiskUsage {
     pub inodes_used_percent: f64,
 }
 
-/// Measures the host. `before` and `now` are two reads of `/proc/stat`.
-pub(super) fn host(alloc_dir: &Path, core_mhz: i64, before: &str, now: &str) -> HostUsage {
+pub(crate) fn host_memory() -> HostMemory {
     let memory_info = read("/proc/meminfo");
     let bytes = |name: &str| {
         let line = memory_info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
@@ -249,13 +248,18 @@ pub(super) fn host(alloc_dir: &Path, core_mhz: i64, before: &str, now: &str) -> 
     let (total, free) = (bytes("MemTotal"), bytes("MemFree"));
     let used =
         total.saturating_sub(free + bytes("Buffers") + bytes("Cached") + bytes("SReclaimable"));
+    HostMemory { total, available: bytes("MemAvailable"), used, free }
+}
+
+/// Measures the host. `before` and `now` are two reads of `/proc/stat`.
+pub(super) fn host(alloc_dir: &Path, core_mhz: i64, before: &str, now: &str) -> HostUsage {
     let (cpu, cpu_ticks_consumed) = core_usage(before, now, core_mhz);
     let mut disk_stats = vec![disk(Path::new("/")), disk(alloc_dir)];
     disk_stats.dedup_by(|one, other| one.device == other.device);
     let uptime = read("/proc/uptime");
     let uptime = uptime.split('.').next().and_then(|secs| secs.parse().ok()).unwrap_or(0);
     HostUsage {
-        memory: HostMemory { total, available: bytes("MemAvailable"), used, free },
+        memory: host_memory(),
         cpu,
         disk_stats,
         // Nomad leaves the device and mount point empty here.

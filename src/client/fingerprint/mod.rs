@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use cpu::Cpu;
+pub(crate) use network::default_route;
 pub use network::{Address, Interface, addresses};
 pub use selection::AddressSelection;
 pub(crate) use volumes::is_on_network_share;

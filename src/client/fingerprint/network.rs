@@ -142,7 +142,7 @@ fn ip(address: SockaddrStorage) -> Option<IpAddr> {
 }
 
 /// Returns the interface of the default route with the lowest metric.
-pub(super) fn default_route() -> Option<String> {
+pub(crate) fn default_route() -> Option<String> {
     let v4 = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let route = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
