@@ -10,13 +10,15 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use stead_client::ClientEndpoint as Node;
+use stead_client::history::{Selection, Window};
 use stead_driver::logs::Stream;
 use stead_driver::logs::follow::{AtEnd, Follow, Origin as LogOrigin};
 use stead_driver::{ExecEvent, ExecRequest as DriverRequest, TerminalSize};
 use stead_http::image_api::ImageApi;
 use stead_http::node_api::{
     AllocRequest, ExecInput, ExecOutput, ExecRequest, ExecSession, FileChunk, FileInfo, FileStream,
-    NodeApi, NodeApiError, NodeApiResult, NodeRequest, Origin, ReadRequest,
+    HistoryRequest, HistorySubject, NodeApi, NodeApiError, NodeApiResult, NodeRequest, Origin,
+    ReadRequest,
 };
 use stead_model::gauge::Gauge;
 use stead_model::{AllocId, NodeId};
@@ -374,6 +376,17 @@ impl NodeApi for LocalNodeApi {
 
     fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>> {
         async move { Ok(self.node.gauges().await?) }.boxed()
+    }
+
+    fn usage_history(&self, request: HistoryRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
+        let window = Window::new(request.end, request.range_secs, request.points);
+        let selection = match request.subject {
+            HistorySubject::Node => Selection::Node,
+            HistorySubject::Alloc(id) => Selection::Alloc(id.as_str().to_owned()),
+            HistorySubject::Job { namespace, id } => Selection::Job { namespace, id },
+            HistorySubject::Summary => Selection::Summary,
+        };
+        async move { Ok(self.node.usage_history(selection, window).await?) }.boxed()
     }
 
     fn images(&self) -> NodeApiResult<&dyn ImageApi> {

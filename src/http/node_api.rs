@@ -97,6 +97,38 @@ pub enum NodeRequest {
     Collect,
 }
 
+/// The series in a usage history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistorySubject {
+    /// The node.
+    Node,
+    /// The tasks of an allocation, which may have left the node.
+    Alloc(AllocId),
+    /// The tasks of a job and of the jobs that it launched.
+    Job {
+        /// Namespace of the job.
+        namespace: String,
+        /// ID or alias of the job.
+        id: String,
+    },
+    /// CPU and memory of the node and of each job.
+    Summary,
+}
+
+/// A query of the usage that the node has recorded.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct HistoryRequest {
+    /// The series to return.
+    pub subject: HistorySubject,
+    /// End of the period, in Unix seconds.
+    pub end: u64,
+    /// Length of the period.
+    pub range_secs: u64,
+    /// Maximum number of points per series.
+    pub points: u64,
+}
+
 /// A streamed read from an allocation.
 #[derive(Debug, Clone)]
 pub enum ReadRequest {
@@ -220,4 +252,8 @@ pub trait NodeApi: fmt::Debug + Send + Sync {
     fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>>;
     /// Returns the image store, or an error if the node has none.
     fn images(&self) -> NodeApiResult<&dyn ImageApi>;
+    /// Returns recorded usage. By default, the node records none.
+    fn usage_history(&self, _request: HistoryRequest) -> BoxFuture<'_, NodeApiResult<Value>> {
+        Box::pin(std::future::ready(Ok(serde_json::json!({ "Disabled": true, "Series": [] }))))
+    }
 }

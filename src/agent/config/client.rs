@@ -11,6 +11,7 @@ use stead_client::ClientConfig;
 use stead_client::artifact::Limits;
 use stead_client::config::{DnsConfig, HostNetwork, HostVolume, Overrides, Reserved};
 use stead_client::discovery::dns::Domain;
+use stead_client::history;
 use stead_image::{RegistryConfig, RegistrySources};
 use stead_model::Nanos;
 use stead_network::NetworkConfig;
@@ -77,6 +78,7 @@ impl ClientRole {
             cni: super::cni::resolve(s)?,
             devices: super::devices::resolve(s)?,
             dns: dns(s)?,
+            usage_history: usage_history(s)?,
             lists_unhealthy: s.flag("client.list_unhealthy_services").unwrap_or_default(),
             service_discovery: s
                 .flag("client.nomad_service_discovery")
@@ -320,6 +322,15 @@ fn dns(s: &Settings) -> Result<Option<DnsConfig>, ConfigError> {
         s.invalid("client.dns.domain", "expected a domain such as `stead` or `home.arpa`")
     })?;
     Ok(Some(DnsConfig { domain, port: s.number("client.dns.port")?.unwrap_or(4653) }))
+}
+
+fn usage_history(s: &Settings) -> Result<Option<Duration>, ConfigError> {
+    const INTERVAL: &str = "client.usage_history.interval";
+    let interval = s.duration(INTERVAL)?.map_or(history::DEFAULT_INTERVAL, Nanos::to_std);
+    if interval.is_zero() || interval.subsec_nanos() > 0 || interval > history::MAX_INTERVAL {
+        return Err(s.invalid(INTERVAL, "expected whole seconds from 1s to 5m"));
+    }
+    Ok(Some(interval).filter(|_| s.flag("client.usage_history.enabled") != Some(false)))
 }
 
 fn subnet<T: FromStr<Err: ToString>>(s: &Settings, path: &str) -> Result<Option<T>, ConfigError> {

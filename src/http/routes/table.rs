@@ -17,7 +17,7 @@ use crate::v1::{
     csi_volumes, deployments, evaluations, events, exec, host_volumes, images, job_dispatch,
     job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
     namespaces, node_pools, nodes, operator, raft, search, services, snapshot, unimplemented,
-    variables, volume_claims,
+    usage_history, variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -202,6 +202,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     // Allocations, on their node.
     Get "client/allocation/*/stats", Any(Alloc, &[ReadJob]), To::Alloc
         => client::alloc_stats(r.cx, r.query, r.id()).await;
+    Get "client/allocation/*/stats/history", Any(Alloc, &[ReadJob]), To::Alloc
+        => usage_history::alloc(r.cx, r.query, r.id()).await;
     Get "client/allocation/*/checks", Any(Alloc, &[ReadJob]), To::Alloc
         => client::checks(r.cx, r.query, &client::alloc_id(r.cx, r.id())?).await;
     Put "client/allocation/*/restart", Any(Alloc, &[AllocLifecycle]), To::Alloc
@@ -231,6 +233,12 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Any "client/gc", Node(Write), To::Node
         => client::node_gc(r.cx, r.request.method(), r.query).await;
     Get "client/stats", Node(Read), To::Node => client::node_stats(r.cx, r.query).await;
+    Get "client/stats/history", Node(Read), To::Node => usage_history::node(r.cx, r.query).await;
+    // The handler forwards the request itself, to filter the node's response.
+    Get "client/stats/summary", Filtered, To::Agent
+        => usage_history::summary(r.cx, r.query, r.request, r.auth).await;
+    Get "client/job/**/stats/history", Any(Request, &[ReadJob]), To::Node
+        => usage_history::job(r.cx, r.query, r.id()).await;
     Get "client/metadata", Node(Read), To::Node => client::metadata(r.cx, r.query).await;
     Put "client/metadata", Node(Write), To::NodeInBody
         => client::set_metadata(r.cx, r.query, r.body()).await;

@@ -39,6 +39,7 @@ pub(crate) mod search;
 pub(crate) mod services;
 pub(crate) mod snapshot;
 pub(crate) mod unimplemented;
+pub(crate) mod usage_history;
 pub(crate) mod variables;
 pub(crate) mod view;
 pub(crate) mod volume_claims;
