@@ -1,5 +1,5 @@
-//! Fuzzes the decoding of text files and the parser of environment files. A value that is quoted as
-//! JSON must be read back unchanged.
+//! Fuzzes the decoding of text files and the parsers of environment files and of login. A value that
+//! is quoted as JSON must be read back unchanged.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -9,6 +9,7 @@ use stead_template::environment::{self, Options};
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
+    stead_login::fuzz::parse(&text);
     let secrets: Vec<&str> = text.split('=').take(4).collect();
     for is_lenient in [false, true] {
         drop(environment::parse_with(&text, Options { secrets: &secrets, is_lenient }));
