@@ -130,6 +130,11 @@ impl HttpError {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized")
     }
 
+    /// 401: the credential in a login request is invalid.
+    pub(crate) fn rejected_credential(text: String) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, text)
+    }
+
     /// 405, with Nomad's text.
     pub(crate) fn invalid_method() -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Invalid method")

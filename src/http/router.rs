@@ -83,6 +83,7 @@ impl Pipeline {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let (parts, body) = request.into_parts();
         let mut head = Request::from_parts(parts, ());
+        auth::drop_invalid_login_token(&self.cx, &mut head).await;
         let conn = head.extensions().get::<Conn>().cloned();
         let has_token = auth::token(head.headers()).is_some();
         let is_long_lived = anonymous::is_long_lived(path, &query, head.headers());

@@ -68,6 +68,7 @@ pub use endpoint::jobs::{
     DeregisterJob, DryRun, ForceReschedule, JobChanged, Preserve, RegisterJob,
 };
 pub use endpoint::nodes::{NodeChanged, NodeLease};
+pub use endpoint::one_time_tokens::OneTimeTokenCreated;
 pub use endpoint::operator::ServerHealth;
 pub use endpoint::variables::{PutVariable, VariableConflict};
 pub use error::ServerError;
@@ -107,6 +108,9 @@ struct Inner {
     node_sets: NodeSets,
     calls: node_calls::PendingCalls,
     csi_locks: endpoint::csi::VolumeLocks,
+    /// Serializes changes to auth methods and binding rules, which span several commands.
+    auth_method_lock: tokio::sync::Mutex<()>,
+    providers: stead_login::Providers,
     /// Requests to pause the loops.
     pauses: mpsc::Sender<Pause>,
     /// Allows one RSA key generation at a time.
@@ -127,6 +131,8 @@ impl Server {
             node_sets: NodeSets::default(),
             calls: node_calls::PendingCalls::default(),
             csi_locks: endpoint::csi::VolumeLocks::default(),
+            auth_method_lock: tokio::sync::Mutex::default(),
+            providers: stead_login::Providers::default(),
             pauses,
             rsa_generation: Arc::new(Semaphore::new(1)),
         };

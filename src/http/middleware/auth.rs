@@ -103,6 +103,23 @@ pub(crate) async fn is_authenticated(cx: &Context, request: &Request<()>) -> boo
     }
 }
 
+/// Removes an invalid token from a login request, which then counts as anonymous. A user who logs
+/// in often still has an expired token in the environment.
+pub(crate) async fn drop_invalid_login_token(cx: &Context, request: &mut Request<()>) {
+    const LOGIN_PATHS: [&str; 5] = [
+        "acl/auth-methods",
+        "acl/login",
+        "acl/oidc/auth-url",
+        "acl/oidc/complete-auth",
+        "acl/token/onetime/exchange",
+    ];
+    let applies = LOGIN_PATHS.contains(&api_path(request)) && token(request.headers()).is_some();
+    if applies && !is_authenticated(cx, request).await {
+        request.headers_mut().remove("x-nomad-token");
+        request.headers_mut().remove(header::AUTHORIZATION);
+    }
+}
+
 /// Returns the path after `/v1/`.
 fn api_path<T>(request: &Request<T>) -> &str {
     request.uri().path().strip_prefix("/v1/").unwrap_or_default()

@@ -13,8 +13,8 @@ use crate::error::HttpError;
 use crate::middleware::forward_target::Forwarding as To;
 use crate::response::HandlerResult;
 use crate::v1::{
-    acl, acl_tokens, allocations, client, deployments, evaluations, exec, job_scale, jobs, keyring,
-    namespaces, node_pools, nodes, services, unimplemented,
+    acl, acl_auth_methods, acl_tokens, allocations, client, deployments, evaluations, exec,
+    job_scale, jobs, keyring, namespaces, node_pools, nodes, services, unimplemented,
 };
 
 /// Returns the fallback for a request, with the wildcard values of its pattern.
@@ -128,7 +128,7 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
     Get "acl/policies/", To::State => acl::policies(r.cx, r.query).await;
     Get "acl/roles/", To::State => acl::roles(r.cx, r.query).await;
     Put "acl/role/", To::State => acl::put_role(r.cx, r.query, "", r.body()).await;
-    Get "acl/auth-methods/", To::State => unimplemented::empty_list(r.query);
+    Get "acl/auth-methods/", To::State => acl_auth_methods::methods(r.cx, r.query).await;
     All "acl/bootstrap/" | "acl/rotate/" | "acl/policies/" | "acl/roles/" | "acl/role/",
         To::State => invalid_method();
 
@@ -143,8 +143,7 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
     Put "acl/role/**", To::State => acl::put_role(r.cx, r.query, r.id(), r.body()).await;
     Delete "acl/role/**", To::State => acl::delete_role(r.cx, r.id()).await;
     All "acl/token/", To::State => Err(HttpError::bad_request("Missing Token Accessor"));
-    All "acl/token/onetime" | "acl/token/onetime/exchange", To::State
-        => unimplemented::feature("one-time tokens");
+    All "acl/token/onetime" | "acl/token/onetime/exchange", To::State => invalid_method();
     Get "acl/token/**" | "acl/tokens/**", To::State
         => acl_tokens::read_token(r.cx, r.query, accessor(r)).await;
     Put "acl/token/**" | "acl/tokens/**", To::State
@@ -153,11 +152,8 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
         => acl_tokens::delete(r.cx, accessor(r)).await;
     All "acl/policy/**" | "acl/role/**" | "acl/token/**" | "acl/tokens/**", To::State
         => invalid_method();
-    All "acl/auth-method" | "acl/auth-method/**" | "acl/auth-methods" | "acl/auth-methods/**"
-        | "acl/binding-rule" | "acl/binding-rule/**" | "acl/binding-rules" | "acl/binding-rules/**"
-        | "acl/login" | "acl/login/**" | "acl/oidc" | "acl/oidc/**"
-        | "acl/identity" | "acl/identity/**",
-        To::State => unimplemented::feature(r.path_after("acl/"));
+    All "acl/identity" | "acl/identity/**", To::State
+        => unimplemented::feature(r.path_after("acl/"));
 };
 
 fn unknown_path() -> HandlerResult {

@@ -13,11 +13,11 @@ use crate::middleware::permissions::Requirement::{
     Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
 };
 use crate::v1::{
-    acl, acl_tokens, agent, allocations, autopilot, client, client_fs, csi_plugins, csi_snapshots,
-    csi_volumes, deployments, evaluations, events, exec, host_volumes, images, job_dispatch,
-    job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
-    namespaces, node_pools, nodes, operator, raft, search, services, snapshot, unimplemented,
-    usage_history, variables, volume_claims,
+    acl, acl_auth_methods, acl_login, acl_tokens, agent, allocations, autopilot, client, client_fs,
+    csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec, host_volumes,
+    images, job_dispatch, job_health, job_scale, job_statuses, job_versions, job_write, jobs,
+    keyring, metrics, namespaces, node_pools, nodes, operator, raft, search, services, snapshot,
+    unimplemented, usage_history, variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -377,10 +377,34 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "acl/tokens", Management, To::State => acl_tokens::list(r.cx, r.query).await;
     Put "acl/token", Management, To::State => acl_tokens::put(r.cx, r.query, "", r.body()).await;
     Get "acl/token/self", Filtered, To::State => acl_tokens::read_self(r.cx, r.query).await;
-    Get "acl/token/onetime", Filtered, To::State => unimplemented::feature("one-time tokens");
+    Put "acl/token/onetime", Filtered, To::State
+        => acl_login::create_one_time_token(r.cx, r.query).await;
+    Put "acl/token/onetime/exchange", Open, To::State
+        => acl_login::exchange(r.cx, r.query, r.body()).await;
     Get "acl/token/*", Filtered, To::State => acl_tokens::read_token(r.cx, r.query, r.id()).await;
     Put "acl/token/*", Management, To::State
         => acl_tokens::put(r.cx, r.query, r.id(), r.body()).await;
     Delete "acl/token/*", Management, To::State => acl_tokens::delete(r.cx, r.id()).await;
-    Get "acl/auth-methods", Open, To::State => unimplemented::empty_list(r.query);
+    Get "acl/auth-methods", Open, To::State => acl_auth_methods::methods(r.cx, r.query).await;
+    Put "acl/auth-method", Management, To::State
+        => acl_auth_methods::put_method(r.cx, r.query, "", r.body()).await;
+    Get "acl/auth-method/*", Management, To::State
+        => acl_auth_methods::read_method(r.cx, r.query, r.id()).await;
+    Put "acl/auth-method/*", Management, To::State
+        => acl_auth_methods::put_method(r.cx, r.query, r.id(), r.body()).await;
+    Delete "acl/auth-method/*", Management, To::State
+        => acl_auth_methods::delete_method(r.cx, r.id()).await;
+    Get "acl/binding-rules", Management, To::State => acl_auth_methods::rules(r.cx, r.query).await;
+    Put "acl/binding-rule", Management, To::State
+        => acl_auth_methods::put_rule(r.cx, r.query, "", r.body()).await;
+    Get "acl/binding-rule/*", Management, To::State
+        => acl_auth_methods::read_rule(r.cx, r.query, r.id()).await;
+    Put "acl/binding-rule/*", Management, To::State
+        => acl_auth_methods::put_rule(r.cx, r.query, r.id(), r.body()).await;
+    Delete "acl/binding-rule/*", Management, To::State
+        => acl_auth_methods::delete_rule(r.cx, r.id()).await;
+    Put "acl/login", Open, To::State => acl_login::login(r.cx, r.query, r.body()).await;
+    Put "acl/oidc/auth-url", Open, To::State => acl_login::auth_url(r.cx, r.query, r.body()).await;
+    Put "acl/oidc/complete-auth", Open, To::State
+        => acl_login::complete_auth(r.cx, r.query, r.body()).await;
 };

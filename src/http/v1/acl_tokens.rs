@@ -55,7 +55,7 @@ fn is_uuid(text: &str) -> bool {
 }
 
 /// Hashes the mutable fields. The secret is not included.
-fn hash(token: &AclToken) -> String {
+pub(super) fn hash(token: &AclToken) -> String {
     crud::hash(&json!([token.name, token.kind, token.policies, token.roles, token.global]))
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn delete(cx: &Context, accessor: &str) -> HandlerResult {
 }
 
 /// Returns a token with the current names of its roles and without deleted roles.
-fn token_view(state: &State, token: &AclToken) -> Value {
+pub(super) fn token_view(state: &State, token: &AclToken) -> Value {
     let roles = state.roles_of(token).into_iter();
     let roles = roles.map(|role| RoleLink { id: role.id.clone(), name: role.name.clone() });
     view::value(&AclToken { roles: roles.collect(), ..token.clone() })
@@ -197,7 +197,12 @@ pub(crate) async fn put(
     token_response(cx, query, index, &id)
 }
 
-fn token_response(cx: &Context, query: &Query, index: Index, accessor: &str) -> HandlerResult {
+pub(super) fn token_response(
+    cx: &Context,
+    query: &Query,
+    index: Index,
+    accessor: &str,
+) -> HandlerResult {
     let state = cx.state()?;
     response::indexed(
         query,

@@ -1,6 +1,8 @@
 //! Handlers of the `/v1` routes.
 
 pub(crate) mod acl;
+pub(crate) mod acl_auth_methods;
+pub(crate) mod acl_login;
 pub(crate) mod acl_tokens;
 pub(crate) mod agent;
 pub(crate) mod allocations;

@@ -3,6 +3,7 @@
 
 mod acl;
 pub(crate) mod allocs;
+mod auth_methods;
 mod claims;
 mod config;
 pub(crate) mod csi;
@@ -12,7 +13,9 @@ mod ephemeral_disk;
 pub(crate) mod host_volumes;
 pub(crate) mod identity;
 pub(crate) mod jobs;
+mod login;
 pub(crate) mod nodes;
+pub(crate) mod one_time_tokens;
 pub(crate) mod operator;
 mod records;
 mod root_keys;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use stead_model::acl::login::OneTimeToken;
 use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::{
     AllocId, ClientStatus, DeploymentId, EvalId, Evaluation, JobKey, NodeId, PlanResult,
@@ -152,6 +153,7 @@ pub fn pending_triggers(intent: &Operation) -> PendingTriggers {
         | Operation::DeleteRow { table: RowTable::SchedulerConfig, .. } => triggers.settings = true,
         Operation::PutRow { table: RowTable::Salts, key, .. }
         | Operation::DeleteRow { table: RowTable::Salts, key } => {
+            triggers.garbage = key.starts_with(OneTimeToken::PREFIX);
             pending.volumes =
                 key.starts_with(HostVolume::PREFIX) || key.starts_with(TaskGroupClaim::PREFIX);
         }

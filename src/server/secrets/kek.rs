@@ -137,6 +137,11 @@ impl KeyEncryptionKey {
         uuid::Builder::from_random_bytes(bytes).into_uuid().to_string().into()
     }
 
+    /// Derives the secret that authenticates OIDC login attempts.
+    pub(super) fn login_secret(&self) -> hmac::Tag {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.key.0), b"stead login attempts")
+    }
+
     fn write(&self, path: &Path) -> Result<(), FileError> {
         let to_base64 = format!("{}\n", self.to_base64());
         write_atomic(path, to_base64.as_bytes(), 0o600)

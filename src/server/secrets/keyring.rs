@@ -118,6 +118,11 @@ impl Keyring {
         self.kek().management_token(salt)
     }
 
+    /// Derives the secret that authenticates OIDC login attempts.
+    pub(crate) fn login_secret(&self) -> ring::hmac::Tag {
+        self.kek().login_secret()
+    }
+
     /// Replaces the key-encryption key with one exported by another server, and stores it in
     /// `directory`.
     pub fn adopt(&self, directory: &Path, shared: &str) -> Result<(), FileError> {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use stead_model::acl::login::OneTimeToken;
 use stead_model::{NodeStatus, Timestamp};
 use stead_state::{AclChange, State};
 use stead_sys::tasks::TaskSet;
@@ -47,6 +48,7 @@ fn has_future_garbage(state: &Arc<State>) -> bool {
         || state.nodes().any(|node| node.status == NodeStatus::Down)
         || state.allocs().any(|alloc| alloc.is_terminal())
         || state.acl_tokens().any(|token| !token.expiration_time.is_never())
+        || state.records::<OneTimeToken>("").next().is_some()
         || unneeded_keys(state).next().is_some()
 }
 
@@ -58,6 +60,7 @@ impl Server {
         if !tokens.is_empty() {
             self.change_acl(AclChange::DeleteTokens(tokens)).await?;
         }
+        self.collect_one_time_tokens(now).await?;
         let found = garbage(&state, thresholds, now);
         if !found.is_empty() {
             self.propose(found.intent()).await?;
