@@ -1,5 +1,6 @@
 //! The pages, by area. Each area lists its routes in `ROUTES`.
 
+mod access;
 pub(crate) mod allocations;
 mod editor;
 pub(crate) mod jobs;
@@ -15,7 +16,8 @@ use crate::response::Outcome;
 use crate::route::{self, Handler, Route, action, page};
 
 /// The routes of all areas. The first match applies.
-const AREAS: &[&[Route]] = &[editor::ROUTES, login::ROUTES, allocations::ROUTES, search::ROUTES];
+const AREAS: &[&[Route]] =
+    &[editor::ROUTES, login::ROUTES, access::ROUTES, allocations::ROUTES, search::ROUTES];
 
 static UNKNOWN_PAGE: Route = page!("**", unknown_page);
 static UNKNOWN_ACTION: Route = action!("**", unknown_action).public();

@@ -12,6 +12,7 @@ use serde_json::json;
 use stead_model::acl::Secret;
 use stead_view::{AclToken, AuthMethod, ExchangedToken};
 
+pub(super) use self::oidc::redirect_uri;
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::format;
