@@ -47,7 +47,7 @@ pub(crate) static CORE_MODULES: &[(&str, &str)] =
     modules!["app", "dom", "forms", "jump", "live", "morph", "toast", "widgets"];
 /// Modules that are loaded for an element with `data-widget`, and those that they import.
 static WIDGET_MODULES: &[(&str, &str)] =
-    modules!["editor", "highlight", "indent", "login", "run", "source"];
+    modules!["editor", "graph", "highlight", "indent", "login", "run", "source"];
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let modules = CORE_MODULES.iter().chain(WIDGET_MODULES).map(|(_, text)| *text);

@@ -55,7 +55,7 @@ async fn one(
     }
 }
 
-/// A node that is unknown or has no connection gives a 404 too, but its text names the node.
+/// An unknown node or allocation gives a 404 too, but with a text of its own.
 fn is_unknown_route(status: StatusCode, message: &str) -> bool {
-    status == StatusCode::NOT_FOUND && !message.to_ascii_lowercase().contains("node")
+    status == StatusCode::NOT_FOUND && message.to_ascii_lowercase().ends_with("not found")
 }

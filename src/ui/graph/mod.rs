@@ -9,15 +9,45 @@
 //! | `sparkline("CPU", &trends.cpu)` | A small graph that fills its container's width. |
 //! | `cpu(mhz)`, `bytes(bytes)` | The text for a `Trend`'s `latest` or `limit`. |
 
+mod card;
+mod chart;
 mod fetch;
+mod path;
 mod recent;
+mod scale;
 
+use std::collections::BTreeSet;
+
+use chart::Charts;
+use fetch::Missing;
 use maud::{Markup, html};
 pub(crate) use recent::{Recent, Trend, Trends, recent};
+use scale::Unit;
 use stead_view::Allocation;
 
 use crate::context::Context;
-use crate::html::{Icon, empty, format};
+use crate::html::{Icon, empty, format, segments};
+use crate::link;
+
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+/// Query field that selects one of [`RANGES`].
+const RANGE_PARAM: &str = "range";
+
+/// A period that the user can select.
+struct Range {
+    /// Value in the page's query and in the API's. Both default to one hour.
+    value: &'static str,
+    label: &'static str,
+    words: &'static str,
+    /// Time between two labels of the time axis.
+    tick_secs: i64,
+}
+
+const RANGES: [Range; 3] = [
+    Range { value: "", label: "1 h", words: "the last hour", tick_secs: 900 },
+    Range { value: "6h", label: "6 h", words: "the last 6 hours", tick_secs: 7_200 },
+    Range { value: "24h", label: "24 h", words: "the last 24 hours", tick_secs: 21_600 },
+];
 
 /// The owner of a usage section.
 #[derive(Debug, Clone, Copy)]
@@ -31,28 +61,140 @@ pub(crate) enum Subject<'a> {
     Job { namespace: &'a str, id: &'a str, nodes: &'a [&'a str] },
 }
 
+impl Subject<'_> {
+    /// Returns the API path for each node.
+    fn paths(self) -> Vec<String> {
+        match self {
+            Self::Node(id) => {
+                vec![link::with_query("/v1/client/stats/history", &[("node_id", id)])]
+            }
+            Self::Alloc(alloc) => {
+                vec![format!("/v1/client/allocation/{}/stats/history", link::escape(&alloc.id))]
+            }
+            Self::Job { namespace, id, nodes } => {
+                let path = link::job_api(namespace, id, "/stats/history");
+                let path = path.replacen("/v1/", "/v1/client/", 1);
+                let nodes: BTreeSet<_> = nodes.iter().filter(|node| !node.is_empty()).collect();
+                nodes
+                    .into_iter()
+                    .map(|node| link::with_query(&path, &[("node_id", node)]))
+                    .collect()
+            }
+        }
+    }
+}
+
 fn unix_seconds(cx: &Context) -> i64 {
-    cx.now / 1_000_000_000
+    cx.now / NANOS_PER_SEC
 }
 
 /// Returns the "Usage" section. The query field `range` selects the period.
 pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
-    let _ = (subject, fetch::all(cx, Vec::new()).await);
-    empty(Icon::CLOCK, "No usage yet", &html! { p { "The first points appear within a minute." } })
+    let range = RANGES.iter().find(|range| range.value == cx.query.get(RANGE_PARAM));
+    let range = range.unwrap_or(&RANGES[0]);
+    // With one end for all nodes, their steps line up even if their clocks differ.
+    let end = unix_seconds(cx).to_string();
+    let window = [(RANGE_PARAM, range.value), ("end", end.as_str())];
+    let paths = subject.paths().iter().map(|path| link::with_query(path, &window)).collect();
+    let responses = fetch::all(cx, paths).await;
+    let nodes = responses.len();
+    let missing: Vec<Missing> =
+        responses.iter().filter_map(|one| one.as_ref().err().copied()).collect();
+    let histories: Vec<_> = responses.into_iter().flatten().collect();
+    let charts = Charts::new(&histories, matches!(subject, Subject::Node(_)));
+    let reason = missing.iter().min().copied();
+    html! {
+        section.stack #usage aria-labelledby="usage-title" {
+            .section-title {
+                h2 #usage-title { "Usage" }
+                @if !histories.is_empty() {
+                    (segments(cx, RANGE_PARAM, &RANGES.map(|range| (range.value, range.label))))
+                }
+            }
+            @match (&charts, reason) {
+                (Some(charts), _) => {
+                    (card::cards(charts, range))
+                    @if !missing.is_empty() {
+                        p.muted { "The graphs are incomplete: " (missing.len()) " of " (format::count(nodes, "node")) " returned no history." }
+                    }
+                }
+                (None, Some(reason)) => { .card { (unavailable(reason, subject)) } }
+                (None, None) => { .card { (no_points(subject, range)) } }
+            }
+        }
+    }
+}
+
+fn no_points(subject: Subject<'_>, range: &Range) -> Markup {
+    let is_expected = match subject {
+        Subject::Node(_) => true,
+        Subject::Alloc(alloc) => matches!(alloc.client_status.as_str(), "running" | "pending"),
+        Subject::Job { .. } => false,
+    };
+    if is_expected {
+        let text = html! { p { "The first points appear within half a minute of the start." } };
+        return empty(Icon::CLOCK, "No usage yet", &text);
+    }
+    let text = "The first points appear within half a minute of a task's start. A task that runs \
+                for only a few seconds may leave none.";
+    empty(Icon::CLOCK, &format!("No usage in {}", range.words), &html! { p { (text) } })
+}
+
+fn unavailable(reason: Missing, subject: Subject<'_>) -> Markup {
+    let (icon, title, text) = match reason {
+        Missing::Denied if matches!(subject, Subject::Node(_)) => (
+            Icon::LOCK,
+            "Your token cannot read this usage",
+            html! { "It needs a policy with " code { "node { policy = \"read\" }" } "." },
+        ),
+        Missing::Denied => (
+            Icon::LOCK,
+            "Your token cannot read this usage",
+            html! { "It needs the capability " code { "read-job" } " in this namespace." },
+        ),
+        Missing::Disabled => (
+            Icon::INFO,
+            "Usage history is turned off",
+            html! { "To record it, remove " code { "client.usage_history.enabled" } " from the node's configuration and restart its agent." },
+        ),
+        Missing::Unsupported => (
+            Icon::INFO,
+            "The node's agent is too old for graphs",
+            html! { "Upgrade it to record usage. Its tasks keep running during the upgrade." },
+        ),
+        Missing::Unreachable => (
+            Icon::ALERT,
+            "The node did not respond",
+            html! { "The history is stored on the node. The graphs return when the node does." },
+        ),
+    };
+    empty(icon, title, &html! { p { (text) } })
 }
 
 /// Returns a small graph of the last hour. `label` names the quantity for screen readers.
 pub(crate) fn sparkline(label: &str, trend: &Trend) -> Markup {
-    let _ = trend;
-    html! { svg.sparkline role="img" aria-label=(label) {} }
+    // The last step has usually just begun, and has no sample yet.
+    let points = trend.points.strip_suffix(&[None]).unwrap_or(&trend.points);
+    let peak = chart::highest(points.iter().copied()).unwrap_or(0.0);
+    // A share of the limit keeps the noise of an idle task flat.
+    let top = (peak * 1.2).max(trend.limit.unwrap_or(0.0) * 0.05).max(1.0);
+    let shape = path::Shape::new(points, top);
+    html! {
+        svg.sparkline viewBox=(path::view_box(points.len())) preserveAspectRatio="none" role="img"
+            aria-label={ (label) " in the last hour" } {
+            path.graph-grid d={ "M0 " (path::y(0.0, top)) "h" (path::width(points.len())) } {}
+            path.graph-area d=(shape.area) {}
+            path.graph-line d=(shape.line) {}
+        }
+    }
 }
 
 /// Formats a CPU amount in MHz.
 pub(crate) fn cpu(mhz: f64) -> String {
-    format::megahertz(mhz)
+    Unit::Megahertz.format(mhz)
 }
 
 /// Formats a number of bytes.
 pub(crate) fn bytes(bytes: f64) -> String {
-    format!("{:.0} MiB", bytes / 1_048_576.0)
+    Unit::Bytes.format(bytes)
 }

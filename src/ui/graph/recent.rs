@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use stead_view::{Points, UsageSeries};
 
+use super::chart::{add_points, sum};
 use super::fetch;
 use crate::context::Context;
 use crate::link;
@@ -29,16 +30,8 @@ impl Trend {
     fn add(&mut self, latest: Option<f64>, limit: Option<f64>, points: &[Option<f64>]) {
         self.latest = sum(self.latest, latest);
         self.limit = sum(self.limit, limit.filter(|_| latest.is_some()));
-        self.points.resize(self.points.len().max(points.len()), None);
-        for (total, point) in self.points.iter_mut().zip(points) {
-            *total = sum(*total, *point);
-        }
+        add_points(&mut self.points, points);
     }
-}
-
-/// Adds values of which either may be missing.
-pub(super) fn sum(one: Option<f64>, other: Option<f64>) -> Option<f64> {
-    one.into_iter().chain(other).reduce(|one, other| one + other)
 }
 
 /// The last hour of a node or a job.
