@@ -46,8 +46,17 @@ static ICON: &str = include_str!("assets/icon.svg");
 pub(crate) static CORE_MODULES: &[(&str, &str)] =
     modules!["app", "dom", "forms", "jump", "live", "morph", "toast", "widgets"];
 /// Modules that are loaded for an element with `data-widget`, and those that they import.
-static WIDGET_MODULES: &[(&str, &str)] =
-    modules!["editor", "graph", "highlight", "indent", "login", "run", "source"];
+static WIDGET_MODULES: &[(&str, &str)] = modules![
+    "lazy",
+    "variables",
+    "editor",
+    "graph",
+    "highlight",
+    "indent",
+    "login",
+    "run",
+    "source"
+];
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let modules = CORE_MODULES.iter().chain(WIDGET_MODULES).map(|(_, text)| *text);

@@ -2,10 +2,18 @@
 
 mod access;
 pub(crate) mod allocations;
+mod cluster;
+mod doctor;
 mod editor;
+mod images;
 pub(crate) mod jobs;
 mod login;
+mod nodes;
 mod search;
+mod servers;
+mod services;
+mod variables;
+mod volumes;
 
 use axum::http::Method;
 
@@ -16,8 +24,20 @@ use crate::response::Outcome;
 use crate::route::{self, Handler, Route, action, page};
 
 /// The routes of all areas. The first match applies.
-const AREAS: &[&[Route]] =
-    &[editor::ROUTES, login::ROUTES, access::ROUTES, allocations::ROUTES, search::ROUTES];
+const AREAS: &[&[Route]] = &[
+    editor::ROUTES,
+    login::ROUTES,
+    access::ROUTES,
+    allocations::ROUTES,
+    nodes::ROUTES,
+    servers::ROUTES,
+    doctor::ROUTES,
+    services::ROUTES,
+    volumes::ROUTES,
+    images::ROUTES,
+    variables::ROUTES,
+    search::ROUTES,
+];
 
 static UNKNOWN_PAGE: Route = page!("**", unknown_page);
 static UNKNOWN_ACTION: Route = action!("**", unknown_action).public();

@@ -92,7 +92,7 @@ function confirm(button) {
  * @param {URLSearchParams} body
  * @returns {Promise<Outcome>}
  */
-async function post(url, body) {
+export async function post(url, body) {
   /** @type {(token: string) => Promise<Response>} */
   const send = (token) => fetch(url, { method: "POST", headers: { "x-stead-csrf": token }, body });
   try {

@@ -1,0 +1,189 @@
+//! The container images in a node's store.
+
+use axum::http::Method;
+use maud::{Markup, html};
+use serde_json::{Value, json};
+use stead_view::{Allocation, Image, NodeStub, RemovedImages};
+
+use super::cluster;
+use super::jobs::placement::prose;
+use crate::api;
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{
+    Action, Icon, Page, Section, Tone, dialog, empty, field, format, link_button, notice,
+    open_dialog, paginate, search_box, table,
+};
+use crate::link;
+use crate::response::Outcome;
+use crate::route::{Route, action, page};
+
+pub(super) const ROUTES: &[Route] = &[
+    page!("images", list),
+    action!("images/pull", pull),
+    action!("images/remove", remove),
+    action!("images/gc", remove_unused),
+];
+
+fn api_path(node_id: &str, suffix: &str) -> String {
+    link::with_query(&format!("/v1/client/images{suffix}"), &[("node_id", node_id)])
+}
+
+/// Removes the prefix of Docker Hub, which job files leave out.
+fn familiar(reference: &str) -> &str {
+    let name = reference.strip_prefix("docker.io/");
+    name.map_or(reference, |name| name.strip_prefix("library/").unwrap_or(name))
+}
+
+fn short_id(image: &Image) -> &str {
+    let hex = image.id.trim_start_matches("sha256:");
+    hex.get(..12).unwrap_or(hex)
+}
+
+fn title(image: &Image) -> String {
+    let name = image.references.first().map(|reference| format::truncate(familiar(reference), 120));
+    name.unwrap_or_else(|| format!("Untagged image {}", short_id(image)))
+}
+
+async fn list(cx: &Context) -> Result<Page> {
+    let mut nodes: Vec<NodeStub> = cx.api.get("/v1/nodes").await?;
+    nodes.sort_by(|a, b| (a.status != "ready", &a.name).cmp(&(b.status != "ready", &b.name)));
+    let page = Page::new(Section::IMAGES, "Images");
+    let requested = nodes.iter().find(|node| node.id == cx.query.get("node"));
+    let Some(node) = requested.or_else(|| nodes.first()) else {
+        let help = html! { p { "Each node has its own image store." } .buttons { (link_button(Icon::PLUS, "Add a node", "/ui/nodes/add")) } };
+        return Ok(page.body(empty(Icon::IMAGES, "No nodes yet", &help)));
+    };
+    let options: Vec<(&str, &str)> =
+        nodes.iter().map(|it| (it.id.as_str(), it.name.as_str())).collect();
+    let toolbar = html! {
+        form.toolbar data-filter { (search_box(cx, "Search images")) (cluster::node_select(&options, &node.id)) }
+    };
+    let mut images: Vec<Image> = match cluster::from_node(cx, &api_path(&node.id, "")).await {
+        Ok(images) => images,
+        Err(error) => {
+            let cause = html! { p { (prose(&format::capitalize(&error.message))) } };
+            let title = format!("The images of {} cannot be listed", cluster::name(&node.name));
+            return Ok(page.body(html! { (toolbar) (notice(Tone::Warning, &title, &cause)) }));
+        }
+    };
+    images.sort_by_cached_key(|image| (image.references.is_empty(), title(image)));
+    let may = cx.api.may(Method::PUT, &api_path(&node.id, "/gc")).await;
+    let path = format!("/v1/node/{}/allocations", link::escape(&node.id));
+    let allocs: Vec<Allocation> = cx.api.optional(&path).await?.unwrap_or_default();
+    let matching: Vec<&Image> = images
+        .iter()
+        .filter(|it| cluster::is_match(cx, it.references.iter().chain([&it.id])))
+        .collect();
+    let (shown, pager) = paginate(cx, &matching);
+    let head = html! {
+        th { "Image" } th.optional { "Used by" } th.number { "Size" } th.optional { "Added" }
+        th.end { span.visually-hidden { "Actions" } }
+    };
+    let rows = html! { @for image in shown { (row(cx, node, image, &allocs, may)) } };
+    let unused = images.iter().filter(|image| !image.in_use).count();
+    let subtitle = html! {
+        span { (format::count(images.len(), "image")) " on " (cluster::node_link(&nodes, &node.id)) }
+        @if unused > 0 { span { (unused) " unused" } }
+    };
+    let help = html! { p { "A node pulls an image when a job needs it. Pull one now to make the first start faster." } };
+    Ok(page.subtitle(subtitle).actions(buttons(node, unused, may)).body(html! {
+        @if !images.is_empty() || nodes.len() > 1 { (toolbar) }
+        @if images.is_empty() {
+            (empty(Icon::IMAGES, "No images on this node", &help))
+        } @else if shown.is_empty() {
+            (cluster::no_match("images"))
+        } @else {
+            (table("Images", &head, &rows)) (pager)
+            p.muted { small { "Sizes include the layers that images share, so the store can be smaller than their sum." } }
+        }
+    }))
+}
+
+fn buttons(node: &NodeStub, unused: usize, may: bool) -> Markup {
+    let name = cluster::name(&node.name);
+    let collect = Action::new("Remove unused", "/ui/images/gc")
+        .icon(Icon::TRASH)
+        .field("node", &node.id)
+        .destructive(
+            format!("Remove {} from {name}?", format::count(unused, "unused image")),
+            "A job pulls its image again when it starts. An image that was loaded from a file must be loaded again.",
+        );
+    let input = html! {
+        input name="reference" required placeholder="postgres:17" maxlength="1000" autocomplete="off"
+            autocapitalize="off" spellcheck="false";
+    };
+    let fields = html! {
+        (field("Image", &input, "As in a job file. The node uses its own registry credentials."))
+        p.cluster-busy role="status" { "Pulling… Leaving this page cancels the pull." }
+    };
+    let pull = Action::new("Pull", "/ui/images/pull").field("node", &node.id);
+    html! {
+        @if unused > 0 { (collect.allowed(may)) }
+        (open_dialog("pull", Icon::DOWNLOAD, "Pull an image", may))
+        (dialog("pull", &format!("Pull an image to {name}"), &fields, &pull))
+    }
+}
+
+fn row(cx: &Context, node: &NodeStub, image: &Image, allocs: &[Allocation], may: bool) -> Markup {
+    let users =
+        allocs.iter().filter(|alloc| image.users.iter().any(|user| user.alloc_id == alloc.id));
+    let jobs: Vec<(&str, &str)> =
+        users.map(|it| (it.namespace.as_str(), it.job_id.as_str())).collect();
+    let remove = Action::new(format!("Remove {}", title(image)), "/ui/images/remove")
+        .field("node", &node.id)
+        .field("image", &image.id)
+        .destructive(
+            format!("Remove {}?", title(image)),
+            format!("The image and all its tags are deleted from {}. A job that needs it must pull it again.", cluster::name(&node.name)),
+        );
+    html! {
+        tr id={ "image-" (image.id) } {
+            td.cluster-name {
+                strong { (title(image)) }
+                @for other in image.references.iter().skip(1).take(5) { small { (format::truncate(familiar(other), 120)) } }
+                small.mono { (short_id(image)) }
+            }
+            td.optional.cluster-name {
+                @if !jobs.is_empty() { (cluster::job_links(jobs)) } @else if image.in_use { "In use" } @else { span.muted { "Unused" } }
+            }
+            td.number { (format::bytes(image.size)) }
+            td.optional.muted { (format::ago(format::nanos(&image.stored_at), cx.now)) }
+            td.end { @if !image.in_use { (remove.icon(Icon::TRASH).icon_only().quiet().small().allowed(may)) } }
+        }
+    }
+}
+
+async fn pull(cx: &Context) -> Result<Outcome> {
+    let reference = cx.form.required("reference")?;
+    let (path, body) =
+        (api_path(cx.form.required("node")?, "/pull"), json!({ "Reference": reference }));
+    cluster::follow(cx, &path, &body, |line| line.get("Images").map(drop)).await?;
+    Ok(Outcome::done(format!("Pulled {}.", format::truncate(reference, 120))))
+}
+
+async fn remove(cx: &Context) -> Result<Outcome> {
+    let path = api_path(cx.form.required("node")?, "");
+    let path = link::with_query(&path, &[("image", cx.form.required("image")?)]);
+    Ok(removed(&api::decode(cx.api.delete(&path).await?)?))
+}
+
+async fn remove_unused(cx: &Context) -> Result<Outcome> {
+    Ok(removed(&cx.api.put(&api_path(cx.form.required("node")?, "/gc"), &Value::Null).await?))
+}
+
+fn removed(result: &RemovedImages) -> Outcome {
+    let (count, size) = (format::count(result.images.len(), "image"), format::bytes(result.bytes));
+    Outcome::done(format!("Removed {count}, which freed {size}."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_prefix_of_docker_hub_is_removed() {
+        let references = ["docker.io/library/redis:7", "docker.io/a/b:1", "ghcr.io/library/b:1"];
+        assert_eq!(references.map(familiar), ["redis:7", "a/b:1", "ghcr.io/library/b:1"]);
+    }
+}

@@ -1,0 +1,234 @@
+//! A node's header, and its Overview and Attributes tabs.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use stead_model::exposure::FIREWALL_ATTRIBUTE;
+use stead_view::{Allocation, Capacity, HostStats, Node};
+
+use super::{actions, api_path, megahertz, share, state_badge};
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::graph::{self, Subject};
+use crate::html::{
+    Icon, Page, Section, Tab, Tone, card, card_with, command, copy, empty, facts, format, meter,
+    notice, search_box, segments, stat,
+};
+use crate::link;
+use crate::pages::allocations::{self, Within};
+use crate::pages::cluster;
+use crate::pages::jobs::placement::prose;
+
+const UUID_LEN: usize = 36;
+const NANOS_PER_SEC: i64 = 1_000_000_000;
+/// Maximum number of attributes, and of metadata keys, that are shown.
+const MAX_PAIRS: usize = 500;
+
+/// Reads the node whose ID, ID prefix or name is in the first wildcard.
+pub(super) async fn read(cx: &Context) -> Result<Node> {
+    let mut id = cx.param(0).to_owned();
+    if id.len() != UUID_LEN {
+        let nodes: Vec<stead_view::NodeStub> = cx.api.get("/v1/nodes").await?;
+        let mut found =
+            nodes.into_iter().filter(|node| node.name == id || node.id.starts_with(&id));
+        let (Some(node), None) = (found.next(), found.next()) else {
+            return Err(UiError::not_found("No single node has this ID or name."));
+        };
+        id = node.id;
+    }
+    cx.api.get(&api_path(&id, "")).await
+}
+
+/// Returns the node, and its page without a body.
+pub(super) async fn frame(cx: &Context, tab: &'static str) -> Result<(Node, Page)> {
+    let node = read(cx).await?;
+    let url = link::node(&node.id);
+    let tabs = vec![
+        Tab::new("Overview", url.clone()),
+        Tab::new("Capabilities", format!("{url}/capabilities")),
+        Tab::new("Attributes", format!("{url}/attributes")),
+    ];
+    let system = format!("{} {}", attribute(&node, "os.name"), attribute(&node, "os.version"));
+    let page = Page::new(Section::NODES, &node.name)
+        .badges(state_badge(
+            &node.status,
+            node.drain_strategy.is_some(),
+            &node.scheduling_eligibility,
+        ))
+        .subtitle(html! {
+            span { (format::capitalize(&cluster::name(system.trim()))) }
+            span { (format::count(node.node_resources.cpu.total_cpu_cores, "core")) }
+            span { (format::mebibytes(node.node_resources.memory.memory_mb)) " of memory" }
+            span { (cluster::name(&node.datacenter)) }
+        })
+        .actions(actions::buttons(cx, &node).await?)
+        .tabs(tabs, tab);
+    Ok((node, page))
+}
+
+fn attribute<'a>(node: &'a Node, name: &str) -> &'a str {
+    node.attributes.get(name).map_or("", String::as_str)
+}
+
+/// Returns the current usage of the node's host, or `None` if the node does not respond.
+pub(super) async fn host_stats(cx: &Context, node: &Node) -> Option<HostStats> {
+    if node.status != "ready" {
+        return None;
+    }
+    let path = link::with_query("/v1/client/stats", &[("node_id", &node.id)]);
+    cluster::from_node(cx, &path).await.ok()
+}
+
+pub(super) async fn overview(cx: &Context) -> Result<Page> {
+    let (node, page) = frame(cx, "Overview").await?;
+    let allocs: Vec<Allocation> = cx.api.get(&api_path(&node.id, "/allocations")).await?;
+    let usage = async {
+        if node.status == "ready" {
+            graph::usage(cx, Subject::Node(&node.id)).await
+        } else {
+            Markup::default()
+        }
+    };
+    let (host, usage) = futures::join!(host_stats(cx, &node), Box::pin(usage));
+    let shows_all = cx.query.get("allocations") == "all";
+    let shown: Vec<&Allocation> =
+        allocs.iter().filter(|it| shows_all || !it.has_exited()).collect();
+    let table = if shown.is_empty() {
+        let help = html! { p { "The scheduler places allocations here while the node is ready and eligible." } };
+        empty(Icon::JOBS, "Nothing runs on this node", &help)
+    } else {
+        allocations::table(cx, &shown, Within::Node)
+    };
+    let switch = segments(cx, "allocations", &[("", "Current"), ("all", "All")]);
+    Ok(page.body(html! {
+        (problems(cx, &node))
+        (actions::drain_notice(cx, &node, &allocs))
+        (resources(&node, host.as_ref(), &allocs))
+        (usage)
+        #allocations { (card_with("Allocations", &switch, &table)) }
+        .columns { (details(&node, host.as_ref())) (events(cx, &node)) }
+    }))
+}
+
+fn problems(cx: &Context, node: &Node) -> Markup {
+    let since = format::ago(node.status_updated_at.saturating_mul(NANOS_PER_SEC), cx.now);
+    let offline = html! {
+        p {
+            "It missed its heartbeats " (since) ". Its jobs start on other nodes, unless their data is on this one. "
+            "Check that the host is on and reaches the servers, then read the agent's log there:"
+        }
+        (command("journalctl -u stead -n 50"))
+    };
+    let firewall = attribute(node, FIREWALL_ATTRIBUTE);
+    html! {
+        @if matches!(node.status.as_str(), "down" | "disconnected") {
+            (notice(Tone::of(&node.status), "The servers have lost contact with this node", &offline))
+        } @else if !firewall.is_empty() {
+            (notice(Tone::Warning, "A firewall on this host affects tasks", &html! {
+                p {
+                    (prose(&format::capitalize(firewall))) ". "
+                    a href=(link::with_query("/ui/doctor", &[("node", &node.id)])) { "Doctor shows the fix." }
+                }
+            }))
+        }
+    }
+}
+
+/// Returns the usage of each resource, with the part that allocations have reserved.
+fn resources(node: &Node, host: Option<&HostStats>, allocs: &[Allocation]) -> Markup {
+    let capacity = Capacity::of_node(&node.node_resources, &node.reserved_resources);
+    let (reserved, _) = Capacity::reserved_by(allocs);
+    let total_mhz = node.node_resources.cpu.cpu_shares;
+    let cpu = host.map(|host| {
+        let ratio = host.cpu_ticks_consumed * share(1, total_mhz);
+        (
+            ratio,
+            format!("{} of {}", format::megahertz(host.cpu_ticks_consumed), megahertz(total_mhz)),
+        )
+    });
+    let bytes = |used: u64, total: u64| {
+        (format::ratio(used, total), format!("{} of {}", format::bytes(used), format::bytes(total)))
+    };
+    let memory = host.map(|host| bytes(host.memory.used, host.memory.total));
+    let disk = host.map(|host| bytes(host.alloc_dir_stats.used, host.alloc_dir_stats.size));
+    let held = |part: i64, whole: i64, text: fn(i64) -> String| {
+        (share(part, whole), format!("{} of {}", text(part), text(whole)))
+    };
+    html! {
+        .stats.node-resources {
+            (resource("CPU", cpu.as_ref(), &held(reserved.cpu_mhz, capacity.cpu_mhz, megahertz)))
+            (resource("Memory", memory.as_ref(), &held(reserved.memory_mib, capacity.memory_mib, format::mebibytes)))
+            (resource("Disk", disk.as_ref(), &held(reserved.disk_mib, capacity.disk_mib, format::mebibytes)))
+        }
+    }
+}
+
+/// `used` and `reserved` are a ratio and its description.
+fn resource(label: &str, used: Option<&(f64, String)>, reserved: &(f64, String)) -> Markup {
+    let bar = |name: &str, (ratio, text): &(f64, String)| {
+        html! { .node-bar { span { (name) } span { (text) } (meter(&format!("{label}: {name}"), *ratio)) } }
+    };
+    let value = used.map_or_else(|| "–".to_owned(), |(ratio, _)| format::percent(*ratio));
+    let bars = html! { @if let Some(used) = used { (bar("In use", used)) } (bar("Reserved by jobs", reserved)) };
+    stat(label, &value, &bars)
+}
+
+fn details(node: &Node, host: Option<&HostStats>) -> Markup {
+    let text = |value: &str| html! { (format::truncate(value, 200)) };
+    let uptime = host.map(|host| format::duration(host.uptime.saturating_mul(NANOS_PER_SEC)));
+    let rows = [
+        ("ID", html! { span.inline { (cluster::mono(&node.id)) (copy(&node.id)) } }),
+        ("Address", cluster::mono(attribute(node, "unique.network.ip-address"))),
+        ("Node pool", text(&node.node_pool)),
+        ("Class", text(&node.node_class)),
+        ("Processor", text(attribute(node, "cpu.modelname"))),
+        ("Architecture", text(attribute(node, "cpu.arch"))),
+        ("Kernel", text(attribute(node, "kernel.version"))),
+        ("stead version", text(attribute(node, "stead.version"))),
+        ("Uptime", text(&uptime.unwrap_or_default())),
+    ];
+    card("Details", &facts(&rows))
+}
+
+fn events(cx: &Context, node: &Node) -> Markup {
+    let list = html! {
+        ul.rows.node-events {
+            @for event in node.events.iter().rev() {
+                li {
+                    div {
+                        p { (prose(&event.message)) }
+                        @for (key, value) in event.details.iter().take(8) {
+                            small.muted { (cluster::name(key)) ": " (format::truncate(value, 300)) }
+                        }
+                    }
+                    span.muted { (format::ago(event.timestamp.0, cx.now)) }
+                }
+            }
+            @if node.events.is_empty() { li.muted { "No events." } }
+        }
+    };
+    card("Recent events", &list)
+}
+
+pub(super) async fn attributes(cx: &Context) -> Result<Page> {
+    let (node, page) = frame(cx, "Attributes").await?;
+    let pairs = |title: &str, prefix: &str, values: &BTreeMap<String, String>| {
+        let found: Vec<_> =
+            values.iter().filter(|(key, value)| cluster::is_match(cx, [*key, *value])).collect();
+        let list = html! {
+            dl.rows.cluster-pairs {
+                @for (key, value) in found.iter().take(MAX_PAIRS) {
+                    div { dt.mono { (format::truncate(key, 200)) } dd.mono { (format::truncate(value, 1_000)) } }
+                }
+            }
+            @if found.len() > MAX_PAIRS { p.muted { "Search to see the other " (found.len() - MAX_PAIRS) "." } }
+        };
+        let usage = html! { small.muted { "In a constraint: " code { "${" (prefix) ".<name>}" } } };
+        html! { @if !found.is_empty() { (card_with(title, &usage, &list)) } }
+    };
+    let cards = html! { (pairs("Metadata", "meta", &node.meta)) (pairs("Attributes", "attr", &node.attributes)) };
+    Ok(page.body(html! {
+        form.toolbar data-filter { (search_box(cx, "Search attributes")) }
+        @if cards.0.is_empty() { (cluster::no_match("attributes")) } @else { (cards) }
+    }))
+}
