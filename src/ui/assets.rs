@@ -47,15 +47,19 @@ pub(crate) static CORE_MODULES: &[(&str, &str)] =
     modules!["app", "dom", "forms", "jump", "live", "morph", "toast", "widgets"];
 /// Modules that are loaded for an element with `data-widget`, and those that they import.
 static WIDGET_MODULES: &[(&str, &str)] = modules![
-    "lazy",
-    "variables",
     "editor",
     "graph",
     "highlight",
     "indent",
+    "lazy",
     "login",
     "run",
-    "source"
+    "source",
+    "terminal",
+    "terminal-input",
+    "terminal-keys",
+    "terminal-screen",
+    "variables"
 ];
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {

@@ -33,3 +33,9 @@ mod settings;
 
 pub use router::mount;
 pub use settings::Settings;
+
+/// Entry points of the fuzzer.
+#[doc(hidden)]
+pub mod fuzz {
+    pub use crate::pages::terminal::screen::fuzz as terminal;
+}

@@ -12,6 +12,7 @@ mod nodes;
 mod search;
 mod servers;
 mod services;
+pub(crate) mod terminal;
 mod variables;
 mod volumes;
 
@@ -25,6 +26,7 @@ use crate::route::{self, Handler, Route, action, page};
 
 /// The routes of all areas. The first match applies.
 const AREAS: &[&[Route]] = &[
+    terminal::ROUTES,
     editor::ROUTES,
     login::ROUTES,
     access::ROUTES,

@@ -1,0 +1,129 @@
+// A terminal session. `pages/terminal/mod.rs` describes the messages.
+
+import { csrfToken, find } from "./dom.js";
+import { startInput } from "./terminal-input.js";
+import { Screen } from "./terminal-screen.js";
+
+/** Below the agent's limit for one message. */
+const CHUNK_BYTES = 4096;
+const RESIZE_DELAY_MS = 60;
+
+/** @typedef {import("./terminal-screen.js").Frame | { exit: number } | { error: string }} Message */
+
+/**
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ * @returns {void}
+ */
+export function mount(root, signal) {
+  const form = find(root, "form", HTMLFormElement);
+  const screen = new Screen(root);
+  const modes = { applicationKeys: false, bracketedPaste: false };
+  /** @type {WebSocket | undefined} The current session. */
+  let socket;
+  let size = { cols: 0, rows: 0 };
+  /** @type {(string | Uint8Array<ArrayBuffer>)[]} Messages that wait for the socket to open. */
+  let queue = [];
+  const send = (/** @type {string | Uint8Array<ArrayBuffer>} */ message) => {
+    if (socket?.readyState === WebSocket.OPEN) socket.send(message);
+    else if (socket) queue.push(message);
+  };
+  const end = (/** @type {string} */ tone, /** @type {string} */ text) => {
+    if (socket?.readyState === WebSocket.OPEN) socket.close();
+    socket = undefined;
+    screen.cursor.hidden = true;
+    showState(root, "ended", tone, text);
+  };
+  const receive = (/** @type {Message} */ message) => {
+    if ("error" in message) return end("bad", message.error);
+    if ("exit" in message) return end(message.exit === 0 ? "neutral" : "warning", `Exited with code ${message.exit}`);
+    const current = socket;
+    screen.draw(message);
+    modes.applicationKeys = message.applicationKeys;
+    modes.bracketedPaste = message.bracketedPaste;
+    showState(root, "open", "good", "Connected");
+    // A hidden or slow tab gets no frames that it would not draw.
+    requestAnimationFrame(() => current === socket && send("ack"));
+  };
+
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    if (socket) return;
+    showState(root, "open", "info", "Connecting…");
+    screen.reset();
+    size = screen.measure();
+    const fields = new FormData(form);
+    queue = [JSON.stringify({ csrf: csrfToken(), task: fields.get("task") ?? "", command: fields.get("command"), ...size })];
+    const own = new WebSocket(location.origin.replace(/^http/, "ws") + root.dataset.socket);
+    socket = own;
+    own.addEventListener("open", () => (own === socket ? queue.splice(0).forEach(send) : own.close()));
+    own.addEventListener("message", ({ data }) => own === socket && receive(JSON.parse(data)));
+    own.addEventListener("close", () => own === socket && end("bad", queue.length > 0
+      ? "Failed to connect. The agent is down, or a proxy does not pass on WebSockets."
+      : "The connection to the agent was lost."));
+    screen.input.focus({ preventScroll: true });
+  });
+  find(root, "#terminal-disconnect", HTMLElement).addEventListener("click", () => end("neutral", "Disconnected"));
+  startInput(root, modes, (text) => {
+    const bytes = new TextEncoder().encode(text);
+    for (let start = 0; start < bytes.length; start += CHUNK_BYTES) send(bytes.subarray(start, start + CHUNK_BYTES));
+    screen.scrollToEnd();
+  });
+
+  let timer = 0;
+  new ResizeObserver(() => {
+    clearTimeout(timer);
+    timer = setTimeout(() => {
+      const fitting = screen.measure();
+      if (fitting.cols !== size.cols || fitting.rows !== size.rows) send(JSON.stringify((size = fitting)));
+    }, RESIZE_DELAY_MS);
+  }).observe(screen.scroller);
+  fitAboveKeyboard(root, signal);
+  // Ctrl+W deletes a word in a shell, and browsers do not let a page have that key.
+  window.addEventListener("beforeunload", (event) => socket && event.preventDefault(), { signal });
+  window.addEventListener("pagehide", () => socket && end("neutral", "Disconnected"), { signal });
+  signal.addEventListener("abort", () => socket?.close());
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {"open" | "ended"} state
+ * @param {string} tone
+ * @param {string} text
+ * @returns {void}
+ */
+function showState(root, state, tone, text) {
+  const status = find(root, ".terminal-status", HTMLElement);
+  if (status.textContent === text) return;
+  status.textContent = text;
+  status.className = `terminal-status ${tone}`;
+  const connect = find(root, "#terminal-connect", HTMLElement);
+  const disconnect = find(root, "#terminal-disconnect", HTMLElement);
+  const hadFocus = root.contains(document.activeElement);
+  find(root, ".terminal-window", HTMLElement).dataset.state = state;
+  find(root, "textarea", HTMLTextAreaElement).disabled = state !== "open";
+  find(connect, "span", HTMLElement).textContent = "Reconnect";
+  connect.hidden = state === "open";
+  disconnect.hidden = state !== "open";
+  // Not the button: keys that were meant for the old session must not start a new one.
+  if (state === "ended" && hadFocus) find(root, ".terminal-scroll", HTMLElement).focus({ preventScroll: true });
+}
+
+/**
+ * A phone's keyboard covers the page without resizing it. The terminal then takes the visible part.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ * @returns {void}
+ */
+function fitAboveKeyboard(root, signal) {
+  const terminal = find(root, ".terminal-window", HTMLElement);
+  const viewport = window.visualViewport;
+  const fit = () => {
+    if (!viewport) return;
+    const isCovered = viewport.height * viewport.scale < 0.8 * document.documentElement.clientHeight;
+    terminal.classList.toggle("above-keyboard", isCovered && terminal.contains(document.activeElement));
+    terminal.style.setProperty("--visible-top", `${viewport.offsetTop}px`);
+    terminal.style.setProperty("--visible-height", `${viewport.height}px`);
+  };
+  for (const type of ["resize", "scroll"]) viewport?.addEventListener(type, fit, { signal });
+}

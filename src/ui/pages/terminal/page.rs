@@ -1,0 +1,156 @@
+//! The terminal's page, which starts nothing until the user connects.
+
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::response::Response;
+use maud::{Markup, html};
+use stead_view::Allocation;
+
+use super::exec;
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{Icon, Page, empty, format, link_button};
+use crate::pages::allocations;
+use crate::{link, response};
+
+const MAX_COMMAND_CHARS: usize = 1_000;
+/// The keys that phone keyboards lack: the label, the accessible name, and `KeyboardEvent.key`.
+const TOUCH_KEYS: [(&str, &str, &str); 7] = [
+    ("Esc", "Esc", "Escape"),
+    ("Tab", "Tab", "Tab"),
+    ("Ctrl", "Ctrl", "Control"),
+    ("←", "Left", "ArrowLeft"),
+    ("↓", "Down", "ArrowDown"),
+    ("↑", "Up", "ArrowUp"),
+    ("→", "Right", "ArrowRight"),
+];
+
+fn running_tasks(alloc: &Allocation) -> impl Iterator<Item = &str> {
+    let running = alloc.task_states.iter().filter(|(_, task)| task.state == "running");
+    running.map(|(name, _)| name.as_str())
+}
+
+/// `allocations/*/terminal`.
+pub(super) async fn show(cx: &Context) -> Result<Page> {
+    let (alloc, page) = allocations::frame(cx, "Terminal").await?;
+    let running: Vec<&str> = running_tasks(&alloc).collect();
+    let selected = selected_task(&alloc, &running, cx.query.get("task"));
+    let mut is_allowed = false;
+    for task in &running {
+        is_allowed = is_allowed || cx.api.may(Method::GET, &exec::path(&alloc.id, task, &[])).await;
+    }
+    let body = html! {
+        @if running.is_empty() {
+            #terminal-unavailable { (not_running(&alloc)) }
+        } @else if !is_allowed {
+            #terminal-unavailable {
+                (empty(Icon::LOCK, "Your token does not allow a terminal", &html! {
+                    p {
+                        "It needs the capability " code { "alloc-exec" } " in this namespace, and "
+                        code { "alloc-node-exec" } " for a task that is not isolated."
+                    }
+                }))
+            }
+        }
+        // Always present, so that a session's output outlasts its task.
+        (terminal(&alloc, &running, selected))
+    };
+    Ok(page.body(body).full_height())
+}
+
+/// Returns the requested task if it runs, or else the first running task of the job file.
+fn selected_task<'a>(
+    alloc: &'a Allocation,
+    running: &[&'a str],
+    requested: &'a str,
+) -> Option<&'a str> {
+    let groups = alloc.job.task_groups.iter().filter(|group| group.name == alloc.task_group);
+    let in_order = groups.flat_map(|group| &group.tasks).map(|task| task.name.as_str());
+    std::iter::once(requested).chain(in_order).find(|name| running.contains(name))
+}
+
+fn not_running(alloc: &Allocation) -> Markup {
+    let text = html! {
+        p {
+            "A terminal needs a running task. "
+            @if alloc.is_active() { "This page updates when one starts." } @else { "This allocation has stopped." }
+        }
+        .buttons {
+            @if !alloc.next_allocation.is_empty() {
+                (link_button(Icon::TERMINAL, "Go to its replacement", &format!("{}/terminal", link::alloc(&alloc.next_allocation))))
+            }
+            (link_button(Icon::LOGS, "Read the logs", &format!("{}/logs", link::alloc(&alloc.id))))
+        }
+    };
+    empty(Icon::TERMINAL, "No task is running", &text)
+}
+
+fn terminal(alloc: &Allocation, running: &[&str], selected: Option<&str>) -> Markup {
+    let socket = format!("{}/terminal/socket", link::alloc(&alloc.id));
+    html! {
+        #terminal.terminal.fill data-widget="terminal" data-socket=(socket) {
+            form.toolbar {
+                label.inline {
+                    span.muted { "Task" }
+                    select name="task" {
+                        @for name in running {
+                            option id={ "terminal-task-" (link::escape(name)) } value=(name)
+                                selected[Some(*name) == selected] { (format::truncate(name, 40)) }
+                        }
+                    }
+                }
+                input.mono name="command" aria-label="Command" placeholder="bash, or else sh"
+                    maxlength=(MAX_COMMAND_CHARS) autocomplete="off" autocapitalize="off" spellcheck="false";
+                span #terminal-buttons data-keep {
+                    button #terminal-connect.button.primary { (Icon::PLAY) span { "Connect" } }
+                    button #terminal-disconnect.button type="button" hidden { (Icon::STOP) "Disconnect" }
+                }
+            }
+            .terminal-window data-keep {
+                .terminal-scroll role="group" aria-label="Terminal output" tabindex="0" {
+                    .terminal-scrollback {}
+                    .terminal-screen {
+                        .terminal-rows {}
+                        .terminal-cursor hidden {}
+                        textarea aria-label="Terminal input" aria-describedby="terminal-help" disabled rows="1"
+                            wrap="off" autocomplete="off" autocapitalize="off" autocorrect="off" spellcheck="false" {}
+                    }
+                }
+                .terminal-intro {
+                    (Icon::TERMINAL)
+                    p { "Connect to open a shell in the task." }
+                    p { "The command stops when you leave this page." }
+                }
+                .terminal-keys {
+                    @for (label, name, key) in TOUCH_KEYS {
+                        button type="button" data-key=(key) aria-label=(name) { (label) }
+                    }
+                }
+                .terminal-footer {
+                    p.terminal-status.neutral role="status" { "Not connected" }
+                    p #terminal-help { "Ctrl+V pastes · Ctrl+C copies a selection · Shift+Tab leaves the terminal" }
+                }
+            }
+        }
+    }
+}
+
+/// Leads from Nomad's `exec/<job>/<group>/<task>` to the terminal of a matching allocation.
+pub(super) async fn redirect(cx: Context, _: Parts) -> Result<Response> {
+    let (namespace, id) = cx.namespaced();
+    let namespace =
+        Some(cx.query.get("namespace")).filter(|name| !name.is_empty()).unwrap_or(namespace);
+    let allocs: Vec<Allocation> = cx.api.get(&link::job_api(namespace, id, "/allocations")).await?;
+    let found = allocs.iter().find(|alloc| {
+        alloc.is_running()
+            && alloc.id.starts_with(cx.query.get("allocation"))
+            && (cx.param(1).is_empty() || alloc.task_group == cx.param(1))
+    });
+    Ok(response::redirect(&match found {
+        Some(alloc) => link::with_query(
+            &format!("{}/terminal", link::alloc(&alloc.id)),
+            &[("task", cx.param(2))],
+        ),
+        None => link::job(namespace, id),
+    }))
+}
