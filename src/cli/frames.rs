@@ -2,31 +2,18 @@
 //! the file. Pure: no I/O, clock or randomness.
 
 use base64::Engine as _;
-use stead_view::StreamFrame;
+use stead_view::FrameDecoder;
 
 /// Incremental frame decoder. Buffers an incomplete frame between calls.
 #[derive(Debug, Default)]
-pub(super) struct Frames {
-    rest: Vec<u8>,
-}
+pub(super) struct Frames(FrameDecoder);
 
 impl Frames {
     /// Appends received bytes and returns the data of each completed frame. Frames without data are
     /// heartbeats and are skipped.
     pub(super) fn push(&mut self, chunk: &[u8]) -> Vec<Vec<u8>> {
-        self.rest.extend_from_slice(chunk);
-        let mut stream =
-            serde_json::Deserializer::from_slice(&self.rest).into_iter::<StreamFrame>();
-        let mut found = Vec::new();
-        let mut used = 0;
-        while let Some(Ok(frame)) = stream.next() {
-            used = stream.byte_offset();
-            if let Some(data) = frame.data {
-                found.extend(base64::engine::general_purpose::STANDARD.decode(data));
-            }
-        }
-        self.rest.drain(..used);
-        found
+        let encoded = self.0.push(chunk).into_iter().filter_map(|frame| frame.data);
+        encoded.flat_map(|data| base64::engine::general_purpose::STANDARD.decode(data)).collect()
     }
 }
 
