@@ -8,6 +8,8 @@ pub(crate) struct Icon(&'static str);
 
 impl Icon {
     pub(crate) const ALERT: Self = Self("M12 4 2.8 19.5h18.4zM12 10v4.5M12 17v.1");
+    pub(crate) const ARROW_DOWN: Self = Self("M12 5v14m-5.5-5.5L12 19l5.5-5.5");
+    pub(crate) const ARROW_UP: Self = Self("M12 19V5m-5.5 5.5L12 5l5.5 5.5");
     pub(crate) const CHECK: Self = Self("m5 12.5 4.5 4.5L19 7.5");
     pub(crate) const CLOCK: Self =
         Self("M12 3.5a8.5 8.5 0 1 0 0 17 8.5 8.5 0 0 0 0-17M12 7.5V12l3 2");

@@ -8,6 +8,7 @@ mod editor;
 mod images;
 pub(crate) mod jobs;
 mod login;
+pub(crate) mod logs;
 mod nodes;
 mod search;
 mod servers;
@@ -26,6 +27,7 @@ use crate::route::{self, Handler, Route, action, page};
 
 /// The routes of all areas. The first match applies.
 const AREAS: &[&[Route]] = &[
+    logs::ROUTES,
     terminal::ROUTES,
     editor::ROUTES,
     login::ROUTES,
@@ -39,6 +41,7 @@ const AREAS: &[&[Route]] = &[
     images::ROUTES,
     variables::ROUTES,
     search::ROUTES,
+    allocations::NOMAD_ROUTES,
 ];
 
 static UNKNOWN_PAGE: Route = page!("**", unknown_page);

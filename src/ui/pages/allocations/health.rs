@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use maud::{Markup, html};
+use stead_view::failures::missing_variable;
 use stead_view::{Allocation, TaskEvent, TaskState};
 
 use crate::html::{Tone, badge};
@@ -22,7 +23,7 @@ impl Cause<'_> {
 }
 
 /// Returns whether the task has stopped and waits for its next start.
-pub(super) fn is_restarting(task: &TaskState) -> bool {
+fn is_restarting(task: &TaskState) -> bool {
     task.state == "pending" && task.events.iter().any(|event| event.kind == "Restarting")
 }
 
@@ -40,6 +41,20 @@ pub(crate) fn state(alloc: &Allocation) -> (Tone, &'static str) {
         _ if alloc.deployment_status.healthy == Some(false) => (Tone::Bad, "Unhealthy"),
         "running" => (Tone::Good, "Running"),
         _ if cause(alloc).is_some() => (Tone::Warning, "Waiting"),
+        _ => (Tone::Info, "Starting"),
+    }
+}
+
+/// Returns the tone and the label of a task's state.
+pub(crate) fn task_state(task: &TaskState) -> (Tone, &'static str) {
+    match task.state.as_str() {
+        "running" => (Tone::Good, "Running"),
+        "dead" if task.failed => (Tone::Bad, "Failed"),
+        "dead" if task.events.iter().any(|event| event.kind == "Killed") => {
+            (Tone::Neutral, "Stopped")
+        }
+        "dead" => (Tone::Neutral, "Completed"),
+        _ if is_restarting(task) => (Tone::Warning, "Restarting"),
         _ => (Tone::Info, "Starting"),
     }
 }
@@ -96,17 +111,11 @@ pub(super) fn describe(event: &TaskEvent) -> String {
         "Failed Validation" => format!("Invalid configuration: {message}"),
         "Not Restarting" => format!("Not restarted: {message}"),
         "Restart Signaled" => format!("Restart requested: {message}"),
-        "Template" => match missing_variable(event) {
+        "Template" => match missing_variable(message) {
             Some(path) => format!("Waiting for the variable {path}"),
             None => format!("Template: {message}"),
         },
         _ if message.is_empty() => event.kind.clone(),
         _ => message.clone(),
     }
-}
-
-/// Returns the path of the variable that a template is blocked on.
-pub(super) fn missing_variable(event: &TaskEvent) -> Option<&str> {
-    let (_, rest) = event.display_message.split_once("nomad.var.block(")?;
-    rest.split_once('@').map(|(path, _)| path)
 }

@@ -1,0 +1,50 @@
+//! The events of all tasks of an allocation, as one timeline.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+use stead_view::{Allocation, TaskEvent, TaskState};
+
+use super::health;
+use crate::context::Context;
+use crate::html::{Tone, card, format};
+
+/// A task retains ten events.
+const MAX_EVENTS: usize = 40;
+
+pub(super) fn timeline(cx: &Context, alloc: &Allocation) -> Markup {
+    let mut events = Vec::new();
+    for (task, state) in &alloc.task_states {
+        events.extend(state.events.iter().rev().map(|event| (task, event, tone(state, event))));
+    }
+    if events.is_empty() {
+        return Markup::default();
+    }
+    events.sort_by_key(|(_, event, _)| Reverse(event.time));
+    let list = html! {
+        ol.alloc-events {
+            @for (task, event, tone) in events.into_iter().take(MAX_EVENTS) {
+                li.(tone.class()) {
+                    span {
+                        @if alloc.task_states.len() > 1 { span.tag { (format::truncate(task, 40)) } " " }
+                        span.toned[tone == Tone::Bad] title=(event.kind) {
+                            (format::truncate(&format::capitalize(&health::describe(event)), 1_000))
+                        }
+                    }
+                    small.muted { (format::ago(event.time, cx.now)) }
+                }
+            }
+        }
+    };
+    card("Events", &list)
+}
+
+fn tone(state: &TaskState, event: &TaskEvent) -> Tone {
+    match event.kind.as_str() {
+        "Started" => Tone::Good,
+        "Restarting" | "Restart Signaled" | "Sibling Task Failed" => Tone::Warning,
+        "Not Restarting" => Tone::Bad,
+        _ if state.failures().any(|failure| std::ptr::eq(failure, event)) => Tone::Bad,
+        _ => Tone::Neutral,
+    }
+}
