@@ -53,7 +53,9 @@ impl Writer {
         let hour = sample.time / SEGMENT_SECS;
         let current = self.current.take().filter(|segment| segment.hour == hour);
         if current.is_none() {
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            if !self.dir.is_dir() {
+                DirBuilder::new().mode(0o700).create(&self.dir)?;
+            }
             prune(&self.dir, hour)?;
         }
         let mut options = OpenOptions::new();
