@@ -1,7 +1,8 @@
 //! Measures the memory overhead of running tasks, compared with Docker and Podman on the same
 //! image.
 //!
-//! Run as root: `cargo bench --bench footprint [-- <directory> [<max tasks>]]`.
+//! Run as root: `cargo bench --bench footprint [-- <directory> [<max tasks>]]`. With `--history`
+//! among the arguments, it measures only the cost of the usage history, which takes six minutes.
 //!
 //! Memory is PSS from `/proc/<pid>/smaps_rollup`, so shared pages count once. It covers the agent
 //! and shims for stead; dockerd, containerd, its shims and docker-proxy for Docker; and conmon for
@@ -44,9 +45,12 @@ type Memory = BTreeMap<String, f64>;
 type MemoryByCount = BTreeMap<usize, Memory>;
 
 const MAX_PEER_TASKS: usize = 20;
+const HISTORY_TASKS: usize = 50;
+/// Four samples of the usage history.
+const IDLE_TIME: Duration = Duration::from_mins(1);
 
 fn main() {
-    let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
+    let mut arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with("--"));
     let parent = PathBuf::from(arguments.next().unwrap_or_else(|| ".".to_owned()));
     let max_tasks = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(200);
     let counts: Vec<usize> =
@@ -55,6 +59,11 @@ fn main() {
     let path = dir.path().canonicalize().unwrap();
     let image = image::build(&path);
     table::load("before");
+    if std::env::args().any(|argument| argument == "--history") {
+        measure_history(&parent, Workload::Container { image: &image.layout });
+        table::load("after");
+        return;
+    }
     let container = measure_stead(&parent, Workload::Container { image: &image.layout }, &counts);
     let raw_exec = measure_stead(&parent, Workload::Command { driver: "raw_exec" }, &counts);
     let docker = Peer::start(Kind::Docker, &path, &image).map(|peer| measure_peer(&peer, &counts));
@@ -114,6 +123,57 @@ fn measure_stead(parent: &Path, work: Workload<'_>, counts: &[usize]) -> MemoryB
         found.insert(*count, pids.filter_map(memory).fold(Memory::new(), add));
     }
     found
+}
+
+/// Measures an idle agent with the usage history off and on, twice each. The agent is restarted each
+/// time and its tasks keep running, so the setting is the only difference.
+fn measure_history(parent: &Path, work: Workload<'_>) {
+    let mut agent = Agent::start(parent);
+    submit(&mut agent.wire(), &job("bench", work, HISTORY_TASKS));
+    wait_until(&mut agent.wire(), "bench", "running", HISTORY_TASKS);
+    table::head(&["usage history, 50 containers", "agent, MB", "% of a core", "budget"]);
+    let mut added = [0.0; 2];
+    for is_enabled in [false, true, false, true] {
+        restart(&mut agent, is_enabled);
+        // The first sample is part of the start.
+        pause(Duration::from_secs(20));
+        let (pid, before) = (agent.child.id(), cpu_time(agent.child.id()));
+        pause(IDLE_TIME);
+        let share = cpu_time(pid).saturating_sub(before).div_duration_f64(IDLE_TIME) * 100.0;
+        let size = memory(pid).unwrap().1;
+        for (added, figure) in added.iter_mut().zip([size, share]) {
+            *added += if is_enabled { figure / 2.0 } else { -figure / 2.0 };
+        }
+        let name = if is_enabled { "on" } else { "off" };
+        row(&[name.to_owned(), format!("{size:.2}"), format!("{share:.3}"), String::new()]);
+    }
+    let [size, share] = added;
+    let budget = [check_budget('≤', 0.5, Some(size)), check_budget('≤', 0.2, Some(share))];
+    row(&["added".to_owned(), format!("{size:.2}"), format!("{share:.3}"), budget.join(", ")]);
+    let history = agent.wire().get("/v1/client/job/bench/stats/history").json();
+    let mut all = history["Series"].as_array().unwrap().iter();
+    assert!(all.any(|series| series["Latest"]["Memory"].is_u64()), "no usage in {history}");
+}
+
+fn restart(agent: &mut Agent, has_history: bool) {
+    let dir = agent.dir.path().canonicalize().unwrap();
+    let path = dir.join("agent.json");
+    let mut config: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    config["client"]["usage_history"]["enabled"] = has_history.into();
+    std::fs::write(&path, config.to_string()).unwrap();
+    agent.child.kill().unwrap();
+    agent.child.wait().unwrap();
+    agent.child = agent::launch(&agent::binary(), &dir);
+}
+
+/// Returns the CPU time of a process's threads, from `schedstat`. An idle agent stops no thread.
+fn cpu_time(pid: u32) -> Duration {
+    let of_thread = |thread: std::fs::DirEntry| {
+        let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    };
+    std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().filter_map(of_thread).sum()
 }
 
 fn measure_peer(peer: &Peer, counts: &[usize]) -> MemoryByCount {

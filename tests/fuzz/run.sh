@@ -64,6 +64,8 @@ containerEdits:
   mounts: [{hostPath: /a, containerPath: /b, type: bind, options: [ro]}]
   hooks: [{hookName: createContainer, path: /nvidia-ctk, args: [nvidia-ctk, hook, create-symlinks, --link, "a::/b"]}]' >"$corpus/cdi"
   { printf '\003'; cat /etc/ld.so.cache; } >"$corpus/ld-cache"
+  # A payload of the usage history: one source, and its row with CPU and memory.
+  printf '\006\074\017\0\001\001x\001t\001a\001b\0\001g\0\001\001\0\0\003\003\005\007' >"$corpus/usage"
 }
 
 case $target in

@@ -19,4 +19,5 @@ mod node_down;
 mod quorum_loss;
 mod resize;
 mod server_health;
+mod usage_history;
 mod volume_claims;

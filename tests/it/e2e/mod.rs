@@ -46,6 +46,7 @@ mod snapshots;
 mod templates;
 mod traffic;
 mod upgraded;
+mod usage_history;
 mod user_text;
 mod variables;
 mod volume_commands;
