@@ -1,19 +1,174 @@
 //! The header and the tabs that all pages of a job share.
 
-use stead_view::Job;
+use axum::http::Method;
+use maud::{Markup, html};
+use stead_view::{Job, JobReport};
 
+use super::health::Health;
+use super::report::{self, Assessed};
 use crate::context::Context;
-use crate::error::Result;
-use crate::html::{Page, Section, Tab, status};
+use crate::error::{Result, UiError};
+use crate::html::{Action, Icon, Page, Section, Tab, format, link_button};
 use crate::link;
+
+/// Returns the namespace and the ID of the job in the route's first wildcard. As in Nomad, the
+/// namespace follows an `@`, or is a query field.
+pub(super) fn target(cx: &Context) -> (&str, &str) {
+    match cx.query.get("namespace") {
+        "" | "*" => cx.namespaced(),
+        _ if cx.param(0).contains('@') => cx.namespaced(),
+        namespace => (namespace, cx.param(0)),
+    }
+}
+
+/// Returns the API path of a resource of the requested job.
+pub(super) fn api_path(cx: &Context, suffix: &str) -> String {
+    let (namespace, id) = target(cx);
+    link::job_api(namespace, id, suffix)
+}
+
+/// Returns the URL of the requested job's page, followed by `suffix`.
+pub(super) fn url(cx: &Context, suffix: &str) -> String {
+    let (namespace, id) = target(cx);
+    link::job(namespace, id) + suffix
+}
+
+pub(super) fn is_parameterized(job: &Job) -> bool {
+    job.parameterized_job.is_some() && !job.dispatched
+}
+
+pub(super) fn is_parent(job: &Job) -> bool {
+    job.periodic.is_some() || is_parameterized(job)
+}
 
 /// Reads the job in the route's first wildcard, and returns it with a page that lacks only the
 /// body. `tab` is the label of the selected tab. Needs only `read-job`.
 pub(crate) async fn frame(cx: &Context, tab: &'static str) -> Result<(Job, Page)> {
-    let (namespace, id) = cx.namespaced();
-    let job: Job = cx.api.get(&link::job_api(namespace, id, "")).await?;
-    let url = link::job(&job.namespace, &job.id);
-    let tabs = vec![Tab::new("Overview", &url), Tab::new("Logs", format!("{url}/logs"))];
-    let page = Page::new(Section::JOBS, &job.id).badges(status(&job.status)).tabs(tabs, tab);
+    let (job, _, page) = assessed_frame(cx, tab).await?;
     Ok((job, page))
+}
+
+/// Like [`frame`], and also returns the job's health.
+pub(super) async fn assessed_frame(
+    cx: &Context,
+    tab: &'static str,
+) -> Result<(Job, Assessed, Page)> {
+    let job: Job = cx.api.get(&api_path(cx, "")).await.map_err(|error| missing(cx, error))?;
+    let assessed = report::one(cx, &job.namespace, &job.id).await?.unwrap_or_else(|| Assessed {
+        job: JobReport::default(),
+        health: Health::of_status(&job.status, job.stop),
+        is_partial: true,
+    });
+    let subtitle = html! {
+        @if !assessed.job.description.is_empty() {
+            span { (format::truncate(assessed.job.description.lines().next().unwrap_or_default(), 120)) }
+        }
+        span { (report::kind(&job.kind, job.periodic.is_some(), is_parameterized(&job))) }
+        @if job.namespace != "default" { span { "Namespace " (format::truncate(&job.namespace, 60)) } }
+        @if job.parent_id.is_empty() {
+            span { "Version " (job.version) }
+            span { "Updated " (format::ago(job.submit_time, cx.now)) }
+        } @else {
+            span { "Launched " (format::ago(job.submit_time, cx.now)) }
+        }
+    };
+    let mut page = Page::new(Section::JOBS, &job.id)
+        .badges(assessed.health.badge())
+        .subtitle(subtitle)
+        .actions(actions(cx, &job, &assessed.job).await)
+        .tabs(tabs(cx, &job), tab);
+    if !job.parent_id.is_empty() {
+        page = page.crumb(&job.parent_id, link::job(&job.namespace, &job.parent_id));
+    }
+    Ok((job, assessed, page))
+}
+
+fn missing(cx: &Context, error: UiError) -> UiError {
+    if !error.is_not_found() {
+        return error;
+    }
+    let (namespace, id) = target(cx);
+    let (namespace, id) = (format::truncate(namespace, 80), format::truncate(id, 80));
+    UiError::not_found(format!("There is no job “{id}” in the namespace “{namespace}”."))
+        .hint("It may have been purged, or garbage-collected after it stopped.")
+}
+
+fn tabs(cx: &Context, job: &Job) -> Vec<Tab> {
+    let has_allocations = !is_parent(job);
+    let has_deployments = matches!(job.kind.as_str(), "service" | "system");
+    let all = [
+        ("Overview", "", true),
+        ("Dispatch", "/dispatch", is_parameterized(job)),
+        ("Allocations", "/allocations", has_allocations),
+        ("Logs", "/logs", true),
+        ("Deployments", "/deployments", has_deployments),
+        ("Versions", "/versions", job.parent_id.is_empty()),
+        ("Definition", "/definition", true),
+        ("Evaluations", "/evaluations", has_allocations),
+    ];
+    let shown = all.into_iter().filter(|(.., is_shown)| *is_shown);
+    shown.map(|(label, suffix, _)| Tab::new(label, url(cx, suffix))).collect()
+}
+
+async fn actions(cx: &Context, job: &Job, report: &JobReport) -> Markup {
+    let name = format::truncate(&job.id, 80);
+    let action =
+        |label: &str, suffix: &str, icon: Icon| Action::new(label, url(cx, suffix)).icon(icon);
+    let is_over = job.stop || (job.status == "dead" && job.kind.ends_with("batch"));
+    let mut first = None;
+    if job.stop {
+        let is_allowed = cx.api.may(Method::PUT, &api_path(cx, "/revert")).await;
+        first = Some(action("Start", "/start", Icon::PLAY).primary().allowed(is_allowed));
+    } else if job.periodic.is_some() && !is_parameterized(job) {
+        let is_allowed = cx.api.may(Method::PUT, &api_path(cx, "/periodic/force")).await;
+        first = Some(action("Run now", "/launch", Icon::PLAY).allowed(is_allowed));
+    } else if let Some(alloc) = report.sample_alloc_ids.first() {
+        let path = format!("/v1/client/allocation/{}/restart", link::escape(alloc));
+        let restart = action("Restart", "/restart", Icon::RESTART)
+            .confirm(format!("Restart “{name}”?"), restart_text(report.count("running")));
+        first = Some(restart.allowed(cx.api.may(Method::PUT, &path).await));
+    }
+    let last = if is_over {
+        let runs = if is_parent(job) { " Its finished runs are deleted too." } else { "" };
+        let text = format!(
+            "The job and all its versions are deleted, which cannot be undone.{runs} Volumes and \
+             variables are kept."
+        );
+        let path = link::with_query(&api_path(cx, ""), &[("purge", "true")]);
+        action("Purge", "/purge", Icon::TRASH)
+            .destructive(format!("Purge “{name}”?"), text)
+            .allowed(cx.api.may(Method::DELETE, &path).await)
+    } else {
+        action("Stop", "/stop", Icon::STOP)
+            .destructive(format!("Stop “{name}”?"), stop_text(job))
+            .allowed(cx.api.may(Method::DELETE, &api_path(cx, "")).await)
+    };
+    html! {
+        @if is_parameterized(job) && !job.stop { (link_button(Icon::PLAY, "Dispatch", &url(cx, "/dispatch"))) }
+        @if let Some(first) = first { (first) }
+        @if job.parent_id.is_empty() { (link_button(Icon::EDIT, "Edit", &url(cx, "/edit"))) }
+        (last)
+    }
+}
+
+fn restart_text(running: u64) -> String {
+    let same = "They keep their version, addresses and files.";
+    if running <= 1 {
+        return format!("Its running tasks stop and start again on the same node. {same}");
+    }
+    format!(
+        "The tasks of all {running} allocations restart at the same time, so the job is briefly \
+         unavailable. {same} The command “stead job restart” restarts one allocation at a time."
+    )
+}
+
+fn stop_text(job: &Job) -> String {
+    let effect = if is_parent(job) {
+        "No new runs start. Runs that have started continue."
+    } else {
+        "All its allocations stop. Volumes are kept."
+    };
+    format!(
+        "{effect} You can start the job again until it is garbage-collected, by default after 4 hours."
+    )
 }

@@ -1,0 +1,121 @@
+//! The actions on a whole job: stop, start, purge, restart, retry and launch.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+use stead_view::{Allocation, Job, JobVersions};
+
+use super::frame::{api_path, target};
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::format;
+use crate::response::Outcome;
+use crate::{api, link};
+
+/// Maximum number of allocations that one request restarts.
+const MAX_RESTARTS: usize = 256;
+const MAX_CONCURRENT_RESTARTS: usize = 32;
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the requested job's name in quotes.
+pub(super) fn quoted(cx: &Context) -> String {
+    format!("“{}”", format::truncate(target(cx).1, 80))
+}
+
+pub(super) async fn stop(cx: &Context) -> Result<Outcome> {
+    cx.api.delete(&api_path(cx, "")).await?;
+    Ok(Outcome::done(format!("Stopping {}.", quoted(cx))))
+}
+
+pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
+    let job: Job = cx.api.get(&api_path(cx, "")).await?;
+    if !job.stop && job.status != "dead" {
+        let error = UiError::invalid(format!("{} has been started again.", quoted(cx)));
+        return Err(error.hint("Stop it before you purge it."));
+    }
+    cx.api.delete(&link::with_query(&api_path(cx, ""), &[("purge", "true")])).await?;
+    let next = match job.parent_id.as_str() {
+        "" => "/ui/jobs".to_owned(),
+        parent => link::job(&job.namespace, parent),
+    };
+    Ok(Outcome::done(format!("Purged {}.", quoted(cx))).then_go(next))
+}
+
+/// Submits the newest version that was not stopped, as `job start` does.
+pub(super) async fn start(cx: &Context) -> Result<Outcome> {
+    let history: JobVersions = cx.api.get(&api_path(cx, "/versions")).await?;
+    let versions: Vec<Job> = api::decode(Value::Array(history.versions))?;
+    let Some(current) = versions.first().filter(|current| current.stop) else {
+        return Err(UiError::invalid(format!("{} is not stopped.", quoted(cx))));
+    };
+    let last = versions.iter().find(|version| !version.stop).ok_or_else(|| {
+        UiError::invalid("The job has no running version left in its history.")
+            .hint("Edit the job and run it.")
+    })?;
+    let body = json!({ "JobVersion": last.version, "EnforcePriorVersion": current.version });
+    cx.api.put::<Value>(&api_path(cx, "/revert"), &body).await?;
+    Ok(Outcome::done(format!("Starting {}.", quoted(cx))))
+}
+
+/// Restarts the running tasks of all allocations in place, without waiting between them.
+pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
+    let path = link::with_query(&api_path(cx, "/allocations"), &[("task_states", "false")]);
+    let mut allocs: Vec<Allocation> = cx.api.get(&path).await?;
+    allocs.retain(|alloc| alloc.is_active() && alloc.is_running());
+    let total = allocs.len();
+    if total == 0 {
+        return Err(UiError::invalid(format!("{} has no running allocation.", quoted(cx))));
+    }
+    if total > MAX_RESTARTS {
+        let text = format!("The job has {total} allocations, and the limit is {MAX_RESTARTS}.");
+        return Err(
+            UiError::invalid(text).hint("Restart them in batches with “stead job restart”.")
+        );
+    }
+    let mut requests = Vec::new();
+    for alloc in &allocs {
+        requests.push(Box::pin(restart_one(cx, &alloc.id)));
+    }
+    let results = futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_RESTARTS);
+    let results: Vec<Result<Value>> = results.collect().await;
+    let restarted = results.iter().filter(|result| result.is_ok()).count();
+    match results.into_iter().find_map(Result::err) {
+        None => Ok(Outcome::done(format!("Restarting {}.", format::count(total, "allocation")))),
+        Some(error) if restarted == 0 => Err(error),
+        Some(error) => {
+            Err(error.hint(format!("{restarted} of {total} allocations were restarted.")))
+        }
+    }
+}
+
+async fn restart_one(cx: &Context, id: &str) -> Result<Value> {
+    let (path, body) = (format!("/v1/client/allocation/{}/restart", link::escape(id)), json!({}));
+    let response = tokio::time::timeout(RESTART_TIMEOUT, cx.api.put(&path, &body)).await;
+    response.unwrap_or_else(|_| {
+        let id = format::short_id(id);
+        Err(UiError::internal(format!("The node of allocation {id} did not respond.")))
+    })
+}
+
+/// Replaces the failed allocations now.
+pub(super) async fn retry(cx: &Context) -> Result<Outcome> {
+    let specification: Value = cx.api.get(&api_path(cx, "")).await?;
+    let job: Job = api::decode(specification.clone())?;
+    if job.kind.ends_with("batch") {
+        let body = json!({ "JobID": job.id, "EvalOptions": { "ForceReschedule": true } });
+        cx.api.put::<Value>(&api_path(cx, "/evaluate"), &body).await?;
+    } else {
+        // Only a registration also replaces a failed deployment. It creates no version.
+        let index = job.job_modify_index;
+        let body = json!({ "Job": specification, "EnforceIndex": true, "JobModifyIndex": index });
+        cx.api.put::<Value>(&api_path(cx, ""), &body).await?;
+    }
+    Ok(Outcome::done(format!("Trying {} again.", quoted(cx))))
+}
+
+/// Starts a run of a periodic job outside its schedule.
+pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
+    cx.api.put::<Value>(&api_path(cx, "/periodic/force"), &Value::Null).await?;
+    Ok(Outcome::done(format!("Started a run of {}.", quoted(cx))))
+}

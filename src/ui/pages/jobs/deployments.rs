@@ -1,0 +1,230 @@
+//! Deployments: their progress, their history and their controls.
+
+use std::cmp::Reverse;
+
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::response::Response;
+use maud::{Markup, html};
+use serde_json::{Value, json};
+use stead_model::deployment::DeploymentState;
+use stead_view::Deployment;
+
+use super::frame::{api_path, frame};
+use super::health::{can_promote, failure_text, is_active};
+use super::problem::Remedy;
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{self, Action, Icon, Page, Tone, badge, empty, format, paginate, table};
+use crate::link;
+use crate::response::{self, Outcome};
+
+const MAX_GROUPS: usize = 30;
+
+pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let (job, page) = frame(cx, "Deployments").await?;
+    let mut all: Vec<Deployment> = cx.api.get(&api_path(cx, "/deployments")).await?;
+    all.retain(|deployment| deployment.job_create_index == job.create_index);
+    all.sort_by_key(|deployment| Reverse(deployment.create_index));
+    let Some((latest, earlier)) = all.split_first() else {
+        let body = html! {
+            p { "A deployment rolls out a new version step by step. Finished ones are garbage-collected." }
+        };
+        return Ok(page.body(empty(Icon::CLOCK, "No deployments", &body)));
+    };
+    let (shown, pager) = paginate(cx, earlier);
+    let head = html! {
+        th { "Version" } th { "Status" } th.optional { "Healthy" } th { "Started" } th.optional { "Duration" }
+    };
+    let rows = html! { @for deployment in shown { (row(cx, deployment)) } };
+    let latest = card(cx, latest).await;
+    Ok(page.body(html! {
+        (latest)
+        @if !earlier.is_empty() {
+            (html::card("Earlier deployments", &table("Earlier deployments", &head, &rows)))
+            (pager)
+        }
+    }))
+}
+
+fn row(cx: &Context, deployment: &Deployment) -> Markup {
+    let sum = |count: fn(&DeploymentState) -> i64| {
+        deployment.task_groups.values().map(count).fold(0, i64::saturating_add)
+    };
+    html! {
+        tr id={ "deployment-" (deployment.id) } {
+            td.nowrap { strong { "Version " (deployment.job_version) } small.mono { (format::short_id(&deployment.id)) } }
+            td {
+                (status(deployment))
+                @if deployment.status != "successful" { small { (outcome(deployment)) } }
+            }
+            td.optional { (sum(|it| it.healthy_allocs)) " of " (sum(|it| it.desired_total)) }
+            td.muted { (format::ago(deployment.create_time, cx.now)) }
+            td.optional.muted { (format::duration(deployment.modify_time - deployment.create_time)) }
+        }
+    }
+}
+
+fn awaits_operator(deployment: &Deployment) -> bool {
+    let mut groups = deployment.task_groups.values();
+    can_promote(deployment) && groups.any(|group| group.desired_canaries > 0 && !group.auto_promote)
+}
+
+fn status(deployment: &Deployment) -> Markup {
+    match deployment.status.as_str() {
+        "running" if awaits_operator(deployment) => badge(Tone::Warning, "Needs promotion"),
+        "running" => badge(Tone::Info, "In progress"),
+        other => html::status(other),
+    }
+}
+
+/// Returns what happened to the deployment, or what happens next.
+fn outcome(deployment: &Deployment) -> String {
+    let groups = || deployment.task_groups.values();
+    let description = &deployment.status_description;
+    let text = match deployment.status.as_str() {
+        "successful" => "All allocations became healthy.",
+        "paused" => "No further allocations are updated until you resume it.",
+        "failed" => {
+            return match description.split_once(" - rolling back to job version ") {
+                Some((_, version)) => {
+                    format!("{} It was rolled back to version {version}.", failure_text(deployment))
+                }
+                None => failure_text(deployment),
+            };
+        }
+        "running" if awaits_operator(deployment) => {
+            "The canaries are healthy. Promote them to update the other allocations."
+        }
+        "running" if groups().any(|group| group.desired_canaries > 0 && !group.promoted) => {
+            "Waiting for the canaries to become healthy. The previous version keeps running."
+        }
+        "running" if groups().any(|group| group.auto_revert) => {
+            "Waiting for the allocations to become healthy. A failure rolls the job back."
+        }
+        "running" => "Waiting for the allocations to become healthy.",
+        _ => return format!("{description}."),
+    };
+    text.to_owned()
+}
+
+/// Returns a deployment's progress by group, and its controls while it is active.
+pub(super) async fn card(cx: &Context, deployment: &Deployment) -> Markup {
+    let controls =
+        if is_active(deployment) { controls(cx, deployment).await } else { Markup::default() };
+    let versions = format!("{}/versions", link::job(&deployment.namespace, &deployment.job_id));
+    html! {
+        section.card.deployment id={ "deployment-" (deployment.id) } {
+            header {
+                .inline { h2 { "Deployment of version " (deployment.job_version) } (status(deployment)) }
+                .buttons { (controls) }
+            }
+            p.muted {
+                (outcome(deployment)) " Started " (format::ago(deployment.create_time, cx.now)) ". "
+                a href=(versions) { "See what changed" }
+            }
+            ul.rows {
+                @for (name, group) in deployment.task_groups.iter().take(MAX_GROUPS) {
+                    (progress(cx, deployment, name, group))
+                }
+            }
+        }
+    }
+}
+
+fn progress(cx: &Context, deployment: &Deployment, name: &str, group: &DeploymentState) -> Markup {
+    let total = group.desired_total.max(group.placed_allocs).max(1);
+    let (healthy, unhealthy) = (group.healthy_allocs, group.unhealthy_allocs);
+    let undecided = (group.placed_allocs - healthy - unhealthy).max(0);
+    let waiting = if is_active(deployment) { "info" } else { "neutral" };
+    let parts = [
+        ("good", 0, healthy),
+        ("bad", healthy, unhealthy),
+        (waiting, healthy + unhealthy, undecided),
+    ];
+    let deadline = group.require_progress_by.0;
+    let has_deadline = deployment.status == "running"
+        && deadline > cx.now
+        && healthy < group.desired_total
+        && !can_promote(deployment);
+    html! {
+        li.deployment-group {
+            strong.truncate { (format::truncate(name, 80)) }
+            svg.deployment-bar viewBox={ "0 0 " (total) " 1" } preserveAspectRatio="none" aria-hidden="true" {
+                @for (class, start, length) in parts { rect class=(class) x=(start) width=(length) height="1" {} }
+            }
+            .deployment-counts {
+                span { strong { (healthy) " of " (group.desired_total) } " healthy" }
+                span { (group.placed_allocs) " placed" }
+                @if unhealthy > 0 { span.bad.toned { (unhealthy) " unhealthy" } }
+                @if group.desired_canaries > 0 {
+                    span {
+                        (group.placed_canaries.len()) " of " (group.desired_canaries)
+                        @if group.desired_canaries == 1 { " canary" } @else { " canaries" }
+                        @if group.promoted { ", promoted" }
+                    }
+                }
+                @if has_deadline { span { "Deadline " (format::ago(deadline, cx.now)) } }
+            }
+        }
+    }
+}
+
+async fn controls(cx: &Context, deployment: &Deployment) -> Markup {
+    let (id, name) = (link::escape(&deployment.id), format::truncate(&deployment.job_id, 80));
+    let action = |label: &str, verb: &str| {
+        Action::new(label, format!("/ui/deployments/{id}/{verb}")).small()
+    };
+    let may_pause = cx.api.may(Method::PUT, &format!("/v1/deployment/pause/{id}")).await;
+    let may_fail = cx.api.may(Method::PUT, &format!("/v1/deployment/fail/{id}")).await;
+    let consequence = if deployment.task_groups.values().any(|group| group.auto_revert) {
+        "The rollout stops, and the job returns to its last stable version if it has one."
+    } else {
+        "The rollout stops, and canaries are removed. Allocations that were already updated stay \
+         on the new version until you revert the job."
+    };
+    let title = format!("Fail the deployment of “{name}”?");
+    let first = match deployment.status.as_str() {
+        "paused" => Remedy::resume(deployment).button(cx).await,
+        _ if can_promote(deployment) => Remedy::promote(deployment).button(cx).await,
+        _ => Markup::default(),
+    };
+    html! {
+        (first)
+        @if deployment.status != "paused" { (action("Pause", "pause").allowed(may_pause)) }
+        (action("Fail", "fail").destructive(title, consequence).allowed(may_fail))
+    }
+}
+
+async fn control(cx: &Context, verb: &str, body: Value, message: &str) -> Result<Outcome> {
+    let path = format!("/v1/deployment/{verb}/{}", link::escape(cx.param(0)));
+    let result: Value = cx.api.put(&path, &body).await?;
+    Ok(Outcome::done(match result["RevertedJobVersion"].as_u64() {
+        Some(version) => format!("{message} Returning to version {version}."),
+        None => message.to_owned(),
+    }))
+}
+
+pub(super) async fn promote(cx: &Context) -> Result<Outcome> {
+    control(cx, "promote", json!({ "All": true }), "Promoted the canaries.").await
+}
+
+pub(super) async fn fail(cx: &Context) -> Result<Outcome> {
+    control(cx, "fail", json!({}), "Marked the deployment as failed.").await
+}
+
+pub(super) async fn pause(cx: &Context) -> Result<Outcome> {
+    control(cx, "pause", json!({ "Pause": true }), "Paused the deployment.").await
+}
+
+pub(super) async fn resume(cx: &Context) -> Result<Outcome> {
+    control(cx, "pause", json!({ "Pause": false }), "Resumed the deployment.").await
+}
+
+/// Redirects `deployments/<id>` to the deployments of its job.
+pub(super) async fn locate(cx: Context, _: Parts) -> Result<Response> {
+    let path = format!("/v1/deployment/{}", link::escape(cx.param(0)));
+    let Deployment { id, namespace, job_id, .. } = cx.api.get(&path).await?;
+    let url = link::job(&namespace, &job_id);
+    Ok(response::redirect(&format!("{url}/deployments#deployment-{}", link::escape(&id))))
+}

@@ -1,0 +1,105 @@
+//! Evaluations: each time that the scheduler compared a job with what runs, and the result.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+use stead_view::Evaluation;
+
+use super::frame::{api_path, frame};
+use super::placement::{self, prose};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{Icon, Page, Section, Tone, badge, empty, format, paginate, status, table};
+use crate::link;
+
+/// The newest evaluations of all jobs.
+const RECENT: &str = "/v1/evaluations?namespace=*&reverse=true&per_page=200";
+const MAX_GROUPS: usize = 5;
+
+/// The tab "Evaluations".
+pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let (job, page) = frame(cx, "Evaluations").await?;
+    let mut evals: Vec<Evaluation> = cx.api.get(&api_path(cx, "/evaluations")).await?;
+    evals.retain(|eval| eval.modify_index >= job.create_index);
+    Ok(page.body(list(cx, evals, false)))
+}
+
+/// The evaluations of all jobs. As in Nomad, the query field `currentEval` selects one.
+pub(super) async fn recent(cx: &Context) -> Result<Page> {
+    let evals = match cx.query.get("currentEval") {
+        "" => cx.api.get(RECENT).await?,
+        id => vec![cx.api.get(&format!("/v1/evaluation/{}", link::escape(id))).await?],
+    };
+    let subtitle = html! { "The scheduler evaluates a job whenever the job or its nodes change." };
+    Ok(Page::new(Section::JOBS, "Evaluations").subtitle(subtitle).body(list(cx, evals, true)))
+}
+
+fn list(cx: &Context, mut evals: Vec<Evaluation>, with_job: bool) -> Markup {
+    if evals.is_empty() {
+        let body = html! { p { "The scheduler has had nothing to decide lately." } };
+        return empty(Icon::CLOCK, "No recent evaluations", &body);
+    }
+    evals.sort_by_key(|eval| Reverse((eval.create_index, eval.create_time)));
+    let (shown, pager) = paginate(cx, &evals);
+    let head = html! {
+        @if with_job { th { "Job" } }
+        th { "Trigger" } th { "Result" } th.optional { "Time" }
+    };
+    let rows = html! {
+        @for eval in shown {
+            tr id={ "evaluation-" (eval.id) } {
+                @if with_job {
+                    td.job-name {
+                        a.row-link href={ (link::job(&eval.namespace, &eval.job_id)) "/evaluations" } { (format::truncate(&eval.job_id, 80)) }
+                    }
+                }
+                td { (trigger(&eval.triggered_by)) small.mono { (format::short_id(&eval.id)) } }
+                td.evaluation-result { (result(cx, eval)) }
+                td.optional.muted { (format::ago(eval.create_time, cx.now)) }
+            }
+        }
+    };
+    html! { (table("Evaluations", &head, &rows)) (pager) }
+}
+
+fn trigger(name: &str) -> &str {
+    match name {
+        "job-register" => "Job submitted",
+        "job-deregister" => "Job stopped",
+        "job-scaling" => "Group scaled",
+        "periodic-job" => "Periodic launch",
+        "node-drain" => "Node drained",
+        "node-update" => "Node changed",
+        "alloc-stop" => "Allocation stopped",
+        "alloc-failure" => "Allocation failed",
+        "alloc-reschedule" => "Allocation rescheduled",
+        "deployment-watcher" | "rolling-update" => "Deployment progressed",
+        "queued-allocs" => "Allocations not placed",
+        "preemption" => "Allocation preempted",
+        "max-disconnect-timeout" => "Node stayed disconnected",
+        "reconnect" => "Node reconnected",
+        "failed-follow-up" | "max-plan-attempts" => "Retry",
+        other => other,
+    }
+}
+
+fn result(cx: &Context, eval: &Evaluation) -> Markup {
+    let due = format::nanos(&eval.wait_until);
+    html! {
+        @match eval.status.as_str() {
+            "blocked" => { (badge(Tone::Warning, "Waiting for capacity")) }
+            "complete" if !eval.failed_tg_allocs.is_empty() => { (badge(Tone::Warning, "Not placed")) }
+            other => { (status(other)) }
+        }
+        @if eval.status == "pending" && due > cx.now { small { "Due " (format::ago(due, cx.now)) } }
+        @if matches!(eval.status.as_str(), "failed" | "canceled") && !eval.status_description.is_empty() {
+            small { (format::capitalize(&format::truncate(&eval.status_description, 300))) }
+        }
+        @for (group, metric) in eval.failed_tg_allocs.iter().take(MAX_GROUPS) {
+            small {
+                (placement::title(group, metric)) ". "
+                @for reason in placement::reasons(metric) { (prose(&reason.cause)) " " }
+            }
+        }
+    }
+}

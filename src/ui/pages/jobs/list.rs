@@ -1,0 +1,152 @@
+//! The job list, with search and filters.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use maud::{Markup, html};
+
+use super::report::{self, Assessed};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{
+    Icon, Page, Section, Tone, empty, format, paginate, search_box, segments, table,
+};
+
+const TYPES: [&str; 6] =
+    ["Service", "System", "Batch", "System batch", "Periodic", "Parameterized"];
+/// Maximum number of namespaces in the filter.
+const MAX_NAMESPACES: usize = 200;
+
+pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let jobs = report::all(cx).await?;
+    let page = Page::new(Section::JOBS, "Jobs").actions(run_button());
+    if jobs.is_empty() {
+        let body = html! {
+            p { "A job describes the containers or commands to run. Nomad's job files work unchanged." }
+            .buttons { (run_button()) }
+        };
+        return Ok(page.body(empty(Icon::JOBS, "No jobs yet", &body)));
+    }
+    let words: Vec<String> = cx.query.get("q").split_whitespace().map(str::to_lowercase).collect();
+    let (kind, namespace) = (cx.query.get("type"), cx.query.get("namespace"));
+    let mut found: Vec<&Assessed> = (jobs.iter())
+        .filter(|one| kind.is_empty() || kind_of(one).eq_ignore_ascii_case(kind))
+        .filter(|one| matches!(namespace, "" | "*") || one.job.namespace == namespace)
+        .filter(|one| matches(one, &words))
+        .collect();
+    let toolbar = toolbar(cx, &jobs, &found);
+    let health = cx.query.get("health");
+    found.retain(|one| health.is_empty() || category(one) == health);
+    found.sort_by_key(|one| Reverse(urgency(one)));
+    let (shown, pager) = paginate(cx, &found);
+    let head = html! {
+        th { "Job" } th { "Health" } th.optional { "Type" } th.optional { "Allocations" } th.optional { "Updated" }
+    };
+    let rows = html! { @for one in shown { (row(cx, one)) } };
+    Ok(page.body(html! {
+        (toolbar)
+        @if found.is_empty() {
+            (empty(Icon::SEARCH, "No job matches", &html! {
+                p { "The search covers names, images and host names." }
+                .buttons { a.button href="/ui/jobs" { "Clear the filters" } }
+            }))
+        } @else {
+            (table("Jobs", &head, &rows))
+            (pager)
+        }
+    }))
+}
+
+pub(crate) fn run_button() -> Markup {
+    html! { a.button.primary href="/ui/jobs/run" { (Icon::PLUS) "Run a job" } }
+}
+
+fn kind_of(one: &Assessed) -> &'static str {
+    report::kind(&one.job.kind, one.job.periodic.is_some(), one.job.parameterized)
+}
+
+/// Returns the value of the filter `health` that selects the job.
+fn category(one: &Assessed) -> &'static str {
+    match one.health.tone {
+        Tone::Bad | Tone::Warning => "problems",
+        Tone::Good | Tone::Info => "active",
+        Tone::Neutral => "inactive",
+    }
+}
+
+/// Active jobs rank the same, so that a row keeps its place during a deployment.
+fn urgency(one: &Assessed) -> Tone {
+    if one.health.tone == Tone::Info { Tone::Good } else { one.health.tone }
+}
+
+/// Whether each of the lowercase words occurs in the job's name, image or router tags.
+fn matches(one: &Assessed, words: &[String]) -> bool {
+    if words.is_empty() {
+        return true;
+    }
+    let job = &one.job;
+    let hosts = super::links::links(job).into_iter().map(|link| link.url).collect::<Vec<_>>();
+    let text =
+        [&job.id, &job.image, &job.description, &hosts.join(" ")].map(|it| it.to_lowercase());
+    words.iter().all(|word| text.iter().any(|text| text.contains(word)))
+}
+
+fn toolbar(cx: &Context, all: &[Assessed], found: &[&Assessed]) -> Markup {
+    let categories =
+        [("", "All"), ("problems", "Problems"), ("active", "Active"), ("inactive", "Inactive")];
+    let labels = categories.map(|(value, label)| {
+        let count = found.iter().filter(|one| value.is_empty() || category(one) == value).count();
+        (value, format!("{label} {count}"))
+    });
+    let options: Vec<(&str, &str)> = labels.iter().map(|(value, text)| (*value, &**text)).collect();
+    let namespaces: BTreeSet<&str> = all.iter().map(|one| one.job.namespace.as_str()).collect();
+    let (kind, namespace) = (cx.query.get("type"), cx.query.get("namespace"));
+    html! {
+        form.toolbar data-filter role="search" {
+            (search_box(cx, "Search jobs"))
+            (segments(cx, "health", &options))
+            select.end name="type" aria-label="Type" {
+                option value="" { "All types" }
+                @for label in TYPES {
+                    option value=(label.to_lowercase()) selected[label.eq_ignore_ascii_case(kind)] { (label) }
+                }
+            }
+            @if namespaces.len() > 1 {
+                select name="namespace" aria-label="Namespace" {
+                    option value="" { "All namespaces" }
+                    @for name in namespaces.iter().take(MAX_NAMESPACES) {
+                        option value=(name) selected[*name == namespace] { (format::truncate(name, 30)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn row(cx: &Context, one: &Assessed) -> Markup {
+    let job = &one.job;
+    let cause = one.health.problems.first().and_then(|problem| problem.text.split(". ").next());
+    html! {
+        tr id=(one.element_id("job")) {
+            td.job-name {
+                (one.name("row-link"))
+                @if !job.image.is_empty() { small.mono.truncate { (format::truncate(&job.image, 100)) } }
+            }
+            td.job-health {
+                (one.health.badge())
+                @if let Some(cause) = cause {
+                    small.optional.truncate { (format::truncate(cause.trim_end_matches('.'), 100).replace('`', "")) }
+                }
+            }
+            td.optional.muted { (kind_of(one)) }
+            td.optional.nowrap {
+                @match super::schedule::next_launch(job, cx.now) {
+                    next if next > 0 && job.active_runs == 0 => { span.muted { "Next run " (format::ago(next, cx.now)) } }
+                    _ if one.progress().is_empty() => { (format::none()) }
+                    _ => { (one.progress()) }
+                }
+            }
+            td.optional.muted { (format::ago(job.submit_time, cx.now)) }
+        }
+    }
+}

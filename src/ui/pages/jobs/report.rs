@@ -1,0 +1,130 @@
+//! Reads the health reports of jobs, and describes their common parts.
+
+use maud::{Markup, html};
+use stead_model::policy::PeriodicConfig;
+use stead_view::{JobReport, JobStub};
+
+use super::health::{self, Health};
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::format;
+use crate::html::layout::digest;
+use crate::link;
+
+const PATH: &str = "/v1/jobs/health";
+
+/// A job with its verdict.
+#[derive(Debug)]
+pub(crate) struct Assessed {
+    pub(crate) job: JobReport,
+    pub(crate) health: Health,
+    /// Whether only the job's status is known, because the token may not read the job.
+    pub(crate) is_partial: bool,
+}
+
+impl Assessed {
+    pub(crate) fn new(job: JobReport, now: i64) -> Self {
+        Self { health: health::assess(&job, now), job, is_partial: false }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        link::job(&self.job.namespace, &self.job.id)
+    }
+
+    /// Returns an ID for the element that shows the job.
+    pub(crate) fn element_id(&self, prefix: &str) -> String {
+        format!("{prefix}-{}", digest(&self.url()))
+    }
+
+    /// Returns the job's name, and its namespace unless that is the default.
+    pub(crate) fn name(&self, class: &str) -> Markup {
+        html! {
+            a class=(class) href=(self.url()) { (format::truncate(&self.job.id, 80)) }
+            @if self.job.namespace != "default" { " " span.tag { (format::truncate(&self.job.namespace, 40)) } }
+        }
+    }
+
+    /// Returns how many allocations run, as in `2 of 3 running`.
+    pub(crate) fn progress(&self) -> String {
+        let (job, running) = (&self.job, self.job.count("running"));
+        let expected = health::expected(job);
+        if job.is_parent() {
+            return if job.active_runs > 0 {
+                format::count(job.active_runs, "run")
+            } else {
+                String::new()
+            };
+        }
+        match job.count("complete") {
+            _ if job.stop || self.is_partial => String::new(),
+            complete if job.is_batch() && running == 0 => format!("{complete} of {expected} done"),
+            _ if running >= expected => format!("{running} running"),
+            _ => format!("{running} of {expected} running"),
+        }
+    }
+}
+
+/// Returns the type of a job as users know it.
+pub(crate) fn kind(kind: &str, is_periodic: bool, is_parameterized: bool) -> &'static str {
+    match kind {
+        _ if is_parameterized => "Parameterized",
+        _ if is_periodic => "Periodic",
+        "batch" => "Batch",
+        "system" => "System",
+        "sysbatch" => "System batch",
+        _ => "Service",
+    }
+}
+
+async fn read(cx: &Context, fields: &[(&str, &str)]) -> Result<Option<Vec<Assessed>>> {
+    let reports: Option<Vec<JobReport>> = cx.api.optional(&link::with_query(PATH, fields)).await?;
+    Ok(reports.map(|jobs| jobs.into_iter().map(|job| Assessed::new(job, cx.now)).collect()))
+}
+
+/// Reads the jobs of all namespaces, without periodic and dispatched runs, sorted by name.
+pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
+    let mut jobs = match read(cx, &[("namespace", "*")]).await? {
+        Some(jobs) => jobs,
+        None => {
+            let stubs: Vec<JobStub> = cx.api.get("/v1/jobs?namespace=*").await?;
+            stubs.into_iter().filter(|stub| stub.parent_id.is_empty()).map(from_stub).collect()
+        }
+    };
+    jobs.sort_by_cached_key(|one| (one.job.id.to_lowercase(), one.job.namespace.clone()));
+    Ok(jobs)
+}
+
+/// Reads one job. Returns `None` if the servers are too old to report on it.
+pub(super) async fn one(cx: &Context, namespace: &str, id: &str) -> Result<Option<Assessed>> {
+    let id = short_name(id);
+    Ok(read(cx, &[("namespace", namespace), ("id", &id)]).await?.and_then(|mut jobs| jobs.pop()))
+}
+
+/// Reads the runs of a periodic or parameterized job, newest first.
+pub(super) async fn runs(cx: &Context, namespace: &str, parent: &str) -> Result<Vec<Assessed>> {
+    let parent = short_name(parent);
+    let mut runs =
+        read(cx, &[("namespace", namespace), ("parent", &parent)]).await?.unwrap_or_default();
+    runs.sort_by_key(|run| std::cmp::Reverse(run.job.create_index));
+    Ok(runs)
+}
+
+fn short_name(id: &str) -> String {
+    stead_model::job_alias::alias(id.as_bytes()).unwrap_or_else(|| id.to_owned())
+}
+
+fn from_stub(stub: JobStub) -> Assessed {
+    let health = Health::of_status(&stub.status, stub.stop);
+    let job = JobReport {
+        id: stub.id,
+        namespace: stub.job_summary.namespace,
+        kind: stub.kind,
+        status: stub.status,
+        stop: stub.stop,
+        submit_time: stub.submit_time,
+        periodic: stub.periodic.then(PeriodicConfig::default),
+        parameterized: stub.parameterized_job,
+        ..JobReport::default()
+    };
+    Assessed { job, health, is_partial: true }
+}

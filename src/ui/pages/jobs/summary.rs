@@ -1,0 +1,205 @@
+//! The first tab of a job's page, and the tab with all its allocations.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use stead_view::{Allocation, Job};
+
+use super::frame::{self, api_path, assessed_frame, frame};
+use super::report::Assessed;
+use super::{deployments, groups, health, links, problem, runs};
+use crate::context::Context;
+use crate::error::Result;
+use crate::graph::{self, Subject};
+use crate::html::{Icon, Page, card, card_with, empty, external_link, facts, format, segments};
+use crate::link;
+use crate::pages::allocations::addresses::Addresses;
+use crate::pages::allocations::{self, Within};
+
+const MAX_PROBLEMS: usize = 6;
+/// Maximum number of allocations on the first tab.
+const MAX_ALLOCATIONS: usize = 8;
+const MAX_ADDRESSES: usize = 8;
+const MAX_META: usize = 12;
+/// Interval at which a countdown or a deadline is rendered again.
+const COUNTDOWN_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) async fn page(cx: &Context) -> Result<Page> {
+    let (job, assessed, mut page) = assessed_frame(cx, "Overview").await?;
+    if !assessed.health.problems.is_empty() || assessed.job.deployment.is_some() {
+        page = page.refresh(COUNTDOWN_INTERVAL);
+    }
+    let problems = problems(cx, &assessed).await;
+    if frame::is_parent(&job) {
+        let (figures, history, nodes) = runs::parts(cx, &job, &assessed.job).await?;
+        let usage = usage(cx, &job, &nodes.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        let tasks = groups::card(cx, &job, &[]).await;
+        return Ok(page.body(html! {
+            (problems)
+            (figures)
+            .split { .stack { (history) (tasks) } .stack { (addresses(cx, &assessed, &[]).await) (details(&job)) } }
+            (usage)
+        }));
+    }
+    let path = link::with_query(&api_path(cx, "/allocations"), &[("resources", "true")]);
+    let allocs: Vec<Allocation> = cx.api.get(&path).await?;
+    let deployment = match assessed.job.deployment.as_ref().filter(|it| health::is_active(it)) {
+        Some(deployment) => deployments::card(cx, deployment).await,
+        None => Markup::default(),
+    };
+    let nodes: Vec<&str> = allocs.iter().map(|alloc| alloc.node_id.as_str()).collect();
+    let (groups, addresses) =
+        (groups::card(cx, &job, &allocs).await, addresses(cx, &assessed, &allocs).await);
+    let usage = usage(cx, &job, &nodes).await;
+    Ok(page.body(html! {
+        (problems)
+        (deployment)
+        .split {
+            .stack { (groups) (recent_allocations(cx, &allocs)) }
+            .stack { (addresses) (details(&job)) }
+        }
+        (usage)
+    }))
+}
+
+async fn usage(cx: &Context, job: &Job, nodes: &[&str]) -> Markup {
+    // A run's usage is recorded under its parent.
+    if nodes.is_empty() || !job.parent_id.is_empty() {
+        return Markup::default();
+    }
+    graph::usage(cx, Subject::Job { namespace: &job.namespace, id: &job.id, nodes }).await
+}
+
+async fn problems(cx: &Context, assessed: &Assessed) -> Markup {
+    let mut rows = Vec::new();
+    for (position, problem) in assessed.health.problems.iter().take(MAX_PROBLEMS).enumerate() {
+        // The deployment's card says the same, and has the buttons.
+        if !matches!(problem.label, "Needs promotion" | "Paused") {
+            let subject = if assessed.job.parent_id.is_empty() { "This job" } else { "This run" };
+            rows.push(problem::row(
+                cx,
+                format!("problem-{position}"),
+                html! { (subject) },
+                problem,
+            ));
+        }
+    }
+    let rows = futures::future::join_all(rows).await;
+    html! {
+        @if !rows.is_empty() {
+            section #problems.card.job-problems.(assessed.health.tone.class()) {
+                ul.rows { @for row in &rows { (row) } }
+                h2.visually-hidden { "Problems" }
+            }
+        }
+    }
+}
+
+fn recent_allocations(cx: &Context, allocs: &[Allocation]) -> Markup {
+    let mut shown: Vec<&Allocation> =
+        allocs.iter().filter(|alloc| groups::is_current(alloc)).collect();
+    if shown.is_empty() {
+        shown = allocs.iter().collect();
+    }
+    shown.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    shown.truncate(MAX_ALLOCATIONS);
+    let all = html! {
+        @if allocs.len() > shown.len() { a href=(frame::url(cx, "/allocations")) { "View all " (allocs.len()) } }
+    };
+    html! {
+        @if !shown.is_empty() { (card_with("Allocations", &all, &allocations::table(cx, &shown, Within::Job))) }
+    }
+}
+
+async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> Markup {
+    let mut active: Vec<&Allocation> = allocs.iter().filter(|alloc| alloc.is_active()).collect();
+    active.sort_by_key(|alloc| (&alloc.name, alloc.create_index));
+    let nodes = Addresses::load(cx, &active).await;
+    let mut ports = Vec::new();
+    for alloc in &active {
+        ports.extend(nodes.of(alloc));
+    }
+    let links = links::links(&assessed.job);
+    if ports.is_empty() && links.is_empty() {
+        return Markup::default();
+    }
+    let body = html! {
+        ul.rows {
+            @if !links.is_empty() {
+                li.job-links { @for link in &links { div { (external_link(&link.url, &format::truncate(&link.label, 80))) } } }
+            }
+            @for port in ports.iter().take(MAX_ADDRESSES) { li { (port.details()) } }
+            @if ports.len() > MAX_ADDRESSES {
+                li.muted { "The allocations list " (format::count(ports.len() - MAX_ADDRESSES, "more port")) "." }
+            }
+        }
+    };
+    card("Addresses", &body)
+}
+
+fn details(job: &Job) -> Markup {
+    let text = |text: &str| html! { (format::truncate(text, 200)) };
+    let datacenters = job.datacenters.join(", ");
+    let tag = job.version_tag.as_ref().map(|tag| format::truncate(&tag.name, 60));
+    let parent = html! {
+        @if !job.parent_id.is_empty() { a href=(link::job(&job.namespace, &job.parent_id)) { (text(&job.parent_id)) } }
+    };
+    let version = html! {
+        (job.version)
+        @if job.stable { " " span.tag { "Stable" } }
+        @if let Some(tag) = tag { " " span.tag { (tag) } }
+    };
+    let general = facts(&[
+        ("Run of", parent),
+        ("Name", if job.name == job.id { Markup::default() } else { text(&job.name) }),
+        ("Version", version),
+        ("Submitted", format::time(job.submit_time)),
+        ("Namespace", text(&job.namespace)),
+        ("Datacenters", text(if datacenters == "*" { "Any" } else { &datacenters })),
+        ("Node pool", text(&job.node_pool)),
+        ("Priority", html! { (job.priority) }),
+    ]);
+    let keys: Vec<String> =
+        job.meta.keys().take(MAX_META).map(|key| format::truncate(key, 60)).collect();
+    let meta: Vec<(&str, Markup)> =
+        keys.iter().map(String::as_str).zip(job.meta.values().map(|value| text(value))).collect();
+    html! {
+        (card("Details", &general))
+        @if !meta.is_empty() { (card("Metadata", &facts(&meta))) }
+    }
+}
+
+/// The tab "Allocations".
+pub(super) async fn allocations(cx: &Context) -> Result<Page> {
+    let (job, page) = frame(cx, "Allocations").await?;
+    let mut allocs: Vec<Allocation> = cx.api.get(&api_path(cx, "/allocations")).await?;
+    if allocs.is_empty() {
+        let body = html! { p { "An allocation is one instance of a group on a node. The job has none now." } };
+        return Ok(page.body(empty(Icon::JOBS, "No allocations", &body)));
+    }
+    let (group, show) = (cx.query.get("group"), cx.query.get("show"));
+    allocs.retain(|alloc| group.is_empty() || alloc.task_group == group);
+    allocs.retain(|alloc| match show {
+        "active" => alloc.is_active(),
+        "failed" => matches!(alloc.client_status.as_str(), "failed" | "lost"),
+        _ => true,
+    });
+    Ok(page.body(html! {
+        form.toolbar data-filter {
+            (segments(cx, "show", &[("", "All"), ("active", "Active"), ("failed", "Failed")]))
+            @if job.task_groups.len() > 1 || !group.is_empty() {
+                select name="group" aria-label="Group" {
+                    option value="" { "All groups" }
+                    @for one in job.task_groups.iter().take(200) {
+                        option value=(one.name) selected[one.name == group] { (format::truncate(&one.name, 40)) }
+                    }
+                }
+            }
+        }
+        @if allocs.is_empty() {
+            (empty(Icon::SEARCH, "No allocation matches", &Markup::default()))
+        } @else {
+            (allocations::table(cx, &allocs, Within::Job))
+        }
+    }))
+}
