@@ -10,6 +10,7 @@ pub(crate) mod jobs;
 mod login;
 pub(crate) mod logs;
 mod nodes;
+mod overview;
 mod search;
 mod servers;
 mod services;
@@ -42,6 +43,8 @@ const AREAS: &[&[Route]] = &[
     variables::ROUTES,
     search::ROUTES,
     allocations::NOMAD_ROUTES,
+    overview::ROUTES,
+    jobs::ROUTES,
 ];
 
 static UNKNOWN_PAGE: Route = page!("**", unknown_page);

@@ -1,0 +1,134 @@
+//! The overview's cards of long-running jobs, and its table of scheduled and batch jobs.
+
+use maud::{Markup, html};
+use stead_view::Allocation;
+
+use crate::context::Context;
+use crate::graph::{self, Recent, Trend};
+use crate::html::{Tone, external_link, format, table};
+use crate::link;
+use crate::pages::allocations::addresses::{Address, Addresses};
+use crate::pages::jobs::report::Assessed;
+use crate::pages::jobs::{links, runs, schedule};
+
+const MAX_CARDS: usize = 24;
+/// Maximum number of groups per card whose ports are read.
+const MAX_GROUPS: usize = 2;
+/// Maximum number of links, and of ports, on a card.
+const MAX_ADDRESSES: usize = 2;
+const MAX_ROWS: usize = 10;
+
+/// Returns a card for each service and system job. Stopped jobs come last.
+pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> Markup {
+    let mut apps: Vec<&Assessed> = jobs.iter().filter(|one| !one.job.is_batch()).collect();
+    apps.sort_by_key(|one| one.health.tone == Tone::Neutral);
+    let total = apps.len();
+    apps.truncate(MAX_CARDS);
+    let (api, mut allocs) = (cx.api.unwatched(), Vec::new());
+    for one in &apps {
+        for id in one.job.sample_alloc_ids.iter().take(MAX_GROUPS) {
+            let path = format!("/v1/allocation/{}", link::escape(id));
+            allocs.extend(api.get::<Allocation>(&path).await.ok());
+        }
+    }
+    let nodes = Addresses::load(cx, &allocs).await;
+    let ports = |one: &Assessed| -> Vec<Address> {
+        let own = allocs.iter().filter(|alloc| one.job.sample_alloc_ids.contains(&alloc.id));
+        own.flat_map(|alloc| nodes.of(alloc)).collect()
+    };
+    html! {
+        @if total > 0 {
+            #apps-title.section-title {
+                h2 { "Apps" }
+                @if total > MAX_CARDS { a href="/ui/jobs" { "View all " (total) } }
+            }
+            #apps.apps { @for one in &apps { (card(one, &ports(one), recent)) } }
+        }
+    }
+}
+
+fn card(one: &Assessed, ports: &[Address], recent: &Recent) -> Markup {
+    let job = &one.job;
+    let links = if job.stop { Vec::new() } else { links::links(job) };
+    let usage = recent.job(&job.namespace, &job.id).filter(|it| it.memory.latest.is_some());
+    let figure = |label: &str, trend: &Trend, text: fn(f64) -> String| {
+        html! {
+            div {
+                p { span.muted { (label) } @if let Some(latest) = trend.latest { span { (text(latest)) } } }
+                (graph::sparkline(label, trend))
+            }
+        }
+    };
+    html! {
+        article.card.app.idle[one.health.tone == Tone::Neutral] id=(one.element_id("app")) {
+            .app-head {
+                h3.truncate { (one.name("app-link")) }
+                (one.health.badge())
+            }
+            p.app-facts {
+                span.mono.truncate { (format::truncate(&job.image, 100)) }
+                span.nowrap { (one.progress()) }
+            }
+            .app-addresses {
+                @if !links.is_empty() {
+                    .app-links {
+                        @for link in links.iter().take(MAX_ADDRESSES) { (external_link(&link.url, &format::truncate(&link.label, 60))) }
+                    }
+                }
+                @for port in ports.iter().take(MAX_ADDRESSES) { (port.line()) }
+                @if links.is_empty() && ports.is_empty() && !job.description.is_empty() {
+                    p.muted.truncate { (format::truncate(&job.description, 100)) }
+                }
+            }
+            @if let Some(usage) = usage {
+                .app-usage { (figure("CPU", &usage.cpu, graph::cpu)) (figure("Memory", &usage.memory, graph::bytes)) }
+            }
+        }
+    }
+}
+
+/// Returns the periodic and parameterized jobs by their next run, and the batch jobs that run.
+pub(super) fn scheduled(cx: &Context, jobs: &[Assessed]) -> Markup {
+    let is_shown =
+        |one: &&Assessed| one.job.is_batch() && !one.job.stop && one.job.status != "dead";
+    let mut found: Vec<(i64, &Assessed)> = jobs
+        .iter()
+        .filter(is_shown)
+        .map(|one| (schedule::next_launch(&one.job, cx.now), one))
+        .collect();
+    found.sort_by_key(|(next, _)| (*next == 0, *next));
+    let head = html! {
+        th { "Job" } th { "Health" } th.optional { "Schedule" } th { "Last run" } th.optional { "Next run" }
+    };
+    let rows = html! {
+        @for (next, one) in found.iter().take(MAX_ROWS) {
+            @let job = &one.job;
+            tr id=(one.element_id("scheduled")) {
+                td.job-name { (one.name("row-link")) }
+                td { (one.health.badge()) }
+                td.optional.muted {
+                    @match &job.periodic {
+                        _ if job.parameterized => { "On demand" }
+                        Some(periodic) => { (schedule::describe(periodic)) }
+                        None => { "Once" }
+                    }
+                }
+                td {
+                    @if one.is_partial { (format::none()) }
+                    @else if job.is_parent() { (runs::recent(cx, job)) }
+                    @else { (format::ago(job.submit_time, cx.now)) }
+                }
+                td.optional { (format::ago(*next, cx.now)) }
+            }
+        }
+    };
+    html! {
+        @if !found.is_empty() {
+            #scheduled-title.section-title {
+                h2 { "Scheduled and batch jobs" }
+                @if found.len() > MAX_ROWS { a href="/ui/jobs" { "View all " (found.len()) } }
+            }
+            (table("Scheduled and batch jobs", &head, &rows))
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! The overview's view of the nodes and servers: their usage and their problems.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use serde_json::Value;
+use stead_view::{ClusterHealth, NodeStub};
+
+use crate::context::Context;
+use crate::error::Result;
+use crate::graph::{self, Recent, Trend, Trends};
+use crate::html::{Icon, Tone, format, meter};
+use crate::pages::jobs::problem::{Problem, Remedy};
+use crate::pages::jobs::report::Assessed;
+use crate::{api, link};
+
+/// Maximum number of nodes whose usage is read.
+const MAX_NODES: usize = 32;
+/// Time within which a node without a history must report its current usage.
+const STATS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Usage from which a disk is a warning, and from which it is an error.
+const DISK_THRESHOLDS: [f64; 2] = [0.85, 0.95];
+const MEMORY_THRESHOLDS: [f64; 2] = [0.9, 0.97];
+
+/// A problem with the ID of its element and the name of its node or server.
+type Finding = (String, Markup, Problem);
+
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    /// `None` if the token may not read nodes.
+    nodes: Option<Vec<NodeStub>>,
+    /// By position in `nodes`.
+    usage: Vec<(usize, Trends)>,
+    servers: Option<ClusterHealth>,
+    pub(super) recent: Recent,
+}
+
+impl Cluster {
+    pub(super) async fn read(cx: &Context, jobs: &[Assessed]) -> Result<Self> {
+        let nodes: Option<Vec<NodeStub>> = cx.api.optional("/v1/nodes").await?;
+        let ready: Vec<(usize, &NodeStub)> = (nodes.iter().flatten().enumerate())
+            .filter(|(_, node)| node.status == "ready")
+            .take(MAX_NODES)
+            .collect();
+        let mut ids: Vec<&str> = ready.iter().map(|(_, node)| node.id.as_str()).collect();
+        if nodes.is_none() {
+            ids.extend(jobs.iter().flat_map(|one| &one.job.node_ids).map(String::as_str));
+            ids.sort_unstable();
+            ids.dedup();
+            ids.truncate(MAX_NODES);
+        }
+        let (recent, servers) = futures::join!(graph::recent(cx, &ids), servers(cx));
+        let mut requests = Vec::new();
+        for (position, node) in ready {
+            requests.push(usage(cx, &recent, position, &node.id));
+        }
+        let usage = futures::future::join_all(requests).await.into_iter().flatten().collect();
+        Ok(Self { nodes, usage, servers, recent })
+    }
+
+    pub(super) fn problems(&self) -> Vec<Finding> {
+        let mut findings: Vec<Finding> = self.servers.iter().flat_map(of_servers).collect();
+        let Some(nodes) = &self.nodes else { return findings };
+        if nodes.is_empty() {
+            let problem = Problem::new(
+                Tone::Bad,
+                "No nodes",
+                "has no node",
+                "Jobs run on agents that are clients.",
+            );
+            let problem = problem.remedy(Remedy::link(Icon::NODES, "Add a node", "/ui/nodes"));
+            findings.push(("problem-nodes".to_owned(), html! { "The cluster" }, problem));
+        }
+        for (position, node) in nodes.iter().enumerate() {
+            let usage = self.usage.iter().find(|(at, _)| *at == position).map(|(_, usage)| usage);
+            let url = link::node(&node.id);
+            let subject = html! { "Node " a href=(url) { (format::truncate(&node.name, 80)) } };
+            for problem in of_status(node).into_iter().chain(usage.into_iter().flat_map(of_usage)) {
+                let id = format!("problem-{}-{}", node.id, problem.label.to_lowercase());
+                let problem = problem.remedy(Remedy::link(Icon::NODES, "Open node", &url));
+                findings.push((id, subject.clone(), problem));
+            }
+        }
+        findings
+    }
+
+    /// Returns the total CPU, memory and disk usage, and the state of the nodes.
+    pub(super) fn figures(&self) -> Markup {
+        let Some(nodes) = self.nodes.as_ref().filter(|nodes| !nodes.is_empty()) else {
+            return Markup::default();
+        };
+        let total = |part: fn(&Trends) -> &Trend| sum(self.usage.iter().map(|(_, it)| part(it)));
+        let ready = nodes.iter().filter(|node| node.status == "ready").count();
+        let url =
+            if let [only] = &nodes[..] { link::node(&only.id) } else { "/ui/nodes".to_owned() };
+        html! {
+            #cluster.stats {
+                (figure("CPU", &total(|it| &it.cpu), graph::cpu))
+                (figure("Memory", &total(|it| &it.memory), graph::bytes))
+                (figure("Disk", &total(|it| &it.disk), graph::bytes))
+                .stat.overview-stat {
+                    p.label { "Nodes" }
+                    p.value { (ready) small { " of " (nodes.len()) " ready" } }
+                    .detail {
+                        a.truncate href=(url) {
+                            @if let [only] = &nodes[..] { (format::truncate(&only.name, 60)) } @else { "All nodes" }
+                        }
+                        @if let Some(servers) = &self.servers { span { (redundancy(servers)) } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn redundancy(servers: &ClusterHealth) -> String {
+    let voters = format::count(servers.voters.len(), "server");
+    match servers.failure_tolerance {
+        ..=0 => voters,
+        tolerance => format!("{voters}, of which {tolerance} may fail"),
+    }
+}
+
+fn figure(label: &str, trend: &Trend, text: fn(f64) -> String) -> Markup {
+    html! {
+        .stat.overview-stat {
+            p.label { (label) }
+            @if let (Some(ratio), Some(latest), Some(limit)) = (trend.ratio(), trend.latest, trend.limit) {
+                .overview-figure {
+                    p.value { (format::percent(ratio.min(1.0))) }
+                    @if trend.points.iter().flatten().count() > 1 { (graph::sparkline(label, trend)) }
+                }
+                .detail { (meter(label, ratio)) span { (text(latest)) " of " (text(limit)) } }
+            } @else {
+                p.value { (format::none()) }
+                .detail { "No node has reported" }
+            }
+        }
+    }
+}
+
+fn sum<'a>(trends: impl Iterator<Item = &'a Trend>) -> Trend {
+    let add =
+        |one: Option<f64>, other: Option<f64>| one.into_iter().chain(other).reduce(|a, b| a + b);
+    trends.fold(Trend::default(), |mut total, trend| {
+        (total.latest, total.limit) =
+            (add(total.latest, trend.latest), add(total.limit, trend.limit));
+        total.points.resize(total.points.len().max(trend.points.len()), None);
+        for (sum, point) in total.points.iter_mut().zip(&trend.points) {
+            *sum = add(*sum, *point);
+        }
+        total
+    })
+}
+
+/// Returns a node's history, or its current usage if it records none.
+async fn usage(
+    cx: &Context,
+    recent: &Recent,
+    position: usize,
+    id: &str,
+) -> Option<(usize, Trends)> {
+    if let Some(trends) = recent.node(id).filter(|trends| trends.memory.latest.is_some()) {
+        return Some((position, trends.clone()));
+    }
+    let (api, path) =
+        (cx.api.unwatched(), link::with_query("/v1/client/stats", &[("node_id", id)]));
+    let stats: Value = tokio::time::timeout(STATS_TIMEOUT, api.get(&path)).await.ok()?.ok()?;
+    let node: Value = api.get(&format!("/v1/node/{}", link::escape(id))).await.ok()?;
+    let trend = |latest: &Value, limit: &Value| Trend {
+        latest: latest.as_f64(),
+        limit: limit.as_f64(),
+        points: Vec::new(),
+    };
+    let trends = Trends {
+        cpu: trend(&stats["CPUTicksConsumed"], &node["NodeResources"]["Cpu"]["CpuShares"]),
+        memory: trend(&stats["Memory"]["Used"], &stats["Memory"]["Total"]),
+        disk: trend(&stats["AllocDirStats"]["Used"], &stats["AllocDirStats"]["Size"]),
+    };
+    Some((position, trends))
+}
+
+/// Reads the servers' health. The response for an unhealthy cluster has the status 429.
+async fn servers(cx: &Context) -> Option<ClusterHealth> {
+    match cx.api.unwatched().get("/v1/operator/autopilot/health").await {
+        Ok(health) => Some(health),
+        Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS => {
+            api::decode(serde_json::from_str(&error.message).ok()?).ok()
+        }
+        Err(_) => None,
+    }
+}
+
+fn of_servers(health: &ClusterHealth) -> impl Iterator<Item = Finding> {
+    health.servers.iter().filter(|server| !server.healthy).map(|server| {
+        let cause = match &server.trouble {
+            Some(trouble) => format::capitalize(trouble.trim_end_matches('.')),
+            None if server.serf_status == "alive" => "It lags behind the leader".to_owned(),
+            None => "The leader cannot reach it. Check that its agent runs".to_owned(),
+        };
+        let is_critical = server.voter && health.failure_tolerance <= 0;
+        let risk = if is_critical && health.voters.len() > 1 {
+            " If another server fails, the cluster accepts no changes."
+        } else {
+            ""
+        };
+        let tone = if is_critical { Tone::Bad } else { Tone::Warning };
+        let problem = Problem::new(tone, "Unhealthy", "is unhealthy", format!("{cause}.{risk}"));
+        let subject =
+            html! { "Server " a href="/ui/servers" { (format::truncate(&server.name, 80)) } };
+        let problem = problem.remedy(Remedy::link(Icon::SERVERS, "Servers", "/ui/servers"));
+        (format!("problem-{}", server.id), subject, problem)
+    })
+}
+
+fn of_status(node: &NodeStub) -> Option<Problem> {
+    let (tone, label, predicate, text) = match node.status.as_str() {
+        "down" => (
+            Tone::Bad,
+            "Down",
+            "is down",
+            "It stopped sending heartbeats. Check the host and `systemctl status stead`, or remove the node.",
+        ),
+        "disconnected" => (
+            Tone::Warning,
+            "Disconnected",
+            "is disconnected",
+            "Its allocations may still run. Check the host's network and its agent.",
+        ),
+        _ if node.drain => {
+            (Tone::Warning, "Draining", "is draining", "Its allocations are moving to other nodes.")
+        }
+        _ if node.scheduling_eligibility == "ineligible" => (
+            Tone::Warning,
+            "Ineligible",
+            "accepts no new allocations",
+            "It is ineligible, as it is after a drain. Make it eligible when its maintenance is over.",
+        ),
+        _ => return None,
+    };
+    Some(Problem::new(tone, label, predicate, text))
+}
+
+fn of_usage(usage: &Trends) -> Vec<Problem> {
+    let pressure = |trend: &Trend, [warning, error]: [f64; 2]| {
+        let ratio = trend.ratio().filter(|ratio| *ratio >= warning)?;
+        let free = graph::bytes((trend.limit? - trend.latest?).max(0.0));
+        let text = format!("{} is in use, and {free} is free.", format::percent(ratio));
+        Some((if ratio >= error { Tone::Bad } else { Tone::Warning }, text))
+    };
+    let disk = pressure(&usage.disk, DISK_THRESHOLDS).map(|(tone, text)| {
+        let text = format!("{text} Remove unused images or volumes, or enlarge the disk.");
+        Problem::new(tone, "Disk", "is running out of disk space", text).remedy(Remedy::link(
+            Icon::IMAGES,
+            "Images",
+            "/ui/images",
+        ))
+    });
+    let memory = pressure(&usage.memory, MEMORY_THRESHOLDS).map(|(tone, text)| {
+        let text =
+            format!("{text} When none is left, the kernel kills a task. Stop a job or add memory.");
+        Problem::new(tone, "Memory", "is running out of memory", text)
+    });
+    disk.into_iter().chain(memory).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn verdicts(cluster: &Cluster) -> Vec<(Tone, &'static str)> {
+        cluster.problems().iter().map(|(.., problem)| (problem.tone, problem.label)).collect()
+    }
+
+    #[test]
+    fn nodes_are_reported_by_status_and_pressure() {
+        let nodes = json!([
+            { "Status": "ready" },
+            { "Status": "ready" },
+            { "Status": "down", "Drain": true },
+            { "Status": "ready", "Drain": true, "SchedulingEligibility": "ineligible" },
+        ]);
+        let used = |share| Trend { latest: Some(share), limit: Some(1.0), points: Vec::new() };
+        let usage =
+            |memory, disk| Trends { cpu: used(1.0), memory: used(memory), disk: used(disk) };
+        let usage = vec![(0, usage(0.89, 0.84)), (1, usage(0.91, 0.96))];
+        let cluster = Cluster { nodes: api::decode(nodes).unwrap(), usage, ..Cluster::default() };
+        let (bad, warning) = (Tone::Bad, Tone::Warning);
+        let expected = [(bad, "Disk"), (warning, "Memory"), (bad, "Down"), (warning, "Draining")];
+        assert_eq!(verdicts(&cluster), expected);
+    }
+
+    #[test]
+    fn a_lost_voter_is_an_error_if_no_other_may_fail() {
+        let with_tolerance = |tolerance: u8| {
+            let servers = json!([{ "Healthy": true, "Voter": true }, { "Voter": true }]);
+            let health = json!({ "Servers": servers, "FailureTolerance": tolerance });
+            verdicts(&Cluster { servers: api::decode(health).unwrap(), ..Cluster::default() })
+        };
+        assert_eq!(with_tolerance(0), [(Tone::Bad, "Unhealthy")]);
+        assert_eq!(with_tolerance(1), [(Tone::Warning, "Unhealthy")]);
+    }
+}

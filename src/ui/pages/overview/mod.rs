@@ -1,0 +1,139 @@
+//! The overview: whether anything is wrong and what to do, then the cluster's usage and its apps.
+
+mod apps;
+mod cluster;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use maud::{Markup, html};
+
+use self::cluster::Cluster;
+use super::jobs::problem::{self, Problem};
+use super::jobs::report::{self, Assessed};
+use super::jobs::run_button;
+use crate::context::Context;
+use crate::error::Result;
+use crate::html::{Icon, Page, Section, Tone, command, empty, format};
+use crate::route::{Route, page};
+
+pub(super) const ROUTES: &[Route] = &[page!("", overview)];
+
+const MAX_PROBLEMS: usize = 8;
+/// Interval at which usage figures and countdowns are rendered again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The most urgent problem of a job, or a problem of a node or of the servers.
+#[derive(Debug)]
+struct Item<'a> {
+    id: String,
+    subject: Markup,
+    problem: &'a Problem,
+}
+
+async fn overview(cx: &Context) -> Result<Page> {
+    let jobs = match report::all(cx).await {
+        Err(error) if error.is_denied() => None,
+        jobs => Some(jobs?),
+    };
+    let all = jobs.as_deref().unwrap_or_default();
+    let cluster = Cluster::read(cx, all).await?;
+    let of_cluster = cluster.problems();
+    let mut items: Vec<Item<'_>> = Vec::new();
+    for (id, subject, problem) in &of_cluster {
+        items.push(Item { id: id.clone(), subject: subject.clone(), problem });
+    }
+    for one in all {
+        if let Some(problem) = one.health.problems.first() {
+            items.push(Item { id: one.element_id("problem"), subject: one.name(""), problem });
+        }
+    }
+    // A node's problem stays ahead of the jobs' problems that it causes.
+    items.sort_by_key(|item| Reverse(item.problem.tone));
+    let is_known = jobs.as_ref().is_some_and(|jobs| jobs.iter().all(|one| !one.is_partial));
+    let has_verdict = !items.is_empty() || (is_known && !all.is_empty());
+    let verdict = if has_verdict { verdict(cx, items, all).await } else { Markup::default() };
+    let cards = apps::cards(cx, all, &cluster.recent).await;
+    let page = Page::new(Section::OVERVIEW, "Overview").refresh(REFRESH_INTERVAL);
+    let page = if all.is_empty() { page } else { page.actions(run_button()) };
+    Ok(page.body(html! {
+        (verdict)
+        @if jobs.as_ref().is_some_and(Vec::is_empty) { (first_job()) }
+        (cluster.figures())
+        @if jobs.is_none() {
+            (empty(Icon::LOCK, "Your token cannot read jobs", &html! {
+                p { "A policy with the capability " code { "read-job" } " shows the jobs and their health here." }
+            }))
+        }
+        (cards)
+        (apps::scheduled(cx, all))
+    }))
+}
+
+async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Markup {
+    let total = items.len();
+    let tone = items.first().map_or(Tone::Good, |item| item.problem.tone);
+    let count = |tones: &[Tone]| jobs.iter().filter(|one| tones.contains(&one.health.tone)).count();
+    let (fine, idle) = (count(&[Tone::Good, Tone::Info]), count(&[Tone::Neutral]));
+    let changing =
+        jobs.iter().filter(|one| matches!(one.health.label, "Deploying" | "Starting")).count();
+    let title = match total {
+        0 if fine == 0 => "Nothing is running".to_owned(),
+        0 if changing > 0 => "No problems".to_owned(),
+        0 => "Everything is running".to_owned(),
+        1 => "1 thing needs your attention".to_owned(),
+        _ => format!("{total} things need your attention"),
+    };
+    let tone = if total == 0 && fine == 0 { Tone::Neutral } else { tone };
+    let mut rows = Vec::new();
+    for item in items.into_iter().take(MAX_PROBLEMS) {
+        rows.push(problem::row(cx, item.id, item.subject, item.problem));
+    }
+    let rows = futures::future::join_all(rows).await;
+    html! {
+        section #verdict.card.verdict.(tone.class()) {
+            .verdict-head {
+                .verdict-icon { @if total == 0 { (Icon::CHECK) } @else { (Icon::ALERT) } }
+                div {
+                    h2 { (title) }
+                    p.subtitle {
+                        @if fine > changing { span { (format::count(fine - changing, "job")) " healthy" } }
+                        @if changing > 0 { span { (format::count(changing, "job")) " starting" } }
+                        @if idle > 0 { span { (idle) " stopped or finished" } }
+                    }
+                }
+            }
+            @if total > 0 {
+                ul.rows {
+                    @for row in &rows { (row) }
+                    @if total > MAX_PROBLEMS {
+                        li { (total - MAX_PROBLEMS) " more. " a href="/ui/jobs?health=problems" { "Show all jobs with problems" } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn first_job() -> Markup {
+    html! {
+        section #first-job.card.first-job {
+            div {
+                .empty-icon { (Icon::JOBS) }
+                h2 { "Run your first job" }
+                p.muted {
+                    "A job is a short file that names a container image, its ports and its volumes. "
+                    "Start from an example, or paste a job file from Nomad. You see the plan before anything changes."
+                }
+                .buttons { (run_button()) }
+            }
+            div {
+                h3 { "Or from a terminal" }
+                ol.steps {
+                    li { "Write an example job file." (command("stead job init")) }
+                    li { "Run it. It appears on this page at once." (command("stead job run example.nomad.hcl")) }
+                }
+            }
+        }
+    }
+}
