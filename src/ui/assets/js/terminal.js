@@ -80,7 +80,13 @@ export function mount(root, signal) {
   }).observe(screen.scroller);
   fitAboveKeyboard(root, signal);
   // Ctrl+W deletes a word in a shell, and browsers do not let a page have that key.
-  window.addEventListener("beforeunload", (event) => socket && event.preventDefault(), { signal });
+  let isCtrlDown = false;
+  for (const type of ["keydown", "keyup", "focusout"]) {
+    root.addEventListener(type, (event) => (isCtrlDown = event instanceof KeyboardEvent && event.ctrlKey));
+  }
+  window.addEventListener("beforeunload", (event) => {
+    if (socket && isCtrlDown) event.preventDefault();
+  }, { signal });
   window.addEventListener("pagehide", () => socket && end("neutral", "Disconnected"), { signal });
   signal.addEventListener("abort", () => socket?.close());
 }
