@@ -1,9 +1,9 @@
 // A real OpenID Connect provider (`oidc-provider`) for the login tests. It needs Node 18 or later.
 //
 //   npm ci --ignore-scripts --prefix tests/oidc-provider
-//   node tests/oidc-provider/provider.mjs [--port N] [--cert FILE --key FILE] REDIRECT_URI...
+//   node tests/oidc-provider/provider.mjs [--host IP] [--port N] [--cert FILE --key FILE] REDIRECT_URI...
 //
-// It listens on 127.0.0.1, on a free port by default, prints its issuer URL as the first line of
+// It listens on a free port of 127.0.0.1 by default, prints its issuer URL as the first line of
 // stdout, and exits when stdin is closed. Use that URL as `OIDCDiscoveryURL`.
 //
 // | `OIDCClientID` | `OIDCClientSecret` | Notes                                            |
@@ -51,7 +51,12 @@ const LOGIN_PAGE = `<!doctype html>
 </main>`;
 
 const { values: options, positionals: redirectUris } = parseArgs({
-  options: { port: { type: "string" }, cert: { type: "string" }, key: { type: "string" } },
+  options: {
+    host: { type: "string" },
+    port: { type: "string" },
+    cert: { type: "string" },
+    key: { type: "string" },
+  },
   allowPositionals: true,
 });
 
@@ -66,8 +71,9 @@ function client(id, settings) {
 const server = options.cert
   ? https.createServer({ cert: readFileSync(options.cert), key: readFileSync(options.key) })
   : http.createServer();
-await once(server.listen(Number(options.port ?? 0), "127.0.0.1"), "listening");
-const issuer = `${options.cert ? "https" : "http"}://127.0.0.1:${server.address().port}`;
+const host = options.host ?? "127.0.0.1";
+await once(server.listen(Number(options.port ?? 0), host), "listening");
+const issuer = `${options.cert ? "https" : "http"}://${host}:${server.address().port}`;
 
 const provider = new Provider(issuer, {
   clients: [

@@ -7,6 +7,7 @@ mod csi;
 mod failures;
 mod lifecycle;
 mod nodes;
+mod one_time_tokens;
 mod rollouts;
 mod speed;
 mod variables;
