@@ -206,10 +206,5 @@ fn tags(tags: &[String]) -> String {
 }
 
 fn address(instance: &ServiceRegistration) -> String {
-    let host = &instance.address;
-    match instance.port {
-        0 => host.clone(),
-        port if host.contains(':') => format!("[{host}]:{port}"),
-        port => format!("{host}:{port}"),
-    }
+    stead_view::host_port(&instance.address, instance.port)
 }

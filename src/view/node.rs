@@ -36,8 +36,6 @@ pub struct Node {
     pub csi_controller_plugins: Map<String, Value>,
     #[serde(rename = "CSINodePlugins")]
     pub csi_node_plugins: Map<String, Value>,
-    #[serde(rename = "HTTPAddr")]
-    pub http_addr: String,
     /// Unix seconds.
     pub status_updated_at: i64,
     pub last_drain: Option<DrainMetadata>,
@@ -140,8 +138,6 @@ pub struct Image {
 pub struct ImageUser {
     #[serde(rename = "AllocID")]
     pub alloc_id: String,
-    #[serde(rename = "JobID")]
-    pub job_id: String,
 }
 
 /// One line of a pull's or load's progress stream. Exactly one field is set.

@@ -69,7 +69,7 @@ pub(crate) fn problems(tone: Tone, title: &str, problems: &[Problem]) -> Markup 
 }
 
 /// Renders the parts of a message between backticks as code.
-fn with_code(message: &str) -> Markup {
+pub(crate) fn with_code(message: &str) -> Markup {
     let is_balanced = message.matches('`').count().is_multiple_of(2);
     html! {
         @if is_balanced {

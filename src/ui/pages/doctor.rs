@@ -7,9 +7,9 @@ use maud::{Markup, html};
 use stead_view::{AgentSelf, Finding, NodeStub};
 
 use super::cluster;
-use super::jobs::placement::prose;
 use crate::context::Context;
 use crate::error::{Result, UiError};
+use crate::html::editor::with_code;
 use crate::html::{Icon, Page, Section, Tone, card, format, notice};
 use crate::link;
 use crate::route::{Route, page, raw};
@@ -19,6 +19,7 @@ pub(super) const ROUTES: &[Route] = &[page!("doctor", doctor), raw!("doctor/find
 const API_PATH: &str = "/v1/agent/doctor";
 /// Maximum number of problems, and of passed checks, that are shown.
 const MAX_FINDINGS: usize = 200;
+const MAX_TEXT_CHARS: usize = 4_000;
 
 async fn doctor(cx: &Context) -> Result<Page> {
     if !cx.api.may(Method::GET, API_PATH).await {
@@ -66,6 +67,10 @@ async fn findings(cx: Context, _: Parts) -> Result<Response> {
             notice(Tone::Bad, "The checks did not run", &body)
         }
     }))
+}
+
+fn prose(text: &str) -> Markup {
+    with_code(&format::truncate(text, MAX_TEXT_CHARS))
 }
 
 fn tone(finding: &Finding) -> Tone {

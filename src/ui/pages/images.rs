@@ -77,7 +77,7 @@ async fn list(cx: &Context) -> Result<Page> {
         .collect();
     let (shown, pager) = paginate(cx, &matching);
     let head = html! {
-        th { "Image" } th.optional { "Used by" } th.number { "Size" } th.optional { "Added" }
+        th { "Image" } th.optional { "Used by" } th.optional { "Added" } th.number { "Size" }
         th.end { span.visually-hidden { "Actions" } }
     };
     let rows = html! { @for image in shown { (row(cx, node, image, &allocs, may)) } };
@@ -147,8 +147,8 @@ fn row(cx: &Context, node: &NodeStub, image: &Image, allocs: &[Allocation], may:
             td.optional.cluster-name {
                 @if !jobs.is_empty() { (cluster::job_links(jobs)) } @else if image.in_use { "In use" } @else { span.muted { "Unused" } }
             }
-            td.number { (format::bytes(image.size)) }
             td.optional.muted { (format::ago(format::nanos(&image.stored_at), cx.now)) }
+            td.number { (format::bytes(image.size)) }
             td.end { @if !image.in_use { (remove.icon(Icon::TRASH).icon_only().quiet().small().allowed(may)) } }
         }
     }

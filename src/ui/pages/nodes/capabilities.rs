@@ -27,7 +27,10 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         let stats = detail::host_stats(cx, &node).await.unwrap_or_default().device_stats;
         devices_card = devices(&node.node_resources.devices, &stats, &allocs);
     }
-    Ok(page.body(html! { (devices_card) (drivers(&node)) (host_volumes(&node)) (networks(&node)) }))
+    Ok(page.body(html! {
+        (devices_card)
+        .split { .stack { (networks(&node)) (host_volumes(&node)) } (drivers(&node)) }
+    }))
 }
 
 fn devices(groups: &[NodeDevice], stats: &Value, allocs: &[Allocation]) -> Markup {
@@ -86,27 +89,24 @@ fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allo
 fn drivers(node: &Node) -> Markup {
     let mut drivers: Vec<_> = node.drivers.iter().take(MAX_ROWS).collect();
     drivers.sort_by_key(|(_, driver)| !driver.detected);
-    let rows = html! {
-        @for (name, driver) in drivers {
-            tr {
-                td.cluster-name { strong { (cluster::name(name)) } }
-                td {
+    let list = html! {
+        ul.rows.cluster-list {
+            @for (name, driver) in drivers {
+                li {
+                    div {
+                        strong { (cluster::name(name)) }
+                        @if !driver.healthy { p.muted { (prose(&format::capitalize(&driver.health_description))) } }
+                    }
                     @match (driver.detected, driver.healthy) {
                         (true, true) => { (badge(Tone::Good, "Healthy")) }
                         (true, false) => { (badge(Tone::Bad, "Unhealthy")) }
                         (false, _) => { (badge(Tone::Neutral, "Not available")) }
                     }
                 }
-                td.muted.cluster-name {
-                    @if !driver.health_description.eq_ignore_ascii_case("healthy") {
-                        (prose(&format::capitalize(&driver.health_description)))
-                    }
-                }
             }
         }
     };
-    let head = html! { th { "Driver" } th { "Status" } th { "Note" } };
-    card("Drivers", &table("Drivers", &head, &rows))
+    card("Drivers", &list)
 }
 
 fn host_volumes(node: &Node) -> Markup {
@@ -115,9 +115,9 @@ fn host_volumes(node: &Node) -> Markup {
             @let volume: HostVolumeInfo = api::decode(json.clone()).unwrap_or_default();
             @let url = if volume.id.is_empty() { volumes::static_url(&node.id, key) } else { volumes::host_url("*", &volume.id) };
             tr {
-                td.cluster-name { a.row-link href=(url) { (cluster::name(&volume.name)) } }
+                td.node-volume { a.row-link href=(url) { (cluster::name(&volume.name)) } }
                 td.optional.cluster-name { (cluster::mono(&volume.path)) }
-                td { @if volume.read_only { "Read-only" } @else { "Read and write" } }
+                td.nowrap { @if volume.read_only { "Read-only" } @else { "Read and write" } }
             }
         }
     };
