@@ -23,6 +23,8 @@ ok "the service is enabled" systemctl is-enabled stead
 ok "a second setup changes nothing" sh -c '/srv/stead setup -dry-run | grep "is already installed and running"'
 # The VM has no reachable name server.
 ok "stead doctor reports no other failure" sh -c '! stead doctor | grep "^ERROR" | grep -v " names "'
+ok "the agent runs the same checks inside its unit" sh -c 'states() { grep -o "\"\(Check\|State\)\": *\"[a-z]*" | tr -d " " | grep -A1 "cgroups\|network\|config\|data"; }
+  own=$(stead operator api /v1/agent/doctor | states) && [ "$own" = "$(stead doctor -json | states)" ]'
 until_ok "the node is ready" sh -c 'test -n "$(stead node status -quiet -filter "Status == \"ready\"")"'
 ok "stead job run" stead job run -detach /srv/jobs.hcl
 until_ok "the container responds on its published port" curl -sf http://127.0.0.1:8080/

@@ -8,6 +8,7 @@ mod cluster;
 mod csi;
 mod disk_rollback;
 mod dns;
+mod doctor;
 mod ephemeral_disk;
 mod forwarding;
 mod harness;

@@ -105,6 +105,12 @@ fn a_service_is_registered_when_healthy_and_deregistered_before_its_signal() {
     assert_eq!(listed[0]["AllocID"], alloc.as_str());
     assert_eq!(listed[0]["Address"], "127.0.0.1");
     assert_eq!(listed[0]["Tags"][1], "for app");
+    let instances = agent.api("/v1/services/instances?namespace=*");
+    assert_eq!(
+        (&instances[0]["ID"], &instances[0]["Status"]),
+        (&listed[0]["ID"], &"success".into())
+    );
+    assert_eq!(agent.api("/v1/services/instances?name=other"), serde_json::json!([]));
     let checks = agent.ok(&["alloc", "checks", &alloc]);
     assert_eq!(checks.matches("=  success").count(), 2, "{checks}");
     assert!(checks.contains("I am server"), "{checks}");

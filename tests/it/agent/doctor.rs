@@ -1,0 +1,103 @@
+//! `/v1/agent/doctor`: the checks that a running agent makes of its own host.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Child, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use super::harness::{Agent, Lan, client_of};
+use crate::e2e::eventually;
+
+const PATH: &str = "/v1/agent/doctor";
+/// Reports a synchronized clock, unless another run of the checks is in progress.
+const TIMEDATECTL: &str = "#!/bin/sh
+mkdir running || exit
+sleep 0.3
+rmdir running
+echo yes
+";
+
+/// An agent process with a stand-in for `timedatectl`.
+struct Process(Child);
+
+impl Process {
+    fn start(host: &Agent, flags: &[&str]) -> Self {
+        // Without a route, the DNS check fails at once.
+        host.namespace.sh("ip route del default");
+        let stub = host.dir.join("timedatectl");
+        fs::write(&stub, TIMEDATECTL).unwrap();
+        fs::set_permissions(&stub, fs::Permissions::from_mode(0o755)).unwrap();
+        let path = format!("{}:{}", host.dir.display(), std::env::var("PATH").unwrap());
+        let mut command = host.command(&[&["agent", "-config", "agent.hcl"], flags].concat());
+        command.env("PATH", path).env("TMPDIR", &host.dir).stderr(Stdio::null());
+        Self(host.on(|| command.stdout(Stdio::null()).spawn().unwrap()))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM).unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// Returns the state and the text of each finding of a check.
+fn found(findings: &Value, check: &str) -> Vec<String> {
+    let own = findings.as_array().unwrap().iter().filter(|finding| finding["Check"] == check);
+    own.map(|it| format!("{}: {}", it["State"].as_str().unwrap(), it["Found"].as_str().unwrap()))
+        .collect()
+}
+
+#[test]
+fn a_dev_agent_checks_its_own_ports_and_directory_one_run_at_a_time() {
+    let Some(lan) = Lan::new() else { return };
+    let host = lan.agent("server", "");
+    fs::write(host.dir.join("agent.hcl"), "client {\n  enabled = false\n}\n").unwrap();
+    let process = Process::start(&host, &["-dev"]);
+    host.wait_for_leader();
+    // A `-dev` agent has no RPC listener, so another program may have that port.
+    let _other = host.on(|| std::net::TcpListener::bind("127.0.0.1:4647").unwrap());
+    let runs = std::thread::scope(|scope| {
+        [(); 2].map(|()| scope.spawn(|| host.api(PATH))).map(|run| run.join().unwrap())
+    });
+    for findings in &runs {
+        assert_eq!(found(findings, "clock"), ["good: synchronized by NTP"]);
+        assert_eq!(found(findings, "port"), ["good: 4646 is in use by the stead agent"]);
+        assert_eq!(found(findings, "data"), ["good: no damaged or missing database or key file"]);
+    }
+
+    let server = host.dir.join(format!("stead-dev-{}/server", process.0.id()));
+    fs::create_dir_all(&server).unwrap();
+    fs::write(server.join("state.db"), "not a database, but long enough to have a header").unwrap();
+    let data = found(&host.api(PATH), "data");
+    assert!(data[0].starts_with(&format!("bad: {}/state.db", server.display())), "{data:?}");
+
+    // The agent would not start again with this file.
+    fs::write(host.dir.join("agent.hcl"), "unknown = 1\n").unwrap();
+    let findings = host.api(PATH);
+    assert!(found(&findings, "config")[0].starts_with("bad: "), "{findings}");
+    assert_eq!(found(&findings, "port"), [""; 0]);
+}
+
+#[test]
+fn a_server_forwards_the_checks_to_a_node() {
+    let Some(lan) = Lan::new() else { return };
+    let server = lan.server();
+    let more = "ports {\n  http = 5555\n}\nclient {\n  host_volume \"gone\" {\n    path = \"/no/such\"\n  }\n}";
+    let host = lan.agent("client", &client_of(&server.address));
+    fs::write(host.dir.join("more.hcl"), more).unwrap();
+    let _process = Process::start(&host, &["-config", "more.hcl"]);
+    server.wait_for_nodes("ready", 1);
+    let node = server.api("/v1/nodes")[0]["ID"].as_str().unwrap().to_owned();
+    let findings: Value = eventually("the node has its reverse connection", || {
+        let out = server.cli(&["operator", "api", &format!("{PATH}?node_id={node}")]);
+        serde_json::from_slice(&out.stdout).ok().filter(|_| out.status.success())
+    });
+    assert_eq!(found(&findings, "port"), ["good: 5555 is in use by the stead agent"]);
+    assert!(found(&findings, "config")[0].contains("/no/such does not exist"), "{findings}");
+    let unknown = format!("{PATH}?node_id=00000000-0000-0000-0000-000000000001");
+    assert!(!server.cli(&["operator", "api", &unknown]).status.success());
+}
