@@ -69,7 +69,7 @@ impl Cluster {
                 "has no node",
                 "Jobs run on agents that are clients.",
             );
-            let problem = problem.remedy(Remedy::link(Icon::NODES, "Add a node", "/ui/nodes"));
+            let problem = problem.remedy(Remedy::link(Icon::NODES, "Add a node", "/ui/nodes/add"));
             findings.push(("problem-nodes".to_owned(), html! { "The cluster" }, problem));
         }
         for (position, node) in nodes.iter().enumerate() {

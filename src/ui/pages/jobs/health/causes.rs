@@ -207,7 +207,9 @@ fn start_failure(job: &JobReport, suspect: &Suspect, task: &str, event: &TaskEve
         |text: &str| format::capitalize(format::truncate(text, 240).trim_end_matches('.'));
     if let Some(path) = missing_variable(&event.display_message) {
         let text = format!("A template of task `{name}` needs `{path}`, which does not exist.");
-        let create = Remedy::link(Icon::KEY, "Variable", link::variable(&job.namespace, path));
+        let fields = [("namespace", job.namespace.as_str()), ("path", path)];
+        let url = link::with_query("/ui/variables/new", &fields);
+        let create = Remedy::link(Icon::KEY, "Create it", url);
         return Problem::new(Tone::Warning, "Waiting", "waits for a variable", text).remedy(create);
     }
     if let Some(missing) = event.display_message.strip_prefix("Missing: ") {
