@@ -77,7 +77,10 @@ async fn tokens_see_only_permitted_namespaces() {
     assert_eq!(listed(&fixture.root, "/v1/jobs?namespace=*").await, ["web", "db"]);
     assert_eq!(listed(&reader, "/v1/jobs?namespace=*").await, ["db"]);
     assert_eq!(listed(&reader, "/v1/jobs?namespace=team").await, ["db"]);
+    assert_eq!(listed(&reader, "/v1/jobs/health?namespace=*").await, ["db"]);
+    assert!(listed(&reader, "/v1/jobs/health?namespace=*&id=web").await.is_empty());
     let denied = (403, "Permission denied".to_owned());
+    assert_eq!(fixture.get(&reader, "/v1/jobs/health?id=web").await, denied);
     assert_eq!(fixture.get(&reader, "/v1/jobs").await, denied);
     assert_eq!(fixture.get("", "/v1/jobs").await, denied);
     assert_eq!(fixture.get("not a token", "/v1/regions").await, denied);

@@ -3,6 +3,7 @@
 
 mod acl;
 mod events;
+mod job_health;
 mod limits;
 
 use std::sync::Arc;
