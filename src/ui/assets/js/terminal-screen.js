@@ -43,7 +43,11 @@ function drawRun([text, flags, foreground, background]) {
   const span = element("span", FLAGS.filter((_, bit) => flags & (1 << bit)).join(" "), text);
   const [color, fill] = flags & INVERSE ? [background, foreground] : [foreground, background];
   if (color !== null) span.style.color = cssColor(color);
-  if (fill !== null) span.style.backgroundColor = cssColor(fill);
+  if (fill === null) return span;
+  // The 16 colours are all light, except for black, so one is unreadable on another.
+  const isLight = (/** @type {number} */ index) => index > 0 && index < 16;
+  const isUnreadable = !(flags & INVERSE) && isLight(fill) && (color === null || isLight(color));
+  span.style.backgroundColor = isUnreadable ? `color-mix(in srgb, ${cssColor(fill)} 40%, #000)` : cssColor(fill);
   return span;
 }
 

@@ -21,6 +21,7 @@ export function mount(root, signal) {
   const modes = { applicationKeys: false, bracketedPaste: false };
   /** @type {WebSocket | undefined} The current session. */
   let socket;
+  let task = "";
   let size = { cols: 0, rows: 0 };
   /** @type {(string | Uint8Array<ArrayBuffer>)[]} Messages that wait for the socket to open. */
   let queue = [];
@@ -41,7 +42,7 @@ export function mount(root, signal) {
     screen.draw(message);
     modes.applicationKeys = message.applicationKeys;
     modes.bracketedPaste = message.bracketedPaste;
-    showState(root, "open", "good", "Connected");
+    showState(root, "open", "good", `Connected to ${task}`);
     // A hidden or slow tab gets no frames that it would not draw.
     requestAnimationFrame(() => current === socket && send("ack"));
   };
@@ -53,7 +54,8 @@ export function mount(root, signal) {
     screen.reset();
     size = screen.measure();
     const fields = new FormData(form);
-    queue = [JSON.stringify({ csrf: csrfToken(), task: fields.get("task") ?? "", command: fields.get("command"), ...size })];
+    task = String(fields.get("task") ?? "");
+    queue = [JSON.stringify({ csrf: csrfToken(), task, command: fields.get("command"), ...size })];
     const own = new WebSocket(location.origin.replace(/^http/, "ws") + root.dataset.socket);
     socket = own;
     own.addEventListener("open", () => (own === socket ? queue.splice(0).forEach(send) : own.close()));

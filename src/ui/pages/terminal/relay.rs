@@ -1,8 +1,11 @@
 //! Moves input to the command, and its output through the screen to the browser.
 //!
 //! A command can print faster than any browser can draw. The screen absorbs the output, and the
-//! browser gets a frame only after it has acknowledged the previous one. Emulation rests as long as
-//! it works, which blocks the command's writes and leaves the runtime's worker to other tasks.
+//! browser gets a frame only after it has acknowledged the previous one. Emulation rests longer
+//! than it works, which blocks the command's writes and leaves the runtime's worker to other tasks.
+//!
+//! The buffers on the way from the task are then full, and would delay the effect of Ctrl-C. For a
+//! while after that key, the relay therefore reads ahead and skips lines that would scroll away.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
@@ -27,7 +30,13 @@ use crate::context::Context;
 const FRAME_INTERVAL: Duration = Duration::from_millis(25);
 /// Work after which the relay rests.
 const WORK_SLICE: Duration = Duration::from_millis(2);
-const MAX_REST: Duration = Duration::from_millis(50);
+/// Emulation rests this many times as long as it worked.
+const REST_FACTOR: u32 = 3;
+const MAX_REST: Duration = Duration::from_millis(20);
+const CTRL_C: u8 = 3;
+/// Time after Ctrl-C during which output is read ahead.
+const READ_AHEAD_TIME: Duration = Duration::from_secs(10);
+const READ_AHEAD_BYTES: usize = 128 * 1024;
 /// Output between two readings of the clock. Two bytes can erase the whole screen.
 const FEED_BYTES: usize = 256;
 /// Maximum number of messages that wait for the command to read its input.
@@ -46,7 +55,14 @@ struct Relay<'a> {
     input: mpsc::Sender<String>,
     screen: Screen,
     /// Output that the screen has not been given yet.
-    backlog: Bytes,
+    backlog: Vec<u8>,
+    /// The size that the screen has not been given yet.
+    new_size: Option<Size>,
+    /// Set when the output has ended. The backlog is shown first.
+    end: Option<End>,
+    read_ahead_until: Instant,
+    /// End of the current rest.
+    next_work: Option<Instant>,
     /// Earliest time of the next frame. `None` until the browser has acknowledged the last one.
     next_frame: Option<Instant>,
     last_received: Instant,
@@ -56,6 +72,13 @@ struct Relay<'a> {
 
 fn now() -> Instant {
     clock::monotonic().into()
+}
+
+/// Completes at once for `None`, which a timer would round up to a millisecond.
+async fn wait_until(time: Option<Instant>) {
+    if let Some(time) = time {
+        tokio::time::sleep_until(time).await;
+    }
 }
 
 /// Relays until the command exits or either side disconnects.
@@ -82,7 +105,11 @@ pub(super) async fn run(
         browser,
         input,
         screen,
-        backlog: Bytes::new(),
+        backlog: Vec::new(),
+        new_size: None,
+        end: None,
+        read_ahead_until: now(),
+        next_work: None,
         next_frame: Some(now()),
         last_received: now(),
         worked: Duration::ZERO,
@@ -97,32 +124,39 @@ pub(super) async fn run(
 impl Relay<'_> {
     async fn run(&mut self, cx: &Context, mut output: SplitStream<Connection>) -> End {
         let mut checks = tokio::time::interval_at(now() + CHECK_INTERVAL, CHECK_INTERVAL);
-        loop {
+        let end = loop {
+            if let Some(end) = self.end.take_if(|_| self.backlog.is_empty()) {
+                break end;
+            }
             let frame_time = self.next_frame.filter(|_| self.screen.has_changed());
+            let limit = if now() < self.read_ahead_until { READ_AHEAD_BYTES } else { 0 };
+            let wants_output = self.end.is_none() && self.backlog.len() <= limit;
+            let has_work = !self.backlog.is_empty() || self.new_size.is_some();
             let flow = tokio::select! {
                 biased;
                 _ = checks.tick() => self.check(cx).await,
                 message = self.browser.recv() => self.on_browser(message.and_then(Result::ok)),
-                () = tokio::time::sleep_until(frame_time.unwrap_or_else(now)), if frame_time.is_some() => {
+                () = wait_until(frame_time), if frame_time.is_some() => {
                     let frame = self.measure(Screen::frame);
                     self.next_frame = None;
                     self.send(Message::text(frame)).await
                 }
-                message = output.next(), if self.backlog.is_empty() => self.on_output(message),
-                () = std::future::ready(()), if !self.backlog.is_empty() => Continue(()),
+                message = output.next(), if wants_output => {
+                    self.end = self.on_output(message).break_value();
+                    Continue(())
+                }
+                () = wait_until(self.next_work), if has_work => {
+                    self.work();
+                    Continue(())
+                }
             };
             if let Break(end) = flow {
-                if !matches!(&end, Err(error) if error == DISCONNECTED) {
-                    let frame = self.screen.last_frame();
-                    drop(self.send(Message::text(frame)).await);
-                }
                 return end;
             }
-            self.feed();
-            if self.worked >= WORK_SLICE {
-                tokio::time::sleep(std::mem::take(&mut self.worked).min(MAX_REST)).await;
-            }
-        }
+        };
+        let frame = self.screen.last_frame();
+        drop(self.send(Message::text(frame)).await);
+        end
     }
 
     fn measure<T>(&mut self, work: impl FnOnce(&mut Screen) -> T) -> T {
@@ -132,15 +166,31 @@ impl Relay<'_> {
         result
     }
 
-    fn feed(&mut self) {
-        while !self.backlog.is_empty() && self.worked < WORK_SLICE {
-            let bytes = self.backlog.split_to(self.backlog.len().min(FEED_BYTES));
-            let replies = self.measure(|screen| screen.feed(&bytes));
+    /// Updates the screen until the backlog is empty or it is time to rest.
+    fn work(&mut self) {
+        if let Some(size) = self.new_size.take() {
+            self.measure(|screen| screen.resize(size));
+            self.send_size();
+        }
+        let mut backlog = std::mem::take(&mut self.backlog);
+        let mut done = self.measure(|screen| screen.skippable(&backlog));
+        for bytes in backlog[done..].chunks(FEED_BYTES) {
+            let replies = self.measure(|screen| screen.feed(bytes));
             // A command that sends queries without reading must not displace the user's input.
             if !replies.is_empty() && self.input.capacity() > MAX_QUEUED_INPUTS / 2 {
                 self.send_input(replies.as_bytes());
             }
+            done += bytes.len();
+            if self.worked >= WORK_SLICE {
+                break;
+            }
         }
+        backlog.drain(..done);
+        self.backlog = backlog;
+        self.next_work = (self.worked >= WORK_SLICE).then(|| {
+            let factor = if now() < self.read_ahead_until { 0 } else { REST_FACTOR };
+            now() + (std::mem::take(&mut self.worked) * factor).clamp(WORK_SLICE, MAX_REST)
+        });
     }
 
     /// Returns false if the queue is full.
@@ -170,11 +220,9 @@ impl Relay<'_> {
             Some(Message::Text(text)) if text.as_str() == "ack" => {
                 self.next_frame.get_or_insert_with(|| now() + FRAME_INTERVAL);
             }
-            Some(Message::Text(text)) => {
-                if let Ok(size) = serde_json::from_str(&text) {
-                    self.measure(|screen| screen.resize(size));
-                    self.send_size();
-                }
+            Some(Message::Text(text)) => self.new_size = serde_json::from_str(&text).ok(),
+            Some(Message::Binary(bytes)) if bytes.contains(&CTRL_C) => {
+                self.read_ahead_until = now() + READ_AHEAD_TIME;
             }
             Some(Message::Binary(_) | Message::Ping(_) | Message::Pong(_)) => {}
             Some(Message::Close(_)) | None => return Break(Err(DISCONNECTED.into())),
@@ -190,7 +238,7 @@ impl Relay<'_> {
                     return Break(Ok(frame.result.exit_code));
                 }
                 let data = frame.stdout.data.or(frame.stderr.data).unwrap_or_default();
-                self.backlog = STANDARD.decode(data).unwrap_or_default().into();
+                self.backlog.extend(STANDARD.decode(data).unwrap_or_default());
             }
             Some(Ok(ExecMessage::Close(Some(frame)))) if !frame.reason.is_empty() => {
                 return Break(Err(frame.reason.to_string()));

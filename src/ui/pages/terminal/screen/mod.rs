@@ -19,7 +19,7 @@ mod scrollback;
 #[cfg(test)]
 mod tests;
 
-use avt::ansi::{EdScope, Function};
+use avt::ansi::{EdScope, Function, ParserState};
 use avt::{Observation, Observer, Parser, Row, Terminal};
 use serde::Deserialize;
 use unicode_width::UnicodeWidthChar as _;
@@ -125,6 +125,21 @@ impl Screen {
         }
         self.is_dirty = true;
         replies
+    }
+
+    /// Returns how many of the first bytes need not be fed, because they are plain text that the
+    /// following lines push out of the screen and the scrollback.
+    pub(crate) fn skippable(&self, bytes: &[u8]) -> usize {
+        if self.parser.state != ParserState::Ground || !self.undecoded.is_empty() {
+            return 0;
+        }
+        // These can change a mode: shifts, escape, and the first byte of a C1 control.
+        let end = bytes.iter().position(|byte| matches!(byte, 0x0e | 0x0f | 0x1b | 0xc2));
+        let pairs = bytes[..end.unwrap_or(bytes.len())].windows(2).enumerate();
+        let mut line_ends = pairs.rev().filter(|(_, pair)| matches!(pair, [b'\r', b'\n']));
+        line_ends
+            .nth(scrollback::MAX_ROWS + 2 * self.size().rows)
+            .map_or(0, |(position, _)| position)
     }
 
     fn interpret(&mut self, text: &str) {

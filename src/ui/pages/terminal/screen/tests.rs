@@ -74,6 +74,19 @@ fn a_flood_sends_its_last_rows_when_it_ends() {
 }
 
 #[test]
+fn skipping_changes_nothing_and_stops_at_an_escape() {
+    let lines = (0..3_000).map(|number| number.to_string()).collect::<Vec<_>>().join("\r\n");
+    let output = format!("{lines}\x1b[1m{lines}").into_bytes();
+    let (mut whole, mut skipping) = (screen("$ "), screen("$ "));
+    let skipped = skipping.skippable(&output);
+    assert!((1_000..lines.len()).contains(&skipped), "{skipped}");
+    whole.feed(&output[..lines.len()]);
+    skipping.feed(&output[skipped..lines.len()]);
+    assert_eq!(whole.last_frame(), skipping.last_frame());
+    assert_eq!(screen("\x1b[").skippable(&output), 0);
+}
+
+#[test]
 fn sizes_are_clamped() {
     let mut screen = screen("界");
     screen.resize(Size { cols: 0, rows: usize::MAX });
