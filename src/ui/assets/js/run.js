@@ -12,6 +12,7 @@ export function mount(form) {
   if (!(form instanceof HTMLFormElement)) return;
   trackPlan(form);
   const source = find(form, "textarea[name=source]", HTMLTextAreaElement);
+  source.placeholder = 'job "name" { … }';
   const picker = find(form, "input[type=file]", HTMLInputElement);
   const maxBytes = Number(picker.dataset.maxBytes);
   find(form, "#open-file", HTMLElement).addEventListener("click", () => picker.click());

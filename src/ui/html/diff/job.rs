@@ -13,7 +13,7 @@ const MAX_ROWS: usize = 1_000;
 const MAX_TEXT_DIFFS: usize = 20;
 const MAX_VALUE_CHARS: usize = 1_000;
 /// Fields that tell blocks of one type apart.
-const LABELS: [&str; 5] = ["Name", "Label", "DestPath", "RelativeDest", "LTarget"];
+const LABELS: [&str; 4] = ["Name", "Label", "DestPath", "RelativeDest"];
 
 /// One changed attribute.
 #[derive(Debug, PartialEq, Eq)]
@@ -96,7 +96,8 @@ fn collect(
 ) {
     for field in fields.iter().filter(|field| field.kind != DiffType::None) {
         // A block that is added or deleted lists all its fields, most of which are unset.
-        let is_zero = |value: &String| matches!(value.as_str(), "" | "0" | "false");
+        let is_zero =
+            |value: &String| matches!(value.as_str(), "" | "0" | "false" | "auto" | "default");
         let is_unset = is_zero(&field.old) && is_zero(&field.new);
         if is_unset
             && kind != DiffType::Edited
@@ -115,6 +116,8 @@ fn collect(
         {
             // A list of strings.
             rows.extend(changed.map(|field| row(block, name.clone(), field, str::to_owned)));
+        } else if matches!(object.name.as_str(), "Constraint" | "Affinity") {
+            rows.extend(rule(block, name, object));
         } else if object.name == "Config" {
             // The driver's options have the user's names and values.
             let block = nested(block, &name);
@@ -134,6 +137,22 @@ fn row<'a>(
 ) -> Row {
     let (old, new) = (value(&field.old), value(&field.new));
     Row { kind: field.kind, block: block.to_owned(), name, old, new }
+}
+
+/// Returns a constraint or an affinity as one row. These are only ever added or deleted.
+fn rule(block: &str, name: String, object: &ObjectDiff) -> Option<Row> {
+    let value = |name: &str| {
+        let field = object.fields.iter().find(|field| field.name == name)?;
+        [&field.new, &field.old].into_iter().map(String::as_str).find(|value| !value.is_empty())
+    };
+    // The servers add this one for every service.
+    if value("LTarget") == Some("${attr.nomad.service_discovery}") {
+        return None;
+    }
+    let weight = value("Weight").map(|weight| format!("(weight {weight})"));
+    let parts = [value("LTarget"), value("Operand"), value("RTarget"), weight.as_deref()];
+    let text = parts.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    Some(Row { kind: object.kind, block: block.to_owned(), name, old: text.clone(), new: text })
 }
 
 fn nested(outer: &str, inner: &str) -> String {

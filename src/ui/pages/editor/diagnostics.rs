@@ -157,10 +157,19 @@ fn line_in_hcl(
         let is_named = |item: &&Item<'_>| item.name == name && Some(item.label) == label;
         scope = within(items, scope).find(is_named).unwrap_or(scope);
     }
-    let message = message.to_lowercase();
+    // A name in backticks is the most precise.
+    let mut quoted = message.split('`').skip(1).step_by(2).take(4);
+    if let Some(item) =
+        quoted.find_map(|name| only(within(items, scope).filter(|item| item.name == name)))
+    {
+        return Some(*item.lines.start());
+    }
+    // Messages have the names of the API, such as `KillTimeout` for `kill_timeout`.
+    let message = message.to_lowercase().replace('_', "");
     let words: BTreeSet<&str> = message.split(|c| !is_name_char(c)).collect();
-    let is_mentioned =
-        |item: &&Item<'_>| words.contains(item.name) && !COMMON_WORDS.contains(&item.name);
+    let is_mentioned = |item: &&Item<'_>| {
+        words.contains(item.name.replace('_', "").as_str()) && !COMMON_WORDS.contains(&item.name)
+    };
     // Descend while exactly one child is mentioned.
     while let Some(child) = only(children(items, scope).filter(is_mentioned)) {
         scope = child;

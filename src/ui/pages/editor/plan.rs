@@ -127,7 +127,7 @@ fn summary(cx: &Context, draft: &Draft, parsed: &Parsed, plan: &JobPlan) -> Mark
                         li {
                             strong { (format::truncate(group, 80)) }
                             span.inline {
-                                @for (tone, text) in effects(updates) { span.diff-effect.(tone.class()) { (text) } }
+                                @for (tone, text) in effects(updates, is_rolled_out(parsed, plan, group)) { span.diff-effect.(tone.class()) { (text) } }
                             }
                         }
                     }
@@ -137,8 +137,15 @@ fn summary(cx: &Context, draft: &Draft, parsed: &Parsed, plan: &JobPlan) -> Mark
     }
 }
 
+/// Whether a group's allocations that the plan ignores are those that an update replaces later.
+fn is_rolled_out(parsed: &Parsed, plan: &JobPlan, group: &str) -> bool {
+    let mut groups = plan.diff["TaskGroups"].as_array().into_iter().flatten();
+    let is_batch = matches!(parsed.job["Type"].as_str(), Some("batch" | "sysbatch"));
+    !is_batch && groups.any(|diff| diff["Name"] == group && diff["Type"] == "Edited")
+}
+
 /// Describes what happens to the allocations of a group.
-fn effects(updates: &DesiredUpdates) -> Vec<(Tone, String)> {
+fn effects(updates: &DesiredUpdates, is_rolled_out: bool) -> Vec<(Tone, String)> {
     let counts = [
         (Tone::Good, updates.place, "to start"),
         (Tone::Info, updates.canary, "to start as canary"),
@@ -150,13 +157,11 @@ fn effects(updates: &DesiredUpdates) -> Vec<(Tone, String)> {
     let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
     let mut effects: Vec<_> =
         counts.map(|(tone, count, text)| (tone, format!("{count} {text}"))).collect();
-    // The scheduler also ignores the allocations that a rolling update replaces later.
-    let is_rolling = updates.destructive_update > 0 || updates.canary > 0;
     match updates.ignore {
         0 if effects.is_empty() => effects.push((Tone::Neutral, "No allocations".to_owned())),
         0 => {}
-        count if is_rolling => {
-            effects.push((Tone::Neutral, format!("{count} not in the first step")))
+        count if is_rolled_out => {
+            effects.push((Tone::Warning, format!("{count} to replace later")))
         }
         count => effects.push((Tone::Neutral, format!("{count} unchanged"))),
     }
@@ -189,12 +194,10 @@ mod tests {
 
     #[test]
     fn a_rolling_update_does_not_call_its_later_steps_unchanged() {
+        let updates = DesiredUpdates { place: 1, ignore: 2, ..DesiredUpdates::default() };
         let texts =
-            |updates| effects(&updates).into_iter().map(|(_, text)| text).collect::<Vec<_>>();
-        let rolling =
-            DesiredUpdates { destructive_update: 1, ignore: 2, ..DesiredUpdates::default() };
-        assert_eq!(texts(rolling), ["1 to replace", "2 not in the first step"]);
-        let scaled = DesiredUpdates { place: 1, ignore: 2, ..DesiredUpdates::default() };
-        assert_eq!(texts(scaled), ["1 to start", "2 unchanged"]);
+            |is_rolled_out| effects(&updates, is_rolled_out).into_iter().map(|(_, text)| text);
+        assert!(texts(true).eq(["1 to start", "2 to replace later"]));
+        assert!(texts(false).eq(["1 to start", "2 unchanged"]));
     }
 }
