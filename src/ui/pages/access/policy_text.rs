@@ -18,7 +18,7 @@ pub(super) const PRESETS: [Preset; 4] = [
     Preset {
         name: "read-only",
         title: "Read-only",
-        description: "See jobs, logs and nodes, and change nothing",
+        description: "See jobs, logs and nodes",
         rules: r#"namespace "*" {
   policy       = "read"
   capabilities = ["read-logs"]
@@ -55,7 +55,7 @@ plugin {
     Preset {
         name: "developer",
         title: "Developer",
-        description: "Manage the jobs and variables of one namespace",
+        description: "Manage one namespace",
         rules: r#"namespace "default" {
   # Includes logs, files and the terminal.
   policy = "write"
@@ -75,7 +75,7 @@ node {
     Preset {
         name: "monitoring",
         title: "Monitoring",
-        description: "Read metrics, services and cluster health",
+        description: "Read metrics and cluster health",
         rules: r#"namespace "*" {
   policy = "read"
 }

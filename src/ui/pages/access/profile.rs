@@ -77,9 +77,11 @@ fn permissions(acl: &Acl) -> Markup {
             p.muted { "For other people and for scripts, " a href=(TOKENS) { "create tokens" } " with only the access that they need." }
         };
     }
+    let mut abilities = abilities(acl);
+    abilities.sort_by_key(|ability| ability.scope.is_none());
     html! {
         ul.rows.access-abilities {
-            @for ability in abilities(acl) {
+            @for ability in abilities {
                 @if let Some(scope) = &ability.scope {
                     li.good { (Icon::CHECK) span { (ability.label) } small { (scope) } }
                 } @else {

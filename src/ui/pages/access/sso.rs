@@ -8,14 +8,14 @@ use super::{frame, unavailable};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{
-    Action, Icon, Page, Tone, card, card_with, code, command, copy, facts, format, notice, table,
+    Action, Icon, Page, Tone, card, card_with, command, facts, format, notice, table,
 };
 use crate::link;
 use crate::pages::login::redirect_uri;
 use crate::response::Outcome;
 
 /// The lists have only names and IDs, so each object is read on its own. These bound the requests.
-const MAX_METHODS: usize = 20;
+const MAX_METHODS: usize = 32;
 const MAX_RULES: usize = 100;
 
 fn method_path(name: &str) -> String {
@@ -34,7 +34,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         frame("Single sign-on", "Log in with an identity provider instead of a pasted token.");
     let methods: Vec<AuthMethod> = cx.api.get("/v1/acl/auth-methods").await?;
     if methods.is_empty() {
-        return Ok(page.body(instructions(cx)));
+        return Ok(page.body(html! { .access-setup { (instructions(cx)) } }));
     }
     let stubs: Vec<BindingRule> = cx.api.get("/v1/acl/binding-rules").await?;
     // A change of an object changes its list too.
@@ -86,15 +86,15 @@ fn instructions(cx: &Context) -> Markup {
     card(
         "Set up single sign-on",
         &html! {
-            p.muted { "Any OpenID Connect provider works, such as Authelia, Authentik, Keycloak or Pocket ID." }
+            p.muted { "Connect an OpenID Connect provider, and let its groups decide who gets which access." }
             ol.steps {
                 li {
                     p { "At the provider, create a client with this redirect URI." }
                     (command(&redirect))
                 }
                 li {
-                    p { "Save the client's settings on the server as " code { "sso.json" } ". " (copy(&config)) }
-                    (code(&config))
+                    p { "Save the client's settings on the server as " code { "sso.json" } "." }
+                    (command(&config))
                 }
                 li {
                     p { "Create the auth method. The login page then has a button for it." }
@@ -138,7 +138,7 @@ fn method_card(cx: &Context, method: &AuthMethod, rules: &[BindingRule], count: 
                 ("Redirect URIs", lines(&config.allowed_redirect_uris)),
                 ("A login lasts", html! { (format::duration(lifetime)) }),
             ]))
-            @if method.is_oidc() && !config.allowed_redirect_uris.contains(&redirect) {
+            @if method.is_oidc() && !config.allowed_redirect_uris.iter().any(|uri| allows(uri, &redirect)) {
                 (notice(Tone::Warning, "This address is not an allowed redirect URI", &html! {
                     p { "To log in here, add it to " code { "AllowedRedirectURIs" } " and to the client at the provider." }
                     (command(&redirect))
@@ -154,6 +154,17 @@ fn method_card(cx: &Context, method: &AuthMethod, rules: &[BindingRule], count: 
             }
         },
     )
+}
+
+/// As on the servers, the port of a loopback address may differ.
+fn allows(allowed: &str, redirect: &str) -> bool {
+    let without_port = |uri: &str| {
+        let mut url = url::Url::parse(uri).ok()?;
+        url.set_port(None).ok()?;
+        matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")).then_some(url)
+    };
+    allowed == redirect
+        || without_port(allowed).is_some_and(|url| without_port(redirect) == Some(url))
 }
 
 fn rule_row(rule: &BindingRule) -> Markup {

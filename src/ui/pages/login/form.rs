@@ -13,7 +13,7 @@ use crate::session::cookie;
 use crate::{assets, link};
 
 /// Maximum number of auth methods that the page offers.
-const MAX_METHODS: usize = 20;
+const MAX_METHODS: usize = 32;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let next = link::local(cx.query.get("next"));
