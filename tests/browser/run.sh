@@ -19,6 +19,7 @@ for program in "${CHROMIUM:-chromium}" node npm busybox nginx redis-server prome
 done
 node -e 'process.exit(Number(parseInt(process.versions.node) < 18))' || skip "needs Node 18 or later"
 bash install.sh
+bash install.sh ../oidc-provider
 
 work=$(mktemp -d)
 trap 'bash cluster.sh down "$work/cluster"; rm -rf "$work"' EXIT

@@ -35,6 +35,7 @@ told = {
     "other": ask("/v1/var/other", token),
     "list": ask("/v1/vars", token),
     "services": ask("/v1/services", token),
+    "ui": ask("/ui/login", token),
     "jobs": ask("/v1/jobs", token),
     "purge": ask("/v1/job/asker?purge=true", token, "DELETE"),
 }
@@ -118,6 +119,7 @@ fn a_workload_token_grants_access_to_the_tasks_own_variables() {
     let paths: Vec<&Value> = list.as_array().unwrap().iter().map(|one| &one["Path"]).collect();
     assert_eq!(paths, ["nomad/jobs/asker"]);
     assert_eq!(results["services"][0], 200);
+    assert_eq!(results["ui"][0], 404, "the task socket does not serve the web UI");
 
     let keys = agent.api("/.well-known/jwks.json");
     for (token, algorithm) in [("token", "EdDSA"), ("aws", "RS256")] {

@@ -25,12 +25,12 @@ fn now() -> i64 {
 }
 
 /// Describes a JWT for `sign.mjs`. Its claims are valid, except for `changes`.
-fn token(alg: &str, key: &str, changes: &Value) -> Value {
+pub(super) fn token(alg: &str, key: &str, changes: &Value) -> Value {
     let claims = json!({ "iss": "ci", "aud": "stead", "sub": "Staff", "iat": now() - 600, "exp": now() + 600 });
     json!({ "alg": alg, "key": key, "claims": merged(&claims, changes) })
 }
 
-fn sign(tokens: &Value) -> Value {
+pub(super) fn sign(tokens: &Value) -> Value {
     let output = Command::new("node").arg(source("sign.mjs")).arg(tokens.to_string()).output();
     serde_json::from_slice(&output.unwrap().stdout).unwrap()
 }

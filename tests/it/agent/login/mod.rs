@@ -1,9 +1,13 @@
-//! Tests of login with JWTs, OIDC and one-time tokens, through the HTTP API of real agents.
+//! Tests of login with JWTs, OIDC and one-time tokens, through the HTTP API, the CLI and the web UI
+//! of real agents.
 
+mod commands;
 mod jwt;
+mod link;
 mod oidc;
 mod one_time;
 mod provider;
+mod session;
 
 use std::process::Command;
 
@@ -26,6 +30,11 @@ impl Response {
     fn json(&self) -> Value {
         assert_eq!(self.status, 200, "{}", self.text);
         serde_json::from_str(&self.text).unwrap_or_default()
+    }
+
+    #[track_caller]
+    fn assert_page(&self, text: &str) {
+        self.assert_error(200, text);
     }
 
     #[track_caller]
