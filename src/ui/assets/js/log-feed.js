@@ -7,7 +7,7 @@ import { subscribe } from "./live.js";
 
 /** The agent accepts this many sources in one request. */
 const MAX_SOURCES = 32;
-const RETRY_MS = 2000;
+const RETRY_MS = 3000;
 const HISTORY_TIMEOUT_MS = 60_000;
 
 /**
@@ -50,31 +50,44 @@ export class LogFeed {
   }
 
   /**
-   * Loads the last lines of new sources, and then follows all sources.
+   * Loads the last lines of the page's first sources, and then follows them. Retries those that fail.
    * @returns {Promise<void>}
    */
-  async sync() {
-    if (this.isLoading || this.#removed.aborted) return;
-    const isNew = (/** @type {Source} */ source) => !source.end;
-    const fresh = this.#newest().filter(isNew);
-    if (fresh.length > 0) await this.#load(fresh);
-    const rest = this.#newest().filter(isNew);
-    if (rest.length > 0) setTimeout(() => this.sync(), rest.every(({ problem }) => problem) ? RETRY_MS : 0);
-    const hasProgress = fresh.length === 0 || !fresh.every(isNew);
-    if (hasProgress && this.state !== "paused") this.follow();
+  async start() {
+    const isWaiting = (/** @type {Source} */ source) => !source.end && source.isListed;
+    const waiting = this.#newest().filter(isWaiting);
+    if (waiting.length > 0 && !this.isLoading) await this.#load(waiting);
+    if (this.state === "loading" || !waiting.every(isWaiting)) this.restart();
+    if (waiting.some(isWaiting) && !this.#removed.aborted) setTimeout(() => this.start(), RETRY_MS);
     this.#changed();
   }
 
   /**
+   * Follows the current sources, unless the feed is paused.
+   * @returns {void}
+   */
+  restart() {
+    if (this.state !== "paused") this.follow();
+  }
+
+  /**
+   * Follows a source again if its stream ended although its task still runs.
+   * @param {Source} source
+   * @returns {void}
+   */
+  #confirmEnd(source) {
+    if (!source.hasEnded || !source.isListed || source.run.startsWith("dead")) return;
+    source.hasEnded = false;
+    this.restart();
+  }
+
+  /**
    * Loads one step of earlier output of the sources that are shown.
-   * @returns {Promise<boolean>} Whether more was loaded.
+   * @returns {Promise<void>}
    */
   async loadEarlier() {
     const sources = this.#newest().filter(({ hasEarlier, isShown }) => hasEarlier && isShown);
-    if (this.isLoading || this.#store.isFull || sources.length === 0) return false;
-    await this.#load(sources);
-    if (this.#newest().some(({ end }) => !end)) await this.sync();
-    return sources.some(({ problem }) => !problem);
+    if (!this.isLoading && !this.#store.isFull && sources.length > 0) await this.#load(sources);
   }
 
   /**
@@ -126,7 +139,9 @@ export class LogFeed {
     const receive = (data, hasEnded = false) => {
       const source = sources[data.source];
       if (!source) return;
-      Object.assign(source, { problem: data.problem ?? "", hasEnded });
+      source.problem = data.problem ?? "";
+      source.hasEnded = hasEnded || (Boolean(data.problem) && !source.isListed);
+      if (hasEnded) setTimeout(() => this.#confirmEnd(source), RETRY_MS);
       if (!data.problem) this.#store.append(source, data);
       if (sources.every((one) => one.hasEnded)) this.follow();
       this.#changed();

@@ -31,6 +31,7 @@ const GAP_TEXT = "Output is missing here: it came too fast, or its file was rota
  * @property {Line | undefined} partial The last line, until it is complete.
  * @property {boolean} hasEarlier
  * @property {boolean} hasEnded
+ * @property {boolean} isListed Whether the page still lists the task.
  * @property {boolean} isShown
  * @property {string} problem
  */

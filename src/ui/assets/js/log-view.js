@@ -28,18 +28,22 @@ export class LogView {
    * @param {HTMLElement} viewport
    * @param {HTMLElement} list
    * @param {(line: Line) => HTMLElement} render
-   * @param {() => void} changed Called when `isFollowing` changes by scrolling.
+   * @param {() => void} scrolled
    */
-  constructor(viewport, list, render, changed) {
+  constructor(viewport, list, render, scrolled) {
     this.#viewport = viewport;
     this.#list = list;
     this.#render = render;
     viewport.addEventListener("scroll", () => {
-      const wasFollowing = this.isFollowing;
       this.show(this.#lines);
-      if (this.isFollowing !== wasFollowing) changed();
+      scrolled();
     });
     new ResizeObserver(() => this.isFollowing && this.follow()).observe(viewport);
+  }
+
+  get isAtEnd() {
+    const { scrollTop, scrollHeight, clientHeight } = this.#viewport;
+    return scrollHeight - scrollTop - clientHeight < ROW_PX / 2;
   }
 
   /**
@@ -72,8 +76,7 @@ export class LogView {
    * @returns {void}
    */
   show(lines) {
-    const { scrollTop, scrollHeight, clientHeight } = this.#viewport;
-    const isAtEnd = scrollHeight - scrollTop - clientHeight < ROW_PX / 2;
+    const [{ scrollTop }, isAtEnd] = [this.#viewport, this.isAtEnd];
     if (scrollTop > this.#scrollTop && isAtEnd) this.isFollowing = true;
     if (scrollTop < this.#scrollTop && !isAtEnd) this.isFollowing = false;
     if (this.#hasSelection()) this.isFollowing = false;

@@ -49,8 +49,6 @@ class Logs {
   #wantsMatch = false;
   #isFiltered = false;
   #stream = "";
-  /** @type {Set<Source>} The sources of the tasks that the page lists now. */
-  #listed = new Set();
   #timer = 0;
   #root;
   #removed;
@@ -65,7 +63,10 @@ class Logs {
     this.#root = root;
     this.#removed = removed;
     this.#feed = new LogFeed(this.#store, () => this.#changed(), removed);
-    this.#view = new LogView(this.#part("view"), this.#part("rows"), (line) => this.#row(line), () => this.#changed());
+    this.#view = new LogView(this.#part("view"), this.#part("rows"), (line) => this.#row(line), () => {
+      this.#reportPosition();
+      if (this.#feed.state === "paused") this.#changed();
+    });
   }
 
   /**
@@ -107,8 +108,10 @@ class Logs {
     this.#wrap(localStorage.getItem(WRAP_KEY) !== "false");
     const tasks = this.#part("tasks");
     tasks.addEventListener("change", () => this.#readTasks());
-    new MutationObserver(() => this.#readTasks()).observe(tasks, { childList: true, subtree: true, attributeFilter: ["data-run"] });
-    if (!this.#readTasks()) this.#feed.sync();
+    const observer = new MutationObserver(() => this.#readTasks("0.0") && this.#feed.restart());
+    observer.observe(tasks, { childList: true, subtree: true, attributeFilter: ["data-run"] });
+    this.#readTasks();
+    this.#feed.start();
   }
 
   /** @returns {void} */
@@ -120,6 +123,7 @@ class Logs {
       this.#searchId += 1;
       this.#current = undefined;
       this.#wantsMatch = Boolean(pattern);
+      if (!pattern && this.#view.isAtEnd) this.#view.follow();
       this.#view.repaint();
       this.#changed();
     };
@@ -137,51 +141,56 @@ class Logs {
 
   /**
    * Reads the list of tasks, which live updates change. A task that leaves it keeps its lines.
+   * @param {string} [position] The position from which new tasks are followed. Empty for their last lines.
    * @returns {boolean} Whether a task is new or has started again.
    */
-  #readTasks() {
-    let needsSync = false;
-    this.#listed.clear();
-    const unchecked = new Set();
+  #readTasks(position = "") {
+    const { sources } = this.#store;
+    let hasStarted = false;
+    /** @type {Map<Source, boolean>} Whether each listed source is selected. */
+    const listed = new Map();
     for (const chip of this.#root.querySelectorAll("label[data-alloc]")) {
       if (!(chip instanceof HTMLElement)) continue;
       const { alloc = "", task = "", label = "", run = "", finished = "" } = chip.dataset;
       const box = find(chip, "input", HTMLInputElement);
-      const colour = Math.floor(this.#store.sources.size / 2) % COLOURS;
+      const colour = Math.floor(sources.size / 2) % COLOURS;
       for (const stream of ["stdout", "stderr"]) {
         const key = [alloc, stream, task].join("/");
-        const source = this.#store.sources.get(key) ?? {
-          alloc, task, stream, label, colour, run: "", finished: 0, start: "", end: "", history: [],
-          partial: undefined, hasEarlier: false, hasEnded: false, isShown: true, problem: "",
+        const source = sources.get(key) ?? {
+          alloc, task, stream, label, colour, run: "", finished: 0, start: position, end: position, history: [],
+          partial: undefined, hasEarlier: false, hasEnded: true, isListed: true, isShown: true, problem: "",
         };
-        if (!source.run || (source.run !== run && !run.startsWith("dead"))) {
-          needsSync = true;
+        if (source.hasEnded && source.run !== run && !(source.run && run.startsWith("dead"))) {
+          hasStarted = true;
           source.hasEnded = false;
         }
         Object.assign(source, { run, finished: Date.parse(finished) > 0 ? Date.parse(finished) : Infinity });
-        this.#store.sources.set(key, source);
-        this.#listed.add(source);
-        if (!box.checked) unchecked.add(source);
+        sources.set(key, source);
+        listed.set(source, box.checked);
         box.className = `log-colour-${source.colour}`;
       }
     }
-    const sources = [...this.#store.sources.values()];
-    for (const source of sources) {
-      // Selecting some tasks also hides those that have left the list.
-      const isSelected = this.#listed.has(source) ? !unchecked.has(source) : unchecked.size === 0;
-      source.isShown = isSelected && [source.stream, ""].includes(this.#stream);
-      if (!this.#listed.has(source) && !source.end) Object.assign(source, { end: "0.0", hasEnded: true });
+    // Selecting some tasks also hides those that have left the list.
+    const showsAll = [...listed.values()].every(Boolean);
+    for (const source of sources.values()) {
+      source.isListed = listed.has(source);
+      source.isShown = (listed.get(source) ?? showsAll) && [source.stream, ""].includes(this.#stream);
     }
+    this.#reportSources();
+    this.#changed();
+    return hasStarted;
+  }
+
+  /** @returns {void} */
+  #reportSources() {
+    const sources = [...this.#store.sources.values()];
     const width = sources.length > 2 ? Math.max(...sources.map(({ label }) => label.length)) : 0;
     this.#part("panel").style.setProperty("--label-chars", String(width));
     this.#part("panel").classList.toggle("log-merged", width > 0);
-    const wanted = sources.filter((source) => source.isShown && this.#listed.has(source));
+    const wanted = sources.filter(({ isShown, isListed }) => isShown && isListed);
     const name = encodeURIComponent(this.#root.dataset.name ?? "");
     this.#part("download").setAttribute("href", `${logUrl("download", wanted, () => "")}&name=${name}`);
     this.#part("download").hidden = wanted.length === 0;
-    if (needsSync) this.#feed.sync();
-    this.#changed();
-    return needsSync;
   }
 
   /**
@@ -249,21 +258,27 @@ class Logs {
     set("count", count(total, "line") + (hasEarlier ? " loaded" : ""));
     set("order", this.#store.orderNote);
     set("state", STATES[state]);
-    const full = "The download has the earlier output";
-    set("earlier", this.#store.isFull ? full : isLoading ? "Loading…" : "Load earlier output");
-    this.#part("earlier").ariaDisabled = String(this.#store.isFull || isLoading);
+    const reason = isLoading ? "Loading…" : this.#store.isFull ? "The download has the earlier output" : "";
+    set("earlier", hasEarlier ? reason || "Load earlier output" : "Start of the log");
+    this.#part("earlier").ariaDisabled = String(!hasEarlier || Boolean(reason));
     this.#part("state").dataset.state = state;
     this.#part("matches").hidden = !this.#search;
-    this.#part("start").hidden = !hasEarlier;
-    this.#part("latest").hidden = this.#view.isFollowing;
+    // Hiding it again would move the lines.
+    if (hasEarlier) this.#part("start").hidden = false;
     this.#part("empty").hidden = this.#shown.length > 0;
     set("empty", this.#emptyText(total));
-    const failing = [...this.#listed].filter(({ problem }) => problem && state !== "lost");
+    const failing = this.#sources().filter(({ problem, isListed }) => problem && isListed && state !== "lost");
     const problems = [...new Set(failing.map(({ label, problem }) => `${label}: ${problem}`))].slice(0, 3);
     if (this.#part("problems").textContent !== problems.join("")) {
       this.#part("problems").replaceChildren(...problems.map((text) => element("p", "", text)));
     }
     if (this.#view.isFollowing) this.#view.follow();
+    this.#reportPosition();
+  }
+
+  /** @returns {void} */
+  #reportPosition() {
+    this.#part("latest").hidden = this.#view.isAtEnd && this.#feed.state !== "paused";
   }
 
   /**

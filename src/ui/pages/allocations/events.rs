@@ -15,15 +15,20 @@ const MAX_EVENTS: usize = 40;
 pub(super) fn timeline(cx: &Context, alloc: &Allocation) -> Markup {
     let mut events = Vec::new();
     for (task, state) in &alloc.task_states {
-        events.extend(state.events.iter().rev().map(|event| (task, event, tone(state, event))));
+        // A task that exits at once can have an exit time before that of its start event.
+        let mut order = i64::MAX;
+        for event in state.events.iter().rev() {
+            order = order.min(event.time);
+            events.push((order, task, event, tone(state, event)));
+        }
     }
     if events.is_empty() {
         return Markup::default();
     }
-    events.sort_by_key(|(_, event, _)| Reverse(event.time));
+    events.sort_by_key(|(order, ..)| Reverse(*order));
     let list = html! {
         ol.alloc-events {
-            @for (task, event, tone) in events.into_iter().take(MAX_EVENTS) {
+            @for (_, task, event, tone) in events.into_iter().take(MAX_EVENTS) {
                 li.(tone.class()) {
                     span {
                         @if alloc.task_states.len() > 1 { span.tag { (format::truncate(task, 40)) } " " }

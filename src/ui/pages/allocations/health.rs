@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use stead_view::failures::missing_variable;
 use stead_view::{Allocation, TaskEvent, TaskState};
 
-use crate::html::{Tone, badge};
+use crate::html::{Tone, badge, format};
 
 /// The event that explains why an allocation failed or does not start.
 #[derive(Debug, Clone, Copy)]
@@ -87,13 +87,23 @@ pub(super) fn is_out_of_memory(event: &TaskEvent) -> bool {
     event.details.get("oom_killed").is_some_and(|value| value == "true")
 }
 
+/// Returns the nanoseconds from a `Restarting` event to the next start.
+pub(super) fn restart_delay(event: &TaskEvent) -> i64 {
+    event.details.get("start_delay").and_then(|delay| delay.parse().ok()).unwrap_or(0)
+}
+
 /// Describes an event in one sentence.
 pub(super) fn describe(event: &TaskEvent) -> String {
     let detail = |name: &str| event.details.get(name).map_or("", String::as_str);
     let message = &event.display_message;
     match event.kind.as_str() {
         "Received" => "Assigned to the node".to_owned(),
+        "Task Setup" if message == "Building Task Directory" => "Preparing its files".to_owned(),
         "Started" => "Started".to_owned(),
+        "Restarting" => match restart_delay(event) {
+            ..1_000_000_000 => "Restarting".to_owned(),
+            delay => format!("Restarting after a delay of {}", format::duration(delay)),
+        },
         "Terminated" if is_out_of_memory(event) => "Ran out of memory and was killed".to_owned(),
         "Terminated" => {
             let exit = match detail("signal") {

@@ -26,12 +26,13 @@ pub(super) async fn notice(cx: &Context, alloc: &Allocation, group: Option<&Task
         }
     };
     if let Some(cause) = health::cause(alloc).filter(|_| tone >= Tone::Warning) {
-        let title = format!("{}: {}", format::truncate(cause.task, 80), cause.text());
+        let title = format!("Task {}: {}", format::truncate(cause.task, 80), cause.text());
         let (excerpt, has_run) =
             (excerpt(cx, alloc, cause).await, cause.event.kind == "Terminated");
         let edit = format!("{}/edit", link::job(&alloc.namespace, &alloc.job_id));
         let body = html! {
             (fix(cause, group))
+            (next_start(cx, alloc, cause.task))
             (outlook)
             @if !excerpt.is_empty() { pre.alloc-excerpt aria-label="Last output" role="group" { (excerpt) } }
             .buttons {
@@ -83,6 +84,18 @@ async fn outlook(cx: &Context, alloc: &Allocation) -> Markup {
     html! {
         @if eval.status == "pending" && time > cx.now {
             p { "The scheduler replaces this allocation " (format::ago(time, cx.now)) "." }
+        }
+    }
+}
+
+/// States when a task that waits for its restart starts again.
+fn next_start(cx: &Context, alloc: &Allocation, task: &str) -> Markup {
+    let Some(state) = alloc.task_states.get(task) else { return Markup::default() };
+    let waiting = state.events.last().filter(|event| event.kind == "Restarting");
+    let time = waiting.map_or(0, |event| event.time.saturating_add(health::restart_delay(event)));
+    html! {
+        @if alloc.is_active() && time > cx.now {
+            p { "After " (format::count(state.restarts, "restart")) ", the next start is " (format::ago(time, cx.now)) "." }
         }
     }
 }
