@@ -192,10 +192,10 @@ export class LogStore {
     /** @type {(line: Line) => boolean} */
     const isKept = (line) => {
       if (this.#usage < 1 / LIVE_FACTOR && !dropped.has(line.batch)) return true;
+      if (!dropped.has(line.batch)) Object.assign(line.source, { start: line.batch.end, hasEarlier: true });
       dropped.add(line.batch);
       this.#count -= 1;
       this.#chars -= line.text.length;
-      Object.assign(line.source, { start: line.batch.end, hasEarlier: true });
       return false;
     };
     this.history = this.history.filter(isKept);

@@ -38,6 +38,14 @@ export class LogView {
       this.show(this.#lines);
       scrolled();
     });
+    // The browser would scroll to a distance that changes as wrapped lines get their elements.
+    viewport.addEventListener("keydown", (event) => {
+      if (event.key !== "Home" && event.key !== "End") return;
+      event.preventDefault();
+      this.isFollowing = false;
+      if (event.key === "End") this.follow();
+      else this.#place(0, viewport.clientHeight);
+    });
     new ResizeObserver(() => this.isFollowing && this.follow()).observe(viewport);
   }
 
@@ -124,7 +132,7 @@ export class LogView {
       previous.replaceWith(row.element);
     }
     if (this.isFollowing) this.follow();
-    else this.#place(index, offset);
+    else this.#place(index, change ? Math.max(offset, 0) : offset);
   }
 
   /** @returns {number} */

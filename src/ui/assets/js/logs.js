@@ -11,6 +11,8 @@ import { toast } from "./toast.js";
 /** @typedef {import("./log-store.js").Source} Source */
 
 const UPDATE_MS = 80;
+/** The view rests this many times as long as its last update took. */
+const REST_FACTOR = 3;
 /** The number of `.log-colour-N` classes. */
 const COLOURS = 8;
 const WRAP_KEY = "stead-log-wrap";
@@ -50,6 +52,7 @@ class Logs {
   #isFiltered = false;
   #stream = "";
   #timer = 0;
+  #restMs = 0;
   #root;
   #removed;
   #feed;
@@ -210,13 +213,14 @@ class Logs {
     if (this.#store.isOverfull && !this.#view.isFollowing) this.#feed.pause();
     else if (this.#store.isOverfull) this.#store.trim();
     if (this.#feed.state === "paused" && this.#view.isFollowing) this.#feed.follow();
-    this.#timer ||= setTimeout(() => this.#update(), UPDATE_MS);
+    this.#timer ||= setTimeout(() => this.#update(), Math.max(UPDATE_MS, this.#restMs));
   }
 
   /** @returns {void} */
   #update() {
     clearTimeout(this.#timer);
     this.#timer = 0;
+    const started = performance.now();
     const [search, searchId] = [this.#search, this.#searchId];
     const lines = this.#store.all().filter(({ source }) => source.isShown);
     this.#matches = !search ? [] : lines.filter((line) => {
@@ -233,6 +237,7 @@ class Logs {
     const canLoad = this.#sources().some(({ hasEarlier, problem }) => hasEarlier && !problem);
     if (search && canLoad) this.#feed.loadEarlier();
     this.#report(lines.length);
+    this.#restMs = REST_FACTOR * (performance.now() - started);
   }
 
   /** @returns {Source[]} */
