@@ -1,4 +1,4 @@
-//! Job files to start from. `tests/it` plans each of them.
+//! Job files to start from. `tests/it/docs/pages.rs` validates each of them.
 
 use crate::html::Icon;
 

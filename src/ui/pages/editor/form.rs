@@ -88,12 +88,6 @@ pub(super) async fn edit(cx: &Context) -> Result<Page> {
 /// `placeholder` is shown until the first plan.
 fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool) -> Markup {
     html! {
-        @if !is_allowed {
-            (notice(Tone::Neutral, "Your token cannot run jobs", &html! {
-                p { "Planning and applying need the capability " code { "submit-job" } " in the job's namespace." }
-            }))
-        }
-        (source.notices)
         form.run method="post" action="/ui/jobs/run" data-target="plan" data-guard data-widget="run" {
             .run-input {
                 (editor("source", "Job specification", &source.text))
@@ -112,6 +106,12 @@ fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool
                 }
             }
             .run-output {
+                @if !is_allowed {
+                    (notice(Tone::Neutral, "Your token cannot run jobs", &html! {
+                        p { "Planning and applying need the capability " code { "submit-job" } " in the job's namespace." }
+                    }))
+                }
+                (source.notices)
                 .form-error role="alert" {}
                 #plan-outdated hidden {
                     (notice(Tone::Neutral, "The text has changed", &html! { p { "Plan again before you apply it." } }))

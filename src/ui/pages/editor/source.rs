@@ -132,7 +132,10 @@ fn editable_json(job: &Value) -> String {
 fn remove_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
+            // The API returns this deprecated field, and warns when it gets it back.
+            fields.retain(|name, value| {
+                !value.is_null() && (name != "PreventRescheduleOnLost" || *value != false)
+            });
             // A driver's options are the user's own JSON.
             for (_, value) in fields.iter_mut().filter(|(name, _)| *name != "Config") {
                 remove_nulls(value);
