@@ -7,7 +7,7 @@ use super::Range;
 use super::chart::{Chart, Charts, Line};
 use super::path::{self, Shape};
 use super::scale::{Axis, Period, Unit};
-use crate::html::{format, meter};
+use crate::html::format;
 
 const MAX_LABEL_CHARS: usize = 40;
 /// Width of the box in which a time label is centred, in pixels.
@@ -16,7 +16,7 @@ const TIME_LABEL_WIDTH: i32 = 80;
 const MIN_SPACE_CHANGE: f64 = 10.0 * 1_048_576.0;
 
 pub(super) fn cards(charts: &Charts, range: &Range) -> Markup {
-    let card = |chart, footer: &Markup| card(chart, charts.period, range, footer);
+    let card = |chart, aside: &Markup| card(chart, charts.period, range, aside);
     let none = Markup::default();
     html! {
         .graphs {
@@ -28,7 +28,7 @@ pub(super) fn cards(charts: &Charts, range: &Range) -> Markup {
     }
 }
 
-fn card(chart: &Chart, period: Period, range: &Range, footer: &Markup) -> Markup {
+fn card(chart: &Chart, period: Period, range: &Range, aside: &Markup) -> Markup {
     let id = format!("usage-{}", chart.title.to_ascii_lowercase());
     let [latest, peak] =
         [chart.total.latest, chart.total.peak].map(|value| Some(chart.unit.format(value?)));
@@ -61,13 +61,12 @@ fn card(chart: &Chart, period: Period, range: &Range, footer: &Markup) -> Markup
                         (plot(&id, chart, axis, period))
                         .graph-cursor data-keep {}
                     }
-                    (times(period, range))
+                    (times(period))
                 }
-                (legend(chart, axis))
+                (legend(chart, axis, aside))
             } @else {
                 p.graph-blank { @if chart.note.is_empty() { "Nothing was measured yet." } @else { (chart.note) } }
             }
-            (footer)
         }
     }
 }
@@ -104,11 +103,11 @@ fn plot(id: &str, chart: &Chart, axis: Axis, period: Period) -> Markup {
 }
 
 /// Places the time labels. SVG attributes take percentages, which HTML could only get from a style.
-fn times(period: Period, range: &Range) -> Markup {
+fn times(period: Period) -> Markup {
     html! {
         svg.graph-times aria-hidden="true" {
             g transform={ "translate(" (-TIME_LABEL_WIDTH / 2) ")" } {
-                @for (time, position) in period.ticks(range.tick_secs) {
+                @for (time, position) in period.ticks() {
                     foreignObject x={ (position / 10) "." (position % 10) "%" } width=(TIME_LABEL_WIDTH) height="100%" {
                         (format::clock(time.saturating_mul(super::NANOS_PER_SEC)))
                     }
@@ -118,7 +117,7 @@ fn times(period: Period, range: &Range) -> Markup {
     }
 }
 
-fn legend(chart: &Chart, axis: Axis) -> Markup {
+fn legend(chart: &Chart, axis: Axis, aside: &Markup) -> Markup {
     let has_several = chart.drawn().count() > 1;
     let has_limit = chart.drawn().any(|(_, line)| drawn_limit(line, axis).is_some());
     html! {
@@ -130,24 +129,22 @@ fn legend(chart: &Chart, axis: Axis) -> Markup {
                 }
             }
             @if has_limit { li.graph-limit { (chart.limit_label) } }
-            @if !chart.note.is_empty() { li.graph-note { (chart.note) } }
+            @if !chart.note.is_empty() { li { (chart.note) } }
+            (aside)
         }
     }
 }
 
-/// Returns the fill level of a node's disk, and its change during the period.
+/// Returns a legend entry with the used space of a node's disk, and its change during the period.
 fn space(space: &Line) -> Markup {
-    let (Some(used), Some(size)) = (space.latest, space.limit) else { return Markup::default() };
+    let Some(used) = space.latest else { return Markup::default() };
     let change = used - space.points.iter().flatten().next().unwrap_or(&used);
     html! {
-        .graph-space {
-            (meter("Used disk space", used / size))
-            span {
-                b { (Unit::Bytes.format(used)) } " of " (Unit::Bytes.format(size)) " used"
-                @if change.abs() >= MIN_SPACE_CHANGE {
-                    @if change > 0.0 { ", up " } @else { ", down " }
-                    (Unit::Bytes.format(change.abs()))
-                }
+        li.graph-aside {
+            b { (Unit::Bytes.format(used)) } " stored"
+            @if change.abs() >= MIN_SPACE_CHANGE {
+                @if change > 0.0 { ", up " } @else { ", down " }
+                (Unit::Bytes.format(change.abs()))
             }
         }
     }

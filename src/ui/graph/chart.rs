@@ -138,6 +138,13 @@ impl Chart {
     }
 }
 
+/// Returns the number of empty steps to omit from the start, so that a young history is not a sliver
+/// at the edge. At least a sixth of the steps remain.
+pub(super) fn empty_start(points: &[Option<f64>]) -> usize {
+    let empty = points.iter().take_while(|point| point.is_none()).count();
+    empty.min(points.len() - points.len().div_ceil(6))
+}
+
 /// The graphs of a usage section.
 #[derive(Debug)]
 pub(super) struct Charts {
@@ -185,6 +192,19 @@ impl Charts {
             network,
             space: Line::new("", &all, USED),
         })
+    }
+
+    /// Omits the time before the first point. See [`empty_start`].
+    pub(super) fn zoomed(mut self) -> Self {
+        let skipped = empty_start(&self.memory.total.points).min(self.period.count);
+        let charts = [&mut self.cpu, &mut self.memory, &mut self.disk, &mut self.network];
+        for line in charts.into_iter().flat_map(|chart| &mut chart.lines) {
+            line.points.drain(..skipped.min(line.points.len()));
+        }
+        let seconds = self.period.step.saturating_mul(i64::try_from(skipped).unwrap_or(0));
+        self.period.start = self.period.start.saturating_add(seconds);
+        self.period.count -= skipped;
+        self
     }
 }
 
@@ -257,6 +277,18 @@ mod tests {
         };
         assert_eq!(charts.memory.lines, [expected]);
         assert_eq!((charts.period.count, charts.memory.detail.as_str()), (3, "of 64 B limit"));
+    }
+
+    #[test]
+    fn a_young_history_fills_the_width() {
+        let zoomed = |recorded: usize| {
+            let points: Vec<_> =
+                (0..120).map(|step| (step >= 120 - recorded).then_some(1)).collect();
+            let charts =
+                Charts::new(&[history(&json!([{ "Memory": points }]))], true).unwrap().zoomed();
+            (charts.period.start, charts.period.count, charts.memory.lines[0].points.len())
+        };
+        assert_eq!([1, 50, 120].map(zoomed), [(3_060, 20, 20), (2_160, 50, 50), (60, 120, 120)]);
     }
 
     #[test]

@@ -39,14 +39,12 @@ struct Range {
     value: &'static str,
     label: &'static str,
     words: &'static str,
-    /// Time between two labels of the time axis.
-    tick_secs: i64,
 }
 
 const RANGES: [Range; 3] = [
-    Range { value: "", label: "1 h", words: "the last hour", tick_secs: 900 },
-    Range { value: "6h", label: "6 h", words: "the last 6 hours", tick_secs: 7_200 },
-    Range { value: "24h", label: "24 h", words: "the last 24 hours", tick_secs: 21_600 },
+    Range { value: "", label: "1 h", words: "the last hour" },
+    Range { value: "6h", label: "6 h", words: "the last 6 hours" },
+    Range { value: "24h", label: "24 h", words: "the last 24 hours" },
 ];
 
 /// The owner of a usage section.
@@ -102,6 +100,8 @@ pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
         responses.iter().filter_map(|one| one.as_ref().err().copied()).collect();
     let histories: Vec<_> = responses.into_iter().flatten().collect();
     let charts = Charts::new(&histories, matches!(subject, Subject::Node(_)));
+    // A longer range is the user's choice, and is shown in full.
+    let charts = if range.value.is_empty() { charts.map(Charts::zoomed) } else { charts };
     let reason = missing.iter().min().copied();
     html! {
         section.stack #usage aria-labelledby="usage-title" {
@@ -175,6 +175,7 @@ fn unavailable(reason: Missing, subject: Subject<'_>) -> Markup {
 pub(crate) fn sparkline(label: &str, trend: &Trend) -> Markup {
     // The last step has usually just begun, and has no sample yet.
     let points = trend.points.strip_suffix(&[None]).unwrap_or(&trend.points);
+    let points = &points[chart::empty_start(points)..];
     let peak = chart::highest(points.iter().copied()).unwrap_or(0.0);
     // A share of the limit keeps the noise of an idle task flat.
     let top = (peak * 1.2).max(trend.limit.unwrap_or(0.0) * 0.05).max(1.0);

@@ -4,6 +4,10 @@
 
 /// Maximum number of intervals between the lines of an axis.
 const MAX_INTERVALS: u8 = 4;
+/// Maximum number of labels on the time axis, and the times between two of them.
+const MAX_TICKS: i64 = 5;
+const TICK_MINUTES: [i64; 5] = [2, 5, 10, 15, 120];
+const MAX_TICK_MINUTES: i64 = 360;
 const BINARY_UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,11 +95,14 @@ pub(super) struct Period {
 }
 
 impl Period {
-    /// Returns the multiples of `every` seconds that are not near an edge, each with its position in
-    /// thousandths of the width.
-    pub(super) fn ticks(self, every: i64) -> impl Iterator<Item = (i64, i64)> {
+    /// Returns a few round times that are not near an edge, each with its position in thousandths
+    /// of the width.
+    pub(super) fn ticks(self) -> impl Iterator<Item = (i64, i64)> {
         let length = self.step.saturating_mul(i64::try_from(self.count).unwrap_or(0)).max(1);
-        let offsets = (0..8).map(move |index| index * every + every - self.start.rem_euclid(every));
+        let every = TICK_MINUTES.into_iter().find(|minutes| length <= minutes * 60 * MAX_TICKS);
+        let every = every.unwrap_or(MAX_TICK_MINUTES) * 60;
+        let offsets =
+            (0..MAX_TICKS).map(move |index| index * every + every - self.start.rem_euclid(every));
         let ticks = offsets.map(move |at| (self.start.saturating_add(at), at * 1_000 / length));
         ticks.filter(|(_, position)| (30..=950).contains(position))
     }
@@ -125,7 +132,7 @@ mod tests {
 
     #[test]
     fn time_labels_are_at_round_times() {
-        let ticks: Vec<_> = Period { start: 9_030, step: 30, count: 120 }.ticks(900).collect();
+        let ticks: Vec<_> = Period { start: 9_030, step: 30, count: 120 }.ticks().collect();
         assert_eq!(ticks, [(9_900, 241), (10_800, 491), (11_700, 741)]);
     }
 
