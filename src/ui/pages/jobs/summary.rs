@@ -63,8 +63,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 }
 
 async fn usage(cx: &Context, job: &Job, nodes: &[&str]) -> Markup {
-    // A run's usage is recorded under its parent.
-    if nodes.is_empty() || !job.parent_id.is_empty() {
+    if nodes.is_empty() {
         return Markup::default();
     }
     graph::usage(cx, Subject::Job { namespace: &job.namespace, id: &job.id, nodes }).await
