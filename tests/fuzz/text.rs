@@ -1,6 +1,8 @@
 //! Fuzzes the decoding of text files and the parsers of environment files and of login. A value that
 //! is quoted as JSON must be read back unchanged.
 //! A log must have the same lines however it is split into chunks.
+//!
+//! The same bytes are the output of a task in the web UI's terminal.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,6 +10,7 @@ use stead_sys::text;
 use stead_template::environment::{self, Options};
 
 fuzz_target!(|bytes: &[u8]| {
+    stead_ui::fuzz::terminal(bytes);
     // The first byte is the size of the chunks.
     stead_ui::fuzz::check_log_lines(bytes, bytes.first().map_or(1, |size| usize::from(*size)));
     let Ok(text) = text::normalize(bytes) else { return };

@@ -105,6 +105,19 @@ fn every_hcl_example_is_valid() {
 }
 
 #[test]
+fn every_example_of_the_job_editor_is_valid() {
+    let agent = Agent::start();
+    let files = std::fs::read_dir(root().join("src/ui/pages/editor/examples")).unwrap();
+    let files: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
+    assert!(!files.is_empty());
+    for file in files {
+        let out = agent.cli(&["job", "validate", file.to_str().unwrap()]);
+        let output = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+        assert!(out.status.success() && !output.contains("no effect"), "{file:?}:\n{output}");
+    }
+}
+
+#[test]
 fn every_volume_specification_is_valid() {
     let mut checked = 0;
     for page in pages() {
