@@ -73,7 +73,7 @@ function filter(form) {
  * @param {HTMLElement} button A button with `data-confirm` and `data-confirm-text`.
  * @returns {Promise<boolean>}
  */
-function confirm(button) {
+export function confirm(button) {
   const dialog = find(document, "#confirm", HTMLDialogElement);
   const accept = find(dialog, "#confirm-button", HTMLElement);
   find(dialog, "h2", HTMLElement).textContent = button.dataset.confirm ?? "";

@@ -1,6 +1,7 @@
 // The form that plans and applies a job: opens files, and tracks whether the plan is current.
 
-import { find } from "./dom.js";
+import { element, find } from "./dom.js";
+import { confirm } from "./forms.js";
 import { replace } from "./indent.js";
 import { toast } from "./toast.js";
 
@@ -82,7 +83,10 @@ async function open(file, area, maxBytes) {
     return toast("bad", `${file.name} is not a text file in UTF-8 or UTF-16.`);
   }
   const isEdited = area.value.trim() !== "" && area.value !== area.defaultValue;
-  if (isEdited && !confirm(`Replace your text with ${file.name}?`)) return;
+  const question = element("button", "danger", "Replace");
+  question.dataset.confirm = "Replace your text?";
+  question.dataset.confirmText = `${file.name} takes the place of the text that you have edited.`;
+  if (isEdited && !(await confirm(question))) return;
   replace(area, 0, area.value.length, text.replace(/\r\n?/g, "\n"));
   area.setSelectionRange(0, 0);
   area.scrollTo(0, 0);
