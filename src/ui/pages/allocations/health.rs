@@ -68,13 +68,30 @@ pub(crate) fn badges(alloc: &Allocation) -> Markup {
     }
 }
 
+/// Returns the events that indicate a failure. A restart by a health check is one, and the exit
+/// that any requested restart causes is not.
+pub(super) fn failures(task: &TaskState) -> impl Iterator<Item = &TaskEvent> {
+    let is_request = |event: &TaskEvent| event.kind == "Restart Signaled";
+    let is_requested = move |exit: &TaskEvent| {
+        task.events
+            .windows(2)
+            .any(|pair| is_request(&pair[0]) && std::ptr::eq(&raw const pair[1], exit))
+    };
+    let by_checks = (task.events.iter())
+        .filter(move |event| is_request(event) && event.display_message.starts_with("healthcheck"));
+    task.failures().filter(move |event| !is_requested(event)).chain(by_checks)
+}
+
 /// Returns the latest failure of a task that has not recovered from it.
 pub(crate) fn cause(alloc: &Allocation) -> Option<Cause<'_>> {
     let is_unhealthy = alloc.deployment_status.healthy == Some(false);
     let is_affected = |task: &TaskState| task.failed || task.state == "pending" || is_unhealthy;
     let tasks = alloc.task_states.iter().filter(|(_, task)| is_affected(task));
     let causes = tasks.flat_map(|(task, state)| {
-        state.failures().map(move |event| Cause { task: task.as_str(), event })
+        let restart = state.events.iter().rfind(|event| event.kind == "Restart Signaled");
+        let since = restart.map_or(0, |event| event.time);
+        let current = failures(state).filter(move |event| event.time >= since);
+        current.map(move |event| Cause { task: task.as_str(), event })
     });
     // These two events give only the consequence.
     causes.max_by_key(|Cause { event, .. }| {
@@ -127,5 +144,34 @@ pub(super) fn describe(event: &TaskEvent) -> String {
         },
         _ if message.is_empty() => event.kind.clone(),
         _ => message.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn cause_of(events: &[(&str, &str, Value)]) -> Option<String> {
+        let event = |((kind, message, details), time): (&(&str, &str, Value), i64)| {
+            json!({
+                "Type": kind, "DisplayMessage": message, "Details": details, "Time": time,
+                "ExitCode": 137,
+            })
+        };
+        let events: Vec<_> = events.iter().zip(1..).map(event).collect();
+        let alloc = json!({ "TaskStates": { "web": { "State": "pending", "Events": events } } });
+        cause(&crate::api::decode(alloc).unwrap()).map(|cause| cause.text())
+    }
+
+    #[test]
+    fn a_requested_restart_is_a_failure_only_if_a_check_requested_it() {
+        let killed = || ("Terminated", "", json!({ "oom_killed": "true" }));
+        let restart = |reason| ("Restart Signaled", reason, Value::Null);
+        assert_eq!(cause_of(&[killed()]).unwrap(), "Ran out of memory and was killed");
+        assert_eq!(cause_of(&[killed(), restart("User requested"), killed()]), None);
+        let cause = cause_of(&[restart("healthcheck: check up unhealthy"), killed()]);
+        assert_eq!(cause.unwrap(), "Restart requested: healthcheck: check up unhealthy");
     }
 }
