@@ -6,10 +6,13 @@
 /** Earlier output is loaded up to these limits. Live output may exceed them by a quarter. */
 const MAX_LINES = 200_000;
 const MAX_CHARS = 32_000_000;
+/** The memory of a styled span, in characters. */
+const SPAN_CHARS = 32;
 const LIVE_FACTOR = 1.25;
 const TIME_PREFIX_CHARS = 120;
 const ISO_TIME = /(\d{4})[-/](\d\d)[-/](\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d+))?(?: ?([+-]\d\d):?(\d\d)\b)?/;
-const ACCESS_LOG_TIME = /(\d\d)\/([A-Z][a-z]{2})\/(\d{4}):(\d\d:\d\d:\d\d) ([+-]\d{4})/;
+/** As in access logs and Redis. */
+const NAMED_MONTH_TIME = /(\d\d)[/ ]([A-Z][a-z]{2})[/ ](\d{4})[: ](\d\d:\d\d:\d\d)(?:\.\d+)?(?: ([+-]\d{4}))?/;
 const GAP_TEXT = "Output is missing here: it came too fast, or its file was rotated away. The download has all that remains.";
 
 /** @typedef {[text: string, foreground: number | null, background: number | null, flags: number]} Span */
@@ -62,6 +65,14 @@ function toLine(source, batch, line) {
 }
 
 /**
+ * @param {Line} line
+ * @returns {number}
+ */
+function sizeOf({ text, spans }) {
+  return text.length + SPAN_CHARS * (spans?.length ?? 0);
+}
+
+/**
  * Returns the time near the start of a line, or NaN. A time without a zone counts as UTC.
  * @param {string} text
  * @returns {number}
@@ -73,8 +84,8 @@ function timeIn(text) {
     const [, year, month, day, time, fraction = "0", hours = "+00", minutes = "00"] = iso;
     return Date.parse(`${year}-${month}-${day}T${time}${hours}:${minutes}`) + 1000 * Number(`0.${fraction}`);
   }
-  const access = ACCESS_LOG_TIME.exec(prefix);
-  return access ? Date.parse(access.slice(1).join(" ")) : NaN;
+  const named = NAMED_MONTH_TIME.exec(prefix);
+  return named ? Date.parse([...named.slice(1, 5), named[5] ?? "+0000"].join(" ")) : NaN;
 }
 
 /**
@@ -126,7 +137,7 @@ export class LogStore {
   #linesOf(source, { start, end, lines }) {
     const range = { start, end };
     const converted = lines.map((line) => toLine(source, range, line));
-    for (const line of converted) this.#chars += line.text.length;
+    for (const line of converted) this.#chars += sizeOf(line);
     this.#count += converted.length;
     return converted;
   }
@@ -161,9 +172,9 @@ export class LogStore {
     if (sources.length < 2) return;
     const timed = sources.filter(assignOrder).length;
     this.history.sort((a, b) => a.order - b.order);
-    if (timed === sources.length) this.orderNote = "Earlier output is ordered by the times in its lines";
-    else if (timed > 0) this.orderNote = "Earlier output without times in its lines is grouped by source";
-    else this.orderNote = "Earlier output has no times, so it is grouped by source";
+    if (timed === sources.length) this.orderNote = "Earlier output is ordered by the dates in its lines";
+    else if (timed > 0) this.orderNote = "Earlier output without dates is grouped by task and stream";
+    else this.orderNote = "Earlier output is grouped by task and stream, not ordered by time";
   }
 
   /**
@@ -195,7 +206,7 @@ export class LogStore {
       if (!dropped.has(line.batch)) Object.assign(line.source, { start: line.batch.end, hasEarlier: true });
       dropped.add(line.batch);
       this.#count -= 1;
-      this.#chars -= line.text.length;
+      this.#chars -= sizeOf(line);
       return false;
     };
     this.history = this.history.filter(isKept);

@@ -195,7 +195,7 @@ impl Address {
                 details.address-tunnel {
                     summary { "Connect through an SSH tunnel" }
                     (command(ssh))
-                    p.muted { small { "Run this on your computer, then open " (external_link(local, local)) "." } }
+                    p.muted { small { "Run this on your computer, then connect to " (external_link(local, local)) "." } }
                 }
             }
         }

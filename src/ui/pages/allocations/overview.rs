@@ -123,13 +123,11 @@ fn details(cx: &Context, alloc: &Allocation, own_address: &str) -> Markup {
         Some(false) => " · unhealthy",
         None => "",
     };
-    let job = link::job(&alloc.namespace, &alloc.job_id);
     let rows = [
         (
             "ID",
             html! { span.inline { span.mono { (format::short_id(&alloc.id)) } (copy(&alloc.id)) } },
         ),
-        ("Job", html! { a href=(job) { (format::truncate(&alloc.job_id, 120)) } }),
         ("Group", html! { (format::truncate(&alloc.task_group, 120)) }),
         ("Namespace", html! { @if alloc.namespace != "default" { (alloc.namespace) } }),
         (

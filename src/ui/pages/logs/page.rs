@@ -91,6 +91,10 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
         }
         @if only.is_some() { a href=(cx.url_with(&[("task", "")])) { "Show all tasks" } }
     };
+    // The header of the page describes a single running task well enough.
+    let is_plain =
+        matches!(tasks.as_slice(), [task] if scope == Scope::Alloc || task.alloc.is_running());
+    let is_hidden = only.is_none() && (tasks.is_empty() || is_plain);
     let idle = match scope {
         Scope::Alloc => "The allocation has not started. Its output will appear here.",
         Scope::Job => "The job has no allocation that has started. Its output will appear here.",
@@ -99,7 +103,7 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     page.full_height().body(html! {
         #logs.logs.fill data-widget="logs" data-name=(name) data-idle=(idle) {
             (toolbar())
-            #log-tasks.log-tasks role="group" aria-label="Tasks" hidden[total < 2 && only.is_none()] {
+            #log-tasks.log-tasks role="group" aria-label="Tasks" hidden[is_hidden] {
                 @for task in &tasks { (chip(cx, task, scope)) }
                 (note)
             }
