@@ -137,8 +137,7 @@ fn api_matches_nomad() {
     compare(&api, &agent, ALLOWED, "API");
 }
 
-/// Sections of the ACL scenario, in dependency order. Login with external identities is not
-/// implemented.
+/// Sections of the ACL scenario, in dependency order.
 const ACL_SECTIONS: &[&str] = &[
     "before",
     "bootstrap",
@@ -147,6 +146,7 @@ const ACL_SECTIONS: &[&str] = &[
     "tokens",
     "matrix",
     "workload_identity",
+    "sign_in",
     "event_rights",
 ];
 
