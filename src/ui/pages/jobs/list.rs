@@ -40,7 +40,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     found.sort_by_key(|one| Reverse(urgency(one)));
     let (shown, pager) = paginate(cx, &found);
     let head = html! {
-        th { "Job" } th { "Health" } th.optional { "Type" } th.optional { "Allocations" } th.optional { "Updated" }
+        th { "Job" } th { "Health" } th.optional { "Type" } th.optional { "Activity" } th.optional { "Updated" }
     };
     let rows = html! { @for one in shown { (row(cx, one)) } };
     Ok(page.body(html! {
@@ -125,7 +125,7 @@ fn toolbar(cx: &Context, all: &[Assessed], found: &[&Assessed]) -> Markup {
 
 fn row(cx: &Context, one: &Assessed) -> Markup {
     let job = &one.job;
-    let cause = one.health.problems.first().and_then(|problem| problem.text.split(". ").next());
+
     html! {
         tr id=(one.element_id("job")) {
             td.job-name {
@@ -134,9 +134,7 @@ fn row(cx: &Context, one: &Assessed) -> Markup {
             }
             td.job-health {
                 (one.health.badge())
-                @if let Some(cause) = cause {
-                    small.optional.truncate { (format::truncate(cause.trim_end_matches('.'), 100).replace('`', "")) }
-                }
+                @if let Some(problem) = one.health.problems.first() { small.optional.truncate { (problem.summary()) } }
             }
             td.optional.muted { (kind_of(one)) }
             td.optional.nowrap {

@@ -63,6 +63,15 @@ impl Problem {
         Self { time, ..self }
     }
 
+    /// Returns the first sentence of the cause, as plain text for a table or a card.
+    pub(crate) fn summary(&self) -> String {
+        let line = self.text.lines().next().unwrap_or_default();
+        let sentence = line.split(". ").next().unwrap_or_default().trim_end_matches('.');
+        let mut quotes = ['“', '”'].into_iter().cycle();
+        let quote = |it: char| if it == '`' { quotes.next().unwrap_or(it) } else { it };
+        format::truncate(sentence, 120).chars().map(quote).collect()
+    }
+
     /// Whether a task ran and exited.
     pub(crate) fn is_crash(&self) -> bool {
         matches!(self.probe, Some(Probe::Output { .. }))
@@ -168,13 +177,13 @@ pub(crate) async fn row(cx: &Context, id: String, subject: Markup, problem: &Pro
         li.problem.(problem.tone.class()) id=(id) {
             .problem-icon { @if is_waiting { (Icon::CLOCK) } @else { (Icon::ALERT) } }
             .problem-text {
-                h3 {
+                p.problem-title {
                     (subject) " " (problem.predicate)
                     @if problem.time > 0 { " " small { (format::ago(problem.time, cx.now)) } }
                 }
                 @for paragraph in problem.text.lines().take(6) { p { (prose(paragraph)) } }
-                @if let Some(output) = output { pre.problem-output { (output) } }
-            }
+                }
+            @if let Some(output) = output { pre.problem-output { (output) } }
             .buttons { @for button in &buttons { (button) } }
         }
     }
@@ -248,6 +257,12 @@ fn last_lines(output: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_summary_is_the_first_sentence() {
+        let problem = Problem::new(Tone::Bad, "", "", "Task `a.b` exited. Read its logs.\nMore.");
+        assert_eq!(problem.summary(), "Task “a.b” exited");
+    }
 
     #[test]
     fn output_is_cut_to_its_last_distinct_lines_without_colours() {

@@ -50,13 +50,13 @@ impl Assessed {
         let expected = health::expected(job);
         if job.is_parent() {
             return if job.active_runs > 0 {
-                format::count(job.active_runs, "run")
+                format::count(job.active_runs, "active run")
             } else {
                 String::new()
             };
         }
         match job.count("complete") {
-            _ if job.stop || self.is_partial => String::new(),
+            _ if job.stop || self.is_partial || expected + running == 0 => String::new(),
             complete if job.is_batch() && running == 0 => format!("{complete} of {expected} done"),
             _ if running >= expected => format!("{running} running"),
             _ => format!("{running} of {expected} running"),

@@ -97,7 +97,7 @@ fn row(cx: &Context, run: &Assessed) -> Markup {
     let (job, (tone, label)) = (&run.job, outcome(&run.health));
     let end = if job.status == "dead" { job.change_time } else { cx.now };
     let name = job.id.strip_prefix(&job.parent_id).unwrap_or(&job.id).trim_start_matches('/');
-    let cause = run.health.problems.first().and_then(|problem| problem.text.lines().next());
+
     html! {
         tr id=(run.element_id("run")) {
             td.job-name {
@@ -106,7 +106,7 @@ fn row(cx: &Context, run: &Assessed) -> Markup {
             }
             td {
                 (badge(tone, label))
-                @if let Some(cause) = cause { small.optional { (format::truncate(cause, 120).replace('`', "")) } }
+                @if let Some(problem) = run.health.problems.first() { small.optional { (problem.summary()) } }
             }
             td.optional.muted.nowrap { @if end > 0 { (format::duration(end - job.submit_time)) } @else { (format::none()) } }
             td.end {

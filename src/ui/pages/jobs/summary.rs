@@ -1,5 +1,6 @@
 //! The first tab of a job's page, and the tab with all its allocations.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use maud::{Markup, html};
@@ -13,13 +14,15 @@ use crate::error::Result;
 use crate::graph::{self, Subject};
 use crate::html::{Icon, Page, card, card_with, empty, external_link, facts, format, segments};
 use crate::link;
-use crate::pages::allocations::addresses::Addresses;
+use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::allocations::{self, Within};
 
 const MAX_PROBLEMS: usize = 6;
 /// Maximum number of allocations on the first tab.
 const MAX_ALLOCATIONS: usize = 8;
 const MAX_ADDRESSES: usize = 8;
+/// Maximum number of further addresses of one port.
+const MAX_INSTANCES: usize = 20;
 const MAX_META: usize = 12;
 /// Interval at which a countdown or a deadline is rendered again.
 const COUNTDOWN_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,11 +37,15 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         let (figures, history, nodes) = runs::parts(cx, &job, &assessed.job).await?;
         let usage = usage(cx, &job, &nodes.iter().map(String::as_str).collect::<Vec<_>>()).await;
         let tasks = groups::card(cx, &job, &[]).await;
+        let addresses = addresses(cx, &assessed, &[]).await;
         return Ok(page.body(html! {
             (problems)
             (figures)
-            .split { .stack { (history) (tasks) } .stack { (addresses(cx, &assessed, &[]).await) (details(&job)) } }
-            (usage)
+            .split.job-layout {
+                .stack { (history) (tasks) }
+                .stack { (addresses) (details(&job)) }
+                .stack { (usage) }
+            }
         }));
     }
     let path = link::with_query(&api_path(cx, "/allocations"), &[("resources", "true")]);
@@ -54,11 +61,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     Ok(page.body(html! {
         (problems)
         (deployment)
-        .split {
+        .split.job-layout {
             .stack { (groups) (recent_allocations(cx, &allocs)) }
             .stack { (addresses) (details(&job)) }
+            .stack { (usage) }
         }
-        (usage)
     }))
 }
 
@@ -86,9 +93,8 @@ async fn problems(cx: &Context, assessed: &Assessed) -> Markup {
     let rows = futures::future::join_all(rows).await;
     html! {
         @if !rows.is_empty() {
-            section #problems.card.job-problems.(assessed.health.tone.class()) {
+            section #problems.card.job-problems.(assessed.health.tone.class()) aria-label="Problems" {
                 ul.rows { @for row in &rows { (row) } }
-                h2.visually-hidden { "Problems" }
             }
         }
     }
@@ -112,11 +118,14 @@ fn recent_allocations(cx: &Context, allocs: &[Allocation]) -> Markup {
 
 async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> Markup {
     let mut active: Vec<&Allocation> = allocs.iter().filter(|alloc| alloc.is_active()).collect();
-    active.sort_by_key(|alloc| (&alloc.name, alloc.create_index));
+    active.sort_by_key(|alloc| (alloc.deployment_status.canary, &alloc.name));
     let nodes = Addresses::load(cx, &active).await;
-    let mut ports = Vec::new();
-    for alloc in &active {
-        ports.extend(nodes.of(alloc));
+    // The instances of a port differ only in their address.
+    let mut ports: BTreeMap<(&str, String), Vec<(&Allocation, Address)>> = BTreeMap::new();
+    for &alloc in &active {
+        for port in nodes.of(alloc) {
+            ports.entry((&alloc.task_group, port.label.clone())).or_default().push((alloc, port));
+        }
     }
     let links = links::links(&assessed.job);
     if ports.is_empty() && links.is_empty() {
@@ -127,13 +136,29 @@ async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> 
             @if !links.is_empty() {
                 li.job-links { @for link in &links { div { (external_link(&link.url, &format::truncate(&link.label, 80))) } } }
             }
-            @for port in ports.iter().take(MAX_ADDRESSES) { li { (port.details()) } }
+            @for instances in ports.values().take(MAX_ADDRESSES) { li { (port(instances)) } }
             @if ports.len() > MAX_ADDRESSES {
                 li.muted { "The allocations list " (format::count(ports.len() - MAX_ADDRESSES, "more port")) "." }
             }
         }
     };
     card("Addresses", &body)
+}
+
+/// Returns the first instance of a port in full, and the addresses of the others.
+fn port(instances: &[(&Allocation, Address)]) -> Markup {
+    let Some(((_, first), others)) = instances.split_first() else { return Markup::default() };
+    html! {
+        (first.details())
+        @if !others.is_empty() {
+            details.address-tunnel {
+                summary { (format::count(others.len(), "more instance")) }
+                @for (alloc, address) in others.iter().take(MAX_INSTANCES) {
+                    .address { span.address-label { (format::truncate(alloc.instance(), 40)) } (address.link()) }
+                }
+            }
+        }
+    }
 }
 
 fn details(job: &Job) -> Markup {

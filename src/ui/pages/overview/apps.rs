@@ -49,7 +49,7 @@ pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> M
 
 fn card(one: &Assessed, ports: &[Address], recent: &Recent) -> Markup {
     let job = &one.job;
-    let links = if job.stop { Vec::new() } else { links::links(job) };
+    let links = if one.health.tone == Tone::Neutral { Vec::new() } else { links::links(job) };
     let usage = recent.job(&job.namespace, &job.id).filter(|it| it.memory.latest.is_some());
     let figure = |label: &str, trend: &Trend, text: fn(f64) -> String| {
         html! {
@@ -82,6 +82,8 @@ fn card(one: &Assessed, ports: &[Address], recent: &Recent) -> Markup {
             }
             @if let Some(usage) = usage {
                 .app-usage { (figure("CPU", &usage.cpu, graph::cpu)) (figure("Memory", &usage.memory, graph::bytes)) }
+            } @else if let Some(problem) = one.health.problems.first() {
+                p.app-problem.(problem.tone.class()) { (problem.summary()) }
             }
         }
     }

@@ -103,10 +103,19 @@ impl Cluster {
                     p.label { "Nodes" }
                     p.value { (ready) small { " of " (nodes.len()) " ready" } }
                     .detail {
-                        a.truncate href=(url) {
-                            @if let [only] = &nodes[..] { (format::truncate(&only.name, 60)) } @else { "All nodes" }
+                        .overview-nodes aria-hidden="true" {
+                            @for node in nodes.iter().take(MAX_NODES) {
+                                span class=(of_status(node).map_or(Tone::Good, |it| it.tone).class()) {}
+                            }
                         }
-                        @if let Some(servers) = &self.servers { span { (redundancy(servers)) } }
+                        .subtitle.truncate {
+                            span {
+                                a href=(url) {
+                                    @if let [only] = &nodes[..] { (format::truncate(&only.name, 60)) } @else { "All nodes" }
+                                }
+                            }
+                            @if let Some(servers) = &self.servers { span { (redundancy(servers)) } }
+                        }
                     }
                 }
             }
@@ -118,7 +127,7 @@ fn redundancy(servers: &ClusterHealth) -> String {
     let voters = format::count(servers.voters.len(), "server");
     match servers.failure_tolerance {
         ..=0 => voters,
-        tolerance => format!("{voters}, of which {tolerance} may fail"),
+        tolerance => format!("{voters}, {tolerance} may fail"),
     }
 }
 
