@@ -9,6 +9,8 @@ use crate::html::{Problem, format};
 
 /// The parser's text for a call of `file()` or a similar function.
 pub(super) const FILES_DISABLED: &str = "filesystem function disabled";
+const FILES_ADVICE: &str = "The agent cannot read your files. Paste the file's contents here, or \
+                            submit the job with `stead job run`.";
 /// Maximum number of problems for which a line is searched.
 const MAX_LOCATED: usize = 50;
 /// Names that occur in messages without referring to the item of that name.
@@ -29,12 +31,11 @@ pub(super) fn from_parser(text: &str) -> Vec<Problem> {
             continue;
         }
         let mut problem = positioned(line).unwrap_or_else(|| unpositioned(line));
-        problem.message = problem.message.replacen("; ", ". ", 1);
-        if line.contains(FILES_DISABLED) {
-            problem.message = "The agent cannot read your files. Paste the file's contents here, \
-                               or submit the job with `stead job run`."
-                .to_owned();
-        }
+        problem.message = if line.contains(FILES_DISABLED) {
+            FILES_ADVICE.to_owned()
+        } else {
+            problem.message.replacen("; ", ". ", 1)
+        };
         problems.push(problem);
     }
     problems
