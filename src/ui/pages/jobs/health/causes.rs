@@ -106,7 +106,7 @@ fn with_outlook(job: &JobReport, suspect: &Suspect, mut problem: Problem, now: i
 
 fn of_checks(suspect: &Suspect) -> Option<Problem> {
     let service = suspect.failing_services.first()?;
-    let text = format!("Service `{service}` gets no traffic until its checks pass.");
+    let text = format!("A check of service `{service}` is failing.");
     let problem = Problem::new(Tone::Bad, "Unhealthy", "fails its health checks", text);
     let url = link::alloc(&suspect.alloc.id);
     let problem = problem.remedy(Remedy::link(Icon::DOCTOR, "Checks", &url));
