@@ -102,7 +102,7 @@ async fn restart_one(cx: &Context, id: &str) -> Result<Value> {
 pub(super) async fn retry(cx: &Context) -> Result<Outcome> {
     let specification: Value = cx.api.get(&api_path(cx, "")).await?;
     let job: Job = api::decode(specification.clone())?;
-    if job.kind.ends_with("batch") {
+    if job.kind == "batch" {
         let body = json!({ "JobID": job.id, "EvalOptions": { "ForceReschedule": true } });
         cx.api.put::<Value>(&api_path(cx, "/evaluate"), &body).await?;
     } else {

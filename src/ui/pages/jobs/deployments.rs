@@ -223,8 +223,8 @@ pub(super) async fn resume(cx: &Context) -> Result<Outcome> {
 
 /// Redirects `deployments/<id>` to the deployments of its job.
 pub(super) async fn locate(cx: Context, _: Parts) -> Result<Response> {
-    let path = format!("/v1/deployment/{}", link::escape(cx.param(0)));
-    let Deployment { id, namespace, job_id, .. } = cx.api.get(&path).await?;
+    let Deployment { id, namespace, job_id, .. } =
+        super::report::by_prefix(&cx, "deployment", cx.param(0)).await?;
     let url = link::job(&namespace, &job_id);
     Ok(response::redirect(&format!("{url}/deployments#deployment-{}", link::escape(&id))))
 }

@@ -28,7 +28,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 pub(super) async fn recent(cx: &Context) -> Result<Page> {
     let evals = match cx.query.get("currentEval") {
         "" => cx.api.get(RECENT).await?,
-        id => vec![cx.api.get(&format!("/v1/evaluation/{}", link::escape(id))).await?],
+        id => vec![super::report::by_prefix(cx, "evaluation", id).await?],
     };
     let subtitle = html! { "The scheduler evaluates a job whenever the job or its nodes change." };
     Ok(Page::new(Section::JOBS, "Evaluations").subtitle(subtitle).body(list(cx, evals, true)))

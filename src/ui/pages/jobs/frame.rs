@@ -66,7 +66,7 @@ pub(super) async fn assessed_frame(
         span { (report::kind(&job.kind, job.periodic.is_some(), is_parameterized(&job))) }
         @if job.namespace != "default" { span { "Namespace " (format::truncate(&job.namespace, 60)) } }
         @if job.parent_id.is_empty() {
-            span { "Version " (job.version) }
+            span.nowrap { "Version " (job.version) }
             span { "Updated " (format::ago(job.submit_time, cx.now)) }
         } @else {
             span { "Launched " (format::ago(job.submit_time, cx.now)) }

@@ -44,6 +44,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     };
     let rows = html! { @for one in shown { (row(cx, one)) } };
     Ok(page.body(html! {
+        (report::partial_notice(&jobs))
         (toolbar)
         @if found.is_empty() {
             (empty(Icon::SEARCH, "No job matches", &html! {
@@ -102,7 +103,7 @@ fn toolbar(cx: &Context, all: &[Assessed], found: &[&Assessed]) -> Markup {
     let namespaces: BTreeSet<&str> = all.iter().map(|one| one.job.namespace.as_str()).collect();
     let (kind, namespace) = (cx.query.get("type"), cx.query.get("namespace"));
     html! {
-        form.toolbar data-filter role="search" {
+        form.toolbar.job-filters data-filter role="search" {
             (search_box(cx, "Search jobs"))
             (segments(cx, "health", &options))
             select.end name="type" aria-label="Type" {

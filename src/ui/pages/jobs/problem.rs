@@ -116,7 +116,8 @@ impl Remedy {
 
     pub(crate) fn retry(job: &JobReport) -> Self {
         let url = format!("{}/retry", link::job(&job.namespace, &job.id));
-        let api = link::job_api(&job.namespace, &job.id, "/evaluate");
+        let api =
+            link::job_api(&job.namespace, &job.id, if job.is_batch() { "/evaluate" } else { "" });
         Self::post("Try again", url, api, |action| action.icon(Icon::RESTART))
     }
 

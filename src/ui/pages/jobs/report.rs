@@ -1,14 +1,15 @@
 //! Reads the health reports of jobs, and describes their common parts.
 
 use maud::{Markup, html};
+use serde::de::DeserializeOwned;
 use stead_model::policy::PeriodicConfig;
 use stead_view::{JobReport, JobStub};
 
 use super::health::{self, Health};
 use crate::context::Context;
-use crate::error::Result;
-use crate::html::format;
+use crate::error::{Result, UiError};
 use crate::html::layout::digest;
+use crate::html::{Tone, format, notice};
 use crate::link;
 
 const PATH: &str = "/v1/jobs/health";
@@ -107,6 +108,30 @@ pub(super) async fn runs(cx: &Context, namespace: &str, parent: &str) -> Result<
         read(cx, &[("namespace", namespace), ("parent", &parent)]).await?.unwrap_or_default();
     runs.sort_by_key(|run| std::cmp::Reverse(run.job.create_index));
     Ok(runs)
+}
+
+/// Reads the deployment or evaluation whose ID starts with `prefix`. `noun` is its kind.
+pub(super) async fn by_prefix<T: DeserializeOwned>(
+    cx: &Context,
+    noun: &str,
+    prefix: &str,
+) -> Result<T> {
+    let is_id = prefix.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    let digits = prefix.bytes().filter(u8::is_ascii_hexdigit).count();
+    let mut found: Vec<T> = Vec::new();
+    if is_id && digits.is_multiple_of(2) && (8..=32).contains(&digits) {
+        found = cx.api.get(&format!("/v1/{noun}s?namespace=*&per_page=1&prefix={prefix}")).await?;
+    }
+    found.pop().ok_or_else(|| {
+        UiError::not_found(format!("There is no {noun} with this ID."))
+            .hint("It may have been garbage-collected.")
+    })
+}
+
+/// Returns the note for a token that may list jobs but not read them.
+pub(crate) fn partial_notice(jobs: &[Assessed]) -> Markup {
+    let text = html! { p { "A job that is listed as running may be unhealthy. Its health needs " code { "read-job" } "." } };
+    html! { @if jobs.iter().any(|one| one.is_partial) { (notice(Tone::Neutral, "Only statuses are shown", &text)) } }
 }
 
 fn short_name(id: &str) -> String {

@@ -3,7 +3,7 @@
 use axum::http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
-use stead_view::{Job, JobVersions};
+use stead_view::{Job, JobVersions, WriteResult};
 
 use super::actions::quoted;
 use super::frame::{self, api_path, frame};
@@ -48,7 +48,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     };
     Ok(page.body(html! {
         @if versions.len() > 1 {
-            .toolbar { (segments(cx, "compare", &[("", "What each version changed"), ("current", "What a revert would change")])) }
+            .toolbar { (segments(cx, "compare", &[("", "Changes"), ("current", "What a revert would change")])) }
         }
         @for (position, version) in shown {
             section.card id={ "version-" (version.version) } {
@@ -129,13 +129,17 @@ fn tag_control(cx: &Context, version: &Job, is_allowed: bool) -> Markup {
 pub(super) async fn revert(cx: &Context) -> Result<Outcome> {
     let (version, current) = (cx.form.number::<u64>("version")?, cx.form.number::<u64>("current")?);
     let body = json!({ "JobVersion": version, "EnforcePriorVersion": current });
-    cx.api.put::<Value>(&api_path(cx, "/revert"), &body).await.map_err(|error| {
-        if !error.message.contains("enforcing version") {
-            return error;
-        }
-        UiError::invalid("The job has changed in the meantime, and was not reverted.")
-            .hint("Review its newest version, then revert again.")
-    })?;
+    let result =
+        cx.api.put::<WriteResult>(&api_path(cx, "/revert"), &body).await.map_err(|error| {
+            if !error.message.contains("enforcing version") {
+                return error;
+            }
+            UiError::invalid("The job has changed in the meantime, and was not reverted.")
+                .hint("Review its newest version, then revert again.")
+        })?;
+    if result.is_unchanged() {
+        return Ok(Outcome::done(format!("Version {version} is the same as the current one.")));
+    }
     Ok(Outcome::done(format!("Reverted to version {version}.")).then_go(frame::url(cx, "")))
 }
 

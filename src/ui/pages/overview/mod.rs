@@ -58,6 +58,7 @@ async fn overview(cx: &Context) -> Result<Page> {
     let page = if all.is_empty() { page } else { page.actions(run_button()) };
     Ok(page.body(html! {
         (verdict)
+        (report::partial_notice(all))
         @if jobs.as_ref().is_some_and(Vec::is_empty) { (first_job()) }
         (cluster.figures())
         @if jobs.is_none() {

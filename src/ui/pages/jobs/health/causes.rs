@@ -101,7 +101,13 @@ fn with_outlook(job: &JobReport, suspect: &Suspect, mut problem: Problem, now: i
     } else if job.status == "dead" && !job.is_batch() {
         problem.text = format!("{} It is no longer restarted.", problem.text);
     }
-    problem.remedy(Remedy::retry(job))
+    // The scheduler runs a system batch job again only in a new version.
+    let has_edit = problem.remedies.iter().any(|remedy| remedy.label() == "Edit");
+    match job.kind.as_str() {
+        "sysbatch" if has_edit => problem,
+        "sysbatch" => problem.remedy(Remedy::edit(job)),
+        _ => problem.remedy(Remedy::retry(job)),
+    }
 }
 
 fn of_checks(suspect: &Suspect) -> Option<Problem> {
