@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::{HeaderMap, header};
 use stead_model::acl::{Acl, Permission};
-use tokio::sync::Semaphore;
 
 use crate::api::Api;
+use crate::limits::{Caller, Limits};
 use crate::link;
 use crate::params::Params;
 use crate::session::{Session, Sessions};
@@ -19,10 +19,7 @@ pub(crate) struct Ui {
     pub(crate) api: Router,
     pub(crate) settings: Settings,
     pub(crate) sessions: Sessions,
-    /// Limits the large forms that are buffered at once.
-    pub(crate) large_forms: Semaphore,
-    /// Limits the open event streams.
-    pub(crate) streams: Arc<Semaphore>,
+    pub(crate) limits: Limits,
 }
 
 /// One request.
@@ -63,6 +60,14 @@ impl Context {
     /// Whether ACLs are disabled, so that there is no login.
     pub(crate) fn is_open(&self) -> bool {
         self.session.token.is_none() && self.acl == Acl::Everything
+    }
+
+    pub(crate) fn caller(&self) -> Caller {
+        if self.session.token.is_some() || self.is_open() {
+            Caller::Authenticated
+        } else {
+            Caller::Anonymous
+        }
     }
 
     /// Returns this page's URL with some query fields replaced. An empty value removes a field.

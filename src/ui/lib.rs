@@ -21,6 +21,7 @@ mod context;
 mod error;
 mod graph;
 mod html;
+mod limits;
 mod link;
 mod live;
 mod pages;

@@ -108,9 +108,7 @@ pub(crate) fn event_stream(
     cx: &Context,
     events: impl Stream<Item = String> + Send + 'static,
 ) -> Result<Response> {
-    let permit = std::sync::Arc::clone(&cx.ui.streams).try_acquire_owned().map_err(|_| {
-        UiError::new(StatusCode::TOO_MANY_REQUESTS, "Too many pages are open on this agent.")
-    })?;
+    let permit = cx.ui.limits.stream(cx.caller())?;
     let events =
         events.take_until(cx.ui.settings.stop.clone().cancelled_owned()).map(move |event| {
             let _held = &permit;

@@ -15,7 +15,6 @@ use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use stead_model::acl::Acl;
 use stead_sys::clock;
-use tokio::sync::Semaphore;
 use tower::ServiceExt as _;
 use tower_http::compression::CompressionLayer;
 
@@ -23,20 +22,16 @@ use crate::api::Api;
 use crate::context::{Context, Ui};
 use crate::error::{Result, UiError};
 use crate::html::{Page, layout};
+use crate::limits::{Limits, SMALL_FORM_BYTES};
 use crate::params::Params;
 use crate::route::{ActionHandler, Handler, Route};
 use crate::session::{Sessions, csrf};
 use crate::settings::Settings;
 use crate::{assets, link, live, pages, response};
 
-/// Maximum size of a form before login. A form of this size needs no permit.
-const SMALL_FORM_BYTES: usize = 64 * 1024;
 /// Maximum size of a form: a job file of 4 MiB, with every byte percent-encoded.
 const MAX_FORM_BYTES: usize = 16 * 1024 * 1024;
-const MAX_LARGE_FORMS: usize = 4;
 const FORM_TIMEOUT: Duration = Duration::from_mins(1);
-/// Maximum number of open event streams per agent.
-const MAX_STREAMS: usize = 256;
 
 /// Returns a router that serves the UI below `/ui` and passes all other requests to `api`.
 pub fn mount(api: Router, settings: Settings) -> Router {
@@ -44,8 +39,7 @@ pub fn mount(api: Router, settings: Settings) -> Router {
         api: api.clone(),
         sessions: Sessions::new(settings.session_file.clone()),
         settings,
-        large_forms: Semaphore::new(MAX_LARGE_FORMS),
-        streams: Arc::new(Semaphore::new(MAX_STREAMS)),
+        limits: Limits::default(),
     };
     // Compression would delay the events of a stream, whose size is unknown.
     let has_length = |_, _, headers: &axum::http::HeaderMap, _: &axum::http::Extensions| {
@@ -86,7 +80,8 @@ async fn dispatch(ui: Arc<Ui>, request: Parts, body: Body) -> Response {
         Ok(cx) => cx,
         Err(error) => return (error.status, error.message).into_response(),
     };
-    let live = cx.query.take(live::PARAM);
+    // A public page has no updates, and its stream would never end for lack of a login.
+    let live = cx.query.take(live::PARAM).filter(|_| !route.is_public);
     let access = authenticate(&mut cx, route).await;
     let new_cookie = cx.session.new_cookie(&cx);
     let mut response = match (route.handler, access, live) {
@@ -190,14 +185,11 @@ async fn act(
     limit: usize,
 ) -> Result<Response> {
     csrf::check(&cx, cx.header(csrf::HEADER))?;
-    let ui = Arc::clone(&cx.ui);
-    let is_small = body.size_hint().upper().is_some_and(|size| size <= SMALL_FORM_BYTES as u64);
+    let (ui, caller) = (Arc::clone(&cx.ui), cx.caller());
+    let declared = body.size_hint().upper().and_then(|size| usize::try_from(size).ok());
+    let max_bytes = declared.unwrap_or(limit).min(limit);
     let read = async {
-        let permit = if is_small || limit <= SMALL_FORM_BYTES {
-            None
-        } else {
-            ui.large_forms.acquire().await.ok()
-        };
+        let permit = ui.limits.form(caller, max_bytes).await;
         (axum::body::to_bytes(body, limit).await, permit)
     };
     let Ok((body, _permit)) = tokio::time::timeout(FORM_TIMEOUT, read).await else {

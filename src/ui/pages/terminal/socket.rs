@@ -1,12 +1,11 @@
 //! Accepts the browser's WebSocket, and authorizes and starts its session.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::FromRequestParts as _;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::http::Method;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use futures::StreamExt as _;
 use serde::Deserialize;
@@ -45,9 +44,7 @@ pub(super) async fn upgrade(cx: Context, mut request: Parts) -> Result<Response>
     csrf::check(&cx, &csrf::token(&cx))?;
     let upgrade = WebSocketUpgrade::from_request_parts(&mut request, &()).await;
     let upgrade = upgrade.map_err(|_| UiError::invalid("This address expects a WebSocket."))?;
-    let permit = Arc::clone(&cx.ui.streams).try_acquire_owned().map_err(|_| {
-        UiError::new(StatusCode::TOO_MANY_REQUESTS, "Too many pages are open on this agent.")
-    })?;
+    let permit = cx.ui.limits.stream(cx.caller())?;
     let upgrade = upgrade
         .read_buffer_size(MAX_MESSAGE_BYTES)
         .max_message_size(MAX_MESSAGE_BYTES)
