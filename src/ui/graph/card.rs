@@ -94,7 +94,11 @@ fn plot(id: &str, chart: &Chart, axis: Axis, period: Period) -> Markup {
                     data-values=(points.iter().map(text).collect::<Vec<_>>().join("|")) {
                     linearGradient id={ (id) "-" (colour) } x2="0" y2="1" { stop {} stop offset="1" {} }
                     path d=(shape.area) fill={ "url(#" (id) "-" (colour) ")" } {}
-                    @if let Some(limit) = drawn_limit(line, axis) { path.graph-limit d=(rule(limit)) {} }
+                    @if let Some(limit) = drawn_limit(line, axis) {
+                        // A limit that several lines have is not in the colour of one of them.
+                        @let is_shared = chart.drawn().filter(|(_, other)| other.limit == line.limit).count() > 1;
+                        path.graph-limit.shared[is_shared] d=(rule(limit)) {}
+                    }
                     path.graph-line d=(shape.line) {}
                 }
             }

@@ -7,7 +7,7 @@ const EXACT_TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });
 /** Distance between the rule and the read-out, in pixels. */
 const GAP = 12;
 /** The read-out may cover this much of the axis, in pixels. */
-const MAX_OVERHANG = 60;
+const MAX_OVERHANG = 76;
 /** @type {Record<string, number | undefined>} */
 const MOVES = { ArrowLeft: -1, ArrowRight: 1, PageUp: -10, PageDown: 10, Home: -Infinity, End: Infinity };
 
@@ -71,8 +71,8 @@ export function mount(plot, removed) {
     if (marks.length === 1) readout.append(element("p", "", "No data"));
     for (const mark of marks) mark.style.left = `${x}px`;
     cursor.replaceChildren(...marks, readout);
-    const left = x > plot.clientWidth / 2 ? x - GAP - readout.offsetWidth : x + GAP;
-    readout.style.left = `${Math.min(Math.max(left, -MAX_OVERHANG), plot.clientWidth - readout.offsetWidth)}px`;
+    const fitsRight = x + readout.offsetWidth <= plot.clientWidth;
+    readout.style.left = `${fitsRight ? x + GAP : Math.max(x - GAP - readout.offsetWidth, -MAX_OVERHANG)}px`;
   };
 
   /**
