@@ -25,7 +25,7 @@ stead acl policy apply -description "View everything except secrets" read-only p
 stead acl policy apply -description "Run jobs in the default namespace" deploy policies/deploy.hcl
 stead acl role create -name developers -description "View everything, and deploy apps" -policy read-only -policy deploy
 stead acl token create -name "CI deployments" -policy deploy >/dev/null
-stead acl token create -name "Sam's laptop" -role-name developers -ttl 24h >/dev/null
+stead acl token create -name "Laptop" -role-name developers -ttl 24h >/dev/null
 (umask 077 && stead acl token create -name "Wall display" -policy read-only -t '{{.SecretID}}' >"$dir/readonly")
 
 stead job run -detach -var release=2.3.0 jobs/blog.hcl

@@ -5,7 +5,7 @@ variable "release" {
 
 job "blog" {
   meta {
-    owner = "sam"
+    tier = "public"
   }
 
   ui {
@@ -18,7 +18,7 @@ job "blog" {
 
     link {
       label = "Source"
-      url   = "https://git.example.com/sam/blog"
+      url   = "https://git.example.com/home/blog"
     }
   }
 

@@ -5,7 +5,7 @@ variable "release" {
 
 job "wiki" {
   meta {
-    owner = "sam"
+    tier = "public"
   }
 
   ui {
@@ -18,7 +18,7 @@ job "wiki" {
 
     link {
       label = "Source"
-      url   = "https://git.example.com/sam/wiki"
+      url   = "https://git.example.com/home/wiki"
     }
   }
 
