@@ -104,6 +104,8 @@ pub struct HostMemory {
 pub struct HostDisk {
     pub used: u64,
     pub size: u64,
+    /// Excludes the space that is reserved for root.
+    pub available: u64,
 }
 
 /// A node pool.

@@ -120,7 +120,7 @@ fn report(findings: &[Finding], now: i64) -> Markup {
                 li {
                     span.good.toned { (Icon::CHECK) }
                     span { (label(&finding.check)) }
-                    span.muted { (prose(&finding.found)) }
+                    span.muted { (prose(&format::capitalize(&finding.found))) }
                 }
             }
         }

@@ -195,7 +195,9 @@ async fn failed_checks(cx: &Context, instance: &ServiceInstance) -> Markup {
         @for check in failed.take(MAX_INSPECTED) {
             p {
                 a.mono href=(link::alloc(&instance.alloc_id)) { (format::short_id(&instance.alloc_id)) }
-                " " (cluster::name(&check.check)) ": "
+                " "
+                // A check without a name is named after its service.
+                @if !check.check.starts_with("service: ") { (cluster::name(&check.check)) ": " }
                 @if check.status_code >= 100 { "status " (check.status_code) ". " }
                 (format::truncate(check.output.trim(), 300))
             }

@@ -51,17 +51,22 @@ fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allo
     };
     let users: Vec<(&str, &str)> =
         allocs.iter().filter(holds).map(|it| (it.namespace.as_str(), it.job_id.as_str())).collect();
-    let attributes = (group.attributes.iter()).filter_map(|(name, value)| {
+    let product = group.attributes.get("product").and_then(attribute_text);
+    // A USB device's numeric IDs are in its name.
+    let described =
+        group.attributes.iter().filter(|(name, _)| !name.ends_with("_id") && *name != "product");
+    let attributes = described.filter_map(|(name, value)| {
         Some(format!("{}: {}", name.replace('_', " "), attribute_text(value)?))
     });
-    let figures = (stats["Stats"]["Attributes"].as_object().into_iter().flatten())
-        .filter_map(|(name, value)| Some(format!("{name}: {}", stat_text(value)?)));
     let summary = &stats["Summary"];
+    let figures = (stats["Stats"]["Attributes"].as_object().into_iter().flatten())
+        .filter(|(_, value)| stat_text(value) != stat_text(summary))
+        .filter_map(|(name, value)| Some(format!("{name}: {}", stat_text(value)?)));
     html! {
         tr {
             td.cluster-name {
-                strong { (cluster::name(&group.full_name())) }
-                small.mono { (cluster::name(&instance.id)) }
+                strong { @if let Some(product) = &product { (cluster::name(product)) } @else { (cluster::name(&group.full_name())) } }
+                small.mono { @if product.is_some() { (cluster::name(&group.full_name())) " · " } (cluster::name(&instance.id)) }
                 small { (format::truncate(&attributes.collect::<Vec<_>>().join(" · "), 300)) }
             }
             td {
@@ -75,8 +80,8 @@ fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allo
                     @if let (Some(used), Some(total)) = (summary["IntNumeratorVal"].as_i64(), summary["IntDenominatorVal"].as_i64()) {
                         (meter("Device usage", share(used, total)))
                     }
+                    div { @for figure in figures.take(12) { small { (cluster::name(&figure)) } } }
                 }
-                @for figure in figures.take(12) { small { (cluster::name(&figure)) } }
             }
             td.optional {
                 @if users.is_empty() { span.muted { "Free" } } @else { (cluster::job_links(users)) }

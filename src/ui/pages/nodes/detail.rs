@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use stead_model::exposure::FIREWALL_ATTRIBUTE;
-use stead_view::{Allocation, Capacity, HostStats, Node};
+use stead_view::{Allocation, Capacity, HostStats, Node, NodeStub};
 
 use super::{actions, api_path, megahertz, share, state_badge};
 use crate::context::Context;
 use crate::error::{Result, UiError};
-use crate::graph::{self, Subject};
+use crate::graph::{self, Subject, Trend, Trends};
 use crate::html::{
     Icon, Page, Section, Tab, Tone, card, card_with, command, copy, empty, facts, format, meter,
     notice, search_box, segments, stat,
@@ -28,7 +28,7 @@ const MAX_PAIRS: usize = 500;
 pub(super) async fn read(cx: &Context) -> Result<Node> {
     let mut id = cx.param(0).to_owned();
     if id.len() != UUID_LEN {
-        let nodes: Vec<stead_view::NodeStub> = cx.api.get("/v1/nodes").await?;
+        let nodes: Vec<NodeStub> = cx.api.get("/v1/nodes").await?;
         let mut found =
             nodes.into_iter().filter(|node| node.name == id || node.id.starts_with(&id));
         let (Some(node), None) = (found.next(), found.next()) else {
@@ -89,7 +89,10 @@ pub(super) async fn overview(cx: &Context) -> Result<Page> {
             Markup::default()
         }
     };
-    let (host, usage) = futures::join!(host_stats(cx, &node), Box::pin(usage));
+    let ready: Vec<&str> =
+        (node.status == "ready").then_some(node.id.as_str()).into_iter().collect();
+    let (host, usage, recent) =
+        futures::join!(host_stats(cx, &node), Box::pin(usage), Box::pin(graph::recent(cx, &ready)));
     let shows_all = cx.query.get("allocations") == "all";
     let shown: Vec<&Allocation> =
         allocs.iter().filter(|it| shows_all || !it.has_exited()).collect();
@@ -103,7 +106,7 @@ pub(super) async fn overview(cx: &Context) -> Result<Page> {
     Ok(page.body(html! {
         (problems(cx, &node))
         (actions::drain_notice(cx, &node, &allocs))
-        (resources(&node, host.as_ref(), &allocs))
+        (resources(&node, recent.node(&node.id), host.as_ref(), &allocs))
         (usage)
         #allocations { (card_with("Allocations", &switch, &table)) }
         .columns { (details(&node, host.as_ref())) (events(cx, &node)) }
@@ -134,43 +137,53 @@ fn problems(cx: &Context, node: &Node) -> Markup {
     }
 }
 
-/// Returns the usage of each resource, with the part that allocations have reserved.
-fn resources(node: &Node, host: Option<&HostStats>, allocs: &[Allocation]) -> Markup {
+/// Returns the part of each resource that allocations have reserved, and its usage.
+fn resources(
+    node: &Node,
+    trends: Option<&Trends>,
+    host: Option<&HostStats>,
+    allocs: &[Allocation],
+) -> Markup {
     let capacity = Capacity::of_node(&node.node_resources, &node.reserved_resources);
     let (reserved, _) = Capacity::reserved_by(allocs);
-    let total_mhz = node.node_resources.cpu.cpu_shares;
-    let cpu = host.map(|host| {
-        let ratio = host.cpu_ticks_consumed * share(1, total_mhz);
-        (
-            ratio,
-            format!("{} of {}", format::megahertz(host.cpu_ticks_consumed), megahertz(total_mhz)),
-        )
-    });
+    // The history's figures match the graphs. The host's own are for a node without a history.
+    let recorded = |trend: Option<&Trend>, text: fn(f64) -> String| {
+        let trend = trend?;
+        Some((trend.ratio()?, format!("{} of {}", text(trend.latest?), text(trend.limit?))))
+    };
     let bytes = |used: u64, total: u64| {
         (format::ratio(used, total), format!("{} of {}", format::bytes(used), format::bytes(total)))
     };
-    let memory = host.map(|host| bytes(host.memory.used, host.memory.total));
-    let disk = host.map(|host| bytes(host.alloc_dir_stats.used, host.alloc_dir_stats.size));
+    let total_mhz = node.node_resources.cpu.cpu_shares;
+    let cpu = recorded(trends.map(|it| &it.cpu), format::megahertz).or_else(|| {
+        let used = host?.cpu_ticks_consumed;
+        Some((
+            used * share(1, total_mhz),
+            format!("{} of {}", format::megahertz(used), megahertz(total_mhz)),
+        ))
+    });
+    let memory = recorded(trends.map(|it| &it.memory), graph::bytes)
+        .or_else(|| host.map(|it| bytes(it.memory.used, it.memory.total)));
+    let disk = host.map(|it| &it.alloc_dir_stats).map(|it| bytes(it.used, it.used + it.available));
     let held = |part: i64, whole: i64, text: fn(i64) -> String| {
         (share(part, whole), format!("{} of {}", text(part), text(whole)))
     };
     html! {
         .stats.node-resources {
-            (resource("CPU", cpu.as_ref(), &held(reserved.cpu_mhz, capacity.cpu_mhz, megahertz)))
-            (resource("Memory", memory.as_ref(), &held(reserved.memory_mib, capacity.memory_mib, format::mebibytes)))
-            (resource("Disk", disk.as_ref(), &held(reserved.disk_mib, capacity.disk_mib, format::mebibytes)))
+            (resource("CPU", &held(reserved.cpu_mhz, capacity.cpu_mhz, megahertz), cpu.as_ref()))
+            (resource("Memory", &held(reserved.memory_mib, capacity.memory_mib, format::mebibytes), memory.as_ref()))
+            (resource("Disk", &held(reserved.disk_mib, capacity.disk_mib, format::mebibytes), disk.as_ref()))
         }
     }
 }
 
-/// `used` and `reserved` are a ratio and its description.
-fn resource(label: &str, used: Option<&(f64, String)>, reserved: &(f64, String)) -> Markup {
-    let bar = |name: &str, (ratio, text): &(f64, String)| {
-        html! { .node-bar { span { (name) } span { (text) } (meter(&format!("{label}: {name}"), *ratio)) } }
+/// `reserved` and `used` are a ratio and its description.
+fn resource(name: &str, reserved: &(f64, String), used: Option<&(f64, String)>) -> Markup {
+    let bar = |label: &str, (ratio, text): &(f64, String)| {
+        html! { .node-bar { span { (label) } span { (text) } (meter(&format!("{name}: {label}"), *ratio)) } }
     };
-    let value = used.map_or_else(|| "–".to_owned(), |(ratio, _)| format::percent(*ratio));
-    let bars = html! { @if let Some(used) = used { (bar("In use", used)) } (bar("Reserved by jobs", reserved)) };
-    stat(label, &value, &bars)
+    let bars = html! { (bar("Reserved by jobs", reserved)) @if let Some(used) = used { (bar("In use", used)) } };
+    stat(&format!("{name} reserved"), &format::percent(reserved.0), &bars)
 }
 
 fn details(node: &Node, host: Option<&HostStats>) -> Markup {

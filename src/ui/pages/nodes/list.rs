@@ -32,7 +32,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let allocs: Option<Vec<Allocation>> = cx.api.optional(ALLOCATIONS).await?;
     let matching: Vec<&NodeStub> = (nodes.iter())
         .filter(|it| {
-            cluster::is_match(cx, [&it.name, &it.id, &it.address, &it.datacenter, &it.node_pool])
+            cluster::is_match(cx, [&it.name, &it.id, address(it), &it.datacenter, &it.node_pool])
         })
         .collect();
     let (shown, pager) = paginate(cx, &matching);
@@ -59,6 +59,12 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         }
         @if shown.is_empty() { (cluster::no_match("nodes")) } @else { (table("Nodes", &head, &rows)) (pager) }
     }))
+}
+
+/// Returns the default address of the node's ports. That of its API is usually loopback.
+fn address(node: &NodeStub) -> &String {
+    let mut addresses = node.node_resources.node_networks.iter().flat_map(|it| &it.addresses);
+    addresses.find(|it| it.alias == "default").map_or(&node.address, |it| &it.address)
 }
 
 fn capacity(node: &NodeStub) -> Capacity {
@@ -104,7 +110,7 @@ fn row(node: &NodeStub, trends: Option<&Trends>, reserved: Option<(Capacity, usi
             td.cluster-name {
                 a.row-link href=(link::node(&node.id)) { (cluster::name(&node.name)) }
                 small {
-                    (cluster::name(&node.address)) " · " (cluster::name(&node.datacenter))
+                    (cluster::name(address(node))) " · " (cluster::name(&node.datacenter))
                     @if node.node_pool != "default" { " · " (cluster::name(&node.node_pool)) }
                 }
             }

@@ -95,7 +95,7 @@ fn verdict(quorum: Quorum) -> Markup {
     let (tone, title, text) = quorum.verdict();
     let body = html! {
         p { (text) }
-        @if quorum.healthy_voters < quorum.voters {
+        @if quorum.healthy_voters < quorum.voters || quorum.healthy_non_voters < quorum.non_voters {
             p { "On each server that is not healthy, check that the agent runs, and read its log:" }
             (command("journalctl -u stead -n 50"))
         }
@@ -117,10 +117,10 @@ fn figures(servers: &[Server], quorum: Quorum) -> Markup {
     let tolerance = quorum.tolerance().to_string();
     html! {
         .stats.server-figures {
-            (stat("Leader", &leader, &html! { "Accepts all changes" }))
+            (stat("Leader", &leader, &html! { @if quorum.has_leader { "Accepts all changes" } @else { "Changes need a leader" } }))
             (stat("Healthy voters", &voters, &html! { (quorum.majority()) " must be up" }))
             (stat("Failures tolerated", &tolerance, &html! {
-                @if quorum.voters < RESILIENT_VOTERS { "Three voters tolerate one" } @else { "Servers that can fail now" }
+                @if quorum.voters < RESILIENT_VOTERS { "Three voters tolerate one" } @else { "Voters that can still fail" }
             }))
         }
     }
@@ -187,8 +187,7 @@ async fn growth(cx: &Context, quorum: Quorum) -> Markup {
         .allowed(cx.api.may(Method::PUT, GROW_PATH).await);
     let promote = html! {
         p.muted { "stead checks their versions, clocks and logs, then promotes both in one step. The cluster never rests at two voters." }
-        @if current == 3 { .buttons { (promote) } }
-        (command("sudo stead operator grow -to 3"))
+        @if current == 3 { .buttons { (promote) span.muted { "or run " code { "sudo stead operator grow -to 3" } } } }
     };
     let steps = html! {
         ol.steps {

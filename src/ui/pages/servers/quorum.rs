@@ -170,11 +170,22 @@ impl Quorum {
                 _ => format!("The cluster works, and can lose {more} more."),
             };
             (Tone::Warning, format!("{up} of {} healthy", format::count(voters, "voter")), text)
+        } else if self.healthy_non_voters < self.non_voters {
+            let title = format!(
+                "{} of {} healthy",
+                self.healthy_non_voters,
+                format::count(self.non_voters, "non-voter")
+            );
+            (
+                Tone::Warning,
+                title,
+                "All voters are healthy, so the cluster is not affected.".to_owned(),
+            )
         } else if voters == 1 {
             let title = if self.non_voters == 0 {
                 "One server, and it is healthy".to_owned()
             } else {
-                format!("One server votes, and {} more can join the vote", self.non_voters)
+                format!("One healthy voter, and {}", format::count(self.non_voters, "non-voter"))
             };
             let text = "One voter is a complete cluster. While it is down, nothing can be changed or rescheduled.";
             (Tone::Good, title, text.to_owned())
@@ -226,7 +237,8 @@ mod tests {
     fn each_situation_has_its_verdict() {
         for (servers, tone, words, tolerance) in [
             ("L", Tone::Good, "One server, and", 0),
-            ("LNN", Tone::Good, "2 more can join", 0),
+            ("LNN", Tone::Good, "and 2 non-voters", 0),
+            ("LNn", Tone::Warning, "1 of 2 non-voters healthy", 0),
             ("LVV", Tone::Good, "if 1 server fails", 1),
             ("LVv", Tone::Warning, "one more server fails", 0),
             ("LVVVv", Tone::Warning, "lose 1 server more", 1),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use stead_model::acl::Acl;
 use stead_model::csi::{PluginStub, VolumeStub};
 use stead_model::host_volume::{HostVolumeStub, NAMED_PLUGIN, VolumeState, named_key};
 use stead_view::NodeStub;
@@ -108,6 +109,11 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         th { "Volume" } th { "Status" } th.optional { "Used by" } th.optional { "Node" } th.number { "Size" }
     };
     let body = html! { @for it in shown { (row(it, &nodes, mounts.get(it.node_id.as_str()).map(Vec::as_slice))) } };
+    let title = if cx.acl == Acl::Everything {
+        "No volumes yet"
+    } else {
+        "No volumes that your token can see"
+    };
     let help = html! {
         p { "A container's files are deleted with it. A volume keeps data across restarts and updates. "
             "A named volume is created when a job first mounts it." }
@@ -116,7 +122,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         .subtitle(html! { span { "Storage that outlives your jobs" } })
         .actions(create::button(cx, &nodes).await?)
         .body(html! {
-            @if is_empty { (empty(Icon::VOLUMES, "No volumes yet", &help)) } @else {
+            @if is_empty { (empty(Icon::VOLUMES, title, &help)) } @else {
                 form.toolbar data-filter { (search_box(cx, "Search volumes")) }
                 @if shown.is_empty() { (cluster::no_match("volumes")) } @else { (table("Volumes", &head, &body)) (pager) }
             }
