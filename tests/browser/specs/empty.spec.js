@@ -1,0 +1,16 @@
+// A new cluster, before the demo's apps are started.
+
+import { expect, test } from "../fixtures.js";
+import { isSeeded } from "../support/cluster.js";
+import { open, overflowOnPhone, violations } from "../support/crawl.js";
+
+test("a new cluster shows how to run the first job", async ({ page }) => {
+  test.skip(isSeeded(), "needs a new cluster");
+  await open(page, "/ui/");
+  await expect(page.getByRole("heading", { name: "Run your first job" })).toBeVisible();
+  expect([...(await violations(page)), ...(await overflowOnPhone(page))]).toEqual([]);
+  for (const section of ["jobs", "services", "images", "variables"]) {
+    await open(page, `/ui/${section}`);
+    await expect(page.locator(".empty h2"), section).toBeVisible();
+  }
+});
