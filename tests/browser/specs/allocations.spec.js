@@ -20,6 +20,14 @@ async function download(page, link) {
   return { name: file.suggestedFilename(), text: await readFile(await file.path(), "utf8") };
 }
 
+/** Waits until the log on the node ends with `text`. */
+async function written(alloc, stream, text) {
+  const query = `task=main&type=${stream}&plain=true&origin=end&offset=${text.length}`;
+  const url = `${process.env.NOMAD_ADDR}/v1/client/fs/logs/${alloc.ID}?${query}`;
+  const read = async () => (await fetch(url, { headers: { "x-nomad-token": process.env.NOMAD_TOKEN } })).text();
+  await expect.poll(read, { intervals: [100] }).toBe(text);
+}
+
 function setHidden(page, hidden) {
   return page.evaluate((value) => {
     Object.defineProperty(document, "hidden", { value, configurable: true });
@@ -36,6 +44,8 @@ test("reads the logs and files of an allocation, and controls it", async ({ page
   const row = (text) => log.getByText(text, { exact: true });
 
   await test.step("shows colours, and keeps markup as text", async () => {
+    await written(alloc, "stdout", "line 100000\n");
+    await written(alloc, "stderr", "from 0\n");
     await page.goto(`/ui/jobs/${ID}@default/logs`);
     await expect(row(`red ${HTML} from 0`)).toBeInViewport();
     const colour = (locator) => locator.evaluate((element) => getComputedStyle(element).color);
@@ -63,9 +73,7 @@ test("reads the logs and files of an allocation, and controls it", async ({ page
   await test.step("resumes after the tab was hidden, without lost or repeated lines", async () => {
     await setHidden(page, true);
     await api(`/v1/client/allocation/${alloc.ID}/signal`, { Signal: "SIGHUP" });
-    const tail = `${process.env.NOMAD_ADDR}/v1/client/fs/logs/${alloc.ID}?task=main&type=stdout&plain=true&origin=end&offset=5`;
-    const headers = { "x-nomad-token": process.env.NOMAD_TOKEN };
-    await expect.poll(async () => (await fetch(tail, { headers })).text()).toBe("5000\n");
+    await written(alloc, "stdout", "signal 5000\n");
     await setHidden(page, false);
     await expect(row("after signal 5000")).toBeInViewport();
     await expect(page.locator("#log-count")).toHaveText("105,001 lines");
