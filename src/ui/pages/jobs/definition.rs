@@ -29,16 +29,13 @@ struct Definition {
 
 impl Definition {
     async fn read(cx: &Context) -> Result<Self> {
-        let job: Value = match cx.query.get("version") {
-            "" => cx.api.get(&api_path(cx, "")).await?,
-            _ => {
-                let number: i64 = cx.query.number("version")?;
-                let history: JobVersions = cx.api.get(&api_path(cx, "/versions")).await?;
-                let found = history.versions.into_iter().find(|job| job["Version"] == number);
-                found.ok_or_else(|| {
-                    UiError::not_found(format!("The job has no version {number}."))
-                })?
-            }
+        let job: Value = if cx.query.get("version").is_empty() {
+            cx.api.get(&api_path(cx, "")).await?
+        } else {
+            let number: i64 = cx.query.number("version")?;
+            let history: JobVersions = cx.api.get(&api_path(cx, "/versions")).await?;
+            let found = history.versions.into_iter().find(|job| job["Version"] == number);
+            found.ok_or_else(|| UiError::not_found(format!("The job has no version {number}.")))?
         };
         let version = job["Version"].as_i64().unwrap_or_default();
         let path =

@@ -84,12 +84,11 @@ async fn read(cx: &Context, fields: &[(&str, &str)]) -> Result<Option<Vec<Assess
 
 /// Reads the jobs of all namespaces, without periodic and dispatched runs, sorted by name.
 pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
-    let mut jobs = match read(cx, &[("namespace", "*")]).await? {
-        Some(jobs) => jobs,
-        None => {
-            let stubs: Vec<JobStub> = cx.api.get("/v1/jobs?namespace=*").await?;
-            stubs.into_iter().filter(|stub| stub.parent_id.is_empty()).map(from_stub).collect()
-        }
+    let mut jobs = if let Some(jobs) = read(cx, &[("namespace", "*")]).await? {
+        jobs
+    } else {
+        let stubs: Vec<JobStub> = cx.api.get("/v1/jobs?namespace=*").await?;
+        stubs.into_iter().filter(|stub| stub.parent_id.is_empty()).map(from_stub).collect()
     };
     jobs.sort_by_cached_key(|one| (one.job.id.to_lowercase(), one.job.namespace.clone()));
     Ok(jobs)

@@ -48,8 +48,11 @@ async fn overview(cx: &Context) -> Result<Page> {
             items.push(Item { id: one.element_id("problem"), subject: one.name(""), problem });
         }
     }
-    // A node's problem stays ahead of the jobs' problems that it causes.
-    items.sort_by_key(|item| Reverse(item.problem.tone));
+    // The cluster's problems come first, because they cause those of jobs.
+    let (ahead, behind) = items.split_at_mut(of_cluster.len());
+    for part in [ahead, behind] {
+        part.sort_by_key(|item| Reverse(item.problem.tone));
+    }
     let is_known = jobs.as_ref().is_some_and(|jobs| jobs.iter().all(|one| !one.is_partial));
     let has_verdict = !items.is_empty() || (is_known && !all.is_empty());
     let verdict = if has_verdict { verdict(cx, items, all).await } else { Markup::default() };
@@ -73,7 +76,7 @@ async fn overview(cx: &Context) -> Result<Page> {
 
 async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Markup {
     let total = items.len();
-    let tone = items.first().map_or(Tone::Good, |item| item.problem.tone);
+    let tone = items.iter().map(|item| item.problem.tone).max().unwrap_or(Tone::Good);
     let count = |tones: &[Tone]| jobs.iter().filter(|one| tones.contains(&one.health.tone)).count();
     let (fine, idle) = (count(&[Tone::Good, Tone::Info]), count(&[Tone::Neutral]));
     let changing =
