@@ -1,8 +1,9 @@
 //! Stores sessions in memory, with a copy in a file that survives a restart.
 //!
-//! Each token is encrypted with its session ID, so the file alone logs nobody in. The file is read
+//! Each token is encrypted with its session ID, so the file alone grants no access. The file is read
 //! on first use. If it cannot be written, as on a full disk, logins still work until a restart.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -14,8 +15,9 @@ use tokio::sync::{Mutex, OnceCell};
 
 use super::id::SessionId;
 use crate::error::Result;
+use crate::html::layout::digest;
 
-/// Maximum number of sessions. Another login ends the oldest.
+/// Maximum number of sessions. Another login ends the oldest of the token that has the most.
 const MAX_SESSIONS: usize = 512;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,6 +25,8 @@ struct Entry {
     /// Unix seconds.
     expires: i64,
     token: String,
+    /// Short hash of the token.
+    owner: String,
 }
 
 type Entries = BTreeMap<String, Entry>;
@@ -36,6 +40,19 @@ pub(super) struct Store {
 
 fn key(id: &SessionId) -> String {
     id.derive_text("lookup")
+}
+
+/// Removes one session, such that one token's logins cannot end the sessions of the others.
+fn evict(entries: &mut Entries) {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for entry in entries.values() {
+        *counts.entry(&entry.owner).or_default() += 1;
+    }
+    let order = |entry: &Entry| (Reverse(counts.get(entry.owner.as_str())), entry.expires);
+    let first = entries.iter().min_by_key(|(_, entry)| order(entry)).map(|(key, _)| key.clone());
+    if let Some(key) = first {
+        entries.remove(&key);
+    }
 }
 
 impl Store {
@@ -65,13 +82,11 @@ impl Store {
         expires: i64,
         now: i64,
     ) -> Result<()> {
-        let entry = Entry { expires, token: id.encrypt(token)? };
+        let entry = Entry { expires, token: id.encrypt(token)?, owner: digest(token.reveal()) };
         let mut entries = self.entries().await.lock().await;
         entries.retain(|_, entry| entry.expires > now);
-        let oldest =
-            entries.iter().min_by_key(|(_, entry)| entry.expires).map(|(key, _)| key.clone());
-        if let Some(oldest) = oldest.filter(|_| entries.len() >= MAX_SESSIONS) {
-            entries.remove(&oldest);
+        if entries.len() >= MAX_SESSIONS {
+            evict(&mut entries);
         }
         entries.insert(key(id), entry);
         self.save(&entries).await;
@@ -121,13 +136,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn logins_work_without_a_writable_file_and_evict_the_oldest() {
+    async fn logins_work_without_a_writable_file_and_evict_only_their_own_token() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::new(dir.path().join("missing/sessions"));
-        let ids: Vec<_> = (0..=MAX_SESSIONS).map(|_| SessionId::random().unwrap()).collect();
-        for (id, expires) in ids.iter().zip(1..) {
+        let ids: Vec<_> = (0..MAX_SESSIONS).map(|_| SessionId::random().unwrap()).collect();
+        let (other_id, other) = (SessionId::random().unwrap(), Secret::from("other".to_owned()));
+        store.insert(&other_id, &other, 1, 0).await.unwrap();
+        for (id, expires) in ids.iter().zip(2..) {
             store.insert(id, &token(), expires, 0).await.unwrap();
         }
+        assert_eq!(store.token(&other_id, 0).await, Some(other));
         assert_eq!(store.token(&ids[0], 0).await, None);
         assert_eq!(store.token(&ids[1], 0).await, Some(token()));
     }
