@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::link;
+use crate::session::Login;
 
 /// Allows only this origin's script, style sheet and connections. There is no inline code or style.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
@@ -22,6 +23,7 @@ pub(crate) struct Outcome {
     message: Option<String>,
     location: Option<String>,
     html: Option<Markup>,
+    origin_key: Option<String>,
     cookies: Vec<HeaderValue>,
 }
 
@@ -46,6 +48,11 @@ impl Outcome {
         Self { location: Some(url.into()), ..self }
     }
 
+    /// Gives the browser the credentials of a new session.
+    pub(crate) fn login(self, login: Login) -> Self {
+        Self { origin_key: Some(login.origin_key), ..self.cookie(login.cookie) }
+    }
+
     /// Adds a `Set-Cookie` header.
     pub(crate) fn cookie(mut self, cookie: HeaderValue) -> Self {
         self.cookies.push(cookie);
@@ -54,8 +61,9 @@ impl Outcome {
 
     pub(crate) fn into_response(self) -> Response {
         let html = self.html.map(Markup::into_string);
-        let mut response =
-            json(&json!({ "message": self.message, "location": self.location, "html": html }));
+        let mut response = json(
+            &json!({ "message": self.message, "location": self.location, "html": html, "originKey": self.origin_key }),
+        );
         for cookie in self.cookies {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }

@@ -25,7 +25,7 @@ use crate::html::{Page, layout};
 use crate::limits::{Limits, SMALL_FORM_BYTES};
 use crate::params::Params;
 use crate::route::{ActionHandler, Handler, Route};
-use crate::session::{Sessions, csrf};
+use crate::session::{Sessions, csrf, origin_key};
 use crate::settings::Settings;
 use crate::{assets, link, live, pages, response};
 
@@ -86,10 +86,9 @@ async fn dispatch(ui: Arc<Ui>, request: Parts, body: Body) -> Response {
     let new_cookie = cx.session.new_cookie(&cx);
     let mut response = match (route.handler, access, live) {
         (Handler::Action(handler), access, _) => {
-            let limit = if route.is_public { SMALL_FORM_BYTES } else { MAX_FORM_BYTES };
             let result = async {
                 access?;
-                act(cx, handler, body, limit).await
+                act(cx, route, handler, body).await
             };
             return result.await.unwrap_or_else(|error| response::action_error(&error));
         }
@@ -180,11 +179,15 @@ fn to_login(cx: &Context) -> Response {
 
 async fn act(
     mut cx: Context,
+    route: &Route,
     handler: ActionHandler,
     body: Body,
-    limit: usize,
 ) -> Result<Response> {
     csrf::check(&cx, cx.header(csrf::HEADER))?;
+    if !route.is_public {
+        origin_key::check(&cx, cx.header(origin_key::HEADER))?;
+    }
+    let limit = if route.is_public { SMALL_FORM_BYTES } else { MAX_FORM_BYTES };
     let (ui, caller) = (Arc::clone(&cx.ui), cx.caller());
     let declared = body.size_hint().upper().and_then(|size| usize::try_from(size).ok());
     let max_bytes = declared.unwrap_or(limit).min(limit);

@@ -43,17 +43,28 @@ export { expect };
 
 const SEED_TIMEOUT_MS = 300_000;
 
-/** Sends a form as the script does, with the session's cookie and CSRF token. */
+/** The origin key of each context's session. */
+const originKeys = new WeakMap();
+
+/** Sends a form as the script does, with the credentials that `logIn` received. */
 export async function post(context, path, form = {}) {
   const login = await (await context.request.get("/ui/login")).text();
   const [, csrf] = login.match(/name="csrf-token" content="([^"]+)"/);
-  return context.request.post(path, { headers: { "x-stead-csrf": csrf }, form });
+  const headers = { "x-stead-csrf": csrf, "x-stead-origin-key": originKeys.get(context) ?? "" };
+  return context.request.post(path, { headers, form });
 }
 
 /** Starts a session for all pages of a browser context. */
 export async function logIn(context, secret) {
   const outcome = await (await post(context, "/ui/login", { token: secret })).json();
   expect(outcome, "login").toHaveProperty("location");
+  originKeys.set(context, outcome.originKey);
+  await context.addInitScript((key) => {
+    // Only once, because a later login in the page replaces the key.
+    if (!location.pathname.startsWith("/ui") || localStorage.getItem(key)) return;
+    localStorage.setItem(key, "stored");
+    localStorage.setItem("stead-origin-key", key);
+  }, outcome.originKey);
 }
 
 /** Calls `report` with a description of everything that no page may do. */

@@ -6,6 +6,7 @@
 pub(crate) mod cookie;
 pub(crate) mod csrf;
 mod id;
+pub(crate) mod origin_key;
 mod store;
 
 use std::path::PathBuf;
@@ -45,6 +46,13 @@ impl Session {
     }
 }
 
+/// The credentials of a new session.
+pub(crate) struct Login {
+    /// The `Set-Cookie` value.
+    pub(crate) cookie: HeaderValue,
+    pub(crate) origin_key: String,
+}
+
 /// The sessions of this agent.
 #[derive(Debug)]
 pub(crate) struct Sessions(Store);
@@ -72,14 +80,14 @@ impl Sessions {
         session.token.is_none() || self.0.token(&session.id, now_secs()).await.is_some()
     }
 
-    /// Replaces the request's session with one for `token`, which the caller has verified. Returns
-    /// the `Set-Cookie` value.
-    pub(crate) async fn log_in(&self, cx: &Context, token: &Secret) -> Result<HeaderValue> {
+    /// Replaces the request's session with one for `token`, which the caller has verified.
+    pub(crate) async fn log_in(&self, cx: &Context, token: &Secret) -> Result<Login> {
         // A new ID, in case another party chose the old one.
         let (id, now) = (SessionId::random()?, now_secs());
         self.0.remove(&cx.session.id).await;
         self.0.insert(&id, token, now + LIFETIME_SECS, now).await?;
-        Ok(cookie::set(cx, COOKIE, &id.encode(), LIFETIME_SECS))
+        let cookie = cookie::set(cx, COOKIE, &id.encode(), LIFETIME_SECS);
+        Ok(Login { cookie, origin_key: origin_key::derive(&id, token) })
     }
 
     /// Ends the request's session. Returns the `Set-Cookie` value.

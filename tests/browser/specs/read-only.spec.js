@@ -47,7 +47,8 @@ test("secrets and the terminal are refused", async ({ page, jobs }) => {
     const socket = new WebSocket(`ws://${location.host}${location.pathname}/socket`);
     const csrf = document.querySelector("meta[name=csrf-token]").content;
     const received = [];
-    socket.onopen = () => socket.send(JSON.stringify({ csrf, task: "redis", command: "true", cols: 80, rows: 24 }));
+    const key = localStorage.getItem("stead-origin-key");
+    socket.onopen = () => socket.send(JSON.stringify({ csrf, key, task: "redis", command: "true", cols: 80, rows: 24 }));
     socket.onmessage = ({ data }) => received.push(JSON.parse(data));
     return new Promise((resolve) => (socket.onclose = () => resolve(received)));
   });

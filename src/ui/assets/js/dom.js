@@ -8,6 +8,8 @@ const policy = Reflect.get(window, "trustedTypes")?.createPolicy("stead", {
   createHTML: (/** @type {string} */ html) => html,
 });
 
+export const ORIGIN_KEY_ITEM = "stead-origin-key";
+
 const FULL_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 const CLOCK_TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
@@ -85,6 +87,14 @@ export function on(type, selector, handler) {
 /** @returns {string} */
 export function csrfToken() {
   return find(document, "meta[name=csrf-token]", HTMLMetaElement).content;
+}
+
+/**
+ * Returns the key that every change needs besides the cookie: see session/origin_key.rs.
+ * @returns {string}
+ */
+export function originKey() {
+  return localStorage.getItem(ORIGIN_KEY_ITEM) ?? "";
 }
 
 /**

@@ -1,13 +1,13 @@
 // Submits forms without leaving the page, so that an error never loses what the user typed.
 
-import { csrfToken, element, find, on, parse } from "./dom.js";
+import { ORIGIN_KEY_ITEM, csrfToken, element, find, on, originKey, parse } from "./dom.js";
 import { refresh } from "./live.js";
 import { toast, toastAfterNavigation } from "./toast.js";
 import { syncWidgets } from "./widgets.js";
 
 const FILTER_DELAY_MS = 120;
 
-/** @typedef {Partial<Record<"message" | "location" | "html" | "error" | "hint", string | null>>} Outcome */
+/** @typedef {Partial<Record<"message" | "location" | "html" | "originKey" | "error" | "hint", string | null>>} Outcome */
 
 /**
  * Forms with `data-guard` whose changes have not been saved.
@@ -93,13 +93,18 @@ export function confirm(button) {
  * @returns {Promise<Outcome>}
  */
 export async function post(url, body) {
-  /** @type {(token: string) => Promise<Response>} */
-  const send = (token) => fetch(url, { method: "POST", headers: { "x-stead-csrf": token }, body });
+  const send = () => {
+    const headers = { "x-stead-csrf": csrfToken(), "x-stead-origin-key": originKey() };
+    return fetch(url, { method: "POST", headers, body });
+  };
   try {
-    let response = await send(csrfToken());
+    let response = await send();
     // After a login in another tab, this page has the token of the previous session.
-    if (response.status === 403 && (await renewCsrfToken())) response = await send(csrfToken());
-    return await response.json();
+    if (response.status === 403 && (await renewCsrfToken())) response = await send();
+    /** @type {Outcome} */
+    const outcome = await response.json();
+    if (outcome.originKey) localStorage.setItem(ORIGIN_KEY_ITEM, outcome.originKey);
+    return outcome;
   } catch {
     return { error: "The agent did not respond.", hint: "Check whether the change was applied before you retry." };
   }

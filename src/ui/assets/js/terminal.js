@@ -1,6 +1,6 @@
 // A terminal session. `pages/terminal/mod.rs` describes the messages.
 
-import { csrfToken, find } from "./dom.js";
+import { csrfToken, find, originKey } from "./dom.js";
 import { startInput } from "./terminal-input.js";
 import { Screen } from "./terminal-screen.js";
 
@@ -55,7 +55,8 @@ export function mount(root, signal) {
     size = screen.measure();
     const fields = new FormData(form);
     task = String(fields.get("task") ?? "");
-    queue = [JSON.stringify({ csrf: csrfToken(), task, command: fields.get("command"), ...size })];
+    const credentials = { csrf: csrfToken(), key: originKey() };
+    queue = [JSON.stringify({ ...credentials, task, command: fields.get("command"), ...size })];
     const own = new WebSocket(location.origin.replace(/^http/, "ws") + root.dataset.socket);
     socket = own;
     own.addEventListener("open", () => (own === socket ? queue.splice(0).forEach(send) : own.close()));

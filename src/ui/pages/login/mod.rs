@@ -61,8 +61,8 @@ fn require_acls(cx: &Context) -> Result<()> {
 
 /// Starts a session for a verified token, and continues to `next`.
 async fn start_session(cx: &Context, token: &Secret, next: &str) -> Result<Outcome> {
-    let cookie = cx.ui.sessions.log_in(cx, token).await?;
-    Ok(Outcome::go(link::local(next)).cookie(cookie))
+    let login = cx.ui.sessions.log_in(cx, token).await?;
+    Ok(Outcome::go(link::local(next)).login(login))
 }
 
 async fn with_token(cx: &Context) -> Result<Outcome> {

@@ -17,7 +17,7 @@ use super::{command, exec, relay};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::format;
-use crate::session::csrf;
+use crate::session::{csrf, origin_key};
 
 /// Maximum number of terminals per agent.
 const MAX_SESSIONS: usize = 32;
@@ -32,6 +32,8 @@ static SESSIONS: Semaphore = Semaphore::const_new(MAX_SESSIONS);
 #[derive(Deserialize)]
 struct Start {
     csrf: String,
+    #[serde(default)]
+    key: String,
     task: String,
     command: String,
     #[serde(flatten)]
@@ -87,6 +89,7 @@ async fn run(cx: &Context, browser: &mut WebSocket) -> std::result::Result<i64, 
     };
     let start = start.ok_or("The browser did not start a session.")?;
     csrf::check(cx, &start.csrf).map_err(|error| format!("{error} Reload the page."))?;
+    origin_key::check(cx, &start.key).map_err(|error| format!("{error} Log in again."))?;
     let command =
         command::split(&start.command).ok_or("The command has a quote that is not closed.")?;
     let path = exec::path(cx.param(0), &start.task, &command);

@@ -14,11 +14,12 @@ const ORIGIN: &str = "http://127.0.0.1:4646";
 pub(super) struct Browser {
     /// `name=value`, or empty.
     cookie: String,
+    origin_key: String,
 }
 
 impl Browser {
     pub(super) fn new() -> Self {
-        Self { cookie: String::new() }
+        Self { cookie: String::new(), origin_key: String::new() }
     }
 
     fn curl(&self, path: &str) -> Command {
@@ -44,6 +45,9 @@ impl Browser {
         if let Some((cookie, _)) = header(&response, "set-cookie").split_once(';') {
             cookie.clone_into(&mut self.cookie);
         }
+        if let Some((_, rest)) = response.text.split_once("\"originKey\":\"") {
+            rest.split('"').next().unwrap().clone_into(&mut self.origin_key);
+        }
         response
     }
 
@@ -60,7 +64,8 @@ impl Browser {
     /// Sends a form as the script does.
     pub(super) fn post(&mut self, agent: &Agent, path: &str, form: &str) -> Response {
         let (csrf, origin) = (self.csrf_header(agent), format!("Origin: {ORIGIN}"));
-        self.send(agent, path, &["-H", &csrf, "-H", &origin, "-d", form])
+        let key = format!("X-Stead-Origin-Key: {}", self.origin_key);
+        self.send(agent, path, &["-H", &csrf, "-H", &origin, "-H", &key, "-d", form])
     }
 
     fn log_in(&mut self, agent: &Agent, token: &Value) -> Response {
@@ -131,11 +136,14 @@ fn only_the_uis_own_pages_can_use_the_cookie() {
         ([other_csrf.as_str(), "X-None: 1"], "no valid CSRF token"),
         ([csrf.as_str(), "Origin: http://127.0.0.1:8080"], "another site"),
         ([csrf.as_str(), "Sec-Fetch-Site: same-site"], "another site"),
+        // Everything that an app on another port can learn from the cookie.
+        ([csrf.as_str(), "Sec-Fetch-Site: same-origin"], "the key of its login"),
     ] {
         let options = ["-H", headers[0], "-H", headers[1], "-d", "name=forged&type=management"];
         browser.send(agent, "/ui/access/tokens", &options).assert_error(403, reason);
     }
     assert!(!as_root(agent, "GET acl/tokens", &Value::Null).text.contains("forged"));
+    assert!(!browser.get(agent, "/ui/login").text.contains(&browser.origin_key));
 
     // The pages offer a limited token no form, and the API refuses it anyway.
     let staff =
