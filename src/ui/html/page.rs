@@ -136,6 +136,9 @@ impl Page {
             @if error.status.is_server_error() { p { "The page retries by itself." } }
             .buttons {
                 (link_button(Icon::OVERVIEW, "Go to the overview", "/ui/"))
+                @if error.message.contains("No cluster leader") {
+                    (link_button(Icon::SERVERS, "Check the servers", Section::SERVERS.url))
+                }
                 @if error.is_denied() {
                     (link_button(Icon::KEY, "Log in with another token", &link::login(&cx.url_with(&[]))))
                 }

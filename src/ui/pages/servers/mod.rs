@@ -102,7 +102,7 @@ fn verdict(quorum: Quorum) -> Markup {
         @if quorum.is_lost() {
             p {
                 "Only if the other servers are lost for good: make sure that they are stopped, then make the survivor "
-                "the only voter. Changes that it has not received are discarded."
+                "the only voter. Changes that it has not received are discarded. This command is a preview until you add " code { "-yes" } "."
             }
             (command("sudo stead operator raft recover"))
         }

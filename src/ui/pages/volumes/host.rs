@@ -91,6 +91,11 @@ pub(super) async fn dynamic(cx: &Context) -> Result<Page> {
                 VolumeState::Unavailable => { (notice(Tone::Bad, "The volume is unavailable", &unavailable)) }
                 VolumeState::Pending => {}
             }
+            @if volume.requested_capacity_max_bytes > 0 && volume.capacity_bytes == 0 {
+                (notice(Tone::Warning, "The size limit is not enforced", &html! {
+                    p { "A limit needs quotas on the node's file system: btrfs, or XFS or ext4 mounted with " code { "prjquota" } "." }
+                }))
+            }
             (users_card(cx, &allocs))
             .columns { (card("Details", &facts(&details))) (how_to_mount(&volume)) }
         }))
