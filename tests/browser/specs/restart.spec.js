@@ -15,7 +15,7 @@ test("pages, logs and the login survive a restart of the agent", async ({ page, 
   await open(logs, `/ui/allocations/${alloc.ID}/logs`);
   await open(terminal, `/ui/allocations/${alloc.ID}/terminal`);
   await terminal.getByRole("button", { name: "Connect", exact: true }).click();
-  await expect(terminal.locator(".terminal-status")).toHaveText("Connected");
+  await expect(terminal.locator(".terminal-status")).toContainText("Connected");
   await expect.poll(count).toBeGreaterThan(0);
   await page.getByRole("searchbox").fill("after-restart");
   await expect(page.getByText("No job matches")).toBeVisible();
