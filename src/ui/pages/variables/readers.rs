@@ -96,7 +96,8 @@ pub(super) async fn card(cx: &Context, namespace: &str, path: &str) -> Result<Ma
     let body = html! {
         @if implicit.is_empty() && granted.is_empty() {
             p.muted {
-                "No job " @if cx.acl != Acl::Everything { "that your token can see " } "has access. A job reads "
+                @if cx.acl == Acl::Everything { "No job has access." } @else { "Your token sees no such job, but it cannot read all policies." }
+                " A job reads "
                 code { "nomad/jobs/<job>" } " and the paths of its groups and tasks. Any other path needs a "
                 a href="/ui/access" { "policy" } " that is attached to the job."
             }
