@@ -63,7 +63,7 @@ pub(super) async fn assessed_frame(
         @if !assessed.job.description.is_empty() {
             span { (format::truncate(assessed.job.description.lines().next().unwrap_or_default(), 120)) }
         }
-        span { (report::kind(&job.kind, job.periodic.is_some(), is_parameterized(&job))) }
+        span { (report::kind(&job.kind, job.periodic.as_ref(), is_parameterized(&job))) }
         @if job.namespace != "default" { span { "Namespace " (format::truncate(&job.namespace, 60)) } }
         @if job.parent_id.is_empty() {
             span.nowrap { "Version " (job.version) }

@@ -63,7 +63,7 @@ pub(crate) fn run_button() -> Markup {
 }
 
 fn kind_of(one: &Assessed) -> &'static str {
-    report::kind(&one.job.kind, one.job.periodic.is_some(), one.job.parameterized)
+    report::kind(&one.job.kind, one.job.periodic.as_ref(), one.job.parameterized)
 }
 
 /// Returns the value of the filter `health` that selects the job.

@@ -66,10 +66,14 @@ impl Assessed {
 }
 
 /// Returns the type of a job as users know it.
-pub(crate) fn kind(kind: &str, is_periodic: bool, is_parameterized: bool) -> &'static str {
+pub(crate) fn kind(
+    kind: &str,
+    periodic: Option<&PeriodicConfig>,
+    is_parameterized: bool,
+) -> &'static str {
     match kind {
         _ if is_parameterized => "Parameterized",
-        _ if is_periodic => "Periodic",
+        _ if periodic.is_some() => "Periodic",
         "batch" => "Batch",
         "system" => "System",
         "sysbatch" => "System batch",

@@ -56,8 +56,8 @@ fn words(cron: &str) -> Option<String> {
         ("*", "*", "*") if matches!(minute, "*" | "*/1") => "Every minute".to_owned(),
         ("*", "*", "*") if number(minute).is_some() => "Every hour".to_owned(),
         ("*", "*", "*") => format!("Every {} minutes", step(minute, 60)?),
-        (_, "*", "*") if hour.starts_with("*/") => {
-            format!("Every {} hours", number(minute).and(step(hour, 24))?)
+        (_, "*", "*") if hour.starts_with("*/") && number(minute).is_some() => {
+            format!("Every {} hours", step(hour, 24)?)
         }
         (_, "*", "*") => format!("Daily at {}", time()?),
         (_, "*", "1-5") => format!("Weekdays at {}", time()?),

@@ -121,7 +121,7 @@ async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> 
     active.sort_by_key(|alloc| (alloc.deployment_status.canary, &alloc.name));
     let nodes = Addresses::load(cx, &active).await;
     // The instances of a port differ only in their address.
-    let mut ports: BTreeMap<(&str, String), Vec<(&Allocation, Address)>> = BTreeMap::new();
+    let mut ports: BTreeMap<(&str, String), Vec<_>> = BTreeMap::new();
     for &alloc in &active {
         for port in nodes.of(alloc) {
             ports.entry((&alloc.task_group, port.label.clone())).or_default().push((alloc, port));
