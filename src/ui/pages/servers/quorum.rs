@@ -50,14 +50,8 @@ fn short_name(name: &str) -> String {
     name.rsplit_once('.').map_or(name, |(name, _)| name).to_owned()
 }
 
-fn role(is_leader: bool, is_voter: bool) -> Role {
-    if is_leader {
-        Role::Leader
-    } else if is_voter {
-        Role::Voter
-    } else {
-        Role::NonVoter
-    }
+fn follower_role(is_voter: bool) -> Role {
+    if is_voter { Role::Voter } else { Role::NonVoter }
 }
 
 /// Lists the servers from the leader's health report.
@@ -77,7 +71,7 @@ pub(super) fn from_health(report: &ClusterHealth, members: &[Member]) -> Vec<Ser
             name: short_name(&server.name),
             address: server.address.clone(),
             version: member.map_or("", |member| tag(member, "revision")).to_owned(),
-            role: role(server.leader, server.voter),
+            role: if server.leader { Role::Leader } else { follower_role(server.voter) },
             health,
             last_contact: duration::parse(&server.last_contact).ok(),
             lag: Some(newest - server.last_index),
@@ -94,7 +88,11 @@ pub(super) fn from_members(members: &[Member], leader: &str, voters: &[String]) 
             id: tag(member, "id").to_owned(),
             name: short_name(&member.name),
             version: tag(member, "revision").to_owned(),
-            role: role(address == leader, voters.contains(&address)),
+            role: if address == leader {
+                Role::Leader
+            } else {
+                follower_role(voters.contains(&address))
+            },
             health: if member.status == "alive" { Health::Healthy } else { Health::Unreachable },
             address,
             last_contact: None,
