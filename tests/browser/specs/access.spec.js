@@ -129,3 +129,23 @@ test("the agent accepts every preset", async ({ page, cleanup }) => {
     await api("/v1/acl/policy/login-preset", { Name: "login-preset", Rules: await page.getByLabel("Rules").inputValue() });
   }
 });
+
+test("editing a policy keeps its workload, and refuses to overwrite a newer version", async ({ page, cleanup }) => {
+  const path = "/v1/acl/policy/login-edit";
+  const policy = { Name: "login-edit", Rules: 'node { policy = "read" }', JobACL: { Namespace: "default", JobID: "login-app" } };
+  cleanup(() => api(path, null, "DELETE"));
+  await api(path, policy);
+  await page.goto("/ui/administration/policies/login-edit");
+  await api(path, { ...policy, Description: "newer" });
+  await page.getByRole("button", { name: "Save policy" }).click();
+  await expect(page.getByText("has changed since you opened")).toBeVisible();
+  await page.reload();
+  await page.getByLabel("Rules").fill('node { policy = "write" }');
+  await page.getByRole("button", { name: "Save policy" }).click();
+  const row = page.getByRole("row", { name: "login-edit" });
+  await expect(row).toContainText("Job login-app");
+  expect(await api(path)).toMatchObject({ Description: "newer", Rules: 'node { policy = "write" }' });
+  await row.getByRole("button", { name: "Delete policy" }).click();
+  await page.locator("#confirm-button").click();
+  await expect(row).toHaveCount(0);
+});
