@@ -10,7 +10,6 @@ use super::Job;
 /// An allocation, either in full or as a list stub.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
 pub struct Allocation {
     #[serde(rename = "ID")]
     pub id: String,
@@ -172,7 +171,6 @@ pub struct TaskStats {
 /// A sample of CPU and memory usage.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_field_names, reason = "the names of the API")]
 pub struct ResourceUsage {
     pub cpu_stats: CpuStats,
     pub memory_stats: MemoryStats,

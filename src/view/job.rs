@@ -13,7 +13,6 @@ use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig};
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "mirrors the API's fields")]
-#[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
 pub struct Job {
     #[serde(rename = "ID")]
     pub id: String,

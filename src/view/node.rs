@@ -13,7 +13,6 @@ use stead_model::node::{
 /// A full node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_field_names, reason = "mirrors the API's fields")]
 pub struct Node {
     #[serde(rename = "ID")]
     pub id: String,

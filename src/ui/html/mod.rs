@@ -18,9 +18,9 @@ pub(crate) use components::{
     card, card_with, code, command, copy, empty, external_link, facts, link_button, meter, notice,
     search_box, segments, stat, table,
 };
-pub(crate) use diff::{job_diff, text_diff};
+pub(crate) use diff::job_diff;
 pub(crate) use editor::{Problem, editor, problems, source_view};
 pub(crate) use icon::Icon;
 pub(crate) use page::{Page, Section, Tab};
 pub(crate) use pager::paginate;
-pub(crate) use status::{Tone, badge, dot, status};
+pub(crate) use status::{Tone, badge, status};

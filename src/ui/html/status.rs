@@ -49,8 +49,3 @@ pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
 pub(crate) fn status(status: &str) -> Markup {
     badge(Tone::of(status), &super::format::capitalize(status))
 }
-
-/// Returns a coloured dot with a label for screen readers and as a tooltip.
-pub(crate) fn dot(tone: Tone, label: &str) -> Markup {
-    html! { span.dot.(tone.class()) role="img" aria-label=(label) title=(label) {} }
-}

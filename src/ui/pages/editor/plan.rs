@@ -161,7 +161,7 @@ fn effects(updates: &DesiredUpdates, is_rolled_out: bool) -> Vec<(Tone, String)>
         0 if effects.is_empty() => effects.push((Tone::Neutral, "No allocations".to_owned())),
         0 => {}
         count if is_rolled_out => {
-            effects.push((Tone::Warning, format!("{count} to replace later")))
+            effects.push((Tone::Warning, format!("{count} to replace later")));
         }
         count => effects.push((Tone::Neutral, format!("{count} unchanged"))),
     }
