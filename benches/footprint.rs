@@ -125,8 +125,8 @@ fn measure_stead(parent: &Path, work: Workload<'_>, counts: &[usize]) -> MemoryB
     found
 }
 
-/// Measures an idle agent with the usage history off and on, twice each. The agent is restarted each
-/// time and its tasks keep running, so the setting is the only difference.
+/// Measures an idle agent with the usage history off and on, twice each. The agent is restarted
+/// each time and its tasks keep running, so the setting is the only difference.
 fn measure_history(parent: &Path, work: Workload<'_>) {
     let mut agent = Agent::start(parent);
     submit(&mut agent.wire(), &job("bench", work, HISTORY_TASKS));

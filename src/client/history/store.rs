@@ -39,8 +39,8 @@ impl Writer {
         Self { dir, current: None }
     }
 
-    /// Returns whether a sample is due at `time`, or would use up the hour's space too early. A node
-    /// with very many tasks therefore samples less often.
+    /// Returns whether a sample is due at `time`, or would use up the hour's space too early. A
+    /// node with very many tasks therefore samples less often.
     pub(super) fn has_space(&self, time: u64) -> bool {
         let spread = (MAX_SEGMENT_BYTES - 2 * BURST_BYTES) * (time % SEGMENT_SECS) / SEGMENT_SECS;
         self.current.as_ref().is_none_or(|segment| {

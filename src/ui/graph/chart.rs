@@ -138,8 +138,8 @@ impl Chart {
     }
 }
 
-/// Returns the number of empty steps to omit from the start, so that a young history is not a sliver
-/// at the edge. At least a sixth of the steps remain.
+/// Returns the number of empty steps to omit from the start, so that a young history is not a
+/// sliver at the edge. At least a sixth of the steps remain.
 pub(super) fn empty_start(points: &[Option<f64>]) -> usize {
     let empty = points.iter().take_while(|point| point.is_none()).count();
     empty.min(points.len() - points.len().div_ceil(6))
@@ -168,7 +168,9 @@ impl Charts {
         let mut count = all.iter().map(steps).max().filter(|count| *count > 0)?;
         let pair = |title, parts: [(&str, Metric); 2]| {
             let lines = parts.map(|(label, metric)| Line::new(label, &all, metric));
-            Chart::new(title, Unit::BytesPerSecond, lines.into())
+            let chart = Chart::new(title, Unit::BytesPerSecond, lines.into());
+            let detail = if chart.total.latest.is_some() { "in total" } else { "" };
+            Chart { detail: detail.to_owned(), ..chart }
         };
         let (cpu, memory) = if is_node { node_charts(&all) } else { task_charts(&all) };
         let mut network = pair("Network", [("Received", IN), ("Sent", OUT)]);

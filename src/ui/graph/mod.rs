@@ -2,7 +2,7 @@
 //!
 //! | call | result |
 //! |---|---|
-//! | `usage(cx, Subject::Node(id)).await` | The "Usage" section: four graphs and the range switch. Put it into the page's stack, at full width. |
+//! | `usage(cx, Subject::Node(id)).await` | The "Usage" section: four graphs and the range switch. |
 //! | `usage(cx, Subject::Alloc(&alloc)).await` | The same, with a series per task. |
 //! | `usage(cx, Subject::Job { namespace, id, nodes }).await` | The same across allocations, including replaced ones. |
 //! | `recent(cx, &node_ids).await` | The last hour of the nodes and their jobs: `.node(id)` and `.job(namespace, id)` return `Trends`. |
