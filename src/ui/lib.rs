@@ -38,6 +38,7 @@ pub use settings::Settings;
 /// Entry points of the fuzzer.
 #[doc(hidden)]
 pub mod fuzz {
+    pub use crate::pages::jobs::fuzz as job_texts;
     pub use crate::pages::logs::check_log_lines;
     pub use crate::pages::terminal::screen::fuzz as terminal;
 }

@@ -72,3 +72,12 @@ pub(super) const ROUTES: &[Route] = &[
         &[("group", cx.param(1))]
     )),
 ];
+
+/// Reads `bytes` as a Traefik rule and as a cron expression. Panics if a link is not a web address.
+pub fn fuzz(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let router_tags = vec![format!("traefik.http.routers.app.rule={text}")];
+    let job = stead_view::JobReport { router_tags, ..stead_view::JobReport::default() };
+    assert!(links::links(&job).iter().all(|link| link.url.starts_with("http://")));
+    drop(schedule::words(&text));
+}

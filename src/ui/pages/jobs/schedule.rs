@@ -33,7 +33,7 @@ pub(crate) fn next_launch(job: &JobReport, now: i64) -> i64 {
     periodic.and_then(|periodic| periodic.next_launch(Timestamp(now))).map_or(0, |time| time.0)
 }
 
-fn words(cron: &str) -> Option<String> {
+pub(super) fn words(cron: &str) -> Option<String> {
     let cron = match cron.trim() {
         "@hourly" => "0 * * * *",
         "@daily" | "@midnight" => "0 0 * * *",
