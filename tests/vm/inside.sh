@@ -49,6 +49,10 @@ ok "an allowed device can be read" stead alloc exec "$web" /bin/head -c 1 /dev/u
 ok "another device can be created but not opened" sh -c "! stead alloc exec $web /bin/sh -c '/bin/mknod /tmp/disk b 254 0 && /bin/cat /tmp/disk'"
 until_ok "a task over its memory limit is killed and reported as OOM" sh -c "stead alloc status $(alloc hungry) | grep -i 'OOM'"
 
+until_ok "the usage history has the task's CPU, memory and disk figures" sh -c "stead operator api '/v1/client/allocation/$web/stats/history?points=2' |
+  grep '\"Latest\":{[^}]*\"CPU\":[0-9][^}]*\"Memory\":[1-9][^}]*\"DiskRead\":[0-9]'"
+ok "the web UI is served" sh -c 'curl -sf http://127.0.0.1:4646/ui/login | grep -q "Log in"'
+
 raw=$(pid_of 'sleep 100000')
 ok "tasks do not inherit the agent's OOM score adjustment" sh -c "[ \"\$(cat /proc/$httpd/oom_score_adj /proc/$raw/oom_score_adj | sort -u)\" = 0 ]"
 ok "systemd restarts the agent" systemctl restart stead
