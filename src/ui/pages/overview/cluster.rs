@@ -182,10 +182,13 @@ async fn usage(
         limit: limit.as_f64(),
         points: Vec::new(),
     };
+    let disk = &stats["AllocDirStats"];
+    // As in `df`, the space that is reserved for root does not count.
+    let usable = disk["Used"].as_f64().zip(disk["Available"].as_f64()).map(|(a, b)| a + b);
     let trends = Trends {
         cpu: trend(&stats["CPUTicksConsumed"], &node["NodeResources"]["Cpu"]["CpuShares"]),
         memory: trend(&stats["Memory"]["Used"], &stats["Memory"]["Total"]),
-        disk: trend(&stats["AllocDirStats"]["Used"], &stats["AllocDirStats"]["Size"]),
+        disk: trend(&disk["Used"], &usable.into()),
     };
     Some((position, trends))
 }
