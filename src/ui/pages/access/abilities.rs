@@ -32,7 +32,7 @@ const ON_VARIABLES: [(&str, VariableCapability); 2] =
 const ON_CLUSTER: [(&str, Permission<'static>); 5] = [
     ("See nodes", Permission::Node(Level::Read)),
     ("Drain nodes", Permission::Node(Level::Write)),
-    ("See server health", Permission::Operator(Level::Read)),
+    ("See Raft details", Permission::Operator(Level::Read)),
     ("Change cluster settings", Permission::Operator(Level::Write)),
     ("Manage tokens and policies", Permission::Management),
 ];

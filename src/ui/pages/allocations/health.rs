@@ -104,6 +104,15 @@ pub(super) fn is_out_of_memory(event: &TaskEvent) -> bool {
     event.details.get("oom_killed").is_some_and(|value| value == "true")
 }
 
+/// Returns what to check after an image error.
+pub(crate) fn image_advice(error: &str) -> &'static str {
+    if error.contains("is not reachable") {
+        "Check the registry's name, and the node's DNS and internet connection."
+    } else {
+        "Check the image's name and tag, and the registry's credentials."
+    }
+}
+
 /// Returns the nanoseconds from a `Restarting` event to the next start.
 pub(super) fn restart_delay(event: &TaskEvent) -> i64 {
     event.details.get("start_delay").and_then(|delay| delay.parse().ok()).unwrap_or(0)

@@ -112,8 +112,8 @@ fn fix(cause: Cause<'_>, group: Option<&TaskGroup>) -> Markup {
             }
         } @else if missing_variable(&cause.event.display_message).is_some() {
             p { "The task starts as soon as the variable exists." }
-        } @else if image_error(cause.event).is_some() {
-            p { "Check the image's name and tag, and the credentials for its registry." }
+        } @else if let Some(error) = image_error(cause.event) {
+            p { (health::image_advice(&error)) }
         }
     }
 }

@@ -99,7 +99,7 @@ fn outcome(deployment: &Deployment) -> String {
         "running" if groups().any(|group| group.desired_canaries > 0 && !group.promoted) => {
             "Waiting for the canaries to become healthy. The previous version keeps running."
         }
-        "running" if groups().any(|group| group.auto_revert) => {
+        "running" if deployment.job_version > 0 && groups().any(|group| group.auto_revert) => {
             "Waiting for the allocations to become healthy. A failure rolls the job back."
         }
         "running" => "Waiting for the allocations to become healthy.",
@@ -121,7 +121,7 @@ pub(super) async fn card(cx: &Context, deployment: &Deployment) -> Markup {
             }
             p.muted {
                 (outcome(deployment)) " Started " (format::ago(deployment.create_time, cx.now)) ". "
-                a href=(versions) { "See what changed" }
+                @if deployment.job_version > 0 { a href=(versions) { "See what changed" } }
             }
             ul.rows {
                 @for (name, group) in deployment.task_groups.iter().take(MAX_GROUPS) {

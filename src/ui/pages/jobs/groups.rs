@@ -144,6 +144,10 @@ pub(super) async fn scale(cx: &Context) -> Result<Outcome> {
         "JobModifyIndex": cx.form.number::<u64>("index")?,
     });
     cx.api.put::<Value>(&api_path(cx, "/scale"), &body).await.map_err(|error| {
+        if error.message.contains("active deployment") {
+            return UiError::invalid("A job cannot be scaled during a deployment.")
+                .hint("Wait for the deployment to end, or edit the count in the job.");
+        }
         if !error.message.contains("modify index") {
             return error;
         }

@@ -8,7 +8,7 @@ use stead_view::{JobReport, Suspect, TaskEvent, TaskState};
 use super::MINUTE;
 use crate::html::{Icon, Tone, format};
 use crate::link;
-use crate::pages::allocations::health::Cause;
+use crate::pages::allocations::health::{Cause, image_advice};
 use crate::pages::jobs::problem::{Probe, Problem, Remedy};
 
 /// Time for which a crash is reported after the task has started again.
@@ -224,10 +224,7 @@ fn start_failure(job: &JobReport, suspect: &Suspect, task: &str, event: &TaskEve
         return problem.remedy(events(suspect));
     }
     let problem = if let Some(cause) = image_error(event) {
-        let text = format!(
-            "{}. Check the image's name and tag, and the registry's credentials.",
-            sentence(&cause)
-        );
+        let text = format!("{}. {}", sentence(&cause), image_advice(&cause));
         Problem::new(Tone::Bad, "Image error", "cannot get its image", text)
     } else {
         let text = format!("Task `{name}`: {}.", sentence(&Cause { task, event }.text()));

@@ -160,7 +160,7 @@ fn unplaced(job: &JobReport) -> impl Iterator<Item = Problem> {
     let tone = if job.count("running") == 0 { Tone::Bad } else { Tone::Warning };
     job.failed_tg_allocs.iter().map(move |(group, metric)| {
         let reasons = placement::reasons(metric);
-        let reasons = reasons.iter().map(|reason| format!("{} {}", reason.cause, reason.fix));
+        let reasons = reasons.iter().map(|reason| placement_text(job, reason));
         let missing = format::count(metric.coalesced_failures.saturating_add(1), "allocation");
         let predicate = if job.failed_tg_allocs.len() > 1 || tone != Tone::Bad {
             format!("has no node for {missing} of group “{}”", format::truncate(group, 60))
@@ -171,6 +171,20 @@ fn unplaced(job: &JobReport) -> impl Iterator<Item = Problem> {
             .remedy(Remedy::edit(job))
             .remedy(Remedy::link(Icon::NODES, "Nodes", "/ui/nodes"))
     })
+}
+
+/// Returns the cause and the fix, which differs if the job itself holds the port that it needs.
+fn placement_text(job: &JobReport, reason: &placement::Reason) -> String {
+    let own = format!(" is already taken by job `{}`.", job.id);
+    // The cause names no namespace, so the holder of an idle job's port is its namesake.
+    let is_running = job.count("running") > 0;
+    match reason.cause.strip_suffix(&own).filter(|it| is_running && it.starts_with("Port ")) {
+        Some(port) => format!(
+            "{port} is taken by another allocation of this job. A `static` port allows one \
+             allocation per node: lower the count, use a dynamic port, or add a node."
+        ),
+        None => format!("{} {}", reason.cause, reason.fix),
+    }
 }
 
 fn of_deployment(job: &JobReport, deployment: &Deployment, now: i64) -> Option<Problem> {

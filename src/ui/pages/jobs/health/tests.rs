@@ -112,10 +112,12 @@ fn a_requested_restart_is_no_crash() {
 fn each_cause_has_its_own_label_and_advice() {
     let killed = merged(exit(137, 0), json!({ "Details": { "oom_killed": "true" } }));
     let variable = "Missing: nomad.var.block(nomad/jobs/web@default.global)";
+    let offline = "image `a:2`: registry `docker.io` is not reachable";
     for (events, label, advice) in [
         (vec![killed], "Out of memory", "Raise `memory`"),
         (vec![exit(0, 0), event("Restarting", "", 0)], "Crashed", "in the foreground"),
         (vec![event("Driver Failure", "image `a:2`: not found", 0)], "Image error", "`a:2`"),
+        (vec![event("Driver Failure", offline, 0)], "Image error", "the node's DNS"),
         (vec![event("Setup Failure", "no such user", 0)], "Cannot start", "no such user"),
         (vec![event("Template", variable, 0)], "Waiting", "`nomad/jobs/web`"),
     ] {
@@ -140,6 +142,16 @@ fn a_placement_failure_is_an_outage_only_if_nothing_runs() {
     let failures = json!({ "web": { "DimensionExhausted": { "memory": 1 } } });
     let tone = |counts| health(json!({ "FailedTGAllocs": failures, "Counts": counts })).tone;
     assert_eq!([tone(json!({})), tone(json!({ "running": 1 }))], [Tone::Bad, Tone::Warning]);
+}
+
+#[test]
+fn a_job_that_holds_its_own_port_is_told_to_lower_the_count() {
+    for (holder, advice) in [("web", "lower the count"), ("web2", "stop the job that has it")] {
+        let key = format!("network: reserved port collision http=80 (held by job `{holder}`)");
+        let failures = json!({ "web": { "DimensionExhausted": { key: 1 } } });
+        let problems = health(json!({ "FailedTGAllocs": failures })).problems;
+        assert!(problems[0].text.contains(advice), "{problems:?}");
+    }
 }
 
 #[test]
