@@ -2,6 +2,9 @@ import { execSync } from "node:child_process";
 
 import { defineConfig } from "@playwright/test";
 
+/** The headless shell has no browser window to draw, which saves much CPU time. */
+const FIND_CHROMIUM = "command -v chromium-headless-shell || command -v chromium";
+
 export default defineConfig({
   testDir: "specs",
   outputDir: process.env.STEAD_BROWSER_OUTPUT ?? "../../target/browser",
@@ -20,7 +23,7 @@ export default defineConfig({
     navigationTimeout: 45_000,
     screenshot: "only-on-failure",
     launchOptions: {
-      executablePath: process.env.CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim(),
+      executablePath: process.env.CHROMIUM ?? execSync(FIND_CHROMIUM, { encoding: "utf8" }).trim(),
       args: ["--disable-gpu", "--font-render-hinting=none"],
     },
   },
