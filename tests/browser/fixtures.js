@@ -116,8 +116,8 @@ export const test = base.extend({
     expect(found.filter((fault) => !allowed.some((pattern) => pattern.test(fault))), "browser faults").toEqual([]);
   },
 
-  /** Depends on `cleanup`, so that the pages close before their objects are removed. */
-  context: async ({ context, baseURL, token, faults, cleanup: _ }, use) => {
+  /** `cleanup` is listed before `context`, so that the pages close before their objects are removed. */
+  context: async ({ faults, cleanup: _, context, baseURL, token }, use) => {
     await watch(context, new URL(baseURL).origin, faults.report);
     if (process.env.STEAD_UI_SOURCE) await context.route("**/ui/assets/*/*.{js,css}", serveFromSource);
     if (token !== "none") await logIn(context, secretOf(token));

@@ -18,7 +18,7 @@ test("the jump-to search opens jobs and pages", async ({ page }) => {
 
   await page.keyboard.press("Control+k");
   await page.keyboard.type("no such thing");
-  await expect(page.getByRole("option")).toHaveText("Nothing matches.");
+  await expect(page.getByRole("dialog").getByRole("option")).toHaveText(["Nothing matches."]);
   await page.keyboard.press("Escape");
   await expect(search).toBeHidden();
 

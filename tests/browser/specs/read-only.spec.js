@@ -55,7 +55,7 @@ test("secrets and the terminal are refused", async ({ page, jobs }) => {
   expect(messages).toEqual([{ error: expect.stringMatching(/token|permission/i) }]);
 });
 
-test("the agent refuses every action", async ({ context, request, jobs }) => {
+test("the agent refuses every action", async ({ context, jobs }) => {
   await jobs.run("read-only-stopped", shellJob("read-only-stopped", "true", { group: "count = 0" }));
   await api("/v1/job/read-only-stopped", null, "DELETE");
   const alloc = await jobs.running("redis");
@@ -65,9 +65,10 @@ test("the agent refuses every action", async ({ context, request, jobs }) => {
   const [blog] = await api("/v1/job/blog/versions").then((it) => it.Versions);
   const source = shellJob("read-only-new", "true");
   jobs.own("read-only-new");
-  await logIn({ request }, secretOf("management"));
-  const plan = await (await post({ request }, "/ui/jobs/run", { source, namespace: "default" })).json();
+  await logIn(context, secretOf("management"));
+  const plan = await (await post(context, "/ui/jobs/run", { source, namespace: "default" })).json();
   const [, planned] = plan.html.match(/name="planned" value="(\w+)"/);
+  await logIn(context, secretOf("readonly"));
 
   // The value of an action's wildcard, by the start of its pattern.
   const targets = Object.entries({
