@@ -39,9 +39,13 @@ async fn dry_run(cx: &Context, draft: &Draft) -> std::result::Result<Markup, Rej
     let request = json!({ "Job": parsed.job, "Diff": true });
     let plan: JobPlan =
         cx.api.put(&path, &request).await.map_err(|error| draft.rejection(error))?;
-    let warnings = diagnostics::from_admission(&plan.warnings, &draft.source);
+    let (fatal, warnings): (Vec<_>, Vec<_>) =
+        diagnostics::from_admission(&plan.warnings, &draft.source)
+            .into_iter()
+            .partition(|warning| warning.message.contains("will not start"));
     Ok(html! {
         (identity(cx, draft, &parsed, plan.job_modify_index))
+        @if !fatal.is_empty() { (problems(Tone::Bad, "The job would be accepted, but not start", &fatal)) }
         (summary(cx, draft, &parsed, &plan))
         @for (group, metric) in plan.failed_tg_allocs.iter().take(MAX_LISTED) {
             (placement::explain(group, metric))

@@ -106,7 +106,12 @@ fn occupied(dimension: &str) -> Reason {
     let (subject, fix) = match (port, subject.strip_prefix("devices: ")) {
         (Some(port), _) => (
             format!("Port {}", port.rsplit('=').next().unwrap_or(port)),
-            "Choose another `static` port, use a dynamic port, or stop the job that has it.",
+            if holder.is_empty() {
+                "A `static` port allows one allocation per node. Lower the count, choose another \
+                 port, or use a dynamic port."
+            } else {
+                "Choose another `static` port, use a dynamic port, or stop the job that has it."
+            },
         ),
         (None, Some(device)) if !holder.is_empty() => {
             (format!("Device `{device}`"), "Stop the job that has it, or request fewer devices.")

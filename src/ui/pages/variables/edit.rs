@@ -16,6 +16,8 @@ use crate::link;
 use crate::pages::cluster;
 use crate::response::Outcome;
 
+const PATH_RULE: &str =
+    "Use letters, digits, -, _, ~ and /. Only a path below nomad/jobs/ can contain dots.";
 const CHANGED: &str = "The variable was changed, locked or deleted while you were editing it, so nothing was saved. \
                        Copy your changes, then reload the page.";
 const EXISTS: &str = "A variable with this path exists already, so nothing was saved.";
@@ -143,7 +145,8 @@ pub(super) async fn save(cx: &Context) -> Result<Outcome> {
         .await;
     written.map_err(|error| {
         let message = error.message.trim_start_matches("RPC Error:: 400,");
-        let error = UiError { message: format::capitalize(message), ..error };
+        let hint = message.contains("invalid path").then(|| PATH_RULE.to_owned()).or(error.hint);
+        let error = UiError { message: format::capitalize(message), hint, status: error.status };
         hide_conflict(error, if index == 0 { EXISTS } else { CHANGED })
     })?;
     Ok(Outcome::done("Saved the variable.").then_go(link::variable(namespace, path)))

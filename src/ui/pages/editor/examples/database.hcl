@@ -40,9 +40,10 @@ job "postgres" {
       }
 
       template {
-        destination = "secrets/env"
-        env         = true
-        data        = <<-END
+        destination          = "secrets/env"
+        env                  = true
+        error_on_missing_key = true
+        data                 = <<-END
           {{- with nomadVar "nomad/jobs/postgres" }}
           POSTGRES_PASSWORD={{ .password.Value | toJSON }}
           {{- end }}

@@ -178,7 +178,10 @@ fn of_task(
     };
     let mut text = crash_text(name, event, is_out_of_memory);
     if is_loop && task.restarts > 0 {
-        text = format!("{text} It was restarted {}.", format::count(task.restarts, "time"));
+        text = format!(
+            "{text} This allocation restarted it {}.",
+            format::count(task.restarts, "time")
+        );
     }
     let logs = format!("{}/logs", link::alloc(&suspect.alloc.id));
     let logs = Remedy::link(Icon::LOGS, "Logs", link::with_query(&logs, &[("task", name)]));
