@@ -23,7 +23,7 @@ const alloc = (await api("/v1/job/postgres/allocations")).find((it) => it.Client
 
 async function plan(page) {
   const editor = page.getByRole("textbox", { name: "Job specification" });
-  await editor.fill((await editor.inputValue()).replace("count = 2", "count = 3").replace("2.4.0", "2.5.0"));
+  await editor.fill((await editor.inputValue()).replace(/(count += )2/, (_, start) => `${start}3`).replace("2.4.0", "2.5.0"));
   await page.getByRole("button", { name: "Plan", exact: true }).click();
   await page.locator("#apply").waitFor();
   await editor.evaluate((area) => {

@@ -29,7 +29,8 @@ job "blog" {
   }
 
   group "web" {
-    count = 2
+    count          = 2
+    shutdown_delay = "1s"
 
     network {
       mode = "bridge"
