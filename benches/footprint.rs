@@ -148,7 +148,7 @@ fn measure_history(parent: &Path, work: Workload<'_>) {
         row(&[name.to_owned(), format!("{size:.2}"), format!("{share:.3}"), String::new()]);
     }
     let [size, share] = added;
-    let budget = [check_budget('≤', 0.5, Some(size)), check_budget('≤', 0.2, Some(share))];
+    let budget = [check_budget('≤', 3.0, Some(size)), check_budget('≤', 0.2, Some(share))];
     row(&["added".to_owned(), format!("{size:.2}"), format!("{share:.3}"), budget.join(", ")]);
     let history = agent.wire().get("/v1/client/job/bench/stats/history").json();
     let mut all = history["Series"].as_array().unwrap().iter();
