@@ -40,11 +40,10 @@ async function top(page) {
 const SHOTS = {
   overview: { path: "" },
   "overview-dark": { path: "", colorScheme: "dark" },
-  job: { path: "jobs/blog@default" },
+  job: { path: "jobs/blog@default", viewport: { width: 1440, height: 1220 } },
   plan: { path: "jobs/blog@default/edit", prepare: plan },
   logs: { path: "jobs/uptime@monitoring/logs", colorScheme: "dark" },
   terminal: { path: `allocations/${alloc.ID}/terminal`, colorScheme: "dark", prepare: top },
-  node: { path: `nodes/${alloc.NodeID}` },
   phone: { path: "", ...PHONE },
 };
 
