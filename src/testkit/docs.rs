@@ -53,7 +53,8 @@ pub fn root() -> PathBuf {
 /// Returns the README, the changelog and every page under `docs/`.
 pub fn pages() -> Vec<Page> {
     let entries = std::fs::read_dir(root().join("docs")).expect("docs/ is readable");
-    let names = entries.flatten().map(|entry| format!("docs/{}", entry.file_name().display()));
+    let files = entries.flatten().filter(|entry| entry.path().is_file());
+    let names = files.map(|entry| format!("docs/{}", entry.file_name().display()));
     let mut paths: Vec<String> = names.collect();
     paths.sort();
     paths.extend(["README.md", "CHANGELOG.md"].map(str::to_owned));
