@@ -64,7 +64,7 @@ pub(crate) fn meter(label: &str, ratio: f64) -> Markup {
     }
 }
 
-/// Returns a highlighted message: what is the case, and then the cause and the fix.
+/// Returns a highlighted message. `title` is the status, and `body` the cause and the fix.
 pub(crate) fn notice(tone: Tone, title: &str, body: &Markup) -> Markup {
     let icon = match tone {
         Tone::Good => Icon::CHECK,

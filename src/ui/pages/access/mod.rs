@@ -99,7 +99,7 @@ fn unavailable(cx: &Context) -> Option<Page> {
         let steps = html! {
             p { "Only a management token can see and change tokens, policies and roles. For a login with one, run this on a server:" }
             (command("sudo stead ui"))
-            .buttons { (link_button(Icon::LOCK, "See what you can do", "/ui/profile")) }
+            .buttons { (link_button(Icon::LOCK, "View your permissions", "/ui/profile")) }
         };
         empty(Icon::LOCK, "You need a management token", &steps)
     };

@@ -153,7 +153,7 @@ async fn create_dialog(cx: &Context) -> Result<Markup> {
         fieldset {
             legend { "Type" }
             .access-types {
-                label { input type="radio" name="type" value="client" checked; b { "Client" } small { "Only what its policies allow" } }
+                label { input type="radio" name="type" value="client" checked; b { "Client" } small { "Limited to its policies" } }
                 label { input type="radio" name="type" value="management"; b { "Management" } small { "Everything, like root" } }
             }
         }

@@ -1,4 +1,4 @@
-//! The notice at the top of an allocation that does not run: the cause, the fix and what follows.
+//! The notice for an allocation that is not running: the cause, the fix and the next attempt.
 
 use std::time::Duration;
 

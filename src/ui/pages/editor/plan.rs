@@ -148,7 +148,7 @@ fn is_rolled_out(parsed: &Parsed, plan: &JobPlan, group: &str) -> bool {
     !is_batch && groups.any(|diff| diff["Name"] == group && diff["Type"] == "Edited")
 }
 
-/// Describes what happens to the allocations of a group.
+/// Describes the planned changes to a group's allocations.
 fn effects(updates: &DesiredUpdates, is_rolled_out: bool) -> Vec<(Tone, String)> {
     let counts = [
         (Tone::Good, updates.place, "to start"),

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use stead_model::AllocMetric;
 use stead_view::placement::{self, CLAIMED_VOLUME, NAMED_VOLUME, STICKY_VOLUME};
 
+use crate::html::editor::with_code;
 use crate::html::{Tone, format, notice};
 
 /// Maximum number of reasons per group.
@@ -41,11 +42,7 @@ pub(crate) fn title(group: &str, metric: &AllocMetric) -> String {
 
 /// Renders text whose code is in backticks.
 pub(crate) fn prose(text: &str) -> Markup {
-    html! {
-        @for (position, part) in format::truncate(text, MAX_TEXT_CHARS).split('`').enumerate() {
-            @if position % 2 == 1 { code { (part) } } @else { (part) }
-        }
-    }
+    with_code(&format::truncate(text, MAX_TEXT_CHARS))
 }
 
 /// Returns at least one reason. Exhausted nodes come first, because they match the job otherwise.

@@ -185,7 +185,7 @@ impl Screen {
         (cursor.col.min(self.size().cols - 1), cursor.row)
     }
 
-    /// Whether a frame could differ from what the browser has.
+    /// Whether the screen may have changed since the last frame.
     pub(crate) fn has_changed(&self) -> bool {
         self.is_dirty || !self.scrollback.is_empty()
     }
