@@ -3,9 +3,11 @@
 pub mod deep_tree;
 pub mod docs;
 mod golden;
+mod programs;
 mod recorded;
 mod skip;
 
 pub use golden::assert_golden;
+pub use programs::conda_program;
 pub use recorded::{Report, conformance, conformance_path};
 pub use skip::{require, require_program, require_root, skip};
