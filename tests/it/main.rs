@@ -11,12 +11,16 @@
 
 mod agent;
 mod client;
+mod consul;
+mod docker_api;
 mod docs;
 mod driver;
 mod e2e;
 mod golden;
 mod http;
 mod image;
+mod migrate;
 mod network;
 mod raft;
 mod server;
+mod vault;

@@ -10,23 +10,23 @@ use super::{Agent, eventually};
 use crate::network::harness::Namespace;
 
 /// The host's address on the LAN.
-pub(super) const LAN: &str = "10.77.0.1";
+pub(crate) const LAN: &str = "10.77.0.1";
 /// The host's public address.
-pub(super) const PUBLIC: &str = "203.0.113.2";
+pub(crate) const PUBLIC: &str = "203.0.113.2";
 /// The bridge's address.
-pub(super) const GATEWAY: &str = "172.31.0.1";
+pub(crate) const GATEWAY: &str = "172.31.0.1";
 
-pub(super) struct Isolated {
-    pub(super) agent: Agent,
-    pub(super) host: Namespace,
+pub(crate) struct Isolated {
+    pub(crate) agent: Agent,
+    pub(crate) host: Namespace,
     /// A host on the LAN, with the address 10.77.0.2.
-    pub(super) neighbour: Namespace,
+    pub(crate) neighbour: Namespace,
     /// The host's default gateway, on the public link.
-    pub(super) internet: Namespace,
+    pub(crate) internet: Namespace,
 }
 
 /// Runs `test` with an agent that has the configuration `extra` and the image `web:1`.
-pub(super) fn with_agent(extra: &'static str, test: impl FnOnce(&mut Isolated) + Send + 'static) {
+pub(crate) fn with_agent(extra: &'static str, test: impl FnOnce(&mut Isolated) + Send + 'static) {
     static NUMBER: AtomicU8 = AtomicU8::new(0);
     if !stead_testkit::require_root() {
         return;
@@ -57,7 +57,7 @@ pub(super) fn with_agent(extra: &'static str, test: impl FnOnce(&mut Isolated) +
 
 /// Returns a `task` block that runs a shell script. `config` and `body` are added to its `config`
 /// and to the task. A container's image is `web:1`, unless `config` sets one.
-pub(super) fn task(name: &str, driver: &str, config: &str, body: &str, script: &str) -> String {
+pub(crate) fn task(name: &str, driver: &str, config: &str, body: &str, script: &str) -> String {
     let needs_image = matches!(driver, "docker" | "podman") && !config.contains("image");
     let image = if needs_image { "image = \"web:1\"" } else { "" };
     format!(
@@ -68,12 +68,12 @@ pub(super) fn task(name: &str, driver: &str, config: &str, body: &str, script: &
 }
 
 /// Returns a script that serves `text` over HTTP at `address`, which may be only a port.
-pub(super) fn web_server(text: &str, address: &str) -> String {
+pub(crate) fn web_server(text: &str, address: &str) -> String {
     format!("cd $NOMAD_TASK_DIR; echo {text} >index.html; exec /bin/busybox httpd -f -p {address}")
 }
 
 /// Returns a job with one group, whose failed allocations are not replaced.
-pub(super) fn job(name: &str, kind: &str, group: &str) -> String {
+pub(crate) fn job(name: &str, kind: &str, group: &str) -> String {
     format!(
         "job {name:?} {{\ntype = {kind:?}\ngroup \"g\" {{\nrestart {{\nattempts = 0\n}}\n\
          reschedule {{\nattempts = 0\nunlimited = false\n}}\n{group}\n}}\n}}\n"
@@ -81,20 +81,20 @@ pub(super) fn job(name: &str, kind: &str, group: &str) -> String {
 }
 
 /// Returns the page that `from` gets from `address`, if it gets one within a second.
-pub(super) fn page(from: &Namespace, address: &str) -> Option<String> {
+pub(crate) fn page(from: &Namespace, address: &str) -> Option<String> {
     let text =
         from.sh(&format!("timeout 1 /bin/busybox wget -Y off -qO- http://{address}/ || true"));
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
 /// Waits until `from` gets the page `text` from `address`.
-pub(super) fn await_page(from: &Namespace, address: &str, text: &str) {
+pub(crate) fn await_page(from: &Namespace, address: &str, text: &str) {
     eventually(&format!("{address} serves {text}"), || page(from, address).filter(|it| it == text));
 }
 
 impl Isolated {
     /// Submits a job, and returns what the command printed.
-    pub(super) fn submit(&self, name: &str, kind: &str, group: &str) -> String {
+    pub(crate) fn submit(&self, name: &str, kind: &str, group: &str) -> String {
         let file = self.agent.job(&format!("{name}.hcl"), &job(name, kind, group));
         let out = self.agent.cli(&["job", "run", "-detach", &file]);
         let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
@@ -103,7 +103,7 @@ impl Isolated {
     }
 
     /// Waits until the newest allocation of a job has one of `statuses`, and returns it.
-    pub(super) fn newest(&self, name: &str, statuses: &[&str]) -> Value {
+    pub(crate) fn newest(&self, name: &str, statuses: &[&str]) -> Value {
         eventually(&format!("{name} is one of {statuses:?}"), || {
             let newest = self.agent.allocs(name).into_iter().next();
             newest.filter(|alloc| statuses.iter().any(|status| alloc["ClientStatus"] == *status))
@@ -111,13 +111,13 @@ impl Isolated {
     }
 
     /// Runs a service job, and returns the ID of its allocation once all tasks have started.
-    pub(super) fn service(&self, name: &str, group: &str) -> String {
+    pub(crate) fn service(&self, name: &str, group: &str) -> String {
         self.submit(name, "service", group);
         self.started(name)
     }
 
     /// Waits until all tasks of a job's newest allocation have started, and returns its ID.
-    pub(super) fn started(&self, name: &str) -> String {
+    pub(crate) fn started(&self, name: &str) -> String {
         eventually(&format!("the tasks of {name} have started"), || {
             let alloc = self.newest(name, &["running", "failed"]);
             assert_eq!(alloc["ClientStatus"], "running", "{}", alloc["TaskStates"]);
@@ -127,7 +127,7 @@ impl Isolated {
     }
 
     /// Runs a batch job, and returns the output of its task `t`, or the events if it fails.
-    pub(super) fn batch(&self, name: &str, group: &str) -> Result<String, String> {
+    pub(crate) fn batch(&self, name: &str, group: &str) -> Result<String, String> {
         self.submit(name, "batch", group);
         let alloc = self.newest(name, &["complete", "failed"]);
         let logs = |stream| {
@@ -141,13 +141,13 @@ impl Isolated {
     }
 
     /// Runs a script in a task, and returns its output.
-    pub(super) fn exec(&self, alloc: &str, task: &str, script: &str) -> String {
+    pub(crate) fn exec(&self, alloc: &str, task: &str, script: &str) -> String {
         let command = ["alloc", "exec", "-task", task, alloc, "/bin/busybox", "sh", "-c", script];
         String::from_utf8_lossy(&self.agent.cli(&command).stdout).trim().to_owned()
     }
 
     /// Waits until a task gets the page `text` from `address`.
-    pub(super) fn await_page_in(&self, alloc: &str, task: &str, address: &str, text: &str) {
+    pub(crate) fn await_page_in(&self, alloc: &str, task: &str, address: &str, text: &str) {
         let script = format!("timeout 1 wget -Y off -qO- http://{address}/");
         eventually(&format!("task {task} gets {text} from {address}"), || {
             (self.exec(alloc, task, &script) == text).then_some(())
@@ -155,7 +155,7 @@ impl Isolated {
     }
 
     /// Replaces `old` with `new` in the agent's configuration, and restarts the agent.
-    pub(super) fn reconfigure(&mut self, old: &str, new: &str) {
+    pub(crate) fn reconfigure(&mut self, old: &str, new: &str) {
         let path = self.agent.dir().join("agent.hcl");
         std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
         self.agent.terminate();
@@ -163,6 +163,6 @@ impl Isolated {
     }
 }
 
-pub(super) fn id(alloc: &Value) -> String {
+pub(crate) fn id(alloc: &Value) -> String {
     alloc["ID"].as_str().unwrap().to_owned()
 }

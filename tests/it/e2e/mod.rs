@@ -26,7 +26,7 @@ mod first_job;
 pub(crate) mod handover;
 mod https;
 mod image_volumes;
-mod isolated;
+pub(crate) mod isolated;
 mod job_warnings;
 mod jobs;
 mod killed;

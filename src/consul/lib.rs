@@ -1,0 +1,1 @@
+//! Client of a Consul server, and a Consul-compatible HTTP API.

@@ -1,0 +1,1 @@
+//! Import from Nomad, Consul and Vault, and the report on jobs.

@@ -1,0 +1,1 @@
+//! The read-only Docker Engine API, with the real `docker` CLI.

@@ -1,0 +1,1 @@
+//! Import from real Nomad, Consul and Vault servers, and `stead job check`.
