@@ -321,7 +321,6 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
             "${secret.…} in the source of an artifact; use it in its headers or options",
         );
     }
-    flag_if(!task.actions.is_empty(), "action");
     flag_if(task.vault.is_some(), "vault");
     flag_if(task.consul.is_some(), "consul");
     used.dedup();
