@@ -10,6 +10,7 @@
 //! - `ids`: random identifiers.
 //! - `inotify`: file change notification.
 //! - `insecure_tls`: a TLS verifier that accepts any certificate.
+//! - `metrics`: counters and samples.
 //! - `mount_table`: the mount table, and mount propagation.
 //! - `nss`: name service configuration of the static binary.
 //! - `open_files`: file descriptor counts and limits.
@@ -32,6 +33,7 @@ pub mod http_client;
 pub mod ids;
 pub mod inotify;
 pub mod insecure_tls;
+pub mod metrics;
 pub mod mount_table;
 pub mod node_api_error;
 pub mod nss;
