@@ -108,6 +108,8 @@ pub struct ClientConfig {
     pub image_delay: Option<Duration>,
     /// Time between two samples of the usage history, in whole seconds. `None` turns it off.
     pub usage_history: Option<Duration>,
+    /// Read-only Docker Engine API, or `None` if it is disabled.
+    pub docker_api: Option<DockerApiConfig>,
     /// Timeout for a graceful shutdown.
     pub grace: Duration,
     /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
@@ -131,6 +133,13 @@ impl Default for PortSettings {
         let public = DEFAULT_PUBLIC_PORTS.to_vec();
         Self { default_scope: DefaultScope::Private, public, cluster_addresses: Vec::new() }
     }
+}
+
+/// Settings of the API that tasks get in place of Docker's socket.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DockerApiConfig {
+    /// Namespaces whose jobs see the tasks of all namespaces. Names may contain `*` wildcards.
+    pub node_wide_namespaces: Vec<String>,
 }
 
 /// Settings of the service DNS server.
@@ -234,6 +243,7 @@ impl ClientConfig {
             web: HttpClientConfig::default(),
             image_delay: Some(Duration::from_mins(3)),
             usage_history: Some(crate::history::DEFAULT_INTERVAL),
+            docker_api: None,
             grace: Duration::from_secs(5),
             safe_defaults: true,
         }

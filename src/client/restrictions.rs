@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_model::{Nanos, Node, duration};
+use stead_model::{Nanos, Node, docker_socket, duration};
 
 use crate::config::ClientConfig;
 
@@ -44,6 +44,7 @@ pub fn attributes(config: &ClientConfig) -> BTreeMap<String, String> {
         (MAX_KILL_TIMEOUT, duration::format(config.max_kill_timeout)),
         (FUNCTION_DENYLIST, config.denied_functions.join(",")),
         (DNS_DOMAIN, domain.unwrap_or_default()),
+        (docker_socket::NODE_ATTRIBUTE, config.docker_api.iter().map(|_| "true").collect()),
     ];
     let set = attributes.into_iter().filter(|(_, value)| !value.is_empty());
     set.map(|(name, value)| (name.to_owned(), value)).collect()

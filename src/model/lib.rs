@@ -27,6 +27,7 @@ pub mod cron;
 pub mod csi;
 pub mod deployment;
 pub mod device;
+pub mod docker_socket;
 pub mod duration;
 pub mod ephemeral_disk;
 pub mod evaluation;

@@ -9,7 +9,9 @@ use std::time::Duration;
 use stead_api::size;
 use stead_client::ClientConfig;
 use stead_client::artifact::Limits;
-use stead_client::config::{DnsConfig, HostNetwork, HostVolume, Overrides, Reserved};
+use stead_client::config::{
+    DnsConfig, DockerApiConfig, HostNetwork, HostVolume, Overrides, Reserved,
+};
 use stead_client::discovery::dns::Domain;
 use stead_client::history;
 use stead_image::{RegistryConfig, RegistrySources};
@@ -79,6 +81,7 @@ impl ClientRole {
             devices: super::devices::resolve(s)?,
             dns: dns(s)?,
             usage_history: usage_history(s)?,
+            docker_api: docker_api(s),
             lists_unhealthy: s.flag("client.list_unhealthy_services").unwrap_or_default(),
             service_discovery: s
                 .flag("client.nomad_service_discovery")
@@ -322,6 +325,12 @@ fn dns(s: &Settings) -> Result<Option<DnsConfig>, ConfigError> {
         s.invalid("client.dns.domain", "expected a domain such as `stead` or `home.arpa`")
     })?;
     Ok(Some(DnsConfig { domain, port: s.number("client.dns.port")?.unwrap_or(4653) }))
+}
+
+fn docker_api(s: &Settings) -> Option<DockerApiConfig> {
+    let node_wide_namespaces = s.list("client.docker_api.node_wide_namespaces");
+    let is_enabled = s.flag("client.docker_api.enabled") == Some(true);
+    is_enabled.then_some(DockerApiConfig { node_wide_namespaces })
 }
 
 fn usage_history(s: &Settings) -> Result<Option<Duration>, ConfigError> {

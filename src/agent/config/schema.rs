@@ -175,6 +175,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Supported, "client.public_ports"),
     (Text, Supported, "client.dns.domain"),
     (Int, Supported, "client.dns.port"),
+    (Bool, Supported, "client.docker_api.enabled"),
+    (List, Supported, "client.docker_api.node_wide_namespaces"),
     (Bool, Supported, "client.usage_history.enabled"),
     (Duration, Supported, "client.usage_history.interval"),
     (
