@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
@@ -17,14 +18,23 @@ pub(crate) fn client_config(
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let chains = Verifier::new_with_extra_roots(trusted.clone(), Arc::clone(&provider))?;
+    let verifier = verifier(trusted, &provider)?;
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(SelfSignedVerifier { chains, trusted }))
+        .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
+}
+
+/// Returns a verifier that trusts the system's CAs and `trusted`.
+pub(crate) fn verifier(
+    trusted: Vec<CertificateDer<'static>>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, rustls::Error> {
+    let chains = Verifier::new_with_extra_roots(trusted.clone(), Arc::clone(provider))?;
+    Ok(Arc::new(SelfSignedVerifier { chains, trusted }))
 }
 
 #[derive(Debug)]

@@ -21,7 +21,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     (
         "reqwest",
         &[
-            "src/sys/http_client.rs",
+            "src/sys/http_client",
             "src/image/registry/",
             "src/client/artifact/",
             "src/login/fetch.rs",

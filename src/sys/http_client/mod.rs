@@ -1,13 +1,16 @@
 //! Outbound HTTP client, with the proxy and CA certificates that the operator configured.
 
+mod api;
+
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use api::ApiTls;
 use bytes::Bytes;
 use reqwest::header::{HeaderMap, LOCATION};
 use reqwest::redirect::Policy;
-use reqwest::{Client, NoProxy, Proxy, Response, StatusCode, Url};
+use reqwest::{Client, ClientBuilder, NoProxy, Proxy, Response, StatusCode, Url};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -209,13 +212,8 @@ impl HttpClientConfig {
         // An error means that a provider is already installed, which is fine.
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
         trusted.extend(self.trusted_certificates()?);
-        let builder = Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
-            .redirect(redirects)
-            .no_proxy();
-        let mut builder = match verify {
+        let builder = self.builder()?.read_timeout(READ_TIMEOUT).redirect(redirects);
+        let builder = match verify {
             TlsVerify::Certified if trusted.is_empty() => builder,
             TlsVerify::Certified => builder.tls_backend_preconfigured(
                 self_signed::client_config(trusted)
@@ -223,6 +221,15 @@ impl HttpClientConfig {
             ),
             TlsVerify::Anybody => builder.tls_danger_accept_invalid_certs(true),
         };
+        builder.build().map_err(ClientBuildError::Client)
+    }
+
+    /// Returns a builder with the proxies, and the settings that all clients share.
+    fn builder(&self) -> Result<ClientBuilder, ClientBuildError> {
+        let mut builder = Client::builder()
+            .connect_timeout(CONNECT_TIMEOUT)
+            .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
+            .no_proxy();
         for scheme in ["http", "https"] {
             let Some(ProxyRule { url, bypass }) = self.proxy_for(scheme) else { continue };
             let proxy = if scheme == "http" { Proxy::http(url) } else { Proxy::https(url) };
@@ -230,6 +237,6 @@ impl HttpClientConfig {
             let proxy = proxy.map_err(|error| ClientBuildError::Client(error.without_url()))?;
             builder = builder.proxy(proxy.no_proxy(NoProxy::from_string(&bypass)));
         }
-        builder.build().map_err(ClientBuildError::Client)
+        Ok(builder)
     }
 }
