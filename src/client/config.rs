@@ -95,6 +95,8 @@ pub struct ClientConfig {
     pub devices: crate::device::DeviceSettings,
     /// Service DNS settings, or `None` if it is disabled.
     pub dns: Option<DnsConfig>,
+    /// The agent's `consul` block.
+    pub consul: stead_consul::ConsulConfig,
     /// Environment of the agent process.
     pub host_env: BTreeMap<String, String>,
     /// Nomad version that the node reports.
@@ -237,6 +239,7 @@ impl ClientConfig {
             cni: stead_network::cni::Settings::default(),
             devices: crate::device::DeviceSettings::default(),
             dns: None,
+            consul: stead_consul::ConsulConfig::default(),
             host_env: BTreeMap::new(),
             version: stead_model::NOMAD_VERSION.to_owned(),
             artifacts: artifact::Limits::default(),

@@ -28,6 +28,8 @@ pub struct ConsulConfig {
     pub service_login: Login,
     /// Login of tasks with their workload identity.
     pub task_login: Login,
+    /// Whether the templates of a task without an identity use the agent's token, or else none.
+    pub templates_use_agent_token: bool,
 }
 
 impl Default for ConsulConfig {
@@ -40,6 +42,7 @@ impl Default for ConsulConfig {
             advertise: Advertise::default(),
             service_login: login(),
             task_login: login(),
+            templates_use_agent_token: false,
         }
     }
 }
@@ -49,7 +52,7 @@ impl Default for ConsulConfig {
 pub struct Login {
     /// Name of Consul's JWT auth method.
     pub auth_method: String,
-    /// Identity of the workloads that define none. Without one they use the agent's token.
+    /// Identity of the workloads that define none. Only the servers read it.
     pub identity: Option<WorkloadIdentity>,
 }
 

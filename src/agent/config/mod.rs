@@ -10,6 +10,7 @@
 mod address_template;
 pub mod client;
 mod cni;
+mod consul;
 mod devices;
 pub mod error;
 mod hcl1_compat;
@@ -100,6 +101,8 @@ pub struct Config {
     pub join_token: Option<String>,
     /// Settings of the web UI.
     pub ui: UiConfig,
+    /// The `consul` block.
+    pub consul: stead_consul::ConsulConfig,
     /// Selection of the published metrics.
     pub telemetry: Telemetry,
     /// Whether other hosts can read the metrics without a token.
@@ -257,6 +260,7 @@ impl ConfigResolver<'_> {
             https: self.https()?,
             join_token: o.join_token.clone(),
             ui: UiConfig::resolve(s, &mut warnings),
+            consul: consul::resolve(s, &self.host_facts.environment, &mut warnings),
             server: None,
             client: None,
             safe_defaults: self.safe_defaults(&data_dir, &mut warnings),
@@ -304,10 +308,7 @@ impl ConfigResolver<'_> {
             config.warnings.extend(registries::ignore_proxy_variables(&mut client, environment));
             let has_known_servers = || (self.host_facts.knows_servers)(&config.data_dir);
             if !is_server && client.servers.is_empty() && !has_known_servers() {
-                return Err(ConfigError::Settled(
-                    "a client-only agent needs server addresses\nhint: add `client { servers = [\"host:4647\"] }`"
-                        .to_owned(),
-                ));
+                return Err(ConfigError::Settled(consul::missing_servers(s)));
             }
             if !is_server && config.tls.is_none() {
                 return Err(ConfigError::Settled(
@@ -354,6 +355,7 @@ impl ConfigResolver<'_> {
             http_addr: config.http_advertise.clone(),
             host_env: self.host_facts.environment.clone(),
             safe_defaults: config.safe_defaults,
+            consul: config.consul.clone(),
             network: self.host_facts.is_root.then(network),
             dynamic_volumes: HostVolumeSettings::in_dir(&config.data_dir),
             ..ClientConfig::new(

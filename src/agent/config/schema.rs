@@ -257,6 +257,25 @@ const TABLE: &[(Kind, Support, &str)] = &[
         Unimplemented,
         "acl.replication_token tls.tls_cipher_suites tls.tls_min_version telemetry.** autopilot.** ui.** keyring.**",
     ),
+    // 0.1.0 accepted values of any type in the `consul` block.
+    (
+        Any,
+        Supported,
+        "consul.address consul.token consul.auth consul.ssl consul.verify_ssl consul.ca_file \
+         consul.cert_file consul.key_file consul.timeout consul.auto_advertise \
+         consul.checks_use_advertise consul.server_service_name consul.client_service_name \
+         consul.server_http_check_name consul.server_rpc_check_name \
+         consul.client_http_check_name consul.tags consul.service_auth_method \
+         consul.task_auth_method consul.service_identity.aud consul.task_identity.aud \
+         consul.service_identity.ttl consul.task_identity.ttl consul.builtin_api.enabled \
+         consul.builtin_api.port consul.builtin_dns.enabled consul.builtin_dns.port",
+    ),
+    (
+        Any,
+        Ignored,
+        "consul.client_auto_join consul.server_auto_join consul.server_serf_check_name \
+         consul.grpc_address consul.grpc_ca_file consul.share_ssl consul.allow_unauthenticated",
+    ),
     (Any, Unimplemented, "consul.** vault.**"),
     (Any, Supported, "plugin.*.config.**"),
     (Any, Ignored, "plugin.*.args"),
