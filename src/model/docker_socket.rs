@@ -2,9 +2,12 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
+
+use serde_json::{Map, Value};
 
 use crate::Node;
+use crate::bind_mount::items;
 
 /// Node attribute that is `true` if `client.docker_api` is enabled.
 pub const NODE_ATTRIBUTE: &str = "stead.docker_api";
@@ -28,9 +31,61 @@ pub fn is_served_by(node: &Node) -> bool {
     node.attributes.get(NODE_ATTRIBUTE).is_some_and(|value| value == "true")
 }
 
+/// Removes the bind mounts whose source satisfies `is_served` from a container's `config`, and
+/// returns their targets. An entry with an invalid target stays, for the driver to report.
+pub fn take_mounts(
+    config: &mut Map<String, Value>,
+    is_served: impl Fn(&str) -> bool,
+) -> Vec<PathBuf> {
+    let target_of = |entry: &Value| {
+        let (source, target) = match entry.as_str() {
+            Some(text) => {
+                let mut parts = text.split(':');
+                (parts.next()?, parts.next()?)
+            }
+            None if entry["type"] == "bind" => {
+                (entry["source"].as_str()?, entry["target"].as_str()?)
+            }
+            None => return None,
+        };
+        let target = Path::new(target);
+        let is_plain = target.components().all(|part| part != Component::ParentDir);
+        let is_valid = is_plain && target.is_absolute() && target.parent().is_some();
+        (is_valid && is_served(source)).then(|| target.to_owned())
+    };
+    let mut targets = Vec::new();
+    for key in ["volumes", "mount", "mounts"] {
+        let (before, mut kept) = (targets.len(), Vec::new());
+        for entry in items(config, key) {
+            match target_of(entry) {
+                Some(target) => targets.push(target),
+                None => kept.push(entry.clone()),
+            }
+        }
+        if targets.len() > before {
+            config.insert(key.to_owned(), Value::Array(kept));
+        }
+    }
+    targets
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn only_valid_mounts_of_the_socket_are_taken() {
+        let mut config = json!({
+            "volumes": ["/run/docker.sock:/a:ro", "/srv:/srv", "/run/docker.sock:relative"],
+            "mount": {"type": "bind", "source": "/var/run/docker.sock", "target": "/b"},
+        });
+        let targets = take_mounts(config.as_object_mut().unwrap(), |path| is_socket_path(path));
+        assert_eq!(targets, ["/a", "/b"].map(PathBuf::from));
+        let kept = json!({"volumes": ["/srv:/srv", "/run/docker.sock:relative"], "mount": []});
+        assert_eq!(config, kept);
+    }
 
     #[test]
     fn only_the_usual_paths_are_sockets() {
