@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use stead_model::{ServiceRegistration, Variable, VariableMetadata};
 
 use super::dependency::VariablePath;
+use super::external::{ExternalData, ExternalQuery};
 
 /// The current state of a piece of template data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +68,10 @@ impl DataSource for EmptyDataSource {
     fn variables(&self, _prefix: &VariablePath) -> DataResult<Vec<VariableMetadata>> {
         DataResult::NotYet
     }
+
+    fn external(&self, _query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
+        DataResult::NotYet
+    }
 }
 
 /// Supplies the data that a template is rendered from.
@@ -90,4 +96,9 @@ pub trait DataSource {
 
     /// Lists the variables under a path prefix. The namespace `*` matches all namespaces.
     fn variables(&self, prefix: &VariablePath) -> DataResult<Vec<VariableMetadata>>;
+
+    /// Returns data from Consul or Vault. By default, the query fails.
+    fn external(&self, _query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
+        DataResult::Failed("Consul and Vault are not configured".to_owned())
+    }
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::external::ExternalDependency;
+
 /// Location of a variable, or a prefix of variables.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VariablePath {
@@ -71,21 +73,47 @@ pub enum DependencyStatus {
 
 /// All dependencies of one render.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Dependencies(BTreeMap<Dependency, DependencyStatus>);
+pub struct Dependencies {
+    native: BTreeMap<Dependency, DependencyStatus>,
+    external: BTreeMap<ExternalDependency, DependencyStatus>,
+    is_waiting: bool,
+}
 
 impl Dependencies {
     /// Records a dependency. If it is read several times, the worst status wins.
     pub(crate) fn record(&mut self, dependency: Dependency, status: DependencyStatus) {
-        let worst = self.0.entry(dependency).or_insert(status);
+        let worst = self.native.entry(dependency).or_insert(status);
         *worst = status.max(*worst);
+        self.is_waiting |= status == DependencyStatus::Awaited;
     }
 
-    /// Returns every dependency with its status.
+    /// Like `record`, for Consul and Vault.
+    pub(crate) fn record_external(
+        &mut self,
+        dependency: &ExternalDependency,
+        status: DependencyStatus,
+    ) {
+        let worst = self.external.entry(dependency.clone()).or_insert(status);
+        *worst = status.max(*worst);
+        self.is_waiting |= status == DependencyStatus::Awaited;
+    }
+
+    /// Returns whether a dependency of any kind is pending, which makes the output invalid.
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// Returns the dependencies on Consul and Vault, each with its status.
+    pub fn external(&self) -> impl Iterator<Item = (&ExternalDependency, DependencyStatus)> {
+        self.external.iter().map(|(dependency, status)| (dependency, *status))
+    }
+
+    /// Returns every dependency with its status, except those on Consul and Vault.
     pub fn iter(&self) -> impl Iterator<Item = (&Dependency, DependencyStatus)> {
-        self.0.iter().map(|(dependency, status)| (dependency, *status))
+        self.native.iter().map(|(dependency, status)| (dependency, *status))
     }
 
-    /// Returns the pending dependencies. The output is valid only if there are none.
+    /// Returns the pending dependencies among those of [`Dependencies::iter`].
     pub fn awaited(&self) -> impl Iterator<Item = &Dependency> {
         self.iter()
             .filter(|(_, status)| *status == DependencyStatus::Awaited)

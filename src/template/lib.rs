@@ -9,6 +9,7 @@
 //! - [`DataSource`]: supplies the data. Rendering never blocks: data that is not available yet is
 //!   treated as empty and recorded in [`Dependencies`], so one pass finds everything that the
 //!   template is waiting for.
+//! - [`external`]: the queries of the Consul and Vault functions.
 //! - [`environment`]: parses the environment files that templates produce.
 //!
 //! The caller watches the dependencies and renders again when one changes. The time and the random
@@ -19,13 +20,16 @@
 pub mod data_source;
 pub mod dependency;
 pub mod environment;
+pub mod external;
 mod function;
 pub mod go;
 
 pub use data_source::{DataResult, DataSource, InterfaceAddress};
 pub use dependency::{Dependencies, Dependency, DependencyStatus, VariablePath};
+pub use external::{ExternalCall, ExternalData, ExternalDependency, ExternalQuery};
 use function::Functions;
 pub use function::availability::{called_functions, unavailable_function};
+pub use function::consul_vault::external_calls;
 use go::{Fuel, Library, Limits, MissingKey, Options, Signature, Template, TemplateError, Value};
 use stead_model::time::Timestamp;
 
@@ -153,6 +157,7 @@ pub fn render_metered(
     steps: &mut u64,
 ) -> Rendering {
     let mut functions = Functions::new(settings, source);
+    functions.destination = name;
     let options = Options {
         missing_key: if settings.error_on_missing_key {
             MissingKey::Error
@@ -166,6 +171,12 @@ pub fn render_metered(
     let output = Template::parse(name, text, delimiters, &functions).and_then(|template| {
         template.execute_metered(Value::Absent, &mut functions, options, steps)
     });
-    let Functions { files, reads, is_dated, .. } = functions;
+    let Functions { files, mut reads, is_dated, empty_services, .. } = functions;
+    if output.is_err() {
+        // An empty service may have caused the error, as in indexing its first instance.
+        for dependency in &empty_services {
+            reads.record_external(dependency, DependencyStatus::Awaited);
+        }
+    }
     Rendering { output, files, reads, is_dated }
 }

@@ -22,17 +22,12 @@ pub fn called_functions(text: &str, delimiters: (&str, &str)) -> Vec<String> {
 pub fn unavailable_function(function: &str) -> Option<&'static str> {
     let is_stub = consul_vault::FUNCTIONS.iter().any(|stubs| stubs.names.contains(&function));
     Some(match function {
-        "pkiCert" | "secret" | "secrets" if is_stub => {
-            "it requires Vault, which stead does not support; hint: store the secret with `stead \
-             var put` and read it with `nomadVar`"
-        }
-        "byMeta" | "connect" | "node" | "nodes" | "service" | "services" if is_stub => {
-            "it requires Consul's catalog, which stead does not support; hint: use `nomadService` \
-             or `nomadServices`"
+        "caLeaf" | "caRoots" | "connect" => {
+            "it requires Consul Connect, which stead does not support; hint: use `service`"
         }
         _ if is_stub => {
-            "it requires Consul, which stead does not support; hint: store the data with `stead \
-             var put` and read it with `nomadVar` or `nomadVarList`"
+            "it requires Consul's partitions or peerings, which stead does not support; hint: \
+             remove the call"
         }
         "plugin" => "plugins are not supported; hint: run the program in a prestart task",
         _ if function.starts_with("sprig_gen")

@@ -29,7 +29,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         merge(call.map(0)?, call.map(1)?, MergePrecedence::Last, call.fuel)?;
         Ok(call.value(0).clone())
     }),
-    fixed(&["explodeMap"], &[Type::MAP], explode),
+    fixed(&["explodeMap"], &[Type::MAP], |call| explode_paths(call.map(0)?.entries(), call.fuel)),
     fixed(&["byTag"], &[Any], |call| group(call, "Tags")),
     fixed(&["byPort"], &[Any], |call| group(call, "Port")),
 ];
@@ -91,12 +91,15 @@ pub(super) fn merge(
     Ok(())
 }
 
-/// Expands a map with slash-separated keys into nested maps.
-fn explode(call: &mut Call<'_, '_>) -> Outcome {
+/// Expands entries with slash-separated keys into nested maps.
+pub(super) fn explode_paths(
+    entries: impl IntoIterator<Item = (Key, Value)>,
+    fuel: &mut Fuel,
+) -> Outcome {
     let all = Map::new(&Type::Text, &Any);
-    for (key, value) in call.map(0)?.entries() {
+    for (key, value) in entries {
         let Key::Text(path) = key else { continue };
-        call.fuel.spend(1 + path.len() / 4)?;
+        fuel.spend(1 + path.len() / 4)?;
         let mut map = all.clone();
         let mut parts = path.split(|byte| *byte == b'/').peekable();
         while let Some(part) = parts.next() {

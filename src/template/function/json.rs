@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::{Number, Value as Json};
 
 use super::check_length;
-use crate::go::{Key, List, Map, Type, Value, format_float, print};
+use crate::go::{Key, List, Map, Object, Type, Value, format_float, print};
 
 /// Output options.
 #[derive(Debug, Clone, Copy)]
@@ -43,11 +43,51 @@ fn float(number: &Number) -> Value {
 
 /// Converts JSON to a value, preserving integers.
 pub(crate) fn typed(json: Json) -> Result<Value, String> {
-    value(json, |number| match (number.as_i64(), number.as_u64()) {
+    value(json, typed_number)
+}
+
+fn typed_number(number: &Number) -> Value {
+    match (number.as_i64(), number.as_u64()) {
         (Some(whole), _) => Value::Int(whole),
         (None, Some(large)) => Value::Uint64(large),
         (None, None) => float(number),
-    })
+    }
+}
+
+/// Converts JSON to a value in which each number is a `json.Number`, as Vault's client does.
+pub(super) fn with_exact_numbers(json: Json) -> Result<Value, String> {
+    value(json, |number| Value::object(ExactNumber(number.to_string(), number.clone())))
+}
+
+/// Go's `json.Number`: a string that is encoded as a number.
+#[derive(Debug)]
+struct ExactNumber(String, Number);
+
+impl Object for ExactNumber {
+    fn type_name(&self) -> &'static str {
+        "json.Number"
+    }
+
+    fn member(&self, name: &str, _: &[Value]) -> Option<Result<Value, String>> {
+        Some(match name {
+            "String" => Ok(Value::text(&self.0)),
+            "Float64" => Ok(float(&self.1)),
+            "Int64" => self.1.as_i64().map(Value::Int64).ok_or_else(|| "not an integer".to_owned()),
+            _ => return None,
+        })
+    }
+
+    fn underlying_text(&self) -> Option<&str> {
+        Some(&self.0)
+    }
+
+    fn text(&self) -> Option<String> {
+        Some(self.0.clone())
+    }
+
+    fn json(&self) -> Option<Value> {
+        Some(typed_number(&self.1))
+    }
 }
 
 fn value(json: Json, of_number: fn(&Number) -> Value) -> Result<Value, String> {
@@ -125,9 +165,12 @@ impl Writer {
             Value::Object(object) => match object.json() {
                 Some(plain) => self.value(&plain)?,
                 None => {
-                    self.delimited('{', '}', object.fields().iter(), |writer, (name, item)| {
-                        writer.entry(name, item)
-                    })?;
+                    self.delimited(
+                        '{',
+                        '}',
+                        object.json_fields().iter(),
+                        |writer, (name, item)| writer.entry(name, item),
+                    )?;
                 }
             },
         }

@@ -7,7 +7,8 @@
 
 pub(crate) mod availability;
 mod collection;
-mod consul_vault;
+mod consul;
+pub(crate) mod consul_vault;
 mod convert;
 mod encoding;
 mod env_file;
@@ -23,9 +24,10 @@ mod text;
 mod time;
 mod toml;
 mod variable;
+mod vault;
 mod yaml;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest as _, Sha256};
 use stead_model::regexp::Pattern;
@@ -33,6 +35,7 @@ use stead_model::{Timestamp, glob};
 
 use super::data_source::{DataResult, DataSource};
 use super::dependency::{Dependencies, Dependency, DependencyStatus};
+use super::external::ExternalDependency;
 use super::go::{Fuel, Library, Map, Signature, Type, Value};
 use super::{Settings, SideFile};
 
@@ -76,6 +79,10 @@ const TABLES: &[&[Function]] = &[
     time::FUNCTIONS,
     scratch::FUNCTIONS,
     spew::FUNCTIONS,
+    consul::catalog::FUNCTIONS,
+    consul::kv::FUNCTIONS,
+    consul::group::FUNCTIONS,
+    vault::FUNCTIONS,
     consul_vault::FUNCTIONS,
 ];
 
@@ -91,7 +98,13 @@ fn find(name: &str) -> Option<&'static Function> {
 pub(crate) struct Functions<'k> {
     settings: &'k Settings,
     source: &'k dyn DataSource,
+    /// Name of the template.
+    pub destination: &'k str,
     pub reads: Dependencies,
+    /// Queries of `service` that matched no instance.
+    pub empty_services: BTreeSet<ExternalDependency>,
+    /// Whether a Consul key or a Vault secret was read.
+    has_external_secrets: bool,
     /// Files written by `writeToFile`.
     pub files: Vec<SideFile>,
     scratch: Map,
@@ -109,7 +122,10 @@ impl<'k> Functions<'k> {
         Self {
             settings,
             source,
+            destination: "",
             reads: Dependencies::default(),
+            empty_services: BTreeSet::new(),
+            has_external_secrets: false,
             files: Vec::new(),
             scratch,
             draws: 0,
@@ -169,10 +185,11 @@ impl Library for Functions<'_> {
     }
 
     fn has_read_secrets(&self) -> bool {
-        self.reads.iter().any(|(dependency, status)| {
-            status == DependencyStatus::Known
-                && matches!(dependency, Dependency::Variable(_) | Dependency::File(_))
-        })
+        self.has_external_secrets
+            || self.reads.iter().any(|(dependency, status)| {
+                status == DependencyStatus::Known
+                    && matches!(dependency, Dependency::Variable(_) | Dependency::File(_))
+            })
     }
 }
 

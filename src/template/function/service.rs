@@ -25,7 +25,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic(&["nomadServices"], &[], Any, names),
 ];
 
-fn is_word(text: &str, others: &str) -> bool {
+pub(super) fn is_word(text: &str, others: &str) -> bool {
     let is_allowed =
         |c: char| c == '_' || c == '-' || c.is_ascii_alphanumeric() || others.contains(c);
     !text.is_empty() && text.chars().all(is_allowed)

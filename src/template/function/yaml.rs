@@ -85,6 +85,9 @@ impl Dialect for GoYaml {
                     entries.into_iter().map(|(key, item)| Ok((inline(&key.value())?, item)));
                 Shape::Mapping(entries.collect::<Result<_, String>>()?)
             }
+            Value::Object(object) if object.underlying_text().is_some() => {
+                Shape::Inline(object.text().unwrap_or_default())
+            }
             Value::Object(object) => {
                 let fields = object.fields().into_iter();
                 Shape::Mapping(fields.map(|(name, v)| (quote(&name.to_lowercase()), v)).collect())

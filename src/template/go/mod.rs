@@ -25,12 +25,14 @@ mod parse;
 mod print;
 mod value;
 
+pub(crate) use calls::{Argument, CallSite};
 pub use error::{Stage, TemplateError};
 pub use exec::{Library, Signature};
 pub use fuel::{Fuel, Limits, MAX_TEXT};
 pub use number::{format_float, parse_float, parse_int, parse_uint};
 pub use parse::Template;
 pub use print::{print, quote};
+pub(crate) use value::Record;
 pub use value::{Key, List, Map, Object, Text, Type, Value, same};
 
 /// Result of looking up a missing map key.

@@ -41,9 +41,21 @@ fn incompatible(a: &Value, b: &Value) -> String {
     format!("incompatible types for comparison: {} and {}", a.type_of(), b.type_of())
 }
 
+/// Returns the bytes of a string, or of a value of a named string type.
+fn text_of(value: &Value) -> Option<&[u8]> {
+    match value {
+        Value::Text(text) => Some(text),
+        Value::Object(object) => object.underlying_text().map(str::as_bytes),
+        _ => None,
+    }
+}
+
 fn equal(a: &Value, b: &Value) -> Result<bool, String> {
     if a.is_nil() || b.is_nil() {
         return Ok(a.is_nil() && b.is_nil());
+    }
+    if let Some((a, b)) = text_of(a).zip(text_of(b)) {
+        return Ok(a == b);
     }
     if kind(a) != kind(b) {
         return Err(incompatible(a, b));
@@ -54,7 +66,6 @@ fn equal(a: &Value, b: &Value) -> Result<bool, String> {
         (Value::Float(a), Value::Float(b)) => Ok(a == b),
         #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
         (Value::Complex(a, i), Value::Complex(b, j)) => Ok(a == b && i == j),
-        (Value::Text(a), Value::Text(b)) => Ok(a == b),
         _ if kind(a) == Kind::Integer => Ok(to_i128(a) == to_i128(b)),
         _ => Err(format!("type {} is not comparable", a.type_of())),
     }

@@ -7,18 +7,29 @@ use super::Run;
 const REDACTED: &str = "<redacted>";
 
 /// Functions whose errors quote an argument, or a part of one.
-const QUOTING: [&str; 12] = [
+const QUOTING: [&str; 23] = [
     "executeTemplate",
     "file",
+    "key",
+    "keyExists",
+    "keyOrDefault",
+    "ls",
     "mustEnv",
+    "node",
+    "nodes",
     "nomadService",
     "nomadServices",
     "nomadVar",
     "nomadVarExists",
     "nomadVarList",
     "nomadVarListSafe",
+    "safeLs",
+    "safeTree",
+    "service",
+    "services",
     "sockaddr",
     "sprig_fail",
+    "tree",
     "writeToFile",
 ];
 

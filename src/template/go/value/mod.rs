@@ -2,6 +2,7 @@
 
 mod collection;
 mod kind;
+mod record;
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -9,6 +10,7 @@ use std::rc::Rc;
 
 pub use collection::{Key, List, Map};
 pub use kind::Type;
+pub(crate) use record::Record;
 
 use super::fuel::Fuel;
 
@@ -57,6 +59,16 @@ pub trait Object: Any + Debug {
     /// Returns the fields in order, for printing and encoding.
     fn fields(&self) -> Vec<(&'static str, Value)> {
         Vec::new()
+    }
+
+    /// Returns the fields as JSON has them.
+    fn json_fields(&self) -> Vec<(&'static str, Value)> {
+        self.fields()
+    }
+
+    /// Returns the string, if the Go type is a named string type.
+    fn underlying_text(&self) -> Option<&str> {
+        None
     }
 
     /// Returns a custom string form, like Go's `Stringer`.
