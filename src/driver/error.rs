@@ -100,6 +100,7 @@ fn plugin_name<'a>(driver: &'a str, setting: &str) -> &'a str {
     match driver {
         "podman" if setting.starts_with("volumes") => "nomad-driver-podman",
         "podman" => "docker",
+        "exec" if setting == "allow_privileged" => "docker",
         _ => driver,
     }
 }

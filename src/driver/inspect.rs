@@ -22,6 +22,7 @@ const LISTS: [&str; 8] =
 const PRIVILEGED: &str = "driver.docker.privileged.enabled";
 const VOLUMES: &str = stead_model::host_image::HOST_PATHS_ATTRIBUTE;
 const ALLOW_CAPS: &str = "stead.driver.allow_caps";
+const EXEC_ALLOW_CAPS: &str = "stead.driver.exec_allow_caps";
 const ALLOW_RUNTIMES: &str = "stead.driver.allow_runtimes";
 const SAFE_DEFAULTS: &str = "stead.driver.safe_defaults";
 const PODMAN_VOLUMES: &str = "stead.driver.podman_volumes";
@@ -100,6 +101,7 @@ impl Settings {
             .then(|| self.allow_runtimes.join(","));
         let attributes = [
             (ALLOW_RUNTIMES, runtimes),
+            (EXEC_ALLOW_CAPS, self.exec_allow_caps.as_deref().and_then(list)),
             (PRIVILEGED, enabled(self.allow_privileged)),
             (VOLUMES, enabled(self.volumes)),
             (ALLOW_CAPS, list(&self.allow_caps).or_else(|| Some("default".to_owned()))),
@@ -120,6 +122,7 @@ impl Settings {
             allow_privileged: attributes.contains_key(PRIVILEGED),
             volumes: attributes.contains_key(VOLUMES),
             allow_caps: if allow_caps == "default" { Vec::new() } else { list(allow_caps) },
+            exec_allow_caps: attributes.get(EXEC_ALLOW_CAPS).map(list),
             allow_runtimes: attributes
                 .get(ALLOW_RUNTIMES)
                 .map_or_else(|| Self::default().allow_runtimes, list),

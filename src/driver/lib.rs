@@ -21,6 +21,7 @@ mod cgroup;
 mod config;
 mod container;
 mod context;
+mod denied_ids;
 mod error;
 mod handle;
 pub mod inspect;
@@ -35,7 +36,7 @@ mod session;
 pub mod shim;
 mod users;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -56,6 +57,7 @@ use self::container::seccomp_bpf::FilterCache;
 pub use self::context::{
     Device, EtcFiles, ImageRoot, LogPolicy, Mount, Resources, TaskContext, TaskDirs,
 };
+pub use self::denied_ids::DeniedIds;
 pub use self::error::DriverError;
 pub use self::handle::TaskHandle;
 pub use self::plan::{ImageRequirement, NetworkRequirement, Plan, RegistryAuth, TaskConfig};
@@ -113,6 +115,15 @@ pub struct Settings {
     pub denied_users: Vec<String>,
     /// Capabilities that a task can add. `all` allows every capability.
     pub allow_caps: Vec<String>,
+    /// Replaces `allow_caps` for `exec` tasks.
+    pub exec_allow_caps: Option<Vec<String>>,
+    /// Host IDs that tasks cannot run with, by driver name.
+    pub denied_ids: BTreeMap<String, DeniedIds>,
+    /// Host paths by their absolute, normalized path in `exec` tasks. Empty selects the system
+    /// directories.
+    pub chroot_env: BTreeMap<PathBuf, PathBuf>,
+    /// Default of a task's `image_pull_timeout`, in seconds.
+    pub pull_timeout: Option<u64>,
     /// Values of `runtime` that a container can use.
     pub allow_runtimes: Vec<String>,
     /// Default process limit for containers. `None` means 4096.
@@ -150,6 +161,10 @@ impl Default for Settings {
             podman_volumes: None,
             denied_users: vec!["root".to_owned()],
             allow_caps: Vec::new(),
+            exec_allow_caps: None,
+            denied_ids: BTreeMap::new(),
+            chroot_env: BTreeMap::new(),
+            pull_timeout: None,
             allow_runtimes: RUNTIMES.map(str::to_owned).into(),
             pids_limit: None,
             no_new_privileges: false,
@@ -164,7 +179,7 @@ impl Default for Settings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// Node attributes, such as `driver.exec` = `1`.
-    pub attributes: std::collections::BTreeMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
     /// The node supports the driver.
     pub detected: bool,
     /// The driver can currently start tasks.
@@ -409,7 +424,11 @@ impl Driver {
 
     /// Validates the task's `config`: key names, value types and this node's restrictions.
     pub fn plan(&self, config: &TaskConfig) -> Result<Plan, DriverError> {
-        self.kind.plan(&config.config, &self.shared.settings)
+        let mut plan = self.kind.plan(&config.config, &self.shared.settings)?;
+        if let Some(image) = &mut plan.image {
+            image.pull_timeout = image.pull_timeout.or(self.shared.settings.pull_timeout);
+        }
+        Ok(plan)
     }
 
     /// Returns the handle that the task will have. Persist it before [`Self::start`] so that the
@@ -483,7 +502,22 @@ impl Driver {
         if self.kind == Kind::Exec && (sets_group || denied.iter().any(matches_user)) {
             return Err(DriverError::DeniedUser { driver: self.name(), user: user.to_owned() });
         }
-        Ok(())
+        self.check_ids(user)
+    }
+
+    /// Enforces `denied_host_uids` and `denied_host_gids`.
+    fn check_ids(&self, user: &str) -> Result<(), DriverError> {
+        let denied = self.shared.settings.denied_ids.get(self.name());
+        let Some(denied) = denied.filter(|denied| !denied.is_empty()) else { return Ok(()) };
+        let user = match user {
+            "" if self.kind == Kind::Exec => "nobody".to_owned(),
+            "" => nix::unistd::geteuid().to_string(),
+            user => user.to_owned(),
+        };
+        let known = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+        // An unknown user fails the start later, with a better message.
+        let ids = users::resolve(&user, &known("/etc/passwd"), &known("/etc/group"));
+        ids.map_or(Ok(()), |ids| denied.check(self.name(), &ids))
     }
 
     /// Runs [`Shared::confine`] on a blocking thread.

@@ -98,10 +98,12 @@ pub(super) fn resolve(request: CapabilityRequest<'_>) -> Result<Vec<String>, Dri
         list.iter().map(|name| canonical(request.driver, key, name)).collect()
     };
     let (add, drop) = (names("cap_add", request.add)?, names("cap_drop", request.drop)?);
-    let allowed = names("allow_caps", request.allowed)?;
+    // `allow_caps = [""]` is Nomad's way to allow none.
+    let listed = request.allowed.iter().filter(|name| !name.is_empty());
+    let allowed = names("allow_caps", &listed.cloned().collect::<Vec<_>>())?;
     let is_allowed = |cap: &str| {
         allowed.iter().any(|name| name == "ALL" || name == cap)
-            || (allowed.is_empty() && DEFAULT.contains(&cap))
+            || (request.allowed.is_empty() && DEFAULT.contains(&cap))
     };
     for cap in &add {
         let requested: &[&str] = if cap == "ALL" { &ALL } else { &[cap.as_str()] };
@@ -115,7 +117,7 @@ pub(super) fn resolve(request: CapabilityRequest<'_>) -> Result<Vec<String>, Dri
     }
     let has = |list: &[String], cap: &str| list.iter().any(|name| name == "ALL" || name == cap);
     let is_granted = |cap: &str| {
-        let by_default = DEFAULT.contains(&cap) && (allowed.is_empty() || is_allowed(cap));
+        let by_default = DEFAULT.contains(&cap) && is_allowed(cap);
         // `cap_add` overrides `cap_drop = ["all"]`, but not a drop by name.
         let added = has(&add, cap) && !drop.iter().any(|name| name == cap);
         added || (by_default && !has(&drop, cap))

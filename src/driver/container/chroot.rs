@@ -62,14 +62,15 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     }
     flags.extend(settings.allow_privileged.then_some(ContainerFlag::RawDevices));
     let (add, drop) = (keys.strings("cap_add")?, keys.strings("cap_drop")?);
-    let request =
-        CapabilityRequest { driver: DRIVER, add: &add, drop: &drop, allowed: &settings.allow_caps };
+    let allowed = settings.exec_allow_caps.as_ref().unwrap_or(&settings.allow_caps);
+    let request = CapabilityRequest { driver: DRIVER, add: &add, drop: &drop, allowed };
     let container = ContainerPlan {
         command: Some(keys.required("command")?),
         args: keys.strings("args")?,
         work_dir,
         flags,
         capabilities: caps::resolve(request)?,
+        chroot_env: settings.chroot_env.clone(),
         ..ContainerPlan::with_root(Root::Host)
     };
     Ok(Plan::new(PlanKind::Container(Box::new(container))))
@@ -80,6 +81,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn hints_name_the_block_that_has_the_setting() {
+        let error = |config: Value, settings: &Settings| {
+            plan(config.as_object().unwrap(), settings).err().map(|error| error.to_string())
+        };
+        let cap = json!({"command": "x", "cap_add": ["net_admin"]});
+        let hint = error(cap.clone(), &Settings::default()).unwrap();
+        assert!(hint.contains("`allow_caps` in the agent's `plugin \"exec\"`"), "{hint}");
+        let allowed = Some(vec!["net_admin".to_owned()]);
+        let settings = Settings { exec_allow_caps: allowed, ..Settings::default() };
+        assert_eq!(error(cap, &Settings::from_attributes(&settings.attributes()).unwrap()), None);
+        let hint = error(json!({"command": "x", "pid_mode": "host"}), &settings).unwrap();
+        assert!(hint.contains("`plugin \"docker\"`"), "{hint}");
+    }
 
     #[test]
     fn a_command_is_required_and_the_keys_are_checked() {

@@ -152,6 +152,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         image_volumes: None,
         injection: Injection::parse(&keys, &keys.blocks("devices", &DEVICE)?, settings)?,
         extras: Extras::of_docker(&keys)?,
+        chroot_env: BTreeMap::new(),
     };
     if let Some((key, reason)) = invalid_text(&container) {
         return Err(keys.invalid(key, reason));

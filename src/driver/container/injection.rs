@@ -114,7 +114,12 @@ impl Plan {
     pub fn add_device_edits(&mut self, context: &mut TaskContext, mut edits: DeviceEdits) {
         let PlanKind::Container(plan) = &mut self.work else { return };
         if plan.root == Root::Host {
-            edits.mounts.retain(|mount| !HOST_DIRS.iter().any(|dir| mount.target.starts_with(dir)));
+            let is_visible = |path: &Path| {
+                plan.chroot_env.keys().any(|dir| path.starts_with(dir))
+                    || (plan.chroot_env.is_empty()
+                        && HOST_DIRS.iter().any(|dir| path.starts_with(dir)))
+            };
+            edits.mounts.retain(|mount| !is_visible(&mount.target));
         } else {
             plan.injection.links = edits.links;
             plan.injection.libraries = edits.libraries;

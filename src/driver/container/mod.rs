@@ -25,6 +25,7 @@
 pub(crate) mod apparmor;
 mod caps;
 pub(crate) mod chroot;
+mod chroot_env;
 pub(crate) mod config;
 mod copy_tree;
 mod dev_mount;

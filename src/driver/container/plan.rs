@@ -194,6 +194,9 @@ pub(crate) struct ContainerPlan {
     pub injection: Injection,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named_volumes: Vec<NamedVolume>,
+    /// Host paths by their path in the task. If set, they replace the default host directories.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub chroot_env: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl ContainerPlan {
@@ -230,6 +233,7 @@ impl ContainerPlan {
             extras: Extras::default(),
             injection: Injection::default(),
             named_volumes: Vec::new(),
+            chroot_env: BTreeMap::new(),
         }
     }
 }

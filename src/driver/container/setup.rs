@@ -194,6 +194,9 @@ fn mount_root(
     let state = &context.dirs.state;
     let root = private_dir(state, "rootfs")?;
     match plan.root {
+        Root::Host if !plan.chroot_env.is_empty() => {
+            super::chroot_env::mount(&root, &plan.chroot_env)?;
+        }
         Root::Host => {
             rootfs::host_root(&root, &HOST_DIRS)
                 .map_err(failed_to("create the root filesystem"))?;
@@ -214,6 +217,8 @@ fn mount_root(
 
 /// Resolves the task's user. As in Nomad, `exec` tasks default to `nobody`.
 fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<UserIds, String> {
+    // The users of `exec` tasks are the host's, whichever files the task sees.
+    let root = if plan.chroot_env.is_empty() { root } else { Path::new("/") };
     let read = |path: &str| {
         rootfs::read_in_root(root, path)
             .map_err(failed_to(format!("read /{path} in the root filesystem")))
