@@ -522,6 +522,7 @@ fn server_config(
         keyring,
         rotate_every: role.rotate_every.unwrap_or(defaults.rotate_every),
         scheduler: role.scheduler.clone(),
+        tracked_versions: defaults.tracked_versions,
         directory,
         issuer: role.oidc_issuer.clone(),
         has_acl: config.acl.is_some() || cluster.is_some_and(Cluster::servers_have_acl),

@@ -31,6 +31,8 @@ pub struct ServerConfig {
     /// Initial scheduler configuration of a cluster that this server bootstraps, if not the
     /// default.
     pub scheduler: Option<SchedulerConfig>,
+    /// Number of versions retained per job while this server is the leader.
+    pub tracked_versions: usize,
     /// Directory for temporary files.
     pub directory: PathBuf,
     /// Issuer URL of workload identity tokens.
@@ -55,6 +57,7 @@ impl Default for ServerConfig {
             keyring: Keyring::new(KeyEncryptionKey::in_memory()),
             rotate_every: Nanos::from_secs(30 * 24 * 3600),
             scheduler: None,
+            tracked_versions: stead_state::version_limit::VersionLimit::DEFAULT,
             directory: std::env::temp_dir(),
             issuer: None,
             has_acl: true,

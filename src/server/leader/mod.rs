@@ -10,6 +10,7 @@ pub(crate) mod key_rotation;
 pub mod periodic;
 mod rsa_keys;
 pub mod triggers;
+mod version_limit;
 pub(crate) mod volume_watcher;
 
 use std::sync::Arc;
@@ -155,6 +156,7 @@ fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet 
     tasks.spawn("CSI volumes", volume_watcher::runner::run(server.clone(), tasks.clone()));
     tasks.spawn("rsa keys", rsa_keys::run(server.clone(), tasks.stop_token()));
     tasks.spawn("cluster", init_cluster(server.clone(), tasks.stop_token()));
+    version_limit::publish(server, &tasks);
     tasks.spawn("abort restore", abort_restore(server.clone()));
     tracing::info!("this server leads the cluster");
     tasks

@@ -12,11 +12,8 @@ use crate::command::{ApplyError, Reply};
 use crate::key::VersionKey;
 use crate::tables::version_key;
 
-/// Minimum number of versions retained per job.
-pub(super) const MIN_RETAINED_VERSIONS: usize = 6;
-
-/// Deletes old versions. Retains the newest six, tagged ones, the latest stable one, and those that
-/// an allocation references. For a purged job, only referenced versions are retained.
+/// Deletes old versions. Retains the newest ones, tagged ones, the latest stable one, and those
+/// that an allocation references. For a purged job, only referenced versions are retained.
 pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
     let all: Vec<Arc<Job>> = {
         let version = |created| VersionKey { job: key.clone(), created, version: 0 };
@@ -26,7 +23,8 @@ pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
     let created = tx.state.job(key).map(|job| job.create_index);
     let (current, purged): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|job| Some(job.create_index) == created);
-    if purged.is_empty() && current.len() <= MIN_RETAINED_VERSIONS {
+    let tracked = tx.state.tracked_versions();
+    if purged.is_empty() && current.len() <= tracked {
         return;
     }
     let used: HashSet<(Index, u64)> = tx
@@ -35,7 +33,7 @@ pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
         .filter_map(|alloc| alloc.job.as_ref())
         .map(|job| (job.create_index, job.version))
         .collect();
-    let old = &current[..current.len().saturating_sub(MIN_RETAINED_VERSIONS)];
+    let old = &current[..current.len().saturating_sub(tracked)];
     let last_stable = current.iter().rev().find(|job| job.stable).map(|job| job.version);
     let old = old
         .iter()
