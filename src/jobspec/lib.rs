@@ -22,6 +22,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod agent_config;
 mod api_json;
 mod decode;
 mod error;

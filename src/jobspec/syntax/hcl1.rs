@@ -16,14 +16,21 @@ type Parsed<T> = Result<T, JsonError>;
 
 /// Parses a file into an object.
 pub(crate) fn parse(text: &str) -> Parsed<Json> {
-    let members = Reader { text, at: 0, depth: 0 }.members(None)?;
+    let members = Reader { text, at: 0, depth: 0, is_agent_config: false }.members(None)?;
     Ok(Json { node: JsonNode::Object(members), start: 0, end: text.len() })
+}
+
+/// Parses an agent configuration, which also has block labels and hexadecimal numbers.
+/// `a "b" { … }` equals `a { b { … } }`.
+pub(crate) fn parse_agent_config(text: &str) -> Parsed<Vec<Member>> {
+    Reader { text, at: 0, depth: 0, is_agent_config: true }.members(None)
 }
 
 struct Reader<'a> {
     text: &'a str,
     at: usize,
     depth: usize,
+    is_agent_config: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -90,11 +97,26 @@ impl<'a> Reader<'a> {
             return self.fail(start, TITLE, "Expected a name here, as in name = \"value\".");
         }
         if !self.eat('=') && !self.rest().starts_with('{') {
+            if self.is_agent_config && self.depth < MAX_DEPTH {
+                return Ok(Member { name, start, end, value: self.labelled()? });
+            }
             let detail = "Expected \"=\" or \"{\" after this name. Blocks have no labels, and a \
                           name with other characters than letters, digits and \"_-.\" needs quotes.";
             return Err(JsonError { start, end, title: TITLE, detail: detail.to_owned() });
         }
         Ok(Member { name, start, end, value: self.value()? })
+    }
+
+    /// Reads a block from its label on.
+    fn labelled(&mut self) -> Parsed<Json> {
+        let start = self.at;
+        self.depth += 1;
+        let label = self.member()?;
+        self.depth -= 1;
+        if self.text[label.end..label.value.start].trim_start().starts_with('=') {
+            return self.fail(start, "Invalid block", "Expected \"=\" or \"{\" before this name.");
+        }
+        Ok(Json { node: JsonNode::Object(vec![label]), start, end: self.at })
     }
 
     fn value(&mut self) -> Parsed<Json> {
@@ -126,9 +148,10 @@ impl<'a> Reader<'a> {
         let digits = word.strip_prefix('-').unwrap_or(word);
         let is_number =
             lexeme::digits_length(digits) > 0 && lexeme::number_length(digits) == digits.len();
+        let is_hex = self.is_agent_config && (word.starts_with("0x") || word.starts_with("0X"));
         match word {
             "true" | "false" => Ok(JsonNode::Bool(word == "true")),
-            _ if is_number => Ok(JsonNode::String(word.to_owned())),
+            _ if is_number || is_hex => Ok(JsonNode::String(word.to_owned())),
             _ => {
                 let detail = "Expected a string in straight double quotes, a number, true, false, \
                               a list or a block. Variables and functions are not available here.";
