@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use stead_sys::error;
@@ -14,13 +14,14 @@ type ModTimes = Vec<Option<SystemTime>>;
 
 /// A value built from certificate files and rebuilt when they change.
 pub(crate) struct Reloading<T> {
-    paths: Vec<PathBuf>,
-    read: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
     /// Held while the files are read, so that only one connection reloads them.
     loaded: Mutex<Loaded<T>>,
 }
 
+#[derive(Clone)]
 struct Loaded<T> {
+    paths: Vec<PathBuf>,
+    read: Arc<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
     /// The current value, and the modification times of the files it was built from.
     value: T,
     times: ModTimes,
@@ -37,19 +38,25 @@ impl<T: Clone> Reloading<T> {
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let paths: Vec<PathBuf> = paths.into_iter().cloned().collect();
-        let loaded =
-            Mutex::new(Loaded { times: mod_times(&paths), value: read()?, failed_times: None });
-        Ok(Self { paths, read: Box::new(read), loaded })
+        let (times, value) = (mod_times(&paths), read()?);
+        let loaded = Loaded { paths, read: Arc::new(read), value, times, failed_times: None };
+        Ok(Self { loaded: Mutex::new(loaded) })
+    }
+
+    /// Switches to the files and the value of `other`.
+    pub(crate) fn replace(&self, other: &Self) {
+        let other = other.loaded.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        *self.loaded.lock().unwrap_or_else(PoisonError::into_inner) = other;
     }
 
     /// Returns the current value, reloading it first if a file changed. Costs one `stat` per file.
     pub(crate) fn current(&self) -> T {
-        let mod_times = mod_times(&self.paths);
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mod_times = mod_times(&loaded.paths);
         if loaded.times != mod_times {
-            match (self.read)() {
+            match (loaded.read)() {
                 Ok(reloaded) => {
-                    tracing::info!(files = ?self.paths, "reloaded the TLS certificate");
+                    tracing::info!(files = ?loaded.paths, "reloaded the TLS certificate");
                     (loaded.value, loaded.times) = (reloaded, mod_times);
                 }
                 Err(_) if loaded.failed_times.as_ref() == Some(&mod_times) => {}
@@ -66,7 +73,7 @@ impl<T: Clone> Reloading<T> {
 
 impl<T> fmt::Debug for Reloading<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Reloading").field(&self.paths).finish()
+        f.debug_struct("Reloading").finish_non_exhaustive()
     }
 }
 

@@ -130,7 +130,8 @@ impl TlsConfigs {
         let verifier = if files.is_own { verifier.allow_unauthenticated() } else { verifier };
         let verifier = verifier.build().map_err(TlsError::Verifier)?;
         let mut acceptor = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
+            // Every version of stead negotiates TLS 1.3, so any `tls_min_version` is met.
+            .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(unusable)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::<SingleCertAndKey>::clone(&own));
@@ -227,6 +228,11 @@ impl Tls {
         let configs =
             Reloading::open([&files.ca, &files.cert, &files.key], move || TlsConfigs::read(&read))?;
         Ok(Self { configs: Arc::new(configs), names, files })
+    }
+
+    /// Uses the files of `other` for new connections.
+    pub(crate) fn replace(&self, other: &Self) {
+        self.configs.replace(&other.configs);
     }
 
     pub(in crate::cluster) fn acceptor(&self) -> TlsAcceptor {
