@@ -134,6 +134,22 @@ impl Upstream for LocalUpstream {
         .boxed()
     }
 
+    fn drain_self(
+        &self,
+        node: &NodeId,
+        step: stead_client::upstream::SelfDrain,
+    ) -> BoxFuture<'_, Result<bool, UpstreamError>> {
+        let node = node.clone();
+        async move {
+            if let Some(leader) = self.leader() {
+                return leader.drain_self(&node, step).await;
+            }
+            let result = crate::cluster::self_drain::apply(&self.server, &node, step).await;
+            result.map_err(|error| upstream_error(&error))
+        }
+        .boxed()
+    }
+
     fn update(
         &self,
         node: &NodeId,

@@ -62,6 +62,8 @@ pub struct ClientConfig {
     /// Disk usage, in percent, above which terminal allocations are removed early. The default is
     /// 95, because many hosts are always above Nomad's 80.
     pub gc_disk_usage: i64,
+    /// Further settings of the removal of terminal allocations.
+    pub gc: GcSettings,
     /// Whether `alloc exec` is allowed.
     pub allows_exec: bool,
     /// Maximum number of allocations. 0 means unlimited.
@@ -116,6 +118,24 @@ pub struct ClientConfig {
     pub grace: Duration,
     /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
     pub safe_defaults: bool,
+}
+
+/// Pace and inode limit of the removal of terminal allocations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GcSettings {
+    /// Interval of the disk checks while there are terminal allocations.
+    pub interval: Duration,
+    /// Inode usage, in percent, above which terminal allocations are removed early.
+    pub inode_usage: i64,
+    /// Number of allocations that are removed at once.
+    pub parallel_destroys: usize,
+}
+
+impl Default for GcSettings {
+    fn default() -> Self {
+        Self { interval: Duration::from_mins(1), inode_usage: 95, parallel_destroys: usize::MAX }
+    }
 }
 
 /// Exposure of the ports that name no host network.
@@ -225,6 +245,7 @@ impl ClientConfig {
             cgroup_parent: "/stead.slice".to_owned(),
             gc_max_allocs: 50,
             gc_disk_usage: 95,
+            gc: GcSettings::default(),
             allows_exec: true,
             node_max_allocs: 0,
             gc_volumes_on_node_gc: false,

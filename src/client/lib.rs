@@ -296,7 +296,7 @@ impl ClientEndpoint {
         });
         let updates = Arc::new(PendingUpdates::default());
         let (desired_out, desired) = watch::channel(None);
-        let gc = GcPolicy { allocs: config.gc_max_allocs, disk_usage: config.gc_disk_usage };
+        let gc = GcPolicy::of(&config);
         let (context, pending) = (Arc::clone(&client), Arc::clone(&updates));
         let mut supervisor = AllocSupervisor::new(context, pending, tasks.clone(), desired, gc);
         let (restored, ()) = tokio::join!(networks.take_over(plans), supervisor.recover(recovered));

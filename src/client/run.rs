@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use stead_model::{AllocId, Allocation, ClientStatus, Node};
 use stead_sys::clock::ClockSample;
@@ -19,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use super::alloc::dir::AllocDir;
 use super::alloc::handle::{AllocCommand, AllocHandle};
 use super::alloc::{disk, network, runner};
-use super::config::ClientConfig;
+use super::config::{ClientConfig, GcSettings};
 use super::context::{self, ClientContext};
 use super::crash::set_aside;
 use super::journal::{AllocRow, Recovered, TaskRow};
@@ -231,10 +230,14 @@ pub(crate) struct GcPolicy {
     pub allocs: usize,
     /// Maximum disk usage, in percent.
     pub disk_usage: i64,
+    pub settings: GcSettings,
 }
 
-/// Interval of disk usage checks while there are terminal allocations.
-const GC_POLL_INTERVAL: Duration = Duration::from_mins(1);
+impl GcPolicy {
+    pub(crate) fn of(config: &ClientConfig) -> Self {
+        Self { allocs: config.gc_max_allocs, disk_usage: config.gc_disk_usage, settings: config.gc }
+    }
+}
 
 /// Owns the allocation runners: starts new ones, forwards updates and removes obsolete ones.
 pub(crate) struct AllocSupervisor {
@@ -318,7 +321,7 @@ impl AllocSupervisor {
                 Ok(()) = node.changed() => self.republish().await,
                 Ok(()) = self.desired.changed() => {}
                 () = runner_changed => {}
-                () = tokio::time::sleep(GC_POLL_INTERVAL), if has_ended => {}
+                () = tokio::time::sleep(self.gc_policy.settings.interval), if has_ended => {}
             }
         }
     }
@@ -504,12 +507,17 @@ impl AllocSupervisor {
         };
         let ended: Vec<gc::Run> = handles.values().filter_map(run).collect();
         let mut left = ended.len();
+        let (dir, policy) = (&self.client.settings.alloc_dir, self.gc_policy);
         let is_full = left > 0
-            && fingerprint::disk_usage(&self.client.settings.alloc_dir) > self.gc_policy.disk_usage;
-        for id in gc::evictions(ended, self.gc_policy.allocs, is_full) {
-            // Keep an allocation until the servers have its final status. Otherwise the next agent
-            // would run it again.
-            if let Some(handle) = handles.get(&id).filter(|_| !self.updates.is_unsent(&id)) {
+            && (fingerprint::disk_usage(dir) > policy.disk_usage
+                || fingerprint::inode_usage(dir) > policy.settings.inode_usage);
+        let mut evicted = gc::evictions(ended, policy.allocs, is_full);
+        // Keep an allocation until the servers have its final status. Otherwise the next agent
+        // would run it again.
+        evicted.retain(|id| !self.updates.is_unsent(id));
+        // Each completed removal causes another pass.
+        for id in evicted.into_iter().take(policy.settings.parallel_destroys) {
+            if let Some(handle) = handles.get(&id) {
                 handle.send(AllocCommand::Destroy).await;
                 left -= 1;
             }

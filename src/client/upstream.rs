@@ -76,12 +76,38 @@ pub trait Upstream: Debug + Send + Sync {
         Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
+    /// Starts, reads or undoes the node's drain on shutdown. Returns whether the node is draining.
+    fn drain_self(
+        &self,
+        _node: &NodeId,
+        _step: SelfDrain,
+    ) -> BoxFuture<'_, Result<bool, UpstreamError>> {
+        let reason = "a node cannot drain itself".to_owned();
+        Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
+    }
+
     /// Uploads allocation statuses. The servers read only the fields that the client owns.
     fn update(
         &self,
         node: &NodeId,
         allocs: Vec<Allocation>,
     ) -> BoxFuture<'_, Result<(), UpstreamError>>;
+}
+
+/// A step of `drain_on_shutdown`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SelfDrain {
+    /// Starts a drain, unless the node is already draining.
+    Start {
+        /// Time limit. A negative value forces the drain, and 0 means no limit.
+        deadline: stead_model::Nanos,
+        /// Whether system jobs keep running.
+        ignore_system_jobs: bool,
+    },
+    /// Changes nothing.
+    Status,
+    /// Makes the node eligible again, if its last drain was its own and it was eligible before.
+    Undo,
 }
 
 /// Backoff between attempts to reach a server. It starts short, because a server in the same agent

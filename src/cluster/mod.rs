@@ -17,6 +17,7 @@ pub(crate) mod bridge_subnets;
 pub(crate) mod membership;
 pub(crate) mod pki;
 pub(crate) mod rpc;
+pub(crate) mod self_drain;
 
 #[cfg(test)]
 mod tests;

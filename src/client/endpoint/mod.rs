@@ -5,6 +5,7 @@ mod control;
 mod file_info;
 mod files;
 mod gauges;
+mod reconfigure;
 mod stats;
 
 use std::collections::BTreeMap;

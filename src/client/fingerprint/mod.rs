@@ -124,6 +124,13 @@ pub fn disk_usage(path: &Path) -> i64 {
     (disk.total - disk.free).saturating_mul(100) / disk.total.max(1)
 }
 
+/// Returns the used share of a filesystem's inodes, in percent. It is 0 if they have no limit.
+pub(crate) fn inode_usage(path: &Path) -> i64 {
+    let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return 0 };
+    let used = stat.files().saturating_sub(stat.files_free());
+    i64::try_from(used.saturating_mul(100) / stat.files().max(1)).unwrap_or_default()
+}
+
 /// Like [`AddressSelection::interfaces`], without templates and predefined host networks.
 pub fn interfaces(
     default_interface: &str,

@@ -104,6 +104,13 @@ pub(in crate::cluster) struct VolumeRequest {
     pub call: ServerCall,
 }
 
+/// A step of the node's drain on shutdown.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::cluster) struct DrainRequest {
+    pub proof: NodeCredentials,
+    pub step: stead_client::upstream::SelfDrain,
+}
+
 /// Allocation status updates.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct UpdateAllocsRequest {
@@ -184,9 +191,16 @@ pub(in crate::cluster) async fn handle(
             let result = server.serve_node_call(&credentials.node, call).await;
             encode(&result.map_err(|error| rpc_error(&error))?)
         }
+        "drain" => drain(server, decode(body)?).await,
         "update" => update_allocs(server, decode(body)?).await,
         _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
+}
+
+async fn drain(server: &Server, request: DrainRequest) -> Result<Bytes, RpcError> {
+    authenticate(server, &request.proof)?;
+    let result = crate::cluster::self_drain::apply(server, &request.proof.node, request.step).await;
+    encode(&result.map_err(|error| rpc_error(&error))?)
 }
 
 async fn update_allocs(server: &Server, request: UpdateAllocsRequest) -> Result<Bytes, RpcError> {

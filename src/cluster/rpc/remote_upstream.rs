@@ -18,8 +18,8 @@ use stead_server::{AllocCursor, LeaderEpoch};
 use stead_sys::error::ErrorKind;
 
 use super::node_endpoint::{
-    GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials, PeersRequest,
-    RegisterRequest, UpdateAllocsRequest, VolumeRequest, WatchRequest,
+    DrainRequest, GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials,
+    PeersRequest, RegisterRequest, UpdateAllocsRequest, VolumeRequest, WatchRequest,
 };
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
@@ -161,6 +161,15 @@ impl Upstream for RemoteUpstream {
         let request = VolumeRequest { proof: self.credentials(node), call };
         // A poll blocks, and other calls may wait for a storage plugin.
         async move { self.call("/node/volume", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    }
+
+    fn drain_self(
+        &self,
+        node: &NodeId,
+        step: stead_client::upstream::SelfDrain,
+    ) -> BoxFuture<'_, Result<bool, UpstreamError>> {
+        let request = DrainRequest { proof: self.credentials(node), step };
+        async move { self.call("/node/drain", &request, RPC_TIMEOUT).await }.boxed()
     }
 
     fn update(
