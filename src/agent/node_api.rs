@@ -21,7 +21,7 @@ use stead_http::node_api::{
     ReadRequest,
 };
 use stead_model::gauge::Gauge;
-use stead_model::{AllocId, NodeId};
+use stead_model::{AllocId, Allocation, NodeId};
 use stead_sys::error::ErrorKind;
 use stead_sys::inotify::{Wanted, Watch};
 use stead_sys::tasks::{TaskSet, blocking};
@@ -348,6 +348,10 @@ impl NodeApi for LocalNodeApi {
 
     fn has(&self, alloc: &AllocId) -> bool {
         self.node.alloc(alloc.as_str()).is_ok()
+    }
+
+    fn allocation(&self, id: &AllocId) -> Option<Arc<Allocation>> {
+        self.node.alloc(id.as_str()).ok()
     }
 
     fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, NodeApiResult<Value>> {

@@ -1,6 +1,7 @@
 //! The interface to the local node behind the `/v1/client/` routes. `agent` implements it.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stead_model::gauge::Gauge;
 use stead_model::node::MetaChange;
-use stead_model::{AllocId, NodeId};
+use stead_model::{AllocId, Allocation, NodeId};
 pub use stead_sys::node_api_error::NodeApiError;
 use tokio::sync::mpsc;
 
@@ -232,6 +233,10 @@ pub trait NodeApi: fmt::Debug + Send + Sync {
     fn is(&self, node: &NodeId) -> bool;
     /// Returns whether the allocation is on this node.
     fn has(&self, alloc: &AllocId) -> bool;
+    /// Returns an allocation of this node, with its job. By default, the node describes none.
+    fn allocation(&self, _id: &AllocId) -> Option<Arc<Allocation>> {
+        None
+    }
     /// Runs an operation on an allocation.
     fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, NodeApiResult<Value>>;
     /// Runs an operation on the node.

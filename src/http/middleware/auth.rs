@@ -128,7 +128,8 @@ fn api_path<T>(request: &Request<T>) -> &str {
 /// Returns whether the token arrives in the first WebSocket message. Browsers cannot set headers on
 /// a WebSocket request.
 pub(crate) fn is_auth_deferred(route: &RouteAuth, query: &Query) -> bool {
-    route.requirement == Requirement::Exec && query.flag("ws_handshake", false).unwrap_or_default()
+    matches!(route.requirement, Requirement::Exec | Requirement::Action)
+        && query.flag("ws_handshake", false).unwrap_or_default()
 }
 
 /// Authorizes a WebSocket whose token arrived in its first message. A forwarding server could not

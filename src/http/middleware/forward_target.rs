@@ -39,6 +39,8 @@ pub(crate) enum Forwarding {
     NodeOrLeader,
     /// The node that runs the allocation in the path.
     Alloc,
+    /// The node that runs the allocation in `?allocID=`.
+    AllocInQuery,
     /// Like `Alloc`, for irregular paths. The function extracts the ID from the path.
     AllocFrom(fn(&str) -> &str),
     /// The leader, or the receiving server if there is no leader.
@@ -72,6 +74,7 @@ impl ForwardRule<'_> {
                 node_or_agent(&body::decode::<MetadataRequest>(body).unwrap_or_default().node_id)
             }
             Forwarding::Alloc => RequestTarget::Alloc(self.id.into()),
+            Forwarding::AllocInQuery => RequestTarget::Alloc(query.text("allocID").into()),
             Forwarding::AllocFrom(extract) => RequestTarget::Alloc(extract(self.path).into()),
             Forwarding::Members => RequestTarget::Servers,
             Forwarding::AnyServer => RequestTarget::StaleState,

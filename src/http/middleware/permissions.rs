@@ -51,6 +51,8 @@ pub(crate) enum Requirement {
     Any(NamespaceSource, &'static [Capability]),
     /// `alloc-exec`, and also `alloc-node-exec` for a task without isolation.
     Exec,
+    /// Like `Exec`, for the allocation in `?allocID=`.
+    Action,
     /// Permission to stop a job, or to purge it with `?purge`.
     Deregister,
     /// Permission to read services.
@@ -125,14 +127,8 @@ pub(crate) fn check(
                 if is_list { Permission::Somewhere(any) } else { Permission::In(&namespace, any) };
             return acl.check(permission).map(|()| RowFilter::AnyOf(any));
         }
-        Requirement::Exec => {
-            let namespace = namespace(Alloc, name, state, request);
-            acl.check(Permission::In(&namespace, &[AllocExec]))?;
-            if is_isolated(state, name, query.text("task")) {
-                return Ok(RowFilter::default());
-            }
-            acl.check(Permission::In(&namespace, &[AllocNodeExec]))
-        }
+        Requirement::Exec => check_exec(acl, state, name, request),
+        Requirement::Action => check_exec(acl, state, query.text("allocID"), request),
         Requirement::Deregister if query.flag("purge", false).unwrap_or(true) => {
             in_request(&[SubmitJob, PurgeJob])
         }
@@ -167,6 +163,21 @@ pub(crate) fn check(
         Requirement::Plugin(level) => acl.check(Permission::Plugin(level)),
     }
     .map(|()| RowFilter::default())
+}
+
+/// Authorizes running a command in the task `?task=` of an allocation.
+fn check_exec(
+    acl: &Acl,
+    state: &State,
+    alloc: &str,
+    request: &RequestParts<'_>,
+) -> Result<(), Denied> {
+    let namespace = namespace(Alloc, alloc, state, request);
+    acl.check(Permission::In(&namespace, &[AllocExec]))?;
+    if is_isolated(state, alloc, request.query.text("task")) {
+        return Ok(());
+    }
+    acl.check(Permission::In(&namespace, &[AllocNodeExec]))
 }
 
 /// The `Name` field of a request body.

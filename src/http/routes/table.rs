@@ -9,15 +9,15 @@ use crate::middleware::permissions::NamespaceSource::{
     Alloc, Deployment, Eval, Job, Request, ScalingPolicy, Volume,
 };
 use crate::middleware::permissions::Requirement::{
-    Agent, Any, AnyInNamespace, Deregister, Exec, Filtered, Management, Node, NodePool, Open,
-    Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
+    Action, Agent, Any, AnyInNamespace, Deregister, Exec, Filtered, Management, Node, NodePool,
+    Open, Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
 };
 use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, allocations, autopilot, client, client_fs,
     csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec, host_volumes,
-    images, job_dispatch, job_health, job_scale, job_statuses, job_versions, job_write, jobs,
-    keyring, metrics, namespaces, node_pools, nodes, operator, raft, search, services, snapshot,
-    unimplemented, usage_history, variables, volume_claims,
+    images, job_actions, job_dispatch, job_health, job_scale, job_statuses, job_versions,
+    job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, operator, raft, search,
+    services, snapshot, unimplemented, usage_history, variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -63,6 +63,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => services::list_for_job(r.cx, r.query, &r.job()?).await;
     Get "job/**/actions", Any(Request, &[ReadJob]), To::State
         => jobs::actions(r.cx, r.query, &r.job()?);
+    Get "job/**/action", Action, To::AllocInQuery
+        => job_actions::run(r.cx, r.query, r.rest()?, r.request, r.auth).await;
     Get "job/**/volume-claims", Any(Request, &[ReadJob]), To::State
         => volume_claims::list(r.cx, r.query, &r.job()?);
     Delete "job/**/volume-claims", Any(Request, &[SubmitJob]), To::State

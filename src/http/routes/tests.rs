@@ -140,6 +140,8 @@ fn namespace_comes_from_the_target_not_the_query() {
     // A command in a task without isolation has full access to the node.
     let exec = "client/allocation/a/exec?task=t";
     assert!(!get(&here, exec) && !get(&there, exec) && get(&node, exec));
+    let action = "job/j/action?namespace=default&allocID=a&task=t&action=x";
+    assert!(!get(&here, action) && !get(&there, action) && get(&node, action));
     for (method, target, body) in [
         (Method::PUT, "jobs", r#"{"Job": {"ID": "x", "Namespace": "team"}}"#),
         (Method::PUT, "jobs", r#"{"Namespace": "team", "Job": {"Namespace": "default"}}"#),
@@ -182,6 +184,7 @@ fn requests_are_forwarded_to_their_target() {
         ("GET", "event/stream", StaleState),
         ("GET", "client/fs/logs/a?task=x", Alloc("a".into())),
         ("GET", "client/allocation/a/exec", Alloc("a".into())),
+        ("GET", "job/j/action?allocID=a", Alloc("a".into())),
         ("GET", "allocation/a/checks?stale", Alloc("a".into())),
         ("GET", "client/stats?node_id=n", Node("n".into())),
         ("GET", "agent/monitor?node_id=n", Node("n".into())),

@@ -16,6 +16,7 @@ use stead_model::AllocId;
 use stead_sys::error::ErrorKind;
 use tokio::sync::mpsc;
 
+use super::job_actions::ActionRef;
 use crate::context::Context;
 use crate::error::HttpError;
 use crate::middleware::auth;
@@ -35,11 +36,36 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// arrives before authentication.
 const MAX_MESSAGE_BYTES: usize = 1024 * 1024;
 
-/// Upgrades the connection and runs the command. Later errors are reported in the close frame.
+/// The command of a session.
+#[derive(Debug)]
+pub(super) enum Program {
+    /// A program and its arguments, chosen by the caller.
+    Command(Vec<String>),
+    /// An `action` block of the task.
+    Action(ActionRef),
+}
+
+/// `GET /v1/client/allocation/<id>/exec`.
 pub(crate) async fn run(
     cx: &Context,
     query: &Query,
     id: &str,
+    request: &Request<Bytes>,
+    route: &RouteAuth,
+) -> HandlerResult {
+    let command = serde_json::from_str(query.text("command")).map_err(|error| {
+        HttpError::bad_request(format!("invalid command: expected a JSON list of strings: {error}"))
+    });
+    upgrade(cx, query, id, command.map(Program::Command), request, route).await
+}
+
+/// Upgrades the connection and runs the program. Later errors are reported in the close frame. As in
+/// Nomad, a missing upgrade is reported before an invalid `program`.
+pub(super) async fn upgrade(
+    cx: &Context,
+    query: &Query,
+    id: &str,
+    program: Result<Program, HttpError>,
     request: &Request<Bytes>,
     route: &RouteAuth,
 ) -> HandlerResult {
@@ -48,12 +74,10 @@ pub(crate) async fn run(
         tracing::debug!(%error, "exec request is not a WebSocket upgrade");
         HttpError::nomad(ErrorKind::Internal, "websocket connection not found in context")
     })?;
-    let command: Vec<String> = serde_json::from_str(query.text("command")).map_err(|error| {
-        HttpError::bad_request(format!("invalid command: expected a JSON list of strings: {error}"))
-    })?;
+    let program = program?;
     let request = ExecRequest {
         task: query.text("task").to_owned(),
-        command,
+        command: Vec::new(),
         tty: query.flag("tty", false)?,
     };
     let handshake = query.flag("ws_handshake", false)?;
@@ -69,7 +93,7 @@ pub(crate) async fn run(
         };
         let result = match authorized {
             Ok(auth) => {
-                let session = session(&cx, &mut socket, &alloc, request);
+                let session = session(&cx, &mut socket, &alloc, program, request);
                 tokio::select! {
                     biased;
                     result = session => result,
@@ -139,9 +163,10 @@ async fn session(
     cx: &Context,
     socket: &mut WebSocket,
     alloc: &AllocId,
-    request: ExecRequest,
+    program: Program,
+    mut request: ExecRequest,
 ) -> Result<(), CloseFrame> {
-    if request.command.is_empty() {
+    if matches!(&program, Program::Command(command) if command.is_empty()) {
         return Err(close_frame(CLOSE_POLICY_VIOLATION, "command is not present"));
     }
     if let Some(watch) = &cx.watch
@@ -154,6 +179,15 @@ async fn session(
     }
     let Ok(local) = cx.local() else {
         return Err(close_frame(CLOSE_POLICY_VIOLATION, "client is not enabled on this agent"));
+    };
+    request.command = match program {
+        Program::Command(command) => command,
+        Program::Action(action) => {
+            let found = local.allocation(alloc);
+            let found = found.ok_or_else(|| format!("Unknown allocation \"{alloc}\""));
+            let command = found.and_then(|alloc| action.command(&alloc, &request.task));
+            command.map_err(|text| close_frame(CLOSE_POLICY_VIOLATION, &text))?
+        }
     };
     // A terminal merges stdout and stderr.
     let streams: Streams = if request.tty { &["stdout"] } else { &["stdout", "stderr"] };

@@ -19,6 +19,7 @@ pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod host_volumes;
 pub(crate) mod images;
+pub(crate) mod job_actions;
 pub(crate) mod job_dispatch;
 pub(crate) mod job_health;
 pub(crate) mod job_ownership;
