@@ -370,6 +370,20 @@ impl NodeApi for LocalNodeApi {
         async move { self.open(&alloc, request).await }.boxed()
     }
 
+    fn disk_archive(
+        &self,
+        alloc: &AllocId,
+    ) -> NodeApiResult<futures::stream::BoxStream<'static, std::io::Result<Bytes>>> {
+        let chunks = self.node.disk_archive(alloc.as_str())?;
+        let bytes = futures::stream::try_unfold(chunks, |mut chunks| async move {
+            let chunk = chunks.recv().await;
+            let chunk =
+                chunk.ok_or_else(|| std::io::Error::other("the snapshot was interrupted"))??;
+            Ok::<_, std::io::Error>((!chunk.is_empty()).then(|| (Bytes::from(chunk), chunks)))
+        });
+        Ok(bytes.boxed())
+    }
+
     fn exec(
         &self,
         alloc: AllocId,

@@ -11,6 +11,7 @@ use serde_json::Value;
 use stead_model::gauge::Gauge;
 use stead_model::node::MetaChange;
 use stead_model::{AllocId, Allocation, NodeId};
+use stead_sys::error::ErrorKind;
 pub use stead_sys::node_api_error::NodeApiError;
 use tokio::sync::mpsc;
 
@@ -247,6 +248,14 @@ pub trait NodeApi: fmt::Debug + Send + Sync {
         alloc: AllocId,
         request: ReadRequest,
     ) -> BoxFuture<'_, NodeApiResult<FileStream>>;
+    /// Streams the ephemeral disk of an allocation as a tar archive. By default, the node has none.
+    fn disk_archive(
+        &self,
+        _alloc: &AllocId,
+    ) -> NodeApiResult<BoxStream<'static, std::io::Result<Bytes>>> {
+        let text = "this node cannot archive the disk of an allocation".to_owned();
+        Err(NodeApiError { kind: ErrorKind::NotFound, text })
+    }
     /// Runs a command in a task of an allocation.
     fn exec(
         &self,

@@ -218,6 +218,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => client::pause(r.cx, r.id());
     Get "client/allocation/*/exec", Exec, To::Alloc
         => exec::run(r.cx, r.query, r.id(), r.request, r.auth).await;
+    Get "client/allocation/*/snapshot", Any(Alloc, &[ReadFs]), To::Alloc
+        => client_fs::snapshot(r.cx, r.id());
     Get "client/fs/ls/*", Any(Alloc, &[ReadFs]), To::Alloc
         => client_fs::ls(r.cx, r.query, r.id()).await;
     Get "client/fs/stat/*", Any(Alloc, &[ReadFs]), To::Alloc

@@ -47,6 +47,16 @@ pub(crate) async fn read_at(cx: &Context, query: &Query, id: &str) -> HandlerRes
     read(cx, alloc, byte_range(query)).await
 }
 
+/// `GET /v1/client/allocation/<id>/snapshot`: `alloc/data` and each task's `local/` as a tar archive.
+pub(crate) fn snapshot(cx: &Context, id: &str) -> HandlerResult {
+    let alloc = alloc_id(cx, id)?;
+    let archive = cx.local()?.disk_archive(&alloc);
+    let archive = archive.map_err(|error| node_error(&explain_missing(cx, &alloc, error)))?;
+    let headers =
+        [(header::CONTENT_TYPE, "application/x-tar"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    Ok((headers, Body::from_stream(archive)).into_response())
+}
+
 async fn inspect(cx: &Context, alloc: &AllocId, request: AllocRequest) -> Result<Value, HttpError> {
     let result = cx.local()?.alloc(alloc.clone(), request).await;
     result.map_err(|error| node_error(&explain_missing(cx, alloc, error)))

@@ -27,7 +27,11 @@ pub(super) fn pack(root: &Path, parts: &[Part], out: impl Write) -> io::Result<(
     let mut linked: BTreeMap<(u64, u64), PathBuf> = BTreeMap::new();
     while let Some(path) = pending.pop() {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
-        let entry = File::from(open_beneath(&root, &path, flags, Mode::empty())?);
+        let entry = match open_beneath(&root, &path, flags, Mode::empty()) {
+            // A running task has removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => File::from(opened?),
+        };
         let meta = entry.metadata()?;
         let mut header = Header::new_gnu();
         header.set_metadata(&meta);
@@ -44,7 +48,17 @@ pub(super) fn pack(root: &Path, parts: &[Part], out: impl Write) -> io::Result<(
             builder.append_link(&mut header, &path, first)?;
         } else if meta.is_file() {
             let mut file = File::from(reopen_regular_file(&entry, OFlag::O_RDONLY)?);
-            builder.append_file(&path, &mut file)?;
+            if meta.blocks().saturating_mul(512) < meta.len() {
+                builder.append_file(&path, &mut file)?;
+            } else {
+                // The entry must have the size in its header, even if a task resizes the file.
+                header.set_size(meta.len());
+                builder.append_data(
+                    &mut header,
+                    &path,
+                    file.chain(io::repeat(0)).take(meta.len()),
+                )?;
+            }
             if meta.nlink() > 1 {
                 linked.insert((meta.dev(), meta.ino()), path);
             }

@@ -20,16 +20,16 @@ use crate::alloc::dir::AllocDir;
 use crate::context::ClientContext;
 
 /// Size of a chunk. A transfer holds three in memory.
-const CHUNK_BYTES: usize = 512 << 10;
+pub(super) const CHUNK_BYTES: usize = 512 << 10;
 
 /// A transfer is abandoned when no chunk has been read for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Transfers in progress, by ID.
 #[derive(Debug)]
 pub(super) struct Exports {
     transfers: Mutex<BTreeMap<String, SharedTransfer>>,
-    tasks: TaskSet,
+    pub(super) tasks: TaskSet,
 }
 
 type SharedTransfer = Arc<tokio::sync::Mutex<Transfer>>;
@@ -43,7 +43,7 @@ struct Transfer {
 }
 
 /// Sends each write as one chunk.
-struct ChunkWriter(mpsc::Sender<io::Result<Vec<u8>>>);
+pub(super) struct ChunkWriter(pub(super) mpsc::Sender<io::Result<Vec<u8>>>);
 
 impl Write for ChunkWriter {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {

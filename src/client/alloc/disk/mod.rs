@@ -10,6 +10,7 @@ mod archive;
 mod export;
 mod import;
 mod rename;
+mod snapshot;
 
 use std::sync::{Arc, OnceLock};
 
