@@ -46,7 +46,7 @@ pub enum ClientError {
     #[error("restart of an alloc that should not run")]
     ShouldNotRun,
     /// The signal name is unknown.
-    #[error("unknown signal `{0}`")]
+    #[error("invalid signal `{0}`")]
     UnknownSignal(String),
     /// The allocation to garbage-collect is still running, or unknown.
     #[error("No such allocation on client, or allocation not eligible for GC")]

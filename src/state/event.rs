@@ -256,7 +256,9 @@ impl StateEvent {
         let row = match &self.object {
             Object::Node(node) => {
                 // Redact the node's secret.
-                value(&Node { secret_id: String::new(), ..Node::clone(node) })
+                let mut row = value(&Node { secret_id: String::new(), ..Node::clone(node) });
+                row["Drain"] = node.drain_strategy.is_some().into();
+                row
             }
             Object::Job(job) => value(&**job),
             Object::Eval(eval) => value(&**eval),

@@ -91,8 +91,9 @@ impl Tail {
     ) -> Result<(), ClientError> {
         let follow = if self.follow { "true" } else { "false" };
         let offset = start.1.min(i64::MAX.cast_unsigned()).to_string();
-        let query =
-            [query, &[("origin", start.0), ("offset", &offset), ("follow", follow)]].concat();
+        // Without `exact`, an offset of 0 from the end selects the whole newest log file.
+        let position = [("origin", start.0), ("offset", offset.as_str()), ("exact", "true")];
+        let query = [query, &position, &[("follow", follow)]].concat();
         let mut chunks = client.stream(path, &query).await?;
         let mut frames = Frames::default();
         while let Some(chunk) = chunks.next().await? {

@@ -171,7 +171,8 @@ pub(crate) async fn read_token(cx: &Context, query: &Query, accessor: &str) -> H
     .await
 }
 
-/// Creates a token, or updates the token that the path names.
+/// Creates a token, or updates the token that the path names. A request that names a new token and
+/// has its secret uploads that token.
 pub(crate) async fn put(
     cx: &Context,
     query: &Query,
@@ -182,19 +183,47 @@ pub(crate) async fn put(
     if !accessor.is_empty() && request.accessor_id != accessor {
         return Err(HttpError::bad_request("ACL token accessor does not match request path"));
     }
+    let existing = cx.state()?.acl_token(accessor).cloned();
+    let is_upload =
+        !accessor.is_empty() && existing.is_none() && !request.secret_id.reveal().is_empty();
+    if is_upload {
+        check_upload(&request)?;
+    }
     let (new, now) = ((ids::uuid(), ids::uuid()), Timestamp(clock::unix_nanos()));
     let ttl_bounds = cx.acl().unwrap_or_default().lifetime;
     let token = acl::token(request, new, ttl_bounds, now).map_err(HttpError::bad_request)?;
+    // An update without a TTL keeps the current one.
+    let ttl = &token.expiration_ttl;
+    if existing.is_some_and(|existing| !ttl.is_empty() && *ttl != existing.expiration_ttl) {
+        return Err(invalid_token("cannot update expiration TTL"));
+    }
     let token = AclToken { hash: Some(hash(&token)), ..token };
     let id = token.accessor_id.clone();
     let token = Box::new(token);
-    let change = if accessor.is_empty() {
+    let change = if accessor.is_empty() || is_upload {
         AclChange::AddToken(token)
     } else {
         AclChange::UpdateToken(token)
     };
     let index = apply_change(cx, change).await?;
     token_response(cx, query, index, &id)
+}
+
+fn check_upload(request: &TokenRequest) -> Result<(), HttpError> {
+    let (accessor, secret) = (request.accessor_id.as_str(), request.secret_id.reveal());
+    if !is_uuid(accessor) || !is_uuid(secret) {
+        return Err(invalid_token("accessor ID and secret ID must be UUIDs"));
+    }
+    // Accessor IDs are not secret.
+    if accessor.eq_ignore_ascii_case(secret) {
+        return Err(invalid_token("accessor ID and secret ID must differ"));
+    }
+    Ok(())
+}
+
+fn invalid_token(reason: &str) -> HttpError {
+    let errors = stead_sys::error::multierror(&[reason.to_owned()]);
+    HttpError::bad_request(format!("token 0 invalid: {errors}"))
 }
 
 pub(super) fn token_response(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use stead_model::allocation::DesiredTransition;
 use stead_model::{AllocId, Allocation};
 use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
@@ -78,9 +79,15 @@ pub(crate) async fn alloc(cx: &Context, query: &Query, id: &AllocId) -> HandlerR
 
 pub(crate) async fn stop(cx: &Context, query: &Query, id: &AllocId) -> HandlerResult {
     let no_delay = query.flag("no_shutdown_delay", false)?;
+    let transition = DesiredTransition {
+        no_shutdown_delay: no_delay.then_some(true),
+        reschedule: query.flag("reschedule", false)?.then_some(true),
+        ..DesiredTransition::default()
+    };
     if cx.state()?.alloc(id).is_none() {
         return Err(HttpError::not_found("allocation not found"));
     }
-    let done = cx.server()?.stop_alloc(id, no_delay).await.map_err(HttpError::from_server)?;
+    let done =
+        cx.server()?.stop_alloc_with(id, transition).await.map_err(HttpError::from_server)?;
     response::indexed(query, done.index, &json!({ "EvalID": done.eval_id, "Index": done.index }))
 }

@@ -24,6 +24,8 @@ use crate::response::{self, HandlerResult};
 
 /// Key of the single configuration row.
 const KEY: &str = "default";
+/// Index that is reported for a configuration that has never been set.
+const DEFAULT_INDEX: u64 = 1;
 
 /// Nomad's autopilot configuration, with its defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,8 +66,8 @@ fn config(cx: &Context) -> Result<Value, HttpError> {
     let row = state.row(RowTable::AutopilotConfig, KEY).map(|row| row.value.clone());
     Ok(row.unwrap_or_else(|| {
         let mut defaults = json!(Settings::default());
-        defaults["CreateIndex"] = 1.into();
-        defaults["ModifyIndex"] = 1.into();
+        defaults["CreateIndex"] = DEFAULT_INDEX.into();
+        defaults["ModifyIndex"] = DEFAULT_INDEX.into();
         defaults
     }))
 }
@@ -78,6 +80,9 @@ pub(crate) async fn set_config(cx: &Context, query: &Query, body: &Bytes) -> Han
         duration::parse(text).map_err(|error| parse_error(&error.to_string()))?;
     }
     let cas = query.number("cas")?.and_then(|index| u64::try_from(index).ok());
+    // The defaults have no row, and the state expects 0 for a missing one.
+    let is_default = cx.state()?.row(RowTable::AutopilotConfig, KEY).is_none();
+    let cas = cas.map(|index| if is_default && index == DEFAULT_INDEX { 0 } else { index });
     let put = cx.server()?.put_row(RowTable::AutopilotConfig, KEY, json!(settings), cas).await;
     match put {
         Ok(_) => response::plain(query, &true),

@@ -182,12 +182,14 @@ pub(crate) async fn logs(cx: &Context, query: &Query, id: &str) -> HandlerResult
         "stderr" => true,
         _ => return Err(HttpError::bad_request("must provide log type (stdout/stderr)")),
     };
-    let request = ReadRequest::Log {
-        task: task.to_owned(),
-        stderr,
-        origin: origin(query)?,
-        follow: follow(query, false)?,
+    let origin = match origin(query)? {
+        Origin::End(0) if !query.flag("exact", false)? => {
+            newest_log_start(cx, &alloc, &format!("{task}.{}.", query.text("type"))).await
+        }
+        origin @ (Origin::Start(_) | Origin::End(_)) => origin,
     };
+    let request =
+        ReadRequest::Log { task: task.to_owned(), stderr, origin, follow: follow(query, false)? };
     let chunks = open(cx, &alloc, request).await?.map_err(|error| client_error(&error))?;
     if query.flag("plain", false)? {
         let bytes = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
@@ -195,6 +197,24 @@ pub(crate) async fn logs(cx: &Context, query: &Query, id: &str) -> HandlerResult
         return Ok((kind, Body::from_stream(bytes)).into_response());
     }
     Ok(framed(frames(chunks), "application/json"))
+}
+
+/// Returns the start of the newest log file whose name starts with `prefix`.
+///
+/// Nomad starts there for an offset of 0 from the end, and its `alloc logs -f` relies on that to
+/// print the existing output.
+async fn newest_log_start(cx: &Context, alloc: &AllocId, prefix: &str) -> Origin {
+    // Opening the log reports any error.
+    let listed = inspect(cx, alloc, AllocRequest::Ls { path: "alloc/logs".to_owned() }).await;
+    let listed = listed.unwrap_or_default();
+    let numbered = |file: &Value| {
+        let number: u64 = file["Name"].as_str()?.strip_prefix(prefix)?.parse().ok()?;
+        Some((number, file["Size"].as_u64()?))
+    };
+    let mut files: Vec<_> = listed.as_array().into_iter().flatten().filter_map(numbered).collect();
+    files.sort_unstable();
+    files.pop();
+    Origin::Start(files.iter().map(|(_, size)| *size).fold(0, u64::saturating_add))
 }
 
 /// A stream of encoded frames.

@@ -192,6 +192,7 @@ pub(crate) async fn policies(cx: &Context, query: &Query) -> HandlerResult {
             let policy = &row.value;
             let target = |field: &str| policy["Target"][field].as_str().unwrap_or_default();
             let is_match = query.includes_namespace(target("Namespace"))
+                && id.starts_with(query.text("prefix"))
                 && (job.is_empty() || target("Job") == job)
                 && (kind.is_empty() || policy["Type"] == kind.as_str());
             is_match.then(|| {

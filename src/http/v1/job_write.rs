@@ -204,9 +204,6 @@ pub(crate) async fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes
 pub(crate) async fn validate(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let (request, job) = job_submission::read_request::<RegisterRequest>(body, |r| r.job.take())?;
     let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
-    if job.id().is_empty() {
-        return Err(HttpError::bad_request("Job must have a valid ID"));
-    }
     let namespace = query.non_empty("namespace").unwrap_or(&request.namespace);
     let result = job_submission::check(cx, query, job.in_namespace(namespace)).await?;
     response::plain(

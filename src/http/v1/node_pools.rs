@@ -31,6 +31,24 @@ struct NodePool {
     description: String,
     meta: Option<BTreeMap<String, String>>,
     scheduler_configuration: Option<Value>,
+    /// A duration string or nanoseconds. It is only stored, because nodes have no identity tokens.
+    #[serde(rename = "NodeIdentityTTL")]
+    node_identity_ttl: Value,
+}
+
+impl NodePool {
+    /// Returns the node identity TTL in nanoseconds, or 0 for the default.
+    fn ttl_ns(&self) -> Result<i64, HttpError> {
+        let nanos = match &self.node_identity_ttl {
+            Value::Null => Some(0),
+            Value::String(text) if text.is_empty() => Some(0),
+            Value::String(text) => stead_api::duration::parse(text).ok().map(|ttl| ttl.0),
+            other => other.as_i64(),
+        };
+        nanos.filter(|nanos| *nanos >= 0).ok_or_else(|| {
+            HttpError::bad_request("invalid NodeIdentityTTL: expected a duration such as \"24h\"")
+        })
+    }
 }
 
 pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
@@ -59,12 +77,16 @@ pub(crate) async fn put(cx: &Context, path: Option<&str>, body: &Bytes) -> Handl
         let text = "Feature \"Node Pools Governance\" is unlicensed";
         return Err(HttpError::nomad(ErrorKind::Internal, text));
     }
-    let row = json!({
+    let ttl_ns = pool.ttl_ns()?;
+    let mut row = json!({
         "Name": name,
         "Description": pool.description,
         "Meta": pool.meta.filter(|meta| !meta.is_empty()),
         "SchedulerConfiguration": null,
     });
+    if ttl_ns > 0 {
+        row["NodeIdentityTTL"] = ttl_ns.into();
+    }
     crud::put(cx, ROWS, name, row).await
 }
 

@@ -4,6 +4,7 @@ use axum::body::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 use stead_server::SchedulerConfig;
+use stead_state::RowTable;
 use stead_sys::error::ErrorKind;
 
 use super::view;
@@ -13,13 +14,18 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
+/// Key of the single configuration row.
+const KEY: &str = "default";
+/// Nomad's limit on the nodes checked per placement. It is only stored: the scheduler checks all.
+const NODE_LIMIT: &str = "NodeLimitForFeasibilityChecks";
+
 pub(crate) fn scheduler_config(cx: &Context, query: &Query) -> HandlerResult {
     let config = cx.server()?.scheduler_config();
     let index = config.modify_index.max(1);
     let mut json = view::value(&config);
-    // Nomad can limit the nodes checked per placement. Zero means all, which is the only behaviour
-    // here.
-    json["NodeLimitForFeasibilityChecks"] = 0.into();
+    let state = cx.state()?;
+    let row = state.row(RowTable::SchedulerConfig, KEY);
+    json[NODE_LIMIT] = row.and_then(|row| row.value[NODE_LIMIT].as_u64()).unwrap_or(0).into();
     response::indexed(
         query,
         index,
@@ -33,11 +39,13 @@ pub(crate) fn scheduler_config(cx: &Context, query: &Query) -> HandlerResult {
     )
 }
 
-/// The algorithm alone, decoded first because Nomad has a specific error text for it.
+/// The fields that are decoded apart from the scheduler's configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct NamedAlgorithm {
+struct ExtraFields {
+    /// Nomad has a specific error text for an invalid one.
     scheduler_algorithm: String,
+    node_limit_for_feasibility_checks: u64,
 }
 
 pub(crate) async fn set_scheduler_config(
@@ -45,16 +53,20 @@ pub(crate) async fn set_scheduler_config(
     query: &Query,
     body: &Bytes,
 ) -> HandlerResult {
-    let NamedAlgorithm { scheduler_algorithm: name } = body::decode(body)?;
+    let ExtraFields { scheduler_algorithm: name, node_limit_for_feasibility_checks: node_limit } =
+        body::decode(body)?;
     if !["", "binpack", "spread"].contains(&name.as_str()) {
         return Err(HttpError::bad_request(format!("invalid scheduler algorithm: {name}")));
     }
     let config: SchedulerConfig = body::decode(body)?;
     let cas = query.number("cas")?.and_then(|index| u64::try_from(index).ok());
-    let (updated, index) = match cx.server()?.set_scheduler_config(&config, cas).await {
-        Ok(index) => (true, index),
-        Err(error) if error.kind() == ErrorKind::Conflict => (false, cx.state()?.index()),
-        Err(error) => return Err(HttpError::from_error(error.kind(), &error)),
-    };
+    let mut row = view::value(&config);
+    row[NODE_LIMIT] = node_limit.into();
+    let (updated, index) =
+        match cx.server()?.put_row(RowTable::SchedulerConfig, KEY, row, cas).await {
+            Ok(index) => (true, index),
+            Err(error) if error.kind() == ErrorKind::Conflict => (false, cx.state()?.index()),
+            Err(error) => return Err(HttpError::from_error(error.kind(), &error)),
+        };
     response::indexed(query, index, &json!({ "Updated": updated, "Index": index }))
 }

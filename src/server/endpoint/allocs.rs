@@ -53,6 +53,17 @@ impl Server {
         id: &AllocId,
         no_shutdown_delay: bool,
     ) -> Result<JobChanged, ServerError> {
+        let no_shutdown_delay = no_shutdown_delay.then_some(true);
+        let transition = DesiredTransition { no_shutdown_delay, ..DesiredTransition::default() };
+        self.stop_alloc_with(id, transition).await
+    }
+
+    /// Like [`Server::stop_alloc`], and also requests the flags of `transition`.
+    pub async fn stop_alloc_with(
+        &self,
+        id: &AllocId,
+        transition: DesiredTransition,
+    ) -> Result<JobChanged, ServerError> {
         let state = self.state();
         let alloc = state
             .alloc(id)
@@ -61,11 +72,7 @@ impl Server {
         let eval =
             state.job(&alloc.job_key()).map(|job| new_eval(job, EvalTrigger::AllocStop, now()));
         let eval_id = eval.as_ref().map(|eval| eval.id.clone()).unwrap_or_default();
-        let transition = DesiredTransition {
-            migrate: Some(true),
-            no_shutdown_delay: no_shutdown_delay.then_some(true),
-            ..DesiredTransition::default()
-        };
+        let transition = DesiredTransition { migrate: Some(true), ..transition };
         let intent = Operation::UpdateDesiredTransitions {
             transitions: BTreeMap::from([(id.clone(), transition)]),
             evals: eval.into_iter().collect(),

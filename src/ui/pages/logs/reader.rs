@@ -59,7 +59,7 @@ impl Reader {
         at_end: AtEnd,
     ) -> Result<Self> {
         let (distance, follow) = (distance.min(i64::MAX.unsigned_abs()), at_end == AtEnd::Wait);
-        let path = format!("{}&origin=end&offset={distance}&follow={follow}", source.path());
+        let path = format!("{}&origin=end&exact&offset={distance}&follow={follow}", source.path());
         let response = timeout(NODE_TIMEOUT, api.open(&path)).await.map_err(|_| timed_out())??;
         let body = Some(response.into_body().into_data_stream());
         Ok(Self { body, decoder: FrameDecoder::default(), chunks: VecDeque::new(), frames: 0 })
