@@ -392,6 +392,10 @@ impl NodeApi for LocalNodeApi {
         async move { self.open_exec(&alloc, request).await }.boxed()
     }
 
+    fn heartbeat(&self) -> Option<(Duration, Duration)> {
+        Some(self.node.heartbeat())
+    }
+
     fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>> {
         async move { Ok(self.node.gauges().await?) }.boxed()
     }

@@ -104,12 +104,17 @@ impl AgentInfo {
                 "version": env!("CARGO_PKG_VERSION"),
                 "accepts_agents": super::build::rpc_address(c).is_some_and(|ip| !ip.is_loopback()).to_string(),
             },
-            "nomad": {
-                "server": c.server.is_some().to_string(),
-                "leader": is_leader.to_string(),
-                "bootstrap": c.server.as_ref().is_some_and(|s| s.bootstrap_expect == 1).to_string(),
-            },
         });
+        // Nomad's CLI takes an agent with this section for a server.
+        if let Some(role) = &c.server {
+            stats["nomad"] = json!({
+                "server": "true",
+                "leader": is_leader.to_string(),
+                "bootstrap": (role.bootstrap_expect == 1).to_string(),
+            });
+            let peers = members.iter().filter(|it| it.role == Role::Voter && Some(it.id) != id);
+            stats["raft"] = json!({ "num_peers": peers.count().to_string() });
+        }
         if let Some(node) = &self.node {
             stats["client"] = json!({ "node_id": node });
         }

@@ -61,6 +61,12 @@ impl LastContact {
         }
     }
 
+    /// Returns the age and the TTL of the last heartbeat. The TTL is zero before the first one.
+    pub(crate) fn age_and_ttl(&self) -> (Duration, Duration) {
+        let Heartbeat { at, ttl, .. } = *self.last();
+        (at.elapsed(), ttl)
+    }
+
     /// Returns the remaining time of the heartbeat TTL.
     pub fn lease_left(&self) -> Duration {
         let Heartbeat { at, ttl, .. } = *self.last();

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -262,6 +263,10 @@ pub trait NodeApi: fmt::Debug + Send + Sync {
         alloc: AllocId,
         request: ExecRequest,
     ) -> BoxFuture<'_, NodeApiResult<ExecSession>>;
+    /// Returns the age and the TTL of the last heartbeat, if the node sends any.
+    fn heartbeat(&self) -> Option<(Duration, Duration)> {
+        None
+    }
     /// Returns the node's metrics.
     fn gauges(&self) -> BoxFuture<'_, NodeApiResult<Vec<Gauge>>>;
     /// Returns the image store, or an error if the node has none.

@@ -48,6 +48,7 @@ mod scheduler_view;
 pub mod secrets;
 mod set_aside;
 mod worker;
+mod worker_status;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -87,6 +88,7 @@ use stead_scheduler::Config;
 use stead_state::{RowTable, State, Watch};
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Semaphore, mpsc, oneshot};
+pub use worker_status::WorkerStatus;
 
 use crate::secrets::Keyring;
 

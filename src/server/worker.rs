@@ -40,7 +40,10 @@ pub(crate) async fn run(
             delivery = deliveries.recv() => delivery,
         };
         let Some(Delivery { eval, token }) = delivery else { return };
-        let event = match process(&server, &eval).await {
+        server.set_worker_busy(id, true);
+        let processed = process(&server, &eval).await;
+        server.set_worker_busy(id, false);
+        let event = match processed {
             Ok(()) => evals::runner::Event::Ack(eval.id.clone(), token),
             Err(error) if error.is_transient() => {
                 tracing::debug!(eval = %eval.id, job = %eval.job_id, %error, "postponing evaluation");

@@ -10,6 +10,11 @@ use crate::task::restart::ExitReason;
 use crate::task::signal;
 
 impl ClientEndpoint {
+    /// Returns the age and the TTL of the last heartbeat. The TTL is zero before the first one.
+    pub fn heartbeat(&self) -> (std::time::Duration, std::time::Duration) {
+        self.client.contact.age_and_ttl()
+    }
+
     /// Sends a signal to one task or to all tasks. For all tasks, the failures are collected in
     /// Nomad's multierror format.
     pub async fn signal(

@@ -14,7 +14,8 @@ use crate::middleware::forward_target::Forwarding as To;
 use crate::response::HandlerResult;
 use crate::v1::{
     acl, acl_auth_methods, acl_tokens, allocations, client, deployments, evaluations, exec,
-    job_scale, jobs, keyring, namespaces, node_pools, nodes, services, unimplemented,
+    job_scale, jobs, keyring, namespaces, node_pools, nodes, not_applicable, services,
+    unimplemented,
 };
 
 /// Returns the fallback for a request, with the wildcard values of its pattern.
@@ -97,10 +98,10 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
     All "client/fs/**", To::Node => unmatched_fs(r);
 
     // The node and the agent.
-    All "client/identity" | "client/identity/renew", To::Node => unimplemented::node_identity();
+    All "client/identity" | "client/identity/renew", To::Node => not_applicable::node_identity();
     All "agent/host" | "agent/monitor" | "agent/monitor/export", To::Node => unknown_path();
-    All "agent/pprof/**", To::Node => unimplemented::debug_endpoint();
-    All "agent/keyring/**", To::Node => unimplemented::gossip_keyring();
+    All "agent/pprof/**", To::Node => not_applicable::go_profile();
+    All "agent/keyring/**", To::Node => not_applicable::gossip_keyring();
     Get "agent/reload", To::Node => invalid_method();
     All "agent/reload" | "agent/schedulers" | "agent/schedulers/config", To::Node
         => unimplemented::feature(r.path_after("agent/"));
@@ -153,7 +154,7 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
     All "acl/policy/**" | "acl/role/**" | "acl/token/**" | "acl/tokens/**", To::State
         => invalid_method();
     All "acl/identity" | "acl/identity/**", To::State
-        => unimplemented::feature(r.path_after("acl/"));
+        => not_applicable::introduction_token();
 };
 
 fn unknown_path() -> HandlerResult {

@@ -16,8 +16,9 @@ use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, allocations, autopilot, client, client_fs,
     csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec, host_volumes,
     images, job_actions, job_dispatch, job_health, job_scale, job_statuses, job_versions,
-    job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, operator, raft, search,
-    services, snapshot, unimplemented, usage_history, variables, volume_claims,
+    job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, not_applicable, operator,
+    raft, schedulers, search, services, snapshot, unimplemented, usage_history, variables,
+    volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -248,8 +249,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => client::set_metadata(r.cx, r.query, r.body()).await;
     Put "client/preflight", Management, To::Node
         => crate::v1::job_preflight::lacking(r.cx, r.query, r.body()).await;
-    Get "client/identity", Node(Read), To::Node => unimplemented::node_identity();
-    Put "client/identity/renew", Node(Write), To::Node => unimplemented::node_identity();
+    Get "client/identity", Node(Read), To::Node => not_applicable::node_identity();
+    Put "client/identity/renew", Node(Write), To::Node => not_applicable::node_identity();
     Get "client/images", Node(Read), To::Node => images::list(r.cx, r.query);
     Delete "client/images", Node(Write), To::Node => images::remove(r.cx, r.query).await;
     Put "client/images/pull", PullImage, To::Node => images::pull(r.cx, r.query, r.body()).await;
@@ -271,16 +272,15 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "agent/join", Agent(Write), To::Node => raft::join(r.cx, r.query);
     Put "agent/force-leave", Agent(Write), To::Leader => raft::force_leave(r.cx, r.query).await;
     Put "agent/reload", Agent(Write), To::Node => unimplemented::feature("reload");
-    Get "agent/schedulers", Agent(Read), To::Node => unimplemented::feature("schedulers");
-    Get "agent/schedulers/config", Agent(Read), To::Node => agent::schedulers(r.cx, r.query);
-    Put "agent/schedulers/config", Agent(Write), To::Node
-        => unimplemented::feature("schedulers/config");
-    Any "agent/keyring/*", Agent(Write), To::Node => unimplemented::gossip_keyring();
+    Get "agent/schedulers", Agent(Read), To::Node => schedulers::workers(r.cx, r.query);
+    Get "agent/schedulers/config", Agent(Read), To::Node => schedulers::config(r.cx, r.query);
+    Put "agent/schedulers/config", Agent(Write), To::Node => not_applicable::worker_pool_change();
+    Any "agent/keyring/*", Agent(Write), To::Node => not_applicable::gossip_keyring();
     Get "agent/doctor", Management, To::Node => agent::doctor(r.cx, r.query).await;
     Get "agent/host", Agent(Read), To::Node => unimplemented::debug_endpoint();
     Get "agent/monitor", Agent(Read), To::NodeOrLeader => agent::monitor(r.cx, r.query);
     Get "agent/monitor/export", Agent(Read), To::Node => unimplemented::monitor_export();
-    Get "agent/pprof/*", Agent(Write), To::Node => unimplemented::debug_endpoint();
+    Get "agent/pprof/*", Agent(Write), To::Node => not_applicable::go_profile();
 
     // Cluster operations.
     Get "operator/scheduler/configuration", Operator(Read), To::State
@@ -292,6 +292,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "operator/autopilot/configuration", Operator(Write), To::State
         => autopilot::set_config(r.cx, r.query, r.body()).await;
     Get "operator/autopilot/health", Operator(Read), To::State => autopilot::health(r.cx, r.query);
+    Get "operator/upgrade-check/vault-workload-identity", Operator(Read), To::State
+        => not_applicable::vault_upgrade_check();
     Get "operator/license", OperatorCapability(LicenseRead), To::State
         => Ok(unimplemented::license());
     Get "operator/snapshot", OperatorCapability(SnapshotSave), To::State
@@ -407,6 +409,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => acl_auth_methods::put_rule(r.cx, r.query, r.id(), r.body()).await;
     Delete "acl/binding-rule/*", Management, To::State
         => acl_auth_methods::delete_rule(r.cx, r.id()).await;
+    Put "acl/identity/client-introduction-token", Node(Write), To::State
+        => not_applicable::introduction_token();
     Put "acl/login", Open, To::State => acl_login::login(r.cx, r.query, r.body()).await;
     Put "acl/oidc/auth-url", Open, To::State => acl_login::auth_url(r.cx, r.query, r.body()).await;
     Put "acl/oidc/complete-auth", Open, To::State

@@ -68,6 +68,7 @@ pub(crate) async fn rotate(cx: &Context) -> HandlerResult {
 pub(crate) fn acls_disabled(path: &str, query: &Query) -> HandlerResult {
     match path {
         "policy/self" => Err(HttpError::nomad(ErrorKind::Denied, "Permission denied")),
+        "identity/client-introduction-token" => super::not_applicable::introduction_token(),
         "token/self" => placeholder_token(query, "acls-disabled", "ACLs disabled token", &[]),
         _ => Err(HttpError::bad_request("ACL support disabled")),
     }

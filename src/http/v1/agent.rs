@@ -15,7 +15,23 @@ use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
 pub(crate) fn read_self(cx: &Context, query: &Query) -> HandlerResult {
-    response::plain(query, &cx.facts.agent_self())
+    let described = cx.facts.agent_self();
+    let heartbeat = cx.local.as_ref().and_then(|node| node.heartbeat());
+    let Some((age, ttl)) = heartbeat.filter(|_| cx.server.is_none()) else {
+        return response::plain(query, &described);
+    };
+    // `check` judges an agent without a server by these values, which are too brief to cache.
+    let text = |time: std::time::Duration| {
+        let millis = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        stead_api::duration::format(stead_model::Nanos::from_millis(millis))
+    };
+    let known = cx.others.as_ref().and_then(|forwarder| forwarder.servers()).unwrap_or_default();
+    let mut described = serde_json::Value::clone(&described);
+    let stats = &mut described["stats"]["client"];
+    stats["known_servers"] = known.join(",").into();
+    stats["last_heartbeat"] = text(age).into();
+    stats["heartbeat_ttl"] = text(ttl).into();
+    response::plain(query, &described)
 }
 
 pub(crate) fn members(cx: &Context, query: &Query) -> HandlerResult {
@@ -74,20 +90,6 @@ fn json_log_line(line: &Bytes) -> Bytes {
     let level = level.to_lowercase();
     let entry = json!({ "@level": level, "@message": message, "@timestamp": time });
     Bytes::from(format!("{entry}\n"))
-}
-
-/// Returns the scheduler worker configuration.
-pub(crate) fn schedulers(cx: &Context, query: &Query) -> HandlerResult {
-    let members = cx.facts.members();
-    let name = |field: &str| members[field].as_str().unwrap_or_default().to_owned();
-    response::plain(
-        query,
-        &json!({
-            "server_id": format!("{}.{}", name("ServerName"), name("ServerRegion")),
-            "num_schedulers": cx.server()?.workers(),
-            "enabled_schedulers": ["service", "batch", "system", "sysbatch", "_core"],
-        }),
-    )
 }
 
 pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {

@@ -25,10 +25,6 @@ pub(crate) fn not_found(kind: &str) -> Response {
     response::not_found(1, &format!("{kind} not found"))
 }
 
-pub(crate) fn node_identity() -> HandlerResult {
-    feature("node identity")
-}
-
 pub(crate) fn enterprise_only() -> HandlerResult {
     Err(HttpError::not_implemented("Nomad Enterprise only endpoint"))
 }
@@ -36,11 +32,6 @@ pub(crate) fn enterprise_only() -> HandlerResult {
 /// Responds like Nomad's community edition, which has no license.
 pub(crate) fn license() -> Response {
     StatusCode::NO_CONTENT.into_response()
-}
-
-/// Responds like Nomad with gossip encryption disabled.
-pub(crate) fn gossip_keyring() -> HandlerResult {
-    Err(HttpError::nomad(ErrorKind::Internal, "1/1 nodes reported failure"))
 }
 
 /// Responds like Nomad without `enable_debug`.

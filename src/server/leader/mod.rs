@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 
 use self::event_loop::retry;
 use super::restore::Pause;
+use super::worker_status::Workers;
 use super::{Server, worker};
 
 /// Time allowed for the loops to exit after leadership is lost.
@@ -43,6 +44,7 @@ pub(crate) struct Loops {
     pub(crate) root_keys: mpsc::Sender<()>,
     pub(crate) flags: Arc<WakeFlags>,
     pub(crate) epoch: LeaderEpoch,
+    pub(crate) workers: Workers,
 }
 
 /// The start of a leader's term. An index observed under an earlier leader is at most `since`,
@@ -125,6 +127,7 @@ fn start_loops(server: &Server, term: u64, stop: &CancellationToken) -> TaskSet 
         root_keys,
         flags: Arc::clone(&flags),
         epoch: LeaderEpoch { term, since: server.state().index() },
+        workers: Workers::new(server.inner.config.workers),
     };
     // From here on every command notifies the loops. They read earlier changes from the state.
     server.set_loops(Some(Arc::new(loops)));
