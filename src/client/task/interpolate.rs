@@ -87,7 +87,16 @@ impl Interpolator<'_> {
         filled
     }
 
-    /// Interpolates every string in `value`, except for keys.
+    /// Nomad evaluates the strings of a driver's `config` as HCL a second time, so there `$${` and
+    /// `%%{` stand for `${` and `%{`.
+    fn fill_config_string(&self, text: &str, budget: &mut usize) -> String {
+        let text = text.replace("%%{", "%{");
+        let parts: Vec<String> =
+            text.split("$${").map(|part| self.fill_within(part, budget)).collect();
+        parts.join("${")
+    }
+
+    /// Interpolates every string in `value`, a part of a driver's `config`, except for keys.
     pub fn fill_value(&self, value: &Value) -> Value {
         let mut budget = MAX_CONFIG_BYTES;
         self.value_within(value, &mut budget)
@@ -95,7 +104,7 @@ impl Interpolator<'_> {
 
     fn value_within(&self, value: &Value, budget: &mut usize) -> Value {
         match value {
-            Value::String(text) => Value::String(self.fill_within(text, budget)),
+            Value::String(text) => Value::String(self.fill_config_string(text, budget)),
             Value::Array(items) => {
                 Value::Array(items.iter().map(|item| self.value_within(item, budget)).collect())
             }
@@ -161,6 +170,17 @@ mod tests {
         let names = Interpolator { node: &node, region: "global", env: &env };
         let config = json!({"args": ["${node.region}", {"x": "${meta.rack}"}], "n": 1});
         assert_eq!(names.fill_value(&config), json!({"args": ["global", {"x": "r1"}], "n": 1}));
+    }
+
+    /// The results are those of Nomad 1.11.
+    #[test]
+    fn escapes_apply_in_config_but_not_in_env() {
+        let (env, node) = (BTreeMap::new(), node());
+        let names = Interpolator { node: &node, region: "global", env: &env };
+        let written = json!(["$${x}", "$${meta.rack} ${meta.rack}", "%%{y}", "$$${x}", "a$$b"]);
+        let expected = json!(["${x}", "${meta.rack} r1", "%{y}", "$${x}", "a$$b"]);
+        assert_eq!(names.fill_value(&written), expected);
+        assert_eq!(fill("$${x} $${meta.rack}"), "$${x} $r1");
     }
 
     proptest! {
