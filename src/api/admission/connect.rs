@@ -1,6 +1,6 @@
 //! Consul Connect: adds the tasks and ports that a sidecar needs.
 //!
-//! Without Consul no node is feasible for such a group. The job is still admitted and stored as in
+//! No node is feasible for such a group. The job is still admitted and stored as in
 //! Nomad, so that a job file shared with a Nomad cluster can be registered and planned.
 //!
 //! Pure: no I/O, clock or randomness.
@@ -39,7 +39,11 @@ pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
                 transparent_proxy_ports(group, connect, errors);
             } else if connect["Native"] == true {
                 let kind = format!("connect-native:{}", service.name);
-                for task in group.tasks.iter_mut().filter(|t| t.name == service.task_name) {
+                if let ([only], "") = (&group.tasks[..], service.task_name.as_str()) {
+                    group.services[at].task_name.clone_from(&only.name);
+                }
+                let name = &group.services[at].task_name;
+                for task in group.tasks.iter_mut().filter(|task| task.name == *name) {
                     task.kind.clone_from(&kind);
                 }
             } else if ["Ingress", "Terminating", "Mesh"]
@@ -47,8 +51,8 @@ pub(super) fn mutate(job: &mut Job, errors: &mut MultiError) {
                 .any(|kind| !connect["Gateway"][kind].is_null())
             {
                 errors.push(format!(
-                    "group \"{}\": service \"{}\": a Connect gateway requires Consul, which \
-                     is not supported",
+                    "group \"{}\": service \"{}\": a Connect gateway requires Consul Connect, \
+                     which is not supported",
                     group.name, service.name
                 ));
             }

@@ -14,6 +14,19 @@ fn text(nanos: Nanos) -> String {
 }
 
 pub(super) fn restart(policy: &RestartPolicy, errors: &mut MultiError) {
+    task_restart(policy, errors);
+    errors.check(policy.attempts.saturating_mul(policy.delay.0) <= policy.interval.0, || {
+        format!(
+            "Nomad can't restart the TaskGroup {} times in an interval of {} with a delay of {}",
+            policy.attempts,
+            text(policy.interval),
+            text(policy.delay)
+        )
+    });
+}
+
+/// Validates a task's own policy. As in Nomad, its attempts need not fit in the interval.
+pub(super) fn task_restart(policy: &RestartPolicy, errors: &mut MultiError) {
     const MIN_INTERVAL: Nanos = Nanos::from_secs(5);
     errors.check(policy.mode == "delay" || policy.mode == "fail", || {
         format!("Unsupported restart mode: \"{}\"", policy.mode)
@@ -26,14 +39,6 @@ pub(super) fn restart(policy: &RestartPolicy, errors: &mut MultiError) {
             "Interval can not be less than {} (got {})",
             text(MIN_INTERVAL),
             text(policy.interval)
-        )
-    });
-    errors.check(policy.attempts.saturating_mul(policy.delay.0) <= policy.interval.0, || {
-        format!(
-            "Nomad can't restart the TaskGroup {} times in an interval of {} with a delay of {}",
-            policy.attempts,
-            text(policy.interval),
-            text(policy.delay)
         )
     });
 }

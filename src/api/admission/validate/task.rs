@@ -40,7 +40,7 @@ pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> MultiError {
     }
     if task.restart_policy != group.restart_policy {
         let mut found = MultiError::default();
-        policy::restart(&task.restart_policy, &mut found);
+        policy::task_restart(&task.restart_policy, &mut found);
         errors.nest("Restart policy validation failed", &found);
     }
     volume::mounts(&task.volume_mounts, group, &mut errors);

@@ -2,6 +2,7 @@
 #![recursion_limit = "256"]
 #![expect(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
+mod accepted;
 mod hostile;
 mod jobspec;
 mod limits;
