@@ -14,7 +14,9 @@ use stead_model::{Job, JobType, NetworkResource, Service, ServiceCheck, Task, Ta
 
 use super::errors::MultiError;
 
-const NO_CONSUL: &str = "the built-in catalog does not store it; hint: use `tags`, or remove it";
+const NO_CONSUL: &str =
+    "only Consul's catalog has it; hint: remove `provider = \"nomad\"`, or use `tags`";
+const NO_ENTERPRISE: &str = "it needs Consul Enterprise, which is not supported; hint: remove it";
 const NO_WARNING_STATE: &str = "checks either pass or fail; hint: remove it";
 const NO_SELINUX: &str = "stead applies no SELinux labels; hint: remove it";
 
@@ -55,6 +57,11 @@ pub(super) fn warnings(job: &Job, warnings: &mut MultiError) {
     }
 }
 
+/// Returns whether a namespace or cluster is another than the default one.
+fn is_named(name: &str) -> bool {
+    !matches!(name, "" | "default")
+}
+
 fn of_job(job: &Job) -> Vec<Row<'static>> {
     let groups = || job.task_groups.iter();
     let has_affinity = |group: &TaskGroup| {
@@ -62,11 +69,23 @@ fn of_job(job: &Job) -> Vec<Row<'static>> {
     };
     let has_affinity = !job.affinities.is_empty() || groups().any(has_affinity);
     let has_spread = !job.spreads.is_empty() || groups().any(|group| !group.spreads.is_empty());
+    let consul_blocks = || {
+        let of_tasks =
+            groups().flat_map(|group| &group.tasks).filter_map(|task| task.consul.as_ref());
+        groups().filter_map(|group| group.consul.as_ref()).chain(of_tasks)
+    };
+    let has_consul_namespace =
+        is_named(&job.consul_namespace) || consul_blocks().any(|block| is_named(&block.namespace));
     let is_everywhere = job.kind == JobType::Sysbatch;
     let everywhere = "a sysbatch job runs on every node; hint: use a `constraint`";
     let no_such_server = "stead does not connect to Consul or Vault; hint: remove it";
     vec![
-        (!job.consul_namespace.is_empty(), "the Consul namespace", no_such_server),
+        (
+            consul_blocks().any(|block| is_named(&block.cluster)),
+            "the Consul cluster",
+            NO_ENTERPRISE,
+        ),
+        (has_consul_namespace, "the Consul namespace", NO_ENTERPRISE),
         (!job.vault_namespace.is_empty(), "the Vault namespace", no_such_server),
         (is_everywhere && has_affinity, "`affinity`", everywhere),
         (is_everywhere && has_spread, "`spread`", everywhere),
@@ -107,16 +126,16 @@ fn of_network(group: &TaskGroup, network: &NetworkResource) -> Vec<Row<'static>>
 }
 
 fn of_service(service: &Service) -> Vec<Row<'static>> {
-    let consul_only = "it is a setting for Consul, which stead does not use; hint: remove it";
+    let is_native = service.provider == "nomad";
     vec![
-        (!service.meta.is_empty(), "`meta`", NO_CONSUL),
-        (!service.canary_meta.is_empty(), "`canary_meta`", NO_CONSUL),
-        (!service.tagged_addresses.is_empty(), "`tagged_addresses`", NO_CONSUL),
-        (service.weights.is_some(), "`weights`", NO_CONSUL),
-        (!service.kind.is_empty(), "`kind`", NO_CONSUL),
-        (service.enable_tag_override, "`enable_tag_override`", consul_only),
-        (service.identity.is_some(), "`identity`", consul_only),
-        (!matches!(service.cluster.as_str(), "" | "default"), "`cluster`", consul_only),
+        (is_native && !service.meta.is_empty(), "`meta`", NO_CONSUL),
+        (is_native && !service.canary_meta.is_empty(), "`canary_meta`", NO_CONSUL),
+        (is_native && !service.tagged_addresses.is_empty(), "`tagged_addresses`", NO_CONSUL),
+        (is_native && service.weights.is_some(), "`weights`", NO_CONSUL),
+        (is_native && service.enable_tag_override, "`enable_tag_override`", NO_CONSUL),
+        (is_native && service.identity.is_some(), "`identity`", NO_CONSUL),
+        (!service.kind.is_empty(), "`kind`", "it requires Consul Connect; hint: remove it"),
+        (is_named(&service.cluster), "`cluster`", NO_ENTERPRISE),
     ]
 }
 
@@ -174,11 +193,6 @@ fn of_container(task: &Task) -> Vec<Row<'static>> {
     let is = |key: &str, value: &str| items(config, key).iter().any(|item| *item == value);
     let has_hard_limit = config.get("cpu_hard_limit").is_some_and(|flag| *flag != false);
     vec![
-        (
-            has("labels"),
-            "`labels`",
-            "there is no Docker API to read them from; hint: use a service's `tags`, or `meta`",
-        ),
         (
             has("healthchecks"),
             "`healthchecks`",

@@ -80,12 +80,6 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
             ));
         }
     }
-    if job.task_groups.iter().flat_map(TaskGroup::all_services).any(uses_consul_provider) {
-        warnings.push(
-            "services without a provider default to Consul; stead registers them in its \
-             built-in catalog, as with provider = \"nomad\"",
-        );
-    }
     for group in &job.task_groups {
         let used = unsupported_in_group(group);
         if !used.is_empty() {
@@ -163,10 +157,6 @@ fn task_warnings(group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
     }
 }
 
-fn uses_consul_provider(service: &Service) -> bool {
-    service.provider == "consul" && service.connect.is_none()
-}
-
 fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
     let mut used = unsupported_in_services(&group.services);
     let mut flag_if = |is_used: bool, name| {
@@ -187,7 +177,6 @@ fn unsupported_in_group(group: &TaskGroup) -> Vec<&'static str> {
         group.scaling.as_ref().is_some_and(has_policy),
         "scaling policy (there is no autoscaler; `min` and `max` are enforced)",
     );
-    flag_if(group.consul.is_some(), "consul");
     flag_if(
         stead_model::ephemeral_disk::is_sticky(group)
             && group.update.as_ref().is_some_and(|update| update.canary > 0),
@@ -322,7 +311,6 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         );
     }
     flag_if(task.vault.is_some(), "vault");
-    flag_if(task.consul.is_some(), "consul");
     used.dedup();
     used
 }
