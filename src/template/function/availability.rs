@@ -25,6 +25,7 @@ pub fn unavailable_function(function: &str) -> Option<&'static str> {
         "caLeaf" | "caRoots" | "connect" => {
             "it requires Consul Connect, which stead does not support; hint: use `service`"
         }
+        "keyExistsGet" => "Nomad does not have it either; hint: use `keyExists` and `key`",
         _ if is_stub => {
             "it requires Consul's partitions or peerings, which stead does not support; hint: \
              remove the call"

@@ -21,6 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic(&["exportedServices", "importedServices", "partitions", "peerings"], &[], Any, |_| {
         Err("Consul's partitions and peerings are not supported".to_owned())
     }),
+    variadic(&["keyExistsGet"], &[], Any, |_| Err("function is not supported".to_owned())),
 ];
 
 pub(super) const WRONG_TYPE: &str = "the query returned a result of the wrong type";
