@@ -98,6 +98,9 @@ pub struct Allocation {
     /// Current service registrations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<Registration>,
+    /// The fields of those registrations that only Consul's catalog has, by registration ID.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_details: BTreeMap<String, crate::consul::ServiceDetails>,
     /// The evaluation that will reschedule the allocation after a delay.
     #[serde(rename = "FollowupEvalID", skip_serializing_if = "EvalId::is_empty")]
     pub followup_eval_id: EvalId,

@@ -164,7 +164,7 @@ impl fmt::Display for JobKey {
 pub struct VariableKey {
     /// The namespace.
     pub namespace: Arc<str>,
-    /// The path, without leading or trailing slashes.
+    /// The path, without leading slashes. Only a Consul key may have trailing ones.
     pub path: Arc<str>,
 }
 

@@ -10,6 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Index, KeyId, Nanos, Timestamp, VariableKey};
 
+/// Removes the slashes around a path that a user gave. A Consul key keeps its trailing ones, which
+/// are part of its name.
+pub fn trim_path(path: &str) -> &str {
+    let path = path.trim_start_matches('/');
+    if path.starts_with(crate::consul::KV_PREFIX) { path } else { path.trim_end_matches('/') }
+}
+
 /// The key-value pairs of a variable.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
