@@ -15,6 +15,7 @@ use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
 use stead_sys::error;
 
 use crate::cluster::bridge_subnets;
+use crate::cluster::rpc::consul_endpoint;
 use crate::cluster::rpc::remote_upstream::RemoteUpstream;
 use crate::cluster::rpc::watch_endpoint::{peers, watch};
 
@@ -145,6 +146,20 @@ impl Upstream for LocalUpstream {
                 return leader.drain_self(&node, step).await;
             }
             let result = crate::cluster::self_drain::apply(&self.server, &node, step).await;
+            result.map_err(|error| upstream_error(&error))
+        }
+        .boxed()
+    }
+
+    fn consul_read(
+        &self,
+        node: &NodeId,
+        request: stead_model::consul::Request,
+        after: Index,
+    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
+        let node = node.clone();
+        async move {
+            let result = consul_endpoint::read(&self.server, &node, &request, after).await;
             result.map_err(|error| upstream_error(&error))
         }
         .boxed()

@@ -86,6 +86,19 @@ pub trait Upstream: Debug + Send + Sync {
         Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
+    /// Queries the built-in Consul catalog or keys. Unless `after` is 0, blocks for up to several
+    /// minutes until the result differs from the one that had this index. An unknown datacenter is
+    /// `ErrorKind::NotFound`. By default, the servers have no such catalog.
+    fn consul_read(
+        &self,
+        _node: &NodeId,
+        _request: stead_model::consul::Request,
+        _after: Index,
+    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
+        let reason = "the built-in Consul catalog is not supported".to_owned();
+        Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
+    }
+
     /// Uploads allocation statuses. The servers read only the fields that the client owns.
     fn update(
         &self,

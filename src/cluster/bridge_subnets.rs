@@ -53,6 +53,11 @@ fn attribute(node: &Node, name: &str) -> Option<Subnet4> {
     node.attributes.get(name)?.parse().ok()
 }
 
+/// Returns the subnet that the node's bridge has.
+pub(crate) fn active(node: &Node) -> Option<Subnet4> {
+    attribute(node, ACTIVE)
+}
+
 fn overlap(one: Subnet4, other: Subnet4) -> bool {
     one.overlaps(other.network(), other.prefix())
 }

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use stead_api::variable::Variable;
 use stead_model::VariableKey;
 use stead_model::node::MetaChange;
+use stead_model::variable::trim_path;
 
 use crate::body;
 use crate::query::{self, Query};
@@ -28,7 +29,7 @@ pub(crate) struct MetadataRequest {
 
 /// Returns the key for the path after `/v1/var/`.
 pub(crate) fn variable_key(query: &Query, path: &str) -> VariableKey {
-    VariableKey::new(query.namespace(), query::unescape(path).trim_matches('/'))
+    VariableKey::new(query.namespace(), trim_path(&query::unescape(path)))
 }
 
 /// Returns the key that a write targets. As in Nomad, a namespace in the body takes precedence.

@@ -15,6 +15,7 @@
 //! - `leader/`: the loops that run only on the leader. Each has a pure core that decides and a
 //!   `runner.rs` that acts.
 //! - `secrets/`: the keyring for variables and workload identities.
+//! - `consul/`: the built-in catalog and keys that stand in for Consul.
 //! - `management_token.rs`: the derived management token and its file.
 //! - `node_calls.rs`: calls about storage between the leader and the nodes.
 //! - `restore.rs`: replaces the state with a snapshot while the loops are paused.
@@ -34,6 +35,7 @@
 //! The HTTP layer and the agent call this crate. It has no knowledge of drivers or networks.
 
 mod config;
+pub mod consul;
 pub mod dispatch;
 mod endpoint;
 mod error;
@@ -113,6 +115,9 @@ struct Inner {
     /// Serializes changes to auth methods and binding rules, which span several commands.
     auth_method_lock: tokio::sync::Mutex<()>,
     providers: stead_login::Providers,
+    consul_indexes: consul::ResultIndexes,
+    /// Serializes changes to external services, which read a record and write it back.
+    consul_external_lock: tokio::sync::Mutex<()>,
     /// Requests to pause the loops.
     pauses: mpsc::Sender<Pause>,
     /// Allows one RSA key generation at a time.
@@ -135,6 +140,8 @@ impl Server {
             csi_locks: endpoint::csi::VolumeLocks::default(),
             auth_method_lock: tokio::sync::Mutex::default(),
             providers: stead_login::Providers::default(),
+            consul_indexes: consul::ResultIndexes::default(),
+            consul_external_lock: tokio::sync::Mutex::default(),
             pauses,
             rsa_generation: Arc::new(Semaphore::new(1)),
         };

@@ -40,7 +40,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 
 /// Returns the API path of a variable.
 fn route(path: &str) -> String {
-    format!("/v1/var/{}", escape(path.trim_matches('/')))
+    format!("/v1/var/{}", escape(stead_model::variable::trim_path(path)))
 }
 
 /// Like `failed`, but explains a check-and-set or lock conflict.

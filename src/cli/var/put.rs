@@ -87,7 +87,7 @@ fn build_variable(args: &Args, connection: &Connection) -> Result<Variable, Fail
     let words: Vec<&str> =
         std::iter::once(&args.path).chain(&args.items).map(String::as_str).collect();
     let (path, words) = match words.split_first() {
-        Some((path, rest)) if !is_file(path) => (path.trim_matches('/'), rest),
+        Some((path, rest)) if !is_file(path) => (stead_model::variable::trim_path(path), rest),
         _ => ("", words.as_slice()),
     };
     let (file, items) = match words.split_first() {

@@ -8,7 +8,7 @@
 //! - [`health`] decides deployment health.
 //! - [`network`] builds the network request, and `mixed` divides it if only some tasks use the
 //!   bridge.
-//! - `registration` and [`check`] resolve services and their checks.
+//! - `registration`, `service_details` and [`check`] resolve services and their checks.
 //! - `handover` adjusts them while the static ports lead to a predecessor.
 //!
 //! Effects:
@@ -33,6 +33,7 @@ pub(crate) mod mixed;
 pub mod network;
 pub mod registration;
 pub(crate) mod runner;
+mod service_details;
 mod services;
 mod setup;
 pub mod status;

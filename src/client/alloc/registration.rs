@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 
 use stead_model::allocation::AllocNetworkStatus;
+use stead_model::consul::ServiceDetails;
 use stead_model::task_network::{Bridging, TaskNetwork};
 use stead_model::{Allocation, Node, Registration, Service, Task};
 
 use super::check::{self, ResolvedCheck};
 use super::lifecycle::LifecycleHook;
+use super::service_details;
 use crate::task::env::{self, Dirs, EnvInputs};
 use crate::task::interpolate::Interpolator;
 use crate::workload::TaskCredentials;
@@ -38,6 +40,15 @@ pub struct ResolvedService {
 /// Resolves all services of the allocation. Also returns an error message for each service that
 /// cannot be resolved.
 pub fn resolve_services(context: RegistrationContext<'_>) -> (Vec<ResolvedService>, Vec<String>) {
+    resolve_with_details(context, &mut BTreeMap::new())
+}
+
+/// Like [`resolve_services`], and adds the details for Consul's catalog to `details`, by
+/// registration ID.
+pub(super) fn resolve_with_details(
+    context: RegistrationContext<'_>,
+    details: &mut BTreeMap<String, ServiceDetails>,
+) -> (Vec<ResolvedService>, Vec<String>) {
     let (mut resolve_services, mut errors) = (Vec::new(), Vec::new());
     let (Some(job), Some(group)) = (context.alloc.job.as_deref(), context.alloc.group()) else {
         return (resolve_services, errors);
@@ -69,7 +80,16 @@ pub fn resolve_services(context: RegistrationContext<'_>) -> (Vec<ResolvedServic
             RegistrationContext { inside: context.inside.filter(|_| !is_on_host), ..context };
         for service in services {
             match resolve_service(context, &interpolator, &task.name, service) {
-                Ok(resolve_service) => resolve_services.push(resolve_service),
+                Ok(resolved) => {
+                    let found = service_details::resolve(
+                        context.alloc,
+                        &interpolator,
+                        service,
+                        &resolved.checks,
+                    );
+                    details.extend(found.map(|found| (resolved.registration.id.clone(), found)));
+                    resolve_services.push(resolved);
+                }
                 Err(reason) => errors.push(format!("service `{}`: {reason}", service.name)),
             }
         }

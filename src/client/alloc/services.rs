@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
+use stead_model::consul::ServiceDetails;
 use stead_model::{AllocCheck, Allocation, CheckStatus, MonotonicTime, Registration, Task};
 use stead_sys::error;
 
@@ -55,6 +56,8 @@ pub(super) struct Services {
     lists_unhealthy: bool,
     /// Resolved services. `None` until the allocation has its network.
     resolved: Option<Vec<ResolvedService>>,
+    /// Details for Consul's catalog, by registration ID.
+    details: BTreeMap<String, ServiceDetails>,
     checks: BTreeMap<String, Check>,
     /// Latest check results, for the API.
     results: Arc<BTreeMap<String, AllocCheck>>,
@@ -90,6 +93,7 @@ impl Services {
             own_network: None,
             lists_unhealthy,
             resolved: None,
+            details: BTreeMap::new(),
             checks: BTreeMap::new(),
             results: Arc::default(),
             in_flight: FuturesUnordered::new(),
@@ -106,7 +110,8 @@ impl Services {
         context: RegistrationContext<'_>,
         registered: &[Registration],
     ) -> Vec<String> {
-        let (mut resolved, errors) = registration::resolve_services(context);
+        self.details.clear();
+        let (mut resolved, errors) = registration::resolve_with_details(context, &mut self.details);
         super::handover::redirect(&mut resolved, context);
         let definition = |resolved: &[ResolvedService]| -> BTreeMap<String, ResolvedCheck> {
             let all = resolved.iter().flat_map(|resolve| resolve.checks.iter().cloned());
@@ -249,6 +254,18 @@ impl Services {
             Registration { status, ..resolve.registration.clone() }
         };
         resolved.iter().filter(is_up).map(registrations).collect()
+    }
+
+    /// Returns the details of the `registered` services, with the current status of each check.
+    pub(super) fn details(&self, registered: &[Registration]) -> BTreeMap<String, ServiceDetails> {
+        let current = |service: &Registration| {
+            let mut details = self.details.get(&service.id)?.clone();
+            for check in &mut details.checks {
+                check.status = self.checks.get(&check.id).map_or(check.status, Check::status);
+            }
+            Some((service.id.clone(), details))
+        };
+        registered.iter().filter_map(current).collect()
     }
 
     /// Returns the checks that affect deployment health.

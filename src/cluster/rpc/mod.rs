@@ -2,6 +2,7 @@
 //! nodes.
 
 pub(super) mod connection;
+pub(crate) mod consul_endpoint;
 pub(crate) mod forward;
 pub(crate) mod node_conns;
 pub(crate) mod node_endpoint;

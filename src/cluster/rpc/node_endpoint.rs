@@ -12,6 +12,7 @@ use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 
+use crate::cluster::rpc::consul_endpoint::{self, ConsulRequest};
 use crate::cluster::rpc::watch_endpoint::{peers, watch};
 use crate::cluster::{RpcError, bridge_subnets};
 
@@ -192,6 +193,7 @@ pub(in crate::cluster) async fn handle(
             encode(&result.map_err(|error| rpc_error(&error))?)
         }
         "drain" => drain(server, decode(body)?).await,
+        "consul" => read_consul(server, decode(body)?).await,
         "update" => update_allocs(server, decode(body)?).await,
         _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
@@ -200,6 +202,13 @@ pub(in crate::cluster) async fn handle(
 async fn drain(server: &Server, request: DrainRequest) -> Result<Bytes, RpcError> {
     authenticate(server, &request.proof)?;
     let result = crate::cluster::self_drain::apply(server, &request.proof.node, request.step).await;
+    encode(&result.map_err(|error| rpc_error(&error))?)
+}
+
+async fn read_consul(server: &Server, query: ConsulRequest) -> Result<Bytes, RpcError> {
+    authenticate(server, &query.proof)?;
+    let result =
+        consul_endpoint::read(server, &query.proof.node, &query.request, query.after).await;
     encode(&result.map_err(|error| rpc_error(&error))?)
 }
 

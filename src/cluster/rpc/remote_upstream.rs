@@ -17,6 +17,7 @@ use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch};
 use stead_sys::error::ErrorKind;
 
+use super::consul_endpoint::ConsulRequest;
 use super::node_endpoint::{
     DrainRequest, GetAllocsRequest, GetAllocsResponse, HeartbeatResponse, NodeCredentials,
     PeersRequest, RegisterRequest, UpdateAllocsRequest, VolumeRequest, WatchRequest,
@@ -170,6 +171,26 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<bool, UpstreamError>> {
         let request = DrainRequest { proof: self.credentials(node), step };
         async move { self.call("/node/drain", &request, RPC_TIMEOUT).await }.boxed()
+    }
+
+    fn consul_read(
+        &self,
+        node: &NodeId,
+        request: stead_model::consul::Request,
+        after: Index,
+    ) -> BoxFuture<'_, Result<(Index, stead_model::consul::Response), UpstreamError>> {
+        let request = ConsulRequest { proof: self.credentials(node), request, after };
+        let explain = |mut error: UpstreamError| {
+            if error.reason.contains("unknown RPC") {
+                "this version has no built-in Consul catalog; hint: upgrade the servers"
+                    .clone_into(&mut error.reason);
+            }
+            error
+        };
+        async move {
+            self.call("/node/consul", &request, BLOCKING_QUERY_TIMEOUT).await.map_err(explain)
+        }
+        .boxed()
     }
 
     fn update(

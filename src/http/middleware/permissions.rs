@@ -12,11 +12,12 @@ use axum::http::Method;
 use serde::Deserialize;
 use stead_model::acl::rules::{NodePoolCapability, OperatorCapability, VariableCapability};
 use stead_model::acl::{Acl, Capability, Denied, Level, Permission};
+use stead_model::consul;
 use stead_state::{RowTable, State};
 
 use crate::body;
 use crate::principal::RowFilter;
-use crate::query::Query;
+use crate::query::{Query, unescape};
 use crate::request::{variable_key, written_variable_key};
 
 /// The source of the namespace that a capability is checked in.
@@ -59,6 +60,8 @@ pub(crate) enum Requirement {
     Services,
     /// A capability on the variable in the path.
     Variable(VariableCapability),
+    /// A capability on the variable of the Consul key in the path.
+    ConsulKey(VariableCapability),
     /// Any capability in the namespace in the path.
     AnyInNamespace,
     /// A capability on the node pool in the path or body.
@@ -146,6 +149,9 @@ pub(crate) fn check(
                 _ => written_variable_key(query, name, request.body),
             };
             acl.check(Permission::Variable(&key, capability))
+        }
+        Requirement::ConsulKey(capability) => {
+            acl.check(Permission::Variable(&consul::variable_key(&unescape(name)), capability))
         }
         Requirement::AnyInNamespace => acl.check(Permission::Anything(name)),
         Requirement::NodePool(capability) => {

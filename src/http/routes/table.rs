@@ -9,16 +9,16 @@ use crate::middleware::permissions::NamespaceSource::{
     Alloc, Deployment, Eval, Job, Request, ScalingPolicy, Volume,
 };
 use crate::middleware::permissions::Requirement::{
-    Action, Agent, Any, AnyInNamespace, Deregister, Exec, Filtered, Management, Node, NodePool,
-    Open, Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
+    Action, Agent, Any, AnyInNamespace, ConsulKey, Deregister, Exec, Filtered, Management, Node,
+    NodePool, Open, Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
 };
 use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, allocations, autopilot, client, client_fs,
-    csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec, host_volumes,
-    images, job_actions, job_dispatch, job_health, job_scale, job_statuses, job_versions,
-    job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, not_applicable, operator,
-    raft, schedulers, search, services, snapshot, unimplemented, usage_history, variables,
-    volume_claims,
+    consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec,
+    host_volumes, images, job_actions, job_dispatch, job_health, job_scale, job_statuses,
+    job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, not_applicable,
+    operator, raft, schedulers, search, services, snapshot, unimplemented, usage_history,
+    variables, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -161,6 +161,24 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => variables::write(r.cx, r.query, r.rest()?, r.body()).await;
     Delete "var/**", Variable(Var::Destroy), To::State
         => variables::delete(r.cx, r.query, &r.variable()?).await;
+
+    // The built-in stand-in for Consul.
+    Get "consul/kv/**", ConsulKey(Var::Read), To::State
+        => consul::read_key(r.cx, r.query, r.id()).await;
+    Put "consul/kv/**", ConsulKey(Var::Write), To::State
+        => consul::put_key(r.cx, r.query, r.id(), r.body()).await;
+    Delete "consul/kv/**", ConsulKey(Var::Destroy), To::State
+        => consul::delete_key(r.cx, r.query, r.id()).await;
+    Get "consul/tree/**", Filtered, To::State => consul::read_tree(r.cx, r.query, r.id()).await;
+    Delete "consul/tree/**", ConsulKey(Var::Destroy), To::State
+        => consul::delete_tree(r.cx, r.query, r.id()).await;
+    Get "consul/external", Node(Read), To::State => consul::list_external(r.cx, r.query);
+    Put "consul/external/register", Node(Write), To::State
+        => consul::register(r.cx, r.body()).await;
+    Put "consul/external/deregister", Node(Write), To::State
+        => consul::deregister(r.cx, r.body()).await;
+    Put "consul/external/check", Node(Write), To::State
+        => consul::update_check(r.cx, r.body()).await;
 
     // Node pools, before the nodes whose patterns they overlap.
     Get "node/pools", Filtered, To::State => node_pools::list(r.cx, r.query).await;

@@ -9,6 +9,7 @@ pub(crate) mod allocations;
 pub(crate) mod autopilot;
 pub(crate) mod client;
 pub(crate) mod client_fs;
+pub(crate) mod consul;
 pub(crate) mod crud;
 pub(crate) mod csi_plugins;
 pub(crate) mod csi_snapshots;

@@ -135,7 +135,7 @@ impl Server {
 
     fn check(&self, key: &VariableKey, items: &Items) -> Result<(), ServerError> {
         validate::check_path(key)
-            .and_then(|()| validate::check_items(items))
+            .and_then(|()| validate::check_content(key, items))
             .map_err(ServerError::Invalid)?;
         if self.state().row(RowTable::Namespaces, &key.namespace).is_none() {
             let text = format!("namespace \"{}\" does not exist", key.namespace);

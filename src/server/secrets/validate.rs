@@ -1,15 +1,28 @@
 //! Validation of variable paths, sizes and locks. The messages follow Nomad's.
 //! Pure: no I/O, clock or randomness.
 
+use stead_model::consul::{self, KV_PREFIX};
+use stead_model::vault::SECRET_PREFIX;
 use stead_model::{Items, Nanos, VariableKey};
 
 /// Maximum total size of all names and values, in bytes.
 const MAX_SIZE: usize = 64 * 1024;
+/// The same for a Vault secret.
+const MAX_SECRET_SIZE: usize = 512 * 1024;
 const MAX_PATH: usize = 128;
 
 /// Validates a variable's path.
 pub fn check_path(key: &VariableKey) -> Result<(), String> {
     let path = key.path.as_ref();
+    if let Some(name) = path.strip_prefix(KV_PREFIX).or_else(|| path.strip_prefix(SECRET_PREFIX)) {
+        if &*key.namespace != "default" {
+            return Err(format!(
+                "the variables below \"{KV_PREFIX}\" and \"{SECRET_PREFIX}\" belong in the \
+                 namespace \"default\""
+            ));
+        }
+        return consul::check_key(name);
+    }
     // Unlike in Nomad, a job with dots in its ID can have variables. HTTP clients would rewrite a
     // segment that is only dots.
     let allows_dots =
@@ -33,6 +46,21 @@ pub fn check_path(key: &VariableKey) -> Result<(), String> {
         ),
         _ => Ok(()),
     }
+}
+
+/// Validates the items of the variable at `key`. Consul keys and Vault secrets may be larger.
+pub fn check_content(key: &VariableKey, items: &Items) -> Result<(), String> {
+    if key.path.starts_with(KV_PREFIX) {
+        return consul::decode_items(items).map(drop);
+    }
+    if !key.path.starts_with(SECRET_PREFIX) {
+        return check_items(items);
+    }
+    let size: usize = items.0.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if size > MAX_SECRET_SIZE {
+        return Err(format!("secret has {size} bytes; the limit is {MAX_SECRET_SIZE}"));
+    }
+    Ok(())
 }
 
 /// Validates the total size of a variable's items.
@@ -82,6 +110,19 @@ mod tests {
         for path in ["nomad/jobs/..", "nomad/jobs/a/./b", "nomad/jobs/../a.b", "apps/a.b"] {
             assert!(check(path).is_err(), "{path}");
         }
+    }
+
+    #[test]
+    fn consul_keys_and_vault_secrets_have_their_own_rules() {
+        let large = Items([("value".to_owned(), "x".repeat(500 << 10))].into());
+        for prefix in [KV_PREFIX, SECRET_PREFIX] {
+            let path = format!("{prefix}ä b/{}.yml", "a".repeat(MAX_PATH));
+            let key = VariableKey::new("default", path.as_str());
+            assert_eq!((check_path(&key), check_content(&key, &large)), (Ok(()), Ok(())));
+            assert!(check_path(&VariableKey::new("team", path)).is_err());
+            assert!(check_path(&VariableKey::new("default", prefix)).is_err());
+        }
+        assert!(check_content(&VariableKey::new("default", "app"), &large).is_err());
     }
 
     #[test]

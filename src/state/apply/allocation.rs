@@ -79,8 +79,22 @@ fn merge(tx: &Transaction<'_>, existing: &Allocation, reported: &Allocation) -> 
             };
         }
     }
+    merge_service_details(tx, &mut updated, reported);
     merge_handover(tx, &mut updated, reported);
     updated
+}
+
+/// Stores the details of the registered services, and marks those that changed as modified. A
+/// restarted node reports none until it has resolved the services again.
+fn merge_service_details(tx: &Transaction<'_>, alloc: &mut Allocation, reported: &Allocation) {
+    let mut stored = std::mem::take(&mut alloc.service_details);
+    for service in &mut alloc.services {
+        let (old, new) = (stored.remove(&service.id), reported.service_details.get(&service.id));
+        if new.is_some_and(|new| old.as_ref() != Some(new)) {
+            service.modify_index = tx.index;
+        }
+        alloc.service_details.extend(new.cloned().or(old).map(|it| (service.id.clone(), it)));
+    }
 }
 
 /// Applies the transitions of a handover that the node decides.

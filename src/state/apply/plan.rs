@@ -279,6 +279,7 @@ fn place(tx: &mut Transaction<'_>, planned: &Allocation) -> JobKey {
         placed.task_states.clone_from(&existing.task_states);
         placed.network_status.clone_from(&existing.network_status);
         placed.services.clone_from(&existing.services);
+        placed.service_details.clone_from(&existing.service_details);
         placed.alloc_states.clone_from(&existing.alloc_states);
         placed.desired_transition = existing.desired_transition.clone();
         placed.next_allocation = existing.next_allocation.clone();

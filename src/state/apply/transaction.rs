@@ -139,6 +139,7 @@ impl<'a> Transaction<'a> {
         alloc.modify_index = self.index;
         if alloc.is_terminal() {
             alloc.services.clear();
+            alloc.service_details.clear();
         }
         let before = self.state.alloc(&alloc.id).cloned();
         let alloc = self.state.insert_alloc(alloc);

@@ -22,6 +22,7 @@ impl Runner {
             deployment_id: alloc.deployment_id.clone(),
             network_status: self.sandbox.borrow().status.clone(),
             services: self.row.services.clone(),
+            service_details: self.services.details(&self.row.services),
             handover: self.reported_handover(),
             ..alloc.bare()
         }

@@ -122,6 +122,7 @@ pub(crate) fn alloc_view(alloc: &Allocation) -> Value {
     // Services have their own routes.
     if let Some(view) = view.as_object_mut() {
         view.shift_remove("Services");
+        view.shift_remove("ServiceDetails");
     }
     // In Nomad, a host-network allocation has an empty network status once it has started.
     if alloc.network_status.is_none() && alloc.client_status != ClientStatus::Pending {

@@ -16,8 +16,7 @@ use crate::link;
 use crate::pages::cluster;
 use crate::response::Outcome;
 
-const PATH_RULE: &str =
-    "Use letters, digits, -, _, ~ and /. Only a path below nomad/jobs/ can contain dots.";
+const PATH_RULE: &str = "Use letters, digits, -, _, ~ and /. A path below nomad/jobs/ can also contain dots, and a Consul key or Vault secret any character.";
 const CHANGED: &str = "The variable was changed, locked or deleted while you were editing it, so nothing was saved. \
                        Copy your changes, then reload the page.";
 const EXISTS: &str = "A variable with this path exists already, so nothing was saved.";
@@ -47,7 +46,7 @@ pub(super) async fn new(cx: &Context) -> Result<Page> {
     }
     let selected = Some(cx.query.get("namespace")).filter(|it| !it.is_empty()).unwrap_or("default");
     let path = html! {
-        input.mono name="path" value=(cx.query.get("path")) required maxlength="128" placeholder="nomad/jobs/my-job"
+        input.mono name="path" value=(cx.query.get("path")) required maxlength="1037" placeholder="nomad/jobs/my-job"
             autocomplete="off" autocapitalize="off" spellcheck="false";
     };
     let help = "The job my-job can read nomad/jobs/my-job without a policy. Use letters, digits, -, _, ~ and /.";
@@ -128,8 +127,10 @@ fn row(key: &str, position: Option<usize>) -> Markup {
 }
 
 pub(super) async fn save(cx: &Context) -> Result<Outcome> {
-    let (namespace, path) =
-        (cx.form.required("namespace")?, cx.form.required("path")?.trim_matches('/'));
+    let (namespace, path) = (
+        cx.form.required("namespace")?,
+        stead_model::variable::trim_path(cx.form.required("path")?),
+    );
     let (index, api_path) = (cx.form.number::<u64>("index")?, api_path(namespace, path));
     let stored: Variable = match index {
         0 => Variable::default(),
