@@ -1,1 +1,15 @@
 //! Client of a Vault server.
+//!
+//! [`Client`] sends each request once, and keeps no state but its connections. The node's `vault`
+//! module retries, caches and renews, and `stead import` copies secrets with it.
+
+mod client;
+mod config;
+mod error;
+mod secrets;
+mod token;
+
+pub use client::{Client, Health};
+pub use config::{Connection, NodeSettings};
+pub use error::Error;
+pub use token::{Renewal, Token};
