@@ -7,8 +7,9 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
-use stead_client::upstream::{WatchQuery, WatchResult};
+use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
+use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
@@ -17,6 +18,7 @@ use stead_sys::error;
 use crate::cluster::bridge_subnets;
 use crate::cluster::rpc::consul_endpoint;
 use crate::cluster::rpc::remote_upstream::RemoteUpstream;
+use crate::cluster::rpc::vault_endpoint;
 use crate::cluster::rpc::watch_endpoint::{peers, watch};
 
 /// Calls the server in this process, and forwards writes to the leader when that server is a
@@ -118,6 +120,20 @@ impl Upstream for LocalUpstream {
         known: Vec<IpAddr>,
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
         async move { Ok(peers(&self.server, &known).await) }.boxed()
+    }
+
+    fn vault_call(
+        &self,
+        node: &NodeId,
+        by: TaskIdentity,
+        request: StoreRequest,
+    ) -> BoxFuture<'_, Result<StoreReply, UpstreamError>> {
+        let node = node.clone();
+        async move {
+            let result = vault_endpoint::serve(&self.server, &node, &by, &request).await;
+            result.map_err(|error| upstream_error(&error))
+        }
+        .boxed()
     }
 
     fn volume_call(

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub use stead_model::lease::Lease;
+use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
 use stead_model::{
     AllocId, Allocation, Index, Node, NodeId, ServiceKey, ServiceRegistration, Variable,
@@ -64,6 +65,18 @@ pub trait Upstream: Debug + Send + Sync {
         _known: Vec<IpAddr>,
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Queries the built-in Vault store for a task. Blocks for up to several minutes. By default,
+    /// the servers have no store.
+    fn vault_call(
+        &self,
+        _node: &NodeId,
+        _by: TaskIdentity,
+        _request: StoreRequest,
+    ) -> BoxFuture<'_, Result<StoreReply, UpstreamError>> {
+        let reason = "the built-in Vault store is not supported".to_owned();
+        Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
     /// Makes a call about storage to the leader. By default, the servers support none.

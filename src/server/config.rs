@@ -44,6 +44,8 @@ pub struct ServerConfig {
     pub acl_reset_file: Option<PathBuf>,
     /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
     pub safe_defaults: bool,
+    /// Defaults for the `vault` blocks of jobs.
+    pub vault: stead_model::vault::ServerSettings,
 }
 
 impl Default for ServerConfig {
@@ -63,6 +65,7 @@ impl Default for ServerConfig {
             has_acl: true,
             acl_reset_file: None,
             safe_defaults: true,
+            vault: stead_model::vault::ServerSettings::default(),
         }
     }
 }

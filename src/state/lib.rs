@@ -44,6 +44,7 @@ pub mod restore;
 mod row;
 mod tables;
 mod variables;
+pub mod vault;
 pub mod version_limit;
 pub mod volume_claims;
 pub mod watch;

@@ -77,12 +77,13 @@ impl WorkloadIdentity {
 }
 
 impl Vault {
-    /// Converts to the JSON that the servers store. The legacy `policies` field is dropped.
+    /// Converts to the JSON that the servers store. The legacy `Policies`, which Nomad no
+    /// longer returns, is present only if it is set.
     pub(super) fn canonical(self) -> Value {
         let text = |given: Option<String>, default: &str| given.unwrap_or_else(|| default.into());
         let mode = text(self.change_mode, "restart");
         let signal = if mode == "signal" { "SIGHUP" } else { "" };
-        json!({
+        let mut block = json!({
             "Role": self.role,
             "Namespace": text(self.namespace, ""),
             "Cluster": if self.cluster.is_empty() { "default" } else { &self.cluster },
@@ -91,7 +92,11 @@ impl Vault {
             "ChangeMode": mode,
             "ChangeSignal": text(self.change_signal, signal).to_uppercase(),
             "AllowTokenExpiration": self.allow_token_expiration.unwrap_or_default(),
-        })
+        });
+        if let Some(policies) = self.policies.filter(|policies| !policies.is_empty()) {
+            block["Policies"] = policies.into();
+        }
+        block
     }
 }
 

@@ -15,5 +15,6 @@ pub(crate) mod server;
 pub(crate) mod server_addresses;
 pub(crate) mod server_picker;
 pub(super) mod unreachable_since;
+pub(crate) mod vault_endpoint;
 pub(crate) mod watch_endpoint;
 pub(super) mod websocket_proxy;

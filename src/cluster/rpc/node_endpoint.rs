@@ -13,6 +13,7 @@ use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, Serv
 use stead_sys::error::{self, ErrorKind};
 
 use crate::cluster::rpc::consul_endpoint::{self, ConsulRequest};
+use crate::cluster::rpc::vault_endpoint::{self, VaultRequest};
 use crate::cluster::rpc::watch_endpoint::{peers, watch};
 use crate::cluster::{RpcError, bridge_subnets};
 
@@ -194,6 +195,7 @@ pub(in crate::cluster) async fn handle(
         }
         "drain" => drain(server, decode(body)?).await,
         "consul" => read_consul(server, decode(body)?).await,
+        "vault" => serve_vault(server, decode(body)?).await,
         "update" => update_allocs(server, decode(body)?).await,
         _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
@@ -209,6 +211,12 @@ async fn read_consul(server: &Server, query: ConsulRequest) -> Result<Bytes, Rpc
     authenticate(server, &query.proof)?;
     let result =
         consul_endpoint::read(server, &query.proof.node, &query.request, query.after).await;
+    encode(&result.map_err(|error| rpc_error(&error))?)
+}
+
+async fn serve_vault(server: &Server, call: VaultRequest) -> Result<Bytes, RpcError> {
+    authenticate(server, &call.proof)?;
+    let result = vault_endpoint::serve(server, &call.proof.node, &call.by, &call.request).await;
     encode(&result.map_err(|error| rpc_error(&error))?)
 }
 

@@ -10,8 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_client::bridge_subnet::Assignment;
-use stead_client::upstream::{WatchQuery, WatchResult};
+use stead_client::upstream::{TaskIdentity, WatchQuery, WatchResult};
 use stead_client::{DesiredAllocs, Lease, Upstream, UpstreamError};
+use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
 use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch};
@@ -24,6 +25,7 @@ use super::node_endpoint::{
 };
 use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
+use super::vault_endpoint::VaultRequest;
 use crate::cluster::RpcError;
 
 /// Timeout of an ordinary RPC.
@@ -152,6 +154,16 @@ impl Upstream for RemoteUpstream {
     ) -> BoxFuture<'_, Result<Vec<IpAddr>, UpstreamError>> {
         let request = PeersRequest { proof: self.credentials(node), known };
         async move { self.call("/node/peers", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
+    }
+
+    fn vault_call(
+        &self,
+        node: &NodeId,
+        by: TaskIdentity,
+        request: StoreRequest,
+    ) -> BoxFuture<'_, Result<StoreReply, UpstreamError>> {
+        let request = VaultRequest { proof: self.credentials(node), by, request };
+        async move { self.call("/node/vault", &request, BLOCKING_QUERY_TIMEOUT).await }.boxed()
     }
 
     fn volume_call(

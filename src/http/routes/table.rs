@@ -18,7 +18,7 @@ use crate::v1::{
     host_volumes, images, job_actions, job_dispatch, job_health, job_scale, job_statuses,
     job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, not_applicable,
     operator, raft, schedulers, search, services, snapshot, unimplemented, usage_history,
-    variables, volume_claims,
+    variables, vault, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -179,6 +179,22 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => consul::deregister(r.cx, r.body()).await;
     Put "consul/external/check", Node(Write), To::State
         => consul::update_check(r.cx, r.body()).await;
+
+    // The built-in Vault store.
+    Get "vault/secrets", Filtered, To::State => vault::list_secrets(r.cx, r.query);
+    Get "vault/secret/**", Filtered, To::State => vault::read_secret(r.cx, r.query, r.rest()?);
+    Put "vault/secret/**", Filtered, To::State
+        => vault::put_secret(r.cx, r.query, r.rest()?, r.body()).await;
+    Delete "vault/secret/**", Filtered, To::State
+        => vault::delete_secret(r.cx, r.query, r.rest()?).await;
+    Get "vault/mounts", Filtered, To::State => vault::mounts(r.cx, r.query);
+    Put "vault/mount/**", Management, To::State => vault::put_mount(r.cx, r.rest()?, r.body()).await;
+    Delete "vault/mount/**", Management, To::State => vault::delete_mount(r.cx, r.rest()?).await;
+    Get "vault/grants", Management, To::State => vault::grants(r.cx, r.query);
+    Put "vault/grants", Management, To::State => vault::grant(r.cx, r.query).await;
+    Delete "vault/grants", Management, To::State => vault::revoke(r.cx, r.query).await;
+    Get "vault/config", Management, To::State => vault::config(r.cx, r.query);
+    Put "vault/config", Management, To::State => vault::put_config(r.cx, r.body()).await;
 
     // Node pools, before the nodes whose patterns they overlap.
     Get "node/pools", Filtered, To::State => node_pools::list(r.cx, r.query).await;

@@ -47,6 +47,7 @@ pub(crate) mod snapshot;
 pub(crate) mod unimplemented;
 pub(crate) mod usage_history;
 pub(crate) mod variables;
+pub(crate) mod vault;
 pub(crate) mod view;
 pub(crate) mod volume_claims;
 pub(crate) mod well_known;

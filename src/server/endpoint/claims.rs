@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use stead_model::task::WorkloadIdentity;
+use stead_model::vault::Block;
 use stead_model::{Allocation, Node};
+
+use crate::secrets::implicit_acl;
 
 /// Registered claims that a namespace must not override.
 const RESERVED_CLAIMS: [&str; 7] = ["aud", "exp", "iat", "iss", "jti", "nbf", "sub"];
@@ -21,7 +24,6 @@ pub(super) fn extra_claims(
     let of = |field: &str| namespace[field].as_object().into_iter().flatten();
     let requested =
         of("OptionalExtraClaims").filter(|(name, _)| identity.extra_claims.contains(*name));
-    let is_free = |name: &str| !RESERVED_CLAIMS.contains(&name) && !name.starts_with("nomad_");
     of("RequiredExtraClaims")
         .chain(requested)
         .filter(|(name, _)| is_free(name))
@@ -29,6 +31,35 @@ pub(super) fn extra_claims(
             let lookup = |name: &str| value(name, alloc, task, node);
             Some((name.clone(), interpolate(text.as_str()?, lookup)))
         })
+        .collect()
+}
+
+fn is_free(name: &str) -> bool {
+    !RESERVED_CLAIMS.contains(&name) && !name.starts_with("nomad_")
+}
+
+/// Returns the claims of the identity with which a task logs in to Vault: its role and namespace,
+/// and the `extra_claims` of the agent's `default_identity`.
+pub(super) fn vault_claims(
+    configured: &BTreeMap<String, String>,
+    block: &Block,
+    alloc: &Allocation,
+    task: &str,
+    node: Option<&Node>,
+) -> BTreeMap<String, String> {
+    let lookup = |name: &str| match name {
+        "vault.cluster" => Some("default".to_owned()),
+        "vault.namespace" => Some(block.namespace.clone()),
+        "vault.role" => Some(block.role.clone()),
+        "job.id" => alloc.job.as_deref().map(|job| implicit_acl::owner(job).to_owned()),
+        _ => value(name, alloc, task, node),
+    };
+    let own = [("vault_role", &block.role), ("vault_namespace", &block.namespace)];
+    let own = own.into_iter().filter(|(_, value)| !value.is_empty());
+    let configured = configured.iter().filter(|(name, _)| is_free(name));
+    configured
+        .map(|(name, text)| (name.clone(), interpolate(text, lookup)))
+        .chain(own.map(|(name, value)| (name.to_owned(), value.clone())))
         .collect()
 }
 

@@ -8,7 +8,9 @@ use stead_model::acl::rules::VariableCapability;
 use stead_model::acl::{Acl, Permission, WorkloadScope};
 use stead_model::jwt::{Algorithm, Claims, Token};
 use stead_model::task::WorkloadIdentity;
-use stead_model::{AllocId, Allocation, Index, NodeId, RootKeyState, Timestamp, VariableKey};
+use stead_model::{
+    AllocId, Allocation, Index, NodeId, RootKeyState, Timestamp, VariableKey, vault,
+};
 use stead_state::{RowTable, State, Table};
 
 use super::claims;
@@ -146,13 +148,23 @@ impl Server {
     ) -> Result<String, ServerError> {
         let missing =
             || ServerError::NotFound(format!("task `{}` has no identity `{name}`", workload.task));
-        let identity = workload.identity(name).ok_or_else(missing)?;
+        let task = workload.alloc.group().and_then(|group| group.task(&workload.task));
+        let block = task.and_then(vault::Block::of).filter(|_| name == vault::IDENTITY);
+        let settings = self.vault_settings();
+        let implicit = block.is_some().then(|| settings.default_identity.clone());
+        let implicit =
+            implicit.map(|configured| configured.unwrap_or_else(vault::implicit_identity));
+        let identity = workload.identity(name).or(implicit.as_ref()).ok_or_else(missing)?;
         let mut claims = workload.claims(identity, self.inner.config.issuer.clone(), now());
         let state = self.state();
+        let node = state.node(workload.node()).map(|node| &**node);
+        let Workload { alloc, task, .. } = workload;
         if let Some(namespace) = state.row(RowTable::Namespaces, workload.namespace()) {
-            let node = state.node(workload.node()).map(|node| &**node);
-            let Workload { alloc, task, .. } = workload;
             claims.extra = claims::extra_claims(&namespace.value, identity, alloc, task, node);
+        }
+        if let Some(block) = &block {
+            let configured = &settings.extra_claims;
+            claims.extra.extend(claims::vault_claims(configured, block, alloc, task, node));
         }
         let algorithm =
             if identity.audience == [API_AUDIENCE] { Algorithm::Ed25519 } else { Algorithm::Rsa };

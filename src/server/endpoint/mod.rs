@@ -22,6 +22,7 @@ mod root_keys;
 mod rsa_keys;
 mod services;
 pub(crate) mod variables;
+pub mod vault;
 mod volume_claims;
 
 use std::collections::BTreeMap;
