@@ -65,6 +65,10 @@ pub trait AgentInfoSource: Send + Sync {
     fn is_local_peer(&self, _peer: IpAddr) -> bool {
         false
     }
+    /// Returns the settings of fuzzy search.
+    fn search_limits(&self) -> crate::SearchLimits {
+        crate::SearchLimits::default()
+    }
     /// Returns the configured job limits.
     fn job_limits(&self) -> JobLimits {
         JobLimits::default()

@@ -15,10 +15,10 @@ use crate::middleware::permissions::Requirement::{
 use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, allocations, autopilot, client, client_fs,
     consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec,
-    host_volumes, images, job_actions, job_dispatch, job_health, job_scale, job_statuses,
-    job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes, not_applicable,
-    operator, raft, schedulers, search, services, snapshot, unimplemented, usage_history,
-    variables, vault, volume_claims,
+    fuzzy_search, host_volumes, images, job_actions, job_dispatch, job_health, job_scale,
+    job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes,
+    not_applicable, operator, raft, schedulers, search, services, snapshot, unimplemented,
+    usage_history, variables, vault, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -234,6 +234,7 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
 
     // Search and events.
     Put "search", Filtered, To::State => search::prefix(r.cx, r.query, r.body());
+    Put "search/fuzzy", Filtered, To::State => fuzzy_search::search(r.cx, r.query, r.body());
     Get "event/stream", Filtered, To::AnyServer => events::stream(r.cx, r.query);
 
     // Allocations, on their node.

@@ -18,6 +18,8 @@ pub(crate) mod deployments;
 pub(crate) mod evaluations;
 pub(crate) mod events;
 pub(crate) mod exec;
+mod fuzzy_matches;
+pub(crate) mod fuzzy_search;
 pub(crate) mod host_volumes;
 pub(crate) mod images;
 pub(crate) mod job_actions;

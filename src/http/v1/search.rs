@@ -52,36 +52,63 @@ const UUID_CONTEXTS: [&str; 4] = ["allocs", "nodes", "evals", "deployment"];
 pub(crate) fn prefix(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     let request: SearchRequest = body::decode(body)?;
     let prefix = request.prefix.as_str();
-    let contexts: Vec<&str> = match request.context.as_str() {
-        // As in Nomad, UUID contexts are skipped if the prefix is not hexadecimal.
-        "all" => {
-            let is_id = prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-            let found = CONTEXTS.into_iter().filter(|name| is_id || !UUID_CONTEXTS.contains(name));
-            found.filter(|name| authorize_context(query, name).is_ok()).collect()
-        }
-        name if CONTEXTS.contains(&name) => {
-            authorize_context(query, name)?;
-            vec![name]
-        }
-        other => {
-            let known = CONTEXTS.join(" ");
-            let text = format!(
-                "context must be one of [{known}] or 'all' for all contexts; got \"{other}\""
-            );
-            return Err(HttpError::nomad(ErrorKind::Internal, text));
-        }
-    };
+    let mut contexts = contexts(query, &request.context)?;
+    // As in Nomad, `all` skips the UUID contexts if the prefix is not hexadecimal.
+    let is_id = prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    contexts.retain(|name| request.context != "all" || is_id || !UUID_CONTEXTS.contains(name));
     let state = cx.state()?;
-    let (mut matches, mut truncations, mut index) = (Map::new(), Map::new(), 0);
-    for context in contexts {
-        let mut found = find(&state, query, context, prefix);
-        let is_truncated = found.len() > MAX_MATCHES;
-        found.truncate(MAX_MATCHES);
-        index = index.max(table(context).map_or(0, |table| state.table_index(table)));
+    let (mut matches, mut truncations) = (Map::new(), Map::new());
+    for &context in &contexts {
+        let (found, is_truncated) = by_prefix(&state, query, context, prefix);
         let list = if found.is_empty() { Value::Null } else { found.into() };
         matches.insert(context.to_owned(), list);
         truncations.insert(context.to_owned(), is_truncated.into());
     }
+    respond(query, index(&state, &contexts), &matches, &truncations)
+}
+
+/// Returns the context `name`, or for `all` every context that the caller may search.
+pub(super) fn contexts(query: &Query, name: &str) -> Result<Vec<&'static str>, HttpError> {
+    if name == "all" {
+        let allowed = CONTEXTS.into_iter().filter(|name| authorize_context(query, name).is_ok());
+        return Ok(allowed.collect());
+    }
+    let Some(context) = CONTEXTS.into_iter().find(|known| *known == name) else {
+        let known = CONTEXTS.join(" ");
+        let text =
+            format!("context must be one of [{known}] or 'all' for all contexts; got \"{name}\"");
+        return Err(HttpError::nomad(ErrorKind::Internal, text));
+    };
+    authorize_context(query, context)?;
+    Ok(vec![context])
+}
+
+/// Returns the first IDs that start with `prefix`, and whether there are more.
+pub(super) fn by_prefix(
+    state: &State,
+    query: &Query,
+    context: &str,
+    prefix: &str,
+) -> (Vec<String>, bool) {
+    let mut found = find(state, query, context, prefix);
+    let is_truncated = found.len() > MAX_MATCHES;
+    found.truncate(MAX_MATCHES);
+    (found, is_truncated)
+}
+
+/// Returns the index of the last change in any of the contexts.
+pub(super) fn index(state: &State, contexts: &[&str]) -> u64 {
+    let tables = contexts.iter().filter_map(|context| table(context));
+    tables.map(|table| state.table_index(table)).max().unwrap_or(0)
+}
+
+/// Builds the response of either kind of search.
+pub(super) fn respond(
+    query: &Query,
+    index: u64,
+    matches: &Map<String, Value>,
+    truncations: &Map<String, Value>,
+) -> HandlerResult {
     response::indexed(
         query,
         index,
@@ -120,6 +147,7 @@ fn table(context: &str) -> Option<Table> {
         "node_pools" => Table::NodePools,
         "nodes" => Table::Nodes,
         "jobs" => Table::Jobs,
+        "scaling_policy" => Table::ScalingPolicies,
         "vars" => Table::Variables,
         _ => return None,
     })
@@ -178,6 +206,15 @@ fn find(state: &State, query: &Query, context: &str, prefix: &str) -> Vec<String
             let ids = host_volumes::visible(state, query).map(|volume| volume.id);
             ids.filter(|id| id.starts_with(prefix)).take(MAX_MATCHES + 1).collect()
         }
+        "scaling_policy" => state
+            .rows(RowTable::ScalingPolicies)
+            .filter(|(id, row)| {
+                let namespace = row.value["Target"]["Namespace"].as_str().unwrap_or_default();
+                id.starts_with(prefix) && is_included(namespace)
+            })
+            .map(|(id, _)| id.to_string())
+            .take(MAX_MATCHES + 1)
+            .collect(),
         "namespaces" => rows(RowTable::Namespaces),
         "node_pools" => rows(RowTable::NodePools),
         _ => Vec::new(),
