@@ -276,6 +276,10 @@ impl AgentInfoSource for AgentInfo {
         super::local_peer::is_local(peer, network.map(|network| network.bridge.as_str()))
     }
 
+    fn search_limits(&self) -> stead_http::SearchLimits {
+        self.config.search
+    }
+
     fn job_limits(&self) -> JobLimits {
         self.config.server.as_ref().map(|role| role.job_limits).unwrap_or_default()
     }

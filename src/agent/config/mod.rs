@@ -21,7 +21,8 @@ mod ports;
 pub mod read;
 mod registries;
 mod schema;
-pub mod server;
+pub mod search;
+mod server;
 mod settings;
 mod syntax;
 mod ui;
@@ -111,6 +112,8 @@ pub struct Config {
     pub log_level: String,
     /// Whether logs are written as JSON.
     pub log_json: bool,
+    /// Settings of fuzzy search.
+    pub search: stead_http::SearchLimits,
     /// Server settings, if the agent runs a server.
     pub server: Option<ServerRole>,
     /// Client settings, if the agent runs a client.
@@ -261,6 +264,7 @@ impl ConfigResolver<'_> {
             join_token: o.join_token.clone(),
             ui: UiConfig::resolve(s, &mut warnings),
             consul: consul::resolve(s, &self.host_facts.environment, &mut warnings),
+            search: search::resolve(s, &mut warnings),
             server: None,
             client: None,
             safe_defaults: self.safe_defaults(&data_dir, &mut warnings),

@@ -106,11 +106,8 @@ const TABLE: &[(Kind, Support, &str)] = &[
     // A server retries until it has joined a cluster.
     (Any, Ignored, "server.server_join.retry_max server.server_join.retry_interval"),
     (Any, Ignored, "server.retry_max server.retry_interval"),
-    (
-        Any,
-        Unimplemented,
-        "server.search.** server.plan_rejection_tracker.** server.job_max_source_size",
-    ),
+    (Any, Unimplemented, "server.plan_rejection_tracker.** server.job_max_source_size"),
+    (Any, Supported, "server.search.**"),
     (Text, Supported, "server.oidc_issuer"),
     (Any, Unimplemented, "server.job_tracked_versions server.deploy_query_rate_limit"),
     (Any, Unimplemented, "server.enable_event_broker server.event_buffer_size"),
