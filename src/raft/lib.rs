@@ -26,7 +26,7 @@
 //! - `resize`: plans the change between one and three voters.
 //! - `recovery`: forced recovery after quorum loss. `fencing` stops a removed server that returns.
 //! - `handle`: open, propose, membership and shutdown. `disk_space` checks for free space.
-//! - `storage_check`: finds a damaged or lost database.
+//! - `storage_check`: finds a damaged or lost database. `inspect` reads both for debugging.
 //!
 //! The state's index counts commands, not log entries: an entry may carry many commands, and an
 //! election adds an entry with none. The index keeps increasing when a snapshot is restored into
@@ -40,6 +40,7 @@ mod error;
 mod fencing;
 mod format;
 mod handle;
+pub mod inspect;
 mod leadership;
 mod log;
 mod members;

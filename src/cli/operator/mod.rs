@@ -6,7 +6,9 @@ mod grow;
 mod join_token;
 mod keyring;
 mod metrics;
+mod offline;
 mod raft;
+mod redact;
 mod scheduler;
 mod snapshot;
 
@@ -19,6 +21,7 @@ pub(super) enum Command {
     /// Show server health and manage its thresholds
     #[command(subcommand)]
     Autopilot(autopilot::Command),
+    ClientState(offline::ClientStateArgs),
     Grow(grow::Grow),
     JoinToken(join_token::Args),
     Metrics(metrics::Args),
@@ -41,6 +44,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Api(args) => api::run(args, connection).await,
         Command::Autopilot(command) => autopilot::run(command, connection).await,
+        Command::ClientState(args) => offline::client_state(&args),
         Command::Grow(args) => grow::grow(args, connection).await,
         Command::Shrink(args) => grow::shrink(args, connection).await,
         Command::JoinToken(args) => join_token::run(args, connection).await,

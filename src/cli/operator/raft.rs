@@ -1,5 +1,5 @@
 //! The `operator raft` commands: `info`, `list-peers`, `recover`, `remove-peer` and
-//! `transfer-leadership`.
+//! `transfer-leadership`. `logs` and `state` are in `offline`.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use http::Method;
 use serde_json::Value;
 use stead_view::{AgentSelf, RaftConfiguration, RaftInfo};
 
+use super::offline;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, pairs, row, table};
@@ -22,6 +23,7 @@ pub(in crate::cli) enum Command {
         #[arg(long)]
         stale: bool,
     },
+    Logs(offline::LogsArgs),
     /// Recover from a permanent loss of quorum
     ///
     /// Use this only when a majority of the servers is lost for good. The local server becomes a
@@ -41,6 +43,7 @@ pub(in crate::cli) enum Command {
         #[arg(long, value_name = "ADDR", hide = true)]
         peer_address: Option<String>,
     },
+    State(offline::StateArgs),
     /// Transfer leadership to another voter
     TransferLeadership {
         /// ID of the new leader, as shown by list-peers
@@ -70,6 +73,8 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             Ok(0)
         }
         Command::ListPeers { stale } => list_peers(stale, connection).await,
+        Command::Logs(args) => offline::logs(&args),
+        Command::State(args) => offline::state(&args),
         Command::Recover { yes } => recover(yes, connection).await,
         Command::RemovePeer { peer_id, peer_address } => {
             if peer_address.is_some() {

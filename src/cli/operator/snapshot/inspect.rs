@@ -35,6 +35,7 @@ pub(in crate::cli) fn run(args: &Args) -> Outcome {
     }
     let keys = match &manifest.keyring.under_passphrase {
         Some(_) => "encrypted with the snapshot's passphrase",
+        None if super::redact::is_redacted(&manifest) => "removed; the snapshot cannot be restored",
         None => "encrypted with `key-encryption.key` of the server that saved the snapshot",
     };
     let stamp = manifest.created.0 / 1_000_000;

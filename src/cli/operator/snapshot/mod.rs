@@ -1,6 +1,7 @@
 //! The `operator snapshot` commands, and the passphrase handling that they share.
 
 mod inspect;
+mod redact;
 mod restore;
 mod save;
 mod state;
@@ -18,6 +19,7 @@ use crate::cli::exit::{Failure, Outcome};
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
     Inspect(inspect::Args),
+    Redact(redact::Args),
     Restore(restore::Args),
     Save(save::Args),
     State(state::Args),
@@ -26,6 +28,7 @@ pub(in crate::cli) enum Command {
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Inspect(args) => inspect::run(&args),
+        Command::Redact(args) => redact::run(&args),
         Command::Restore(args) => restore::run(args, connection).await,
         Command::Save(args) => save::run(args, connection).await,
         Command::State(args) => state::run(&args),

@@ -8,7 +8,7 @@ use tokio_util::io::ReaderStream;
 use super::{client, open, passphrase, read_failure};
 use crate::cli::client::streamed;
 use crate::cli::connection::Connection;
-use crate::cli::exit::Outcome;
+use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::request::failed;
 
@@ -37,7 +37,10 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     // Check the header locally before uploading.
-    drop(open(&args.file)?);
+    if super::redact::is_redacted(&open(&args.file)?.manifest) {
+        let text = format!("{} is redacted, so it has no keys or secrets", args.file.display());
+        return Err(Failure::new(text).hint("restore a snapshot that was saved without -redact"));
+    }
     let client = client(connection, passphrase(args.passphrase_file.as_ref())?);
     let file = tokio::fs::File::open(&args.file).await;
     let file = file.map_err(|error| read_failure(&args.file)(&error))?;

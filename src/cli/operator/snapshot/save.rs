@@ -8,7 +8,7 @@ use http::Method;
 use stead_model::Timestamp;
 use stead_sys::clock;
 
-use super::{client, open, passphrase, read_failure};
+use super::{client, open, passphrase, read_failure, redact};
 use crate::cli::client::{Client, buffered};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
@@ -32,19 +32,24 @@ pub(in crate::cli) struct Args {
     /// File containing the passphrase [default: the value of `STEAD_SNAPSHOT_PASSPHRASE`]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    /// Remove keys and secrets, as `snapshot redact` does; the snapshot cannot be restored
+    #[arg(long, conflicts_with = "passphrase_file")]
+    redact: bool,
     /// Allow a snapshot from a non-leader, such as when the cluster has no leader
     #[arg(long)]
     stale: bool,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let passphrase = passphrase(args.passphrase_file.as_ref())?;
+    let passphrase = passphrase(args.passphrase_file.as_ref())?.filter(|_| !args.redact);
     let has_passphrase = passphrase.is_some();
     let client = client(connection, passphrase);
-    let path = args.file.unwrap_or_else(default_file_name);
-    save(&client, &path, args.stale).await?;
+    let path = args.file.clone().unwrap_or_else(default_file_name);
+    save(&client, &path, &args).await?;
     output::line(format!("State file written to {}", path.display()));
-    if !has_passphrase {
+    if args.redact {
+        output::note(redact::NOTE);
+    } else if !has_passphrase {
         output::note(
             "note: without a passphrase, restoring this snapshot requires \
              `server/key-encryption.key` from the server's data directory\n\
@@ -62,7 +67,7 @@ fn default_file_name() -> PathBuf {
 }
 
 /// Downloads to a `.part` file, verifies it and renames it, so that `path` is never incomplete.
-async fn save(client: &Client, path: &Path, stale: bool) -> Result<(), Failure> {
+async fn save(client: &Client, path: &Path, args: &Args) -> Result<(), Failure> {
     let context = "Error saving snapshot";
     let write_failure = |error: std::io::Error| {
         Failure::with_context(&format!("{context} to {}", path.display()), &error)
@@ -70,7 +75,7 @@ async fn save(client: &Client, path: &Path, stale: bool) -> Result<(), Failure> 
     if path.exists() {
         return Err(Failure::new(format!("{context}: {} already exists", path.display())));
     }
-    let query: &[(&str, &str)] = if stale { &[("stale", "true")] } else { &[] };
+    let query: &[(&str, &str)] = if args.stale { &[("stale", "true")] } else { &[] };
     let sent =
         client.exchange(Method::GET, "/v1/operator/snapshot", query, buffered(Vec::new().into()));
     let mut chunks = sent.await.map_err(failed(context))?;
@@ -85,6 +90,9 @@ async fn save(client: &Client, path: &Path, stale: bool) -> Result<(), Failure> 
             file.write_all(&chunk).map_err(write_failure)?;
         }
         file.sync_all().map_err(write_failure)?;
+        if args.redact {
+            redact::rewrite(&part)?;
+        }
         // Verify that every row can be read back.
         for row in open(&part)? {
             row.map_err(|error| read_failure(&part)(&error))?;

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use heck::ToPascalCase as _;
 use serde_json::{Map, Value, json};
+use stead_api::filter::{FieldType, Filter};
 
 use super::{open, read_failure};
-use crate::cli::exit::Outcome;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::operator::offline::add_row;
 use crate::cli::{format, output};
 
 /// Print the contents of a snapshot file as JSON
@@ -16,6 +17,9 @@ use crate::cli::{format, output};
 pub(in crate::cli) struct Args {
     /// Snapshot file
     file: PathBuf,
+    /// Filter expression that each object must match; an object without a field does not match
+    #[arg(long)]
+    filter: Option<String>,
 }
 
 pub(in crate::cli) fn run(args: &Args) -> Outcome {
@@ -25,12 +29,17 @@ pub(in crate::cli) fn run(args: &Args) -> Outcome {
         let row = row.map_err(|error| read_failure(&args.file)(&error))?;
         let value: Value =
             serde_json::from_str(row.2.get()).map_err(|error| read_failure(&args.file)(&error))?;
-        let table = state.entry(row.0.to_pascal_case()).or_insert_with(|| json!([]));
-        if let Value::Array(rows) = table {
-            rows.push(value);
-        }
+        let is_match = args.filter.as_deref().map_or(Ok(true), |filter| matches(filter, &value))?;
+        add_row(&mut state, &row.0, is_match.then_some(value));
     }
     state.insert("SnapshotMeta".to_owned(), json!(snapshot.manifest));
     output::line(format::json(&Value::Object(state)));
     Ok(0)
+}
+
+/// Parses the filter for each row, because its evaluation budget is meant for one page of a list.
+fn matches(filter: &str, row: &Value) -> Result<bool, Failure> {
+    let filter = Filter::parse(filter)
+        .map_err(|error| Failure::new(format!("invalid filter expression: {error}")))?;
+    Ok(filter.matches(row, &FieldType::Noun).unwrap_or(false))
 }
