@@ -208,7 +208,7 @@ mod tests {
         let config = resolved(text).unwrap();
         assert!(!config.warnings.concat().contains("consul"), "{:?}", config.warnings);
         assert!(!format!("{config:?}").contains("s3cret"));
-        let consul = config.client.unwrap().config.consul;
+        let consul = config.client.unwrap().node.consul;
         assert_eq!(consul, config.consul);
         let connection = consul.connection.unwrap();
         assert!(connection.ssl && connection.tls.skips_verify);

@@ -10,8 +10,12 @@ use serde_json::{Value, json};
 use stead_model::consul::{AgentService, HealthCheck, HealthStatus, ServiceAddress};
 use stead_model::service::Weights;
 
+pub use super::sync::AgentState;
 use super::{Client, Error, Reply, send};
 use crate::config::Secret;
+
+/// Start of the ID of every check that Nomad registers.
+pub const CHECK_PREFIX: &str = "_nomad-check-";
 
 /// The response of `agent/self`, whose fields vary with Consul's version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

@@ -2,6 +2,7 @@
 
 pub mod agent;
 mod read;
+mod sync;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,12 +52,29 @@ pub enum Error {
 }
 
 impl Error {
+    fn says(&self, text: &str) -> bool {
+        matches!(self, Self::Status { message, .. } if message.contains(text))
+    }
+
+    /// Returns whether the token has expired or was deleted.
+    pub fn is_unknown_token(&self) -> bool {
+        self.says("ACL not found")
+    }
+
+    /// Returns whether a login failed because Consul has no ACLs.
+    pub fn is_acl_disabled(&self) -> bool {
+        self.says("ACL support disabled")
+    }
+
     /// Returns the class of the error.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Input(_) | Self::Status { status: 400, .. } => ErrorKind::Invalid,
             Self::Status { status: 401 | 403, .. } => ErrorKind::Denied,
             Self::Status { status: 404, .. } => ErrorKind::NotFound,
+            Self::Status { .. } if self.says("No path to datacenter") => ErrorKind::NotFound,
+            // Older versions report a denied write as an internal error.
+            Self::Status { .. } if self.says("Permission denied") => ErrorKind::Denied,
             Self::Status { status: 429, .. } => ErrorKind::Busy,
             Self::Address
             | Self::Tls(_)
@@ -143,6 +161,23 @@ impl Client {
     /// Returns the token that this client authenticates with.
     pub fn token(&self) -> &Secret {
         &self.token
+    }
+
+    /// Describes why the agent's own request failed with `error`, and the fix.
+    pub fn explain(&self, error: &Error) -> (String, &'static str) {
+        let hint = match error {
+            _ if error.kind() == ErrorKind::Denied => {
+                "set `consul.token` to a token with the rules `agent:read`, `node:read` and \
+                 `service:write`"
+            }
+            Error::Tls(_) => "check `ca_file`, `cert_file` and `key_file` in the `consul` block",
+            Error::Status { status: 500.., .. } => "check Consul's servers",
+            _ => {
+                "start Consul, or remove `address` from the agent's `consul` block to use the \
+                 built-in catalog and keys"
+            }
+        };
+        (format!("Consul at {} is unavailable: {}", self.address(), error::chain(error)), hint)
     }
 
     async fn build(&self, url: &Url, socket: Option<PathBuf>) -> Result<reqwest::Client, Error> {
