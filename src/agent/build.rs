@@ -524,6 +524,8 @@ fn server_config(
         scheduler: role.scheduler.clone(),
         tracked_versions: defaults.tracked_versions,
         directory,
+        consul_task_identity: config.consul.task_login.identity.clone(),
+        consul_service_identity: config.consul.service_login.identity.clone(),
         issuer: role.oidc_issuer.clone(),
         has_acl: config.acl.is_some() || cluster.is_some_and(Cluster::servers_have_acl),
         safe_defaults: config.safe_defaults,

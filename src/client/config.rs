@@ -99,6 +99,8 @@ pub struct ClientConfig {
     pub dns: Option<DnsConfig>,
     /// The agent's `consul` block.
     pub consul: stead_consul::ConsulConfig,
+    /// Whether the agent also runs a server.
+    pub has_local_server: bool,
     /// Environment of the agent process.
     pub host_env: BTreeMap<String, String>,
     /// Nomad version that the node reports.
@@ -260,6 +262,7 @@ impl ClientConfig {
             cni: stead_network::cni::Settings::default(),
             devices: crate::device::DeviceSettings::default(),
             dns: None,
+            has_local_server: false,
             consul: stead_consul::ConsulConfig::default(),
             host_env: BTreeMap::new(),
             version: stead_model::NOMAD_VERSION.to_owned(),

@@ -75,6 +75,8 @@ pub struct ClientContext {
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
+    /// Consul's catalog and keys, built-in or real.
+    pub(crate) consul: crate::consul::Consul,
     /// CA certificates for health checks.
     pub trust: RootStore,
     /// Allocations referenced by the rendered templates on this node.

@@ -33,6 +33,7 @@ pub mod bridge_subnet;
 pub mod checks;
 mod cni;
 pub mod config;
+pub mod consul;
 pub mod context;
 mod cores;
 mod crash;
@@ -262,6 +263,7 @@ impl ClientEndpoint {
     ) -> Result<(Self, ClientHandle), StartError> {
         let InitializedClient { config, deps, identity, meta, journal, node } = prepared;
         let (journal, writer, recovered) = journal;
+        let consul = consul::Consul::new(&config, &upstream, &identity.id);
         let resolver = Resolver::start(config.dns.as_ref(), &upstream, &identity.id).await;
         let (networks, plans) =
             networks(&config, &identity, &node, &recovered, resolver.as_ref(), stop);
@@ -280,6 +282,7 @@ impl ClientEndpoint {
             devices: device::Devices::new(config.devices.clone()),
             host_volumes: volume::host::HostVolumes::new(&config),
             resolver: resolver.clone(),
+            consul,
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
             has_neighbours: AtomicBool::new(false),
@@ -396,6 +399,7 @@ fn spawn_maintenance(
     tasks: &TaskSet,
 ) {
     let stop = || tasks.stop_token();
+    consul::spawn(client, tasks);
     exposure::spawn(client, allocs.clone(), tasks);
     cni::spawn(client, allocs.clone(), tasks);
     tasks.spawn("devices", device::run(Arc::clone(client), allocs.clone(), stop()));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use stead_model::Nanos;
+use stead_model::task::WorkloadIdentity;
 use stead_scheduler::Config as SchedulerConfig;
 
 use super::leader::gc::Thresholds;
@@ -35,6 +36,10 @@ pub struct ServerConfig {
     pub tracked_versions: usize,
     /// Directory for temporary files.
     pub directory: PathBuf,
+    /// Identity for Consul of the tasks that define none.
+    pub consul_task_identity: Option<WorkloadIdentity>,
+    /// Identity for Consul of the services that define none.
+    pub consul_service_identity: Option<WorkloadIdentity>,
     /// Issuer URL of workload identity tokens.
     pub issuer: Option<String>,
     /// Whether ACLs are enabled. Without them a job's templates may read every variable, as its
@@ -61,6 +66,8 @@ impl Default for ServerConfig {
             scheduler: None,
             tracked_versions: stead_state::version_limit::VersionLimit::DEFAULT,
             directory: std::env::temp_dir(),
+            consul_task_identity: None,
+            consul_service_identity: None,
             issuer: None,
             has_acl: true,
             acl_reset_file: None,

@@ -360,6 +360,7 @@ impl ConfigResolver<'_> {
             host_env: self.host_facts.environment.clone(),
             safe_defaults: config.safe_defaults,
             consul: config.consul.clone(),
+            has_local_server: self.roles().0,
             network: self.host_facts.is_root.then(network),
             dynamic_volumes: HostVolumeSettings::in_dir(&config.data_dir),
             ..ClientConfig::new(

@@ -67,6 +67,7 @@ pub(super) async fn deregister(
     client: Arc<ClientContext>,
     alloc: Arc<Allocation>,
 ) -> Completion {
+    client.consul.services_synced().await;
     if let Some(updates) = updates {
         // After a timeout, the deregistration is still sent once a server is reachable.
         drop(tokio::time::timeout(DEREGISTER_TIMEOUT, updates.delivered()).await);

@@ -139,7 +139,7 @@ impl Services {
         errors
     }
 
-    fn resolved(&self) -> &[ResolvedService] {
+    pub(super) fn resolved(&self) -> &[ResolvedService] {
         self.resolved.as_deref().unwrap_or_default()
     }
 

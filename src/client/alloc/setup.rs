@@ -201,6 +201,7 @@ pub(super) async fn tear_down(
     row: AllocRow,
     dir: AllocDir,
 ) -> Vec<String> {
+    Box::pin(client.consul.log_out(&row.alloc)).await;
     Box::pin(volume::csi::release(&client, &row.alloc.id)).await;
     let unshared = volume::propagation::release(&client, &row.alloc.id).await;
     let network = async {

@@ -144,7 +144,7 @@ fn built_in_attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
     // Bridge networking is built in. This is the oldest plugin version that satisfies Nomad's
     // implied constraint.
     let plugin = || "1.0.0".to_owned();
-    vec![
+    let mut attributes = vec![
         ("nomad.version", config.version.clone()),
         ("nomad.revision", env!("CARGO_PKG_VERSION").to_owned()),
         ("nomad.advertise.address", config.http_addr.clone()),
@@ -160,10 +160,9 @@ fn built_in_attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
         ("plugins.cni.version.loopback", plugin()),
         ("plugins.cni.version.portmap", plugin()),
         ("plugins.secrets.nomad.version", plugin()),
-        // Services with the Consul provider, which is the default, use the built-in catalog. This
-        // is the oldest version that satisfies their implied constraint.
-        ("consul.version", "1.8.0".to_owned()),
-    ]
+    ];
+    attributes.extend(crate::consul::attributes::built_in(config));
+    attributes
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! restarts, so a restarted or recovered task keeps its tokens until they are due for renewal.
 //! Secret values are read at every task start.
 
+mod consul;
 pub mod identity;
 pub(crate) mod runner;
 pub mod secret;

@@ -91,6 +91,15 @@ impl CredentialsHandle {
             let variable = self.variable(task_ref.task, &secret, &notify).await?;
             credentials.secrets.extend(secret::values(&secret, variable.items));
         }
+        let (consul, by) = (&self.client.consul, self.task_identity());
+        let token = super::consul::token(consul, task_ref.group, task_ref.task, &by, &notify);
+        if let Some(token) = Box::pin(token).await {
+            let uid = self.uid(task_ref.task);
+            let mode = if uid.is_some() { 0o600 } else { 0o644 };
+            self.write(super::consul::FILE, &token, FilePermissions { mode, uid, gid: None })?;
+            let variables = super::consul::VARIABLES.map(|name| (name.to_owned(), token.clone()));
+            credentials.tokens.extend(variables);
+        }
         let sandbox = Arc::new(TaskSandbox {
             given: credentials,
             ..TaskSandbox::clone(&self.shared.borrow())

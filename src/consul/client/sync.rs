@@ -37,7 +37,8 @@ impl AgentState {
     /// Whether `check` is known to pass, but Consul has not run it yet. Consul delays the first run
     /// by up to an interval, during which a deployment would stop the previous instance.
     fn lags_behind(&self, check: &CheckDefinition) -> bool {
-        let is_unrun = |it: &HealthCheck| it.status == HealthStatus::Critical && it.output.is_empty();
+        let is_unrun =
+            |it: &HealthCheck| it.status == HealthStatus::Critical && it.output.is_empty();
         check.fields.get("Status").is_some_and(|status| *status == "passing")
             && !check.fields.contains_key("TTL")
             && self.checks.get(&check.id).is_some_and(is_unrun)
@@ -68,7 +69,10 @@ fn is_same(wanted: &ServiceDefinition, found: &AgentService) -> bool {
 impl Client {
     /// Returns the agent's services and checks.
     pub async fn agent_state(&self) -> Result<AgentState, Error> {
-        Ok(AgentState { services: self.agent_services().await?, checks: self.agent_checks().await? })
+        Ok(AgentState {
+            services: self.agent_services().await?,
+            checks: self.agent_checks().await?,
+        })
     }
 
     /// Registers `service` unless `state` shows that the agent has it. Checks that others added to
@@ -128,7 +132,8 @@ mod tests {
         let mut state = AgentState::default();
         state.services.insert("s".to_owned(), serde_json::from_value(found).unwrap());
         for (id, status, output) in checks {
-            let check = json!({ "CheckID": id, "ServiceID": "s", "Status": status, "Output": output });
+            let check =
+                json!({ "CheckID": id, "ServiceID": "s", "Status": status, "Output": output });
             state.checks.insert((*id).to_owned(), serde_json::from_value(check).unwrap());
         }
         state.is_current(&serde_json::from_value(wanted).unwrap())

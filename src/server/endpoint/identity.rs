@@ -13,8 +13,8 @@ use stead_model::{
 };
 use stead_state::{RowTable, State, Table};
 
-use super::claims;
 use super::rsa_keys::{lacks_rsa_key, stored_rsa_key};
+use super::{claims, consul_identity};
 use crate::secrets::{Keyring, KeyringError, implicit_acl};
 use crate::{Server, ServerError, now};
 
@@ -154,7 +154,11 @@ impl Server {
         let implicit = block.is_some().then(|| settings.default_identity.clone());
         let implicit =
             implicit.map(|configured| configured.unwrap_or_else(vault::implicit_identity));
-        let identity = workload.identity(name).or(implicit.as_ref()).ok_or_else(missing)?;
+        let group = workload.alloc.group();
+        let for_consul = group
+            .and_then(|it| consul_identity::find(&self.inner.config, it, &workload.task, name));
+        let implicit = implicit.as_ref().or(for_consul.as_ref());
+        let identity = workload.identity(name).or(implicit).ok_or_else(missing)?;
         let mut claims = workload.claims(identity, self.inner.config.issuer.clone(), now());
         let state = self.state();
         let node = state.node(workload.node()).map(|node| &**node);
@@ -165,6 +169,9 @@ impl Server {
         if let Some(block) = &block {
             let configured = &settings.extra_claims;
             claims.extra.extend(claims::vault_claims(configured, block, alloc, task, node));
+        }
+        if for_consul.is_some() {
+            consul_identity::identify_service(&mut claims, name);
         }
         let algorithm =
             if identity.audience == [API_AUDIENCE] { Algorithm::Ed25519 } else { Algorithm::Rsa };

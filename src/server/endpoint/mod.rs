@@ -6,6 +6,7 @@ pub(crate) mod allocs;
 mod auth_methods;
 mod claims;
 mod config;
+mod consul_identity;
 pub(crate) mod csi;
 pub(crate) mod deployments;
 pub(crate) mod dispatch;

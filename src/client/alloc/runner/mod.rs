@@ -4,6 +4,7 @@
 //! A terminal status is reported only after the shared resources are released, so that the next
 //! allocation finds the ports and addresses free.
 
+mod consul;
 mod deadlines;
 mod handover;
 mod report;
@@ -92,6 +93,7 @@ pub(crate) async fn run(config: AllocRunnerConfig, tasks: &TaskSet) -> AllocHand
     let is_journaled = config.tasks.is_some();
     let mut runner = Runner::new(config, tasks).await;
     runner.begin(is_journaled);
+    runner.publish_to_consul();
     let handle = AllocHandle {
         commands,
         snapshot: runner.out.subscribe(),

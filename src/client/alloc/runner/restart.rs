@@ -28,6 +28,7 @@ impl Runner {
             (Arc::clone(&self.row.alloc), !self.row.services.is_empty());
         self.background.push(Box::pin(async move {
             if has_services_left {
+                client.consul.services_synced().await;
                 deregister_some(&updates).await;
             } else {
                 deregister(Some(updates), client, alloc).await;
