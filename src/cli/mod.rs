@@ -11,6 +11,7 @@ mod agent_info;
 mod agent_monitor;
 mod alloc;
 mod alloc_failures;
+mod check;
 pub mod client;
 mod compat;
 mod completion;
@@ -39,6 +40,7 @@ mod node;
 mod operator;
 mod output;
 mod output_format;
+mod paging;
 mod plugin;
 mod port_access;
 #[cfg(test)]
@@ -93,6 +95,7 @@ enum Command {
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
+    Check(check::Args),
     Completion(completion::Args),
     /// Validate agent configuration
     #[command(subcommand)]
@@ -157,6 +160,9 @@ enum Command {
     /// Alias of `job run`
     #[command(hide = true)]
     Run(job::run::Args),
+    /// Alias of `job action`
+    #[command(hide = true)]
+    Action(alloc::action::Args),
     /// Alias of `job plan`
     #[command(hide = true)]
     Plan(job::plan::Args),
@@ -325,6 +331,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Acl(command) => acl::run(command, connection).await,
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
+        Command::Check(args) => check::run(args, connection).await,
         Command::Deployment(command) => deployment::run(command, connection).await,
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,
@@ -346,6 +353,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Var(command) => var::run(command, connection).await,
         Command::Volume(command) => volume::run(command, connection).await,
         Command::Run(args) => job::run::run(args, connection).await,
+        Command::Action(args) => alloc::action::run(args, connection).await,
         Command::Plan(args) => job::plan::run(args, connection).await,
         Command::Stop(args) => job::stop::run(args, connection).await,
         Command::Validate(args) => job::validate::run(args, connection).await,

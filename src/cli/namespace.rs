@@ -24,7 +24,7 @@ pub(super) enum Command {
     Inspect(InspectArgs),
     List(ListArgs),
     /// Show the details of a namespace
-    Status(NameArgs),
+    Status(InspectArgs),
 }
 
 /// Create or update a namespace
@@ -86,8 +86,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
             args.format.print(namespaces, descriptions_table)
         }
         Command::Status(args) => {
-            output::line(detail(&decode(fetch(&client, &args.name).await?)?));
-            Ok(0)
+            args.format.print(fetch(&client, &args.name).await?, |found: Namespace| detail(&found))
         }
     }
 }

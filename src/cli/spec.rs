@@ -1,5 +1,8 @@
 //! Reads specification files for namespaces, node pools and variables, in HCL or API JSON.
 
+use std::io::Write as _;
+use std::path::Path;
+
 use serde_json::{Map, Value, json};
 use stead_jobspec::{LocalHost, Source};
 
@@ -27,6 +30,19 @@ pub(super) fn read(
         Failure::new(format!("{context}:\n{}", stead_jobspec::format_error(&error)))
     })?;
     convert(&document).map_err(|text| Failure::new(format!("{context}: {text}")))
+}
+
+/// Writes an example specification to a file that must not exist.
+pub(super) fn write_example(file: &Path, text: &str) -> Result<(), Failure> {
+    let name = file.display();
+    let created = std::fs::OpenOptions::new().write(true).create_new(true).open(file);
+    let written = created.and_then(|mut created| created.write_all(text.as_bytes()));
+    written.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => {
+            Failure::new(format!("File \"{name}\" already exists"))
+        }
+        _ => Failure::with_context(&format!("Failed to write \"{name}\""), &error),
+    })
 }
 
 /// Converts a namespace specification, whose attributes are at the top level.
@@ -59,7 +75,12 @@ pub(super) fn node_pool(document: &Value) -> Result<Value, String> {
     let Some((name, body)) = block else {
         return Err("missing `node_pool \"name\"` block".to_owned());
     };
-    let mut pool = renamed(&body[0], &[("description", "Description"), ("meta", "Meta")])?;
+    let names = [
+        ("description", "Description"),
+        ("meta", "Meta"),
+        ("node_identity_ttl", "NodeIdentityTTL"),
+    ];
+    let mut pool = renamed(&body[0], &names)?;
     pool["Name"] = json!(name);
     Ok(pool)
 }

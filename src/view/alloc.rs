@@ -73,6 +73,14 @@ impl Allocation {
     pub fn is_running(&self) -> bool {
         self.client_status == "running"
     }
+
+    /// Whether the allocation belongs to `group`, and its task `task` is running.
+    pub fn runs(&self, group: &str, task: &str) -> bool {
+        let is_up = self.task_states.get(task).is_some_and(|task| task.state == "running");
+        is_up
+            && self.task_group == group
+            && matches!(self.client_status.as_str(), "pending" | "running")
+    }
 }
 
 /// An allocation's status within its deployment.

@@ -66,6 +66,27 @@ pub struct Task {
     pub driver: String,
     pub config: Value,
     pub resources: stead_model::resources::Resources,
+    pub actions: Vec<TaskAction>,
+}
+
+/// An `action` block of a task.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TaskAction {
+    pub name: String,
+    pub command: String,
+    pub args: Vec<String>,
+}
+
+impl Job {
+    /// Returns each action with its group and task, in the order of the job file.
+    pub fn actions(&self) -> impl Iterator<Item = (&TaskGroup, &Task, &TaskAction)> {
+        let tasks = self
+            .task_groups
+            .iter()
+            .flat_map(|group| group.tasks.iter().map(move |task| (group, task)));
+        tasks.flat_map(|(group, task)| task.actions.iter().map(move |action| (group, task, action)))
+    }
 }
 
 /// A job in a list.

@@ -108,6 +108,7 @@ mod tests {
         check::<Job>();
         check::<TaskGroup>();
         check::<Task>();
+        check::<TaskAction>();
         check::<JobStub>();
         check::<JobReport>();
         check::<Suspect>();

@@ -65,6 +65,9 @@ pub(in crate::cli) struct CreateArgs {
     /// UUID to use as the accessor ID [default: a random ID]
     #[arg(long, value_name = "ID")]
     accessor: Option<String>,
+    /// File with a UUID to use as the secret ID, or `-` for stdin [default: a random ID]
+    #[arg(value_name = "path", requires = "accessor")]
+    secret_file: Option<String>,
 }
 
 /// Update an ACL token
@@ -126,8 +129,16 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let format = apply(args.fields, &mut token);
             token["ExpirationTTL"] = args.ttl.unwrap_or_default().into();
             token["AccessorID"] = args.accessor.unwrap_or_default().into();
-            let created =
-                put(&client, "/v1/acl/token", &[], &token, "Error creating token").await?;
+            let mut target = "/v1/acl/token".to_owned();
+            if let Some(file) = &args.secret_file {
+                token["SecretID"] = crate::cli::input::text(file)?.trim().into();
+                target = path(token["AccessorID"].as_str().unwrap_or_default());
+                if try_get::<Value>(&client, &target, &[]).await.is_some() {
+                    let text = "Error creating token: a token with that accessor ID already exists";
+                    return Err(Failure::new(text));
+                }
+            }
+            let created = put(&client, &target, &[], &token, "Error creating token").await?;
             warn_about_missing_policies(&client, &created).await?;
             format.print(created, detail)
         }

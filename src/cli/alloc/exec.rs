@@ -1,7 +1,7 @@
 //! The `alloc exec` command.
 
 use super::{select_alloc, select_task, session};
-use crate::cli::client::escape;
+use crate::cli::client::{Client, Query, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::request::failed;
@@ -23,41 +23,53 @@ pub(in crate::cli) struct Args {
     /// With -job, task group to select the allocation from
     #[arg(long)]
     group: Option<String>,
+    #[command(flatten)]
+    session: SessionArgs,
+    /// Command to run, and its arguments
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    command: Vec<String>,
+}
+
+/// Flags of a session in a task
+#[derive(Debug, clap::Args)]
+pub(super) struct SessionArgs {
     /// Forward stdin to the command [default: true]
     #[arg(short, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     interactive: Option<bool>,
     /// Allocate a pseudo-terminal [default: true if stdin and stdout are terminals]
     #[arg(short, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     tty: Option<bool>,
-    /// Escape character for terminal sessions; an empty string disables escapes
+    /// Escape character for terminal sessions; `none` or an empty string disables escapes
     #[arg(short = 'e', default_value = "~")]
     escape: String,
-    /// Command to run, and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
+}
+
+impl SessionArgs {
+    /// Opens the WebSocket at `path`, and returns the exit code of its command.
+    pub(super) async fn run(&self, client: &Client, path: &str, query: &Query<'_>) -> Outcome {
+        use std::io::IsTerminal as _;
+        let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let interactive = self.interactive.unwrap_or(true);
+        let tty = self.tty.unwrap_or(terminal && interactive);
+        if tty && !interactive {
+            return Err(Failure::new("-i must be enabled if running with tty"));
+        }
+        let query = [query, &[("tty", if tty { "true" } else { "false" })]].concat();
+        let socket =
+            client.websocket(path, &query).await.map_err(failed("failed to exec into task"))?;
+        let escape = self.escape.bytes().next().filter(|_| self.escape != "none");
+        session::run(socket, session::Options { stdin: interactive, tty, escape }).await
+    }
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    use std::io::IsTerminal as _;
     let client = connection.client();
     let alloc = select_alloc(&client, &args.alloc, args.job, args.group.as_deref()).await?;
     let task = select_task(&alloc, args.task.as_deref())?;
-    let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let interactive = args.interactive.unwrap_or(true);
-    let tty = args.tty.unwrap_or(terminal && interactive);
-    if tty && !interactive {
-        return Err(Failure::new("-i must be enabled if running with tty"));
-    }
     let command = serde_json::to_string(&args.command)
         .map_err(|error| Failure::with_context("failed to exec into task", &error))?;
     let path = format!("/v1/client/allocation/{}/exec", escape(&alloc.id));
-    let query = [
-        ("task", task.as_str()),
-        ("tty", if tty { "true" } else { "false" }),
-        ("command", command.as_str()),
-    ];
-    let socket =
-        client.websocket(&path, &query).await.map_err(failed("failed to exec into task"))?;
-    let escape = args.escape.bytes().next();
-    session::run(socket, session::Options { stdin: interactive, tty, escape }).await
+    args.session
+        .run(&client, &path, &[("task", task.as_str()), ("command", command.as_str())])
+        .await
 }

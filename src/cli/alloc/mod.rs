@@ -1,5 +1,6 @@
 //! The `alloc` commands, and the allocation and task selection that they share.
 
+pub(super) mod action;
 pub(super) mod checks;
 mod control;
 pub(super) mod exec;

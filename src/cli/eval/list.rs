@@ -61,16 +61,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     output::line(eval_table(&evals, args.verbose));
     if !response.next_token.is_empty() {
-        let quoted = |word: String| {
-            let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_=./:".contains(c));
-            if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) }
-        };
-        let command_line: Vec<String> = std::env::args().map(quoted).collect();
-        output::line(format!(
-            "\nResults have been paginated. To get the next page run:\n\n{} -page-token {}",
-            command_line.join(" "),
-            response.next_token
-        ));
+        output::line(crate::cli::paging::next_page(&response.next_token));
     }
     Ok(0)
 }

@@ -46,6 +46,7 @@ pub(super) enum Command {
     /// Control periodic jobs
     #[command(subcommand)]
     Periodic(periodic::Command),
+    Action(super::alloc::action::Args),
     Allocs(allocs::Args),
     Deployments(deployments::Args),
     Promote(promote::Args),
@@ -71,6 +72,7 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Tag(command) => versions::tag(command, connection).await,
         Command::Dispatch(args) => dispatch::run(args, connection).await,
         Command::Periodic(command) => periodic::run(command, connection).await,
+        Command::Action(args) => super::alloc::action::run(args, connection).await,
         Command::Allocs(args) => allocs::run(args, connection).await,
         Command::Deployments(args) => deployments::run(args, connection).await,
         Command::Promote(args) => promote::run(args, connection).await,

@@ -14,7 +14,7 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{decode, put};
-use crate::cli::{alloc_failures, format, monitor};
+use crate::cli::{alloc_failures, format, monitor, output_format};
 
 /// Preview the changes that submitting a job would make
 ///
@@ -33,6 +33,9 @@ pub(in crate::cli) struct Args {
     /// Print the plan as JSON
     #[arg(long)]
     json_output: bool,
+    /// Format the plan with a Go template, such as '{{.JobModifyIndex}}'
+    #[arg(short, value_name = "template", conflicts_with = "json_output")]
+    t: Option<String>,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
@@ -50,6 +53,10 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
     let plan: JobPlan = decode(json.clone())?;
     // A diff that cannot be decoded is omitted, because the agent may run a different version.
     let diff: JobDiff = serde_json::from_value(plan.diff.clone()).unwrap_or_default();
+    if args.t.is_some() {
+        output::line(output_format::render_template(args.t.as_deref(), &json)?);
+        return Ok(exit_code(&plan));
+    }
     if args.json_output {
         output::line(format::json(&json));
         return Ok(exit_code(&plan));

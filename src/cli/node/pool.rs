@@ -1,4 +1,6 @@
-//! The `node pool` commands: `apply`, `delete`, `info`, `jobs`, `list` and `nodes`.
+//! The `node pool` commands: `apply`, `delete`, `info`, `init`, `jobs`, `list` and `nodes`.
+
+use std::path::PathBuf;
 
 use http::Method;
 use stead_api::duration;
@@ -10,7 +12,8 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, or_none};
 use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode, failed, get, put};
+use crate::cli::paging::PagedList;
+use crate::cli::request::{decode, failed, put};
 use crate::cli::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
@@ -18,13 +21,11 @@ pub(in crate::cli) enum Command {
     Apply(ApplyArgs),
     /// Delete a node pool
     Delete(NameArgs),
-    /// Show the details of a node pool
-    Info(NameArgs),
-    /// List the jobs in a node pool
-    Jobs(NameArgs),
+    Info(InfoArgs),
+    Init(InitArgs),
+    Jobs(JobsArgs),
     List(ListArgs),
-    /// List the nodes in a node pool
-    Nodes(NameArgs),
+    Nodes(NodesArgs),
 }
 
 /// Create or update a node pool
@@ -46,11 +47,54 @@ pub(in crate::cli) struct NameArgs {
     name: String,
 }
 
+/// Show the details of a node pool
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct InfoArgs {
+    #[command(flatten)]
+    pool: NameArgs,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+/// Write an example node pool specification
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct InitArgs {
+    /// File to create [default: pool.nomad.hcl or pool.nomad.json]
+    file: Option<PathBuf>,
+    /// Format of the specification
+    #[arg(long, value_parser = ["hcl", "json"], default_value = "hcl")]
+    out: String,
+    /// Do not print the success message
+    #[arg(long)]
+    quiet: bool,
+}
+
+/// List the jobs in a node pool
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct JobsArgs {
+    #[command(flatten)]
+    pool: NameArgs,
+    #[command(flatten)]
+    list: PagedList,
+}
+
 /// List node pools
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
-    format: OutputFormat,
+    list: PagedList,
+}
+
+/// List the nodes in a node pool
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct NodesArgs {
+    #[command(flatten)]
+    pool: NameArgs,
+    #[command(flatten)]
+    list: PagedList,
+    /// Show full IDs
+    #[arg(long)]
+    verbose: bool,
 }
 
 pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -67,41 +111,67 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             deleted.map_err(failed("Error deleting node pool"))?;
             format!("Successfully deleted node pool \"{}\"!", args.name)
         }
-        Command::Info(args) => {
-            let found = client.get_json(&path(&args.name), &[]).await;
+        Command::Info(InfoArgs { pool, format }) => {
+            let found = client.get_json(&path(&pool.name), &[]).await;
             let json = found.map_err(|error| match error.kind() {
                 stead_sys::error::ErrorKind::NotFound => Failure::new(format!(
                     "Error retrieving node pool: No node pool with prefix \"{}\" found",
-                    args.name
+                    pool.name
                 )),
                 _ => failed("Error retrieving node pool")(error),
             })?;
-            detail(decode(json)?)
+            return format.print(json, detail);
         }
-        Command::Jobs(args) => {
-            let path = format!("{}/jobs", path(&args.name));
-            let jobs: Vec<JobStub> = get(&client, &path, &[], "Error querying jobs").await?;
-            if jobs.is_empty() { "No jobs".to_owned() } else { job::status::list_table(&jobs) }
+        Command::Init(args) => return init(args),
+        Command::Jobs(JobsArgs { pool, list }) => {
+            let path = format!("{}/jobs", path(&pool.name));
+            let describe = |jobs: Vec<JobStub>| {
+                if jobs.is_empty() { "No jobs".to_owned() } else { job::status::list_table(&jobs) }
+            };
+            return list.print(&client, &path, "Error querying jobs", describe).await;
         }
-        Command::List(args) => {
-            let pools = get(&client, "/v1/node/pools", &[], "Error querying node pools").await?;
-            return args.format.print(pools, namespace::descriptions_table);
+        Command::List(ListArgs { list }) => {
+            let describe = |pools: Vec<Described>| {
+                if pools.is_empty() {
+                    "No node pools".to_owned()
+                } else {
+                    namespace::descriptions_table(pools)
+                }
+            };
+            return list
+                .print(&client, "/v1/node/pools", "Error querying node pools", describe)
+                .await;
         }
-        Command::Nodes(args) => {
-            let path = format!("{}/nodes", path(&args.name));
-            let nodes: Vec<NodeStub> = get(&client, &path, &[], "Error querying nodes").await?;
-            if nodes.is_empty() { "No nodes".to_owned() } else { nodes_table(&nodes) }
+        Command::Nodes(NodesArgs { pool, list, verbose }) => {
+            let path = format!("{}/nodes", path(&pool.name));
+            let describe = |nodes: Vec<NodeStub>| {
+                if nodes.is_empty() { "No nodes".to_owned() } else { nodes_table(&nodes, verbose) }
+            };
+            return list.print(&client, &path, "Error querying nodes", describe).await;
         }
     };
     output::line(rendered);
     Ok(0)
 }
 
-fn nodes_table(nodes: &[NodeStub]) -> String {
+fn init(args: InitArgs) -> Outcome {
+    let (default_name, text) = match args.out.as_str() {
+        "json" => ("pool.nomad.json", include_str!("examples/pool.json")),
+        _ => ("pool.nomad.hcl", include_str!("examples/pool.hcl")),
+    };
+    let file = args.file.unwrap_or_else(|| default_name.into());
+    spec::write_example(&file, text)?;
+    if !args.quiet {
+        output::line(format!("Example node pool specification written to {}", file.display()));
+    }
+    Ok(0)
+}
+
+fn nodes_table(nodes: &[NodeStub], verbose: bool) -> String {
     let mut rows = vec![row(["ID", "DC", "Name", "Class", "Drain", "Eligibility", "Status"])];
     rows.extend(nodes.iter().map(|node| {
         row([
-            &format::id(&node.id, false),
+            &format::id(&node.id, verbose),
             &node.datacenter,
             &node.name,
             &or_none(&node.node_class),

@@ -44,6 +44,9 @@ pub(in crate::cli) struct SetArgs {
     /// Pause the eval broker, which stops all scheduling
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     pause_eval_broker: Option<bool>,
+    /// Stored for Nomad compatibility; the scheduler always checks all nodes
+    #[arg(long, value_name = "COUNT")]
+    node_limit_for_feasibility_checks: Option<u64>,
     /// Allow batch jobs to preempt lower-priority allocations
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     preempt_batch_scheduler: Option<bool>,
@@ -77,6 +80,9 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let mut config = response["SchedulerConfig"].clone();
             if let Some(algorithm) = &args.scheduler_algorithm {
                 config["SchedulerAlgorithm"] = algorithm.as_str().into();
+            }
+            if let Some(limit) = args.node_limit_for_feasibility_checks {
+                config["NodeLimitForFeasibilityChecks"] = limit.into();
             }
             for (field, value) in [
                 ("MemoryOversubscriptionEnabled", args.memory_oversubscription),

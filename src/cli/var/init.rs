@@ -1,10 +1,9 @@
 //! The `var init` command.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
+use crate::cli::exit::Outcome;
+use crate::cli::{output, spec};
 
 /// Write an example variable specification
 #[derive(Debug, clap::Args)]
@@ -26,14 +25,7 @@ pub(in crate::cli) fn run(args: &Args) -> Outcome {
     };
     let file = args.file.clone().unwrap_or_else(|| default_name.into());
     let name = file.display();
-    let created = std::fs::OpenOptions::new().write(true).create_new(true).open(&file);
-    let written = created.and_then(|mut created| created.write_all(text.as_bytes()));
-    written.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AlreadyExists => {
-            Failure::new(format!("File \"{name}\" already exists"))
-        }
-        _ => Failure::with_context(&format!("Failed to write \"{name}\""), &error),
-    })?;
+    spec::write_example(&file, text)?;
     if !args.quiet {
         output::line(format!("Example variable specification written to {name}"));
     }
