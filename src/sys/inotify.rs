@@ -45,6 +45,22 @@ impl Watch {
         self.0.get_ref().0.rm_watch(descriptor).unwrap_or_default();
     }
 
+    /// Waits for events and returns their watches, or `None` if events were lost. Use it instead of
+    /// [`Self::changed`] to share one inotify instance. Cancellation-safe.
+    pub async fn changed_watches(&self) -> io::Result<Option<Vec<Watched>>> {
+        loop {
+            let mut ready = self.0.readable().await?;
+            match self.0.get_ref().0.read_events() {
+                Ok(events) => {
+                    let is_lost = events.iter().any(|it| it.mask.contains(Wanted::IN_Q_OVERFLOW));
+                    return Ok((!is_lost).then(|| events.iter().map(|event| event.wd).collect()));
+                }
+                Err(Errno::EAGAIN) => ready.clear_ready(),
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+
     /// Completes when an event has arrived since the last call. Cancellation-safe.
     pub async fn changed(&self) -> io::Result<()> {
         let mut ready = self.0.readable().await?;
