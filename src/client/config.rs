@@ -116,6 +116,8 @@ pub struct ClientConfig {
     pub usage_history: Option<Duration>,
     /// Read-only Docker Engine API, or `None` if it is disabled.
     pub docker_api: Option<DockerApiConfig>,
+    /// The Vault server, or `None` for the built-in store.
+    pub vault: Option<stead_vault::NodeSettings>,
     /// Timeout for a graceful shutdown.
     pub grace: Duration,
     /// Whether the safe defaults apply, or the more permissive ones of 0.1.0.
@@ -271,6 +273,7 @@ impl ClientConfig {
             image_delay: Some(Duration::from_mins(3)),
             usage_history: Some(crate::history::DEFAULT_INTERVAL),
             docker_api: None,
+            vault: None,
             grace: Duration::from_secs(5),
             safe_defaults: true,
         }

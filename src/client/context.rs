@@ -73,6 +73,8 @@ pub struct ClientContext {
     pub(crate) devices: crate::device::Devices,
     /// Dynamic host volumes.
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
+    /// Secrets from the built-in store or a Vault server.
+    pub(crate) vault: crate::vault::Vault,
     /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
     /// Consul's catalog and keys, built-in or real.

@@ -68,6 +68,7 @@ pub mod status;
 pub mod task;
 pub mod template;
 pub mod upstream;
+mod vault;
 pub mod volume;
 pub mod workload;
 
@@ -283,6 +284,7 @@ impl ClientEndpoint {
             host_volumes: volume::host::HostVolumes::new(&config),
             resolver: resolver.clone(),
             consul,
+            vault: vault::Vault::new(&config, &upstream, &identity.id),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
             has_neighbours: AtomicBool::new(false),
@@ -402,6 +404,7 @@ fn spawn_maintenance(
     consul::spawn(client, tasks);
     exposure::spawn(client, allocs.clone(), tasks);
     cni::spawn(client, allocs.clone(), tasks);
+    vault::spawn(client, tasks);
     tasks.spawn("devices", device::run(Arc::clone(client), allocs.clone(), stop()));
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));
     if let (Some(store), Some(delay)) = (&client.images, image_delay) {

@@ -162,6 +162,7 @@ fn built_in_attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
         ("plugins.secrets.nomad.version", plugin()),
     ];
     attributes.extend(crate::consul::attributes::built_in(config));
+    attributes.extend(crate::vault::attributes(config));
     attributes
 }
 

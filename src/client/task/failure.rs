@@ -19,7 +19,8 @@ pub(super) fn log_step(alloc: &Allocation, task: &str, state: &TaskState, action
 /// already logged.
 pub(super) fn log_event(alloc: &Allocation, task: &str, state: &TaskState, event: &TaskEventKind) {
     let TaskEventKind::Source { source, message: cause } = event else { return };
-    let is_problem = matches!(*source, "Template" | "Secret" | "Service" | "Alloc Unhealthy");
+    let is_problem =
+        matches!(*source, "Template" | "Secret" | "Vault" | "Service" | "Alloc Unhealthy");
     if is_problem && state.state != TaskPhase::Dead {
         let (job, namespace) = (&alloc.job_id, &alloc.namespace);
         tracing::warn!(job, namespace, task, alloc = %alloc.id, source, cause, "task has a problem");

@@ -4,6 +4,7 @@
 //!  task runner ──ready──▶ runner ──query──▶ servers
 //!       ▲                   ├── identity   token locations and renewal times
 //!       │                   ├── secret     values of `${secret.…}`
+//!       │                   ├── vault      the Vault token and its `change_mode`
 //!       └─restart, signal───┴── socket     `api.sock`
 //! ```
 //!
@@ -16,6 +17,7 @@ pub mod identity;
 pub(crate) mod runner;
 pub mod secret;
 pub mod socket;
+mod vault;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,11 @@
 //! Fetches a task's credentials before each start, and renews its tokens while it runs.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use futures::future::OptionFuture;
 use stead_driver::Isolation;
 use stead_model::task::WorkloadIdentity;
+use stead_model::vault::Block;
 use stead_model::{Allocation, Task, Timestamp, Variable};
 use stead_sys::error;
 use stead_sys::tasks::{CancellationToken, TaskSet};
@@ -24,19 +26,24 @@ use crate::template::mounted::MountSources;
 use crate::template::paths;
 use crate::template::sink::{self, FilePermissions};
 use crate::upstream::{TaskIdentity, UpstreamError, WatchQuery, WatchResult, retry_after};
+use crate::vault::task::TaskVault;
 
 /// Manages the credentials of one task.
 #[derive(Debug)]
 pub(crate) struct CredentialsHandle {
-    client: Arc<ClientContext>,
-    alloc: Arc<Allocation>,
-    task: String,
+    pub(super) client: Arc<ClientContext>,
+    pub(super) alloc: Arc<Allocation>,
+    pub(super) task: String,
     /// Sandbox shared by all tasks of the allocation.
     shared: watch::Receiver<Arc<TaskSandbox>>,
     /// The shared sandbox with this task's credentials added.
-    task_sandbox: watch::Sender<Arc<TaskSandbox>>,
+    pub(super) task_sandbox: watch::Sender<Arc<TaskSandbox>>,
     /// Stops serving the Task API socket when dropped. Never held across an await.
     socket: Mutex<Option<DropGuard>>,
+    /// `None` if the task has no `vault` block.
+    vault: Option<Arc<TaskVault>>,
+    /// Status of a task with a `vault` block, once its runner has started.
+    pub(super) snapshot: OnceLock<watch::Receiver<TaskSnapshot>>,
     stop: CancellationToken,
 }
 
@@ -48,6 +55,12 @@ impl CredentialsHandle {
         shared: &watch::Receiver<Arc<TaskSandbox>>,
         tasks: &TaskSet,
     ) -> Arc<Self> {
+        let block = TaskRef::find(alloc, task).ok().and_then(|found| Block::of(found.task));
+        let vault = block.map(|block| {
+            let base = client.private_dir(&alloc.id).task(task);
+            let file = paths::ConfinedPath { base, path: "vault.json".into() };
+            client.vault.register(&alloc.id, task, block, file)
+        });
         Arc::new(Self {
             client: Arc::clone(client),
             alloc: Arc::clone(alloc),
@@ -55,6 +68,8 @@ impl CredentialsHandle {
             shared: shared.clone(),
             task_sandbox: watch::channel(Arc::default()).0,
             socket: Mutex::default(),
+            vault,
+            snapshot: OnceLock::new(),
             stop: tasks.stop_token(),
         })
     }
@@ -100,6 +115,10 @@ impl CredentialsHandle {
             let variables = super::consul::VARIABLES.map(|name| (name.to_owned(), token.clone()));
             credentials.tokens.extend(variables);
         }
+        if let Some(vault) = &self.vault {
+            Box::pin(self.add_vault_credentials(vault, task_ref.task, &mut credentials, &notify))
+                .await?;
+        }
         let sandbox = Arc::new(TaskSandbox {
             given: credentials,
             ..TaskSandbox::clone(&self.shared.borrow())
@@ -119,11 +138,18 @@ impl CredentialsHandle {
         snapshot: watch::Receiver<TaskSnapshot>,
         commands: mpsc::WeakSender<TaskCommand>,
     ) {
+        let vault = self.vault.as_ref().map(|vault| {
+            self.snapshot.get_or_init(|| snapshot.clone());
+            vault.commands.get_or_init(|| commands.clone());
+            Box::pin(self.maintain_vault(vault, snapshot.clone()))
+        });
+        let all =
+            futures::future::join(OptionFuture::from(vault), self.maintain(snapshot, commands));
         tokio::select! {
             biased;
             () = self.stop.cancelled() => {}
             // Cancelled only at shutdown.
-            () = self.maintain(snapshot, commands) => {}
+            _ = all => {}
         }
     }
 
@@ -314,7 +340,7 @@ impl CredentialsHandle {
         }
     }
 
-    fn task_identity(&self) -> TaskIdentity {
+    pub(super) fn task_identity(&self) -> TaskIdentity {
         TaskIdentity { alloc: self.alloc.id.clone(), task: self.task.clone(), is_from_job: true }
     }
 
@@ -332,7 +358,7 @@ impl CredentialsHandle {
         paths::ConfinedPath { base, path: token_file_name(identity).into() }
     }
 
-    fn write(
+    pub(super) fn write(
         &self,
         path: &str,
         text: &str,
@@ -345,7 +371,7 @@ impl CredentialsHandle {
     }
 
     /// Returns the UID of the task's user, if it can be resolved on the host.
-    fn uid(&self, task: &Task) -> Option<u32> {
+    pub(super) fn uid(&self, task: &Task) -> Option<u32> {
         let driver = self.client.drivers.get(&task.driver).ok()?;
         match driver.isolation() {
             Isolation::None | Isolation::Chroot => stead_driver::uid(&task.user),
@@ -353,7 +379,7 @@ impl CredentialsHandle {
         }
     }
 
-    fn warn(&self, subject: &str, cause: &str) {
+    pub(super) fn warn(&self, subject: &str, cause: &str) {
         tracing::warn!(alloc = %self.alloc.id, task = %self.task, cause, "{subject}");
     }
 }
@@ -363,11 +389,11 @@ fn token_file_name(identity: &WorkloadIdentity) -> String {
     format!("nomad_{}.jwt", identity.name)
 }
 
-fn refused(subject: String, source: UpstreamError) -> PrepareError {
+pub(super) fn refused(subject: String, source: UpstreamError) -> PrepareError {
     PrepareError::Refused { what: subject, source }
 }
 
-fn unexpected(subject: String) -> PrepareError {
+pub(super) fn unexpected(subject: String) -> PrepareError {
     let reason = "the servers returned a result of the wrong type".to_owned();
     refused(subject, UpstreamError { kind: error::ErrorKind::Internal, reason })
 }

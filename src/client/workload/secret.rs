@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use stead_model::named_volume::mount_options;
 use stead_model::task::secret_references;
+use stead_model::vault::{self, Query};
 use stead_model::{Items, Task, VariableKey};
 
 /// A `secret` block, which names a variable.
@@ -17,7 +18,39 @@ pub struct Secret {
     pub variable: VariableKey,
 }
 
-/// Parses the task's `secret` blocks. Their namespace defaults to `namespace`.
+/// A `secret` block with the provider `vault`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct VaultSecret {
+    /// Label of the block.
+    pub name: String,
+    pub query: Query,
+    /// Whether the block has `engine = "kv_v2"`.
+    is_v2: bool,
+}
+
+impl VaultSecret {
+    /// Returns the values of the secret. A block for KV v2 also accepts the shape of v1, which the
+    /// built-in store uses for a path of an unknown mount.
+    pub(super) fn items(&self, secret: &vault::Secret) -> Items {
+        let nested = secret.data.get("data").and_then(Value::as_object).filter(|_| self.is_v2);
+        vault::text_items(nested.unwrap_or(&secret.data))
+    }
+}
+
+/// Returns the task's `secret` blocks with the provider `vault`.
+pub(super) fn vault_secrets(task: &Task) -> Vec<VaultSecret> {
+    let secret = |block: &Value| {
+        Some(VaultSecret {
+            name: block["Name"].as_str()?.to_owned(),
+            query: Query::of_secret_block(block)?,
+            is_v2: block["Config"]["engine"] == "kv_v2",
+        })
+    };
+    task.secrets.iter().filter_map(secret).collect()
+}
+
+/// Parses the task's `secret` blocks, except those with the provider `vault`. Their namespace
+/// defaults to `namespace`.
 pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
     let secret = |block: &Value| {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -25,19 +58,24 @@ pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
         if block["Provider"] != "nomad" {
             let provider = text(&block["Provider"]);
             return Err(format!(
-                "secret `{name}`: unsupported provider `{provider}`: expected `nomad`"
+                "secret `{name}`: unsupported provider `{provider}`: expected `nomad` or `vault`"
             ));
         }
         let configured = text(&block["Config"]["namespace"]);
         let namespace = if configured.is_empty() { namespace } else { &configured };
         Ok(Secret { name, variable: VariableKey::new(namespace, text(&block["Path"])) })
     };
-    task.secrets.iter().map(secret).collect()
+    task.secrets.iter().filter(|block| block["Provider"] != "vault").map(secret).collect()
 }
 
 /// Returns the items of a secret's variable under their reference names.
 pub fn values(secret: &Secret, items: Items) -> impl Iterator<Item = (String, String)> {
-    items.0.into_iter().map(|(key, value)| (format!("secret.{}.{key}", secret.name), value))
+    named_values(&secret.name, items)
+}
+
+/// Like [`values`], for the block with the label `name`.
+pub(super) fn named_values(name: &str, items: Items) -> impl Iterator<Item = (String, String)> {
+    items.0.into_iter().map(move |(key, value)| (format!("secret.{name}.{key}"), value))
 }
 
 /// Returns the task's `${secret.…}` references in the fields that support them: `env`, registry
@@ -57,7 +95,12 @@ fn references(task: &Task) -> Vec<String> {
 
 /// Returns the first key that the task references but the variable lacks.
 pub fn missing(task: &Task, secret: &Secret, items: &Items) -> Option<String> {
-    let prefix = format!("secret.{}.", secret.name);
+    missing_key(task, &secret.name, items)
+}
+
+/// Like [`missing`], for the block with the label `name`.
+pub(super) fn missing_key(task: &Task, name: &str, items: &Items) -> Option<String> {
+    let prefix = format!("secret.{name}.");
     let needed = references(task).into_iter();
     let mut keys = needed.filter_map(|name| name.strip_prefix(&prefix).map(ToOwned::to_owned));
     keys.find(|key| !items.0.contains_key(key))
@@ -84,7 +127,10 @@ mod tests {
         let secret = Secret { name: "db".into(), variable };
         assert_eq!(found, std::slice::from_ref(&secret));
         let vault = json!({ "Name": "db", "Provider": "vault", "Path": "x" });
-        assert!(secrets(&task(vault), "team").unwrap_err().contains("`vault`"));
+        assert_eq!(secrets(&task(vault.clone()), "team"), Ok(Vec::new()));
+        assert_eq!(vault_secrets(&task(vault))[0].query.path(), "x");
+        let plugin = json!({ "Name": "db", "Provider": "aws", "Path": "x" });
+        assert!(secrets(&task(plugin), "team").unwrap_err().contains("`aws`"));
 
         let items = Items([("password".to_owned(), "p".to_owned())].into());
         let values: BTreeMap<_, _> = values(&secret, items.clone()).collect();

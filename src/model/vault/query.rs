@@ -32,6 +32,17 @@ pub enum Query {
 }
 
 impl Query {
+    /// Returns the query of a `secret` block, if its provider is `vault`.
+    pub fn of_secret_block(block: &Value) -> Option<Self> {
+        let text = block["Path"].as_str().filter(|_| block["Provider"] == "vault")?.trim();
+        let (path, parameters) = text.split_once('?').unwrap_or((text, ""));
+        let parameters = parameters.split('&').filter_map(|pair| pair.split_once('='));
+        Some(Self::Read {
+            path: path.trim_matches('/').to_owned(),
+            parameters: parameters.map(|(name, value)| (name.into(), value.into())).collect(),
+        })
+    }
+
     /// Returns the path.
     pub fn path(&self) -> &str {
         match self {
