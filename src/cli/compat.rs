@@ -1,5 +1,5 @@
 //! Compatibility with scripts written for Nomad: flags that are accepted without effect, legacy
-//! command names, and hints for commands that stead lacks. Pure: no I/O, clock or randomness.
+//! command names, and hints for Docker's commands. Pure: no I/O, clock or randomness.
 
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
@@ -13,7 +13,7 @@ struct IgnoredFlags {
     valued: &'static [&'static str],
 }
 
-const IGNORED_FLAGS: [IgnoredFlags; 7] = [
+const IGNORED_FLAGS: &[IgnoredFlags] = &[
     IgnoredFlags {
         commands: &["agent"],
         switches: &["log-include-location", "rejoin"],
@@ -35,26 +35,7 @@ const IGNORED_FLAGS: [IgnoredFlags; 7] = [
         switches: &["verbose"],
         valued: &[],
     },
-    IgnoredFlags { commands: &["deployment status"], switches: &["ui"], valued: &["wait"] },
-    IgnoredFlags {
-        commands: &[
-            "alloc status",
-            "eval list",
-            "eval status",
-            "job dispatch",
-            "job run",
-            "job status",
-            "node status",
-            "run",
-            "server members",
-            "status",
-            "var get",
-            "var list",
-            "var put",
-        ],
-        switches: &["ui"],
-        valued: &[],
-    },
+    IgnoredFlags { commands: &["deployment status"], switches: &[], valued: &["wait"] },
     IgnoredFlags { commands: &["job restart"], switches: &[], valued: &["on-error"] },
     IgnoredFlags {
         commands: &["var lock"],
@@ -78,31 +59,6 @@ const LEGACY_COMMANDS: [&str; 7] = [
     "server-join",
     "server-members",
 ];
-
-/// Nomad commands that stead does not implement.
-const UNIMPLEMENTED_COMMANDS: [&str; 13] = [
-    "action",
-    "check",
-    "client-state",
-    "debug",
-    "fmt",
-    "gossip",
-    "identity",
-    "intro",
-    "license",
-    "metrics",
-    "pause",
-    "quota",
-    "sentinel",
-];
-
-/// Returns the unknown subcommand in `error` if it is an unimplemented Nomad command.
-pub(super) fn unimplemented_command(error: &clap::Error) -> Option<&str> {
-    match error.get(ContextKind::InvalidSubcommand)? {
-        ContextValue::String(name) if UNIMPLEMENTED_COMMANDS.contains(&name.as_str()) => Some(name),
-        _ => None,
-    }
-}
 
 /// Docker commands and their stead equivalents.
 const DOCKER_COMMANDS: [(&str, &str); 7] = [
@@ -248,14 +204,6 @@ mod tests {
         let agent = "stead agent --dev --rejoin --encrypt x";
         assert_eq!(given_of(agent), ["rejoin", "encrypt"]);
         assert!(given_of("stead job run a.hcl").is_empty());
-    }
-
-    #[test]
-    fn unimplemented_nomad_commands_are_recognized() {
-        let error = |text| Cli::command().try_get_matches_from(words(text)).unwrap_err();
-        assert_eq!(unimplemented_command(&error("stead quota list")), Some("quota"));
-        assert_eq!(unimplemented_command(&error("stead operator debug")), Some("debug"));
-        assert_eq!(unimplemented_command(&error("stead nonsense")), None);
     }
 
     #[test]

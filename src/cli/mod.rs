@@ -37,6 +37,7 @@ mod man;
 mod monitor;
 mod namespace;
 mod node;
+mod not_applicable;
 mod operator;
 mod output;
 mod output_format;
@@ -191,7 +192,7 @@ enum Command {
 
 /// Returns the command tree, with Nomad's usage lines and ignored flags.
 fn program() -> clap::Command {
-    compat::with_ignored_flags(usage::with_nomad_usage(Cli::command(), ""), "")
+    compat::with_ignored_flags(usage::with_nomad_usage(ui::flag::add_to(Cli::command()), ""), "")
 }
 
 /// Runs the command line `args` (program name first) and returns its exit code.
@@ -206,7 +207,7 @@ pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
 }
 
 fn run_command(args: Vec<String>) -> ExitCode {
-    let command = program();
+    let mut command = program();
     if let [_, first, words @ ..] = args.as_slice()
         && first == completion::CALLBACK
     {
@@ -218,11 +219,21 @@ fn run_command(args: Vec<String>) -> ExitCode {
         print_version();
         return ExitCode::SUCCESS;
     }
+    if let Some((name, group)) = not_applicable::find(&args) {
+        output::note(format!("stead has no `{name}` command: {}", group.reason));
+        if let Some(hint) = group.hint {
+            output::note(format!("hint: {hint}"));
+        }
+        return ExitCode::FAILURE;
+    }
     let usage_exit_code = usage_exit_code(&args, &command);
-    let matches = match command.try_get_matches_from(&args) {
+    let matches = match command.try_get_matches_from_mut(&args) {
         Ok(matches) => matches,
         Err(error) => return report_usage_error(&error, usage_exit_code),
     };
+    let page = ui::flag::Request::of(&command, &matches);
+    // The agent would keep the command tree for as long as it runs.
+    drop(command);
     let unused = compat::ignored_flags_in(&matches);
     if output_format::has_template(&matches) {
         output::set_templated();
@@ -236,7 +247,7 @@ fn run_command(args: Vec<String>) -> ExitCode {
             "warning: -{name} is accepted for Nomad compatibility and has no effect"
         ));
     }
-    match dispatch(cli) {
+    match dispatch(cli, page.as_ref()) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             output::note(&failure.text);
@@ -266,10 +277,7 @@ fn report_usage_error(error: &clap::Error, usage_exit_code: u8) -> ExitCode {
         output::line(usage::with_single_dashes(&error.render().to_string()));
         return ExitCode::SUCCESS;
     }
-    match compat::unimplemented_command(error) {
-        Some(name) => output::note(format!("Nomad's `{name}` command is not implemented in stead")),
-        None => output::note(usage::with_single_dashes(&error.render().to_string())),
-    }
+    output::note(usage::with_single_dashes(&error.render().to_string()));
     if let Some(equivalent) = compat::docker_equivalent(error) {
         output::note(format!("hint: the stead equivalent is `{equivalent}`"));
     }
@@ -287,7 +295,7 @@ fn print_version() {
     output::line(format!("stead v{}", env!("CARGO_PKG_VERSION")));
 }
 
-fn dispatch(cli: Cli) -> Outcome {
+fn dispatch(cli: Cli, page: Option<&ui::flag::Request>) -> Outcome {
     let Cli { connection, command } = cli;
     let command = match command {
         Command::Agent(args) => return agent::run(*args, &connection),
@@ -309,10 +317,14 @@ fn dispatch(cli: Cli) -> Outcome {
             exit::Failure::with_context("failed to start the async runtime", &error)
         })?;
     runtime.block_on(async {
-        tokio::select! {
+        let outcome = tokio::select! {
             outcome = Box::pin(run_async(command, &connection)) => outcome,
             () = output::stream_failed() => Ok(1),
+        };
+        if let Some(page) = page.filter(|_| outcome.is_ok()) {
+            Box::pin(page.show(&connection)).await;
         }
+        outcome
     })
 }
 

@@ -40,6 +40,9 @@ pub(in crate::cli) struct Args {
     /// Wait for the job to finish, and exit with 2 if any allocation failed
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
+    /// Also open or print the page in the web UI
+    #[arg(long)]
+    ui: bool,
     #[command(flatten)]
     monitor: MonitorArgs,
 }
@@ -82,6 +85,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let dispatched = JobRef { id: dispatched_job_id, ..job };
     if eval_id.is_empty() {
         return without_evaluation(&client, &dispatched, args.wait).await;
+    }
+    if args.ui {
+        crate::cli::ui::flag::show_job(&client, &dispatched.namespace, &dispatched.id).await;
     }
     if args.monitor.detach {
         return Ok(0);

@@ -44,6 +44,9 @@ pub(in crate::cli) struct Args {
     /// Keep the current task resources instead of those in the file
     #[arg(long)]
     preserve_resources: bool,
+    /// Also open or print the page in the web UI
+    #[arg(long)]
+    ui: bool,
     /// Show full IDs
     #[arg(long)]
     verbose: bool,
@@ -52,7 +55,7 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let parsed = source::read(&args.source, connection).await?;
     if args.output {
-        output::line(format::json(&json!({ "Job": parsed.job })));
+        output::line(format::json(&json!({ "Job": parsed.into_declared_job() })));
         return Ok(0);
     }
     let client = connection.client();
@@ -85,6 +88,10 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
         let verdict = if result.is_unchanged() { "is unchanged" } else { "started no allocation" };
         no_change::report(&client, &job, eval_id, &format!("Job \"{}\" {verdict}", job.id)).await;
+    }
+    if args.ui {
+        let [(_, namespace)] = parsed.namespace_query();
+        crate::cli::ui::flag::show_job(&client, namespace, &parsed.header.id).await;
     }
     if !args.detach && !eval_id.is_empty() {
         return monitor::evaluation(&client, eval_id, args.verbose).await;

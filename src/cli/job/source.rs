@@ -65,6 +65,8 @@ pub(in crate::cli) struct Parsed {
     pub(in crate::cli) header: JobHeader,
     /// The original source and variables, which the servers store.
     pub(in crate::cli) submission: Value,
+    /// The fields among `Namespace` and `Region` that the file does not set.
+    undeclared: Vec<&'static str>,
 }
 
 /// The identity and kind of a parsed job.
@@ -78,6 +80,16 @@ pub(in crate::cli) struct JobHeader {
 }
 
 impl Parsed {
+    /// Returns the job without the values of `-namespace` and `-region`, as Nomad prints it.
+    pub(in crate::cli) fn into_declared_job(mut self) -> Value {
+        for field in self.undeclared {
+            if let Some(value) = self.job.get_mut(field) {
+                *value = Value::Null;
+            }
+        }
+        self.job
+    }
+
     /// Returns the `namespace` query parameter. The job file's namespace takes precedence over
     /// `-namespace`.
     pub(in crate::cli) fn namespace_query(&self) -> [(&str, &str); 1] {
@@ -128,6 +140,8 @@ pub(in crate::cli) async fn read(
     } else {
         stead_jobspec::parse(&source, &inputs, &stead_jobspec::LocalHost).map_err(parse_failure)?
     };
+    let undeclared =
+        ["Namespace", "Region"].into_iter().filter(|field| job[*field].is_null()).collect();
     for (field, value) in [
         ("Namespace", connection.namespace().filter(|n| n != "*")),
         ("Region", connection.region()),
@@ -141,7 +155,7 @@ pub(in crate::cli) async fn read(
     let submission = submission(args, &source, &inputs);
     let header = stead_api::decode::from_value(job.clone())
         .map_err(|error| Failure::with_context("Error reading the job", &error))?;
-    Ok(Parsed { job, header, submission })
+    Ok(Parsed { job, header, submission, undeclared })
 }
 
 /// Builds the job submission: the source text and the variable values as given.

@@ -2,13 +2,14 @@
 //!
 //! The link goes to stdout, and the instructions to stderr.
 
+pub(super) mod flag;
 mod route;
 
 use http::Method;
 use serde_json::json;
 use stead_api::duration;
+use stead_model::Nanos;
 use stead_model::acl::ANONYMOUS;
-use stead_model::{Nanos, job_alias};
 use stead_view::{AclToken, AgentSelf, CreatedOneTimeToken, PrefixMatch, SearchResult};
 
 use self::route::Route;
@@ -134,8 +135,7 @@ async fn find_page(client: &Client, id: &str) -> Result<String, Failure> {
             .hint("name a job, an allocation or a node; pass -namespace for another namespace")),
         [("jobs", id)] => {
             let job = resolve::job(client, id).await?;
-            let id = job_alias::alias(job.id.as_bytes()).unwrap_or(job.id);
-            Ok(format!("/ui/jobs/{}@{}", escape(&id), escape(&job.namespace)))
+            Ok(flag::job_page(&job.namespace, &job.id))
         }
         [("allocs", id)] => Ok(format!("/ui/allocations/{}", escape(id))),
         [(_, id)] => Ok(format!("/ui/nodes/{}", escape(id))),
