@@ -22,7 +22,7 @@ pub(super) fn target(cx: &Context) -> (&str, &str) {
 }
 
 /// Returns the API path of a resource of the requested job.
-pub(super) fn api_path(cx: &Context, suffix: &str) -> String {
+pub(crate) fn api_path(cx: &Context, suffix: &str) -> String {
     let (namespace, id) = target(cx);
     link::job_api(namespace, id, suffix)
 }
@@ -101,6 +101,7 @@ fn tabs(cx: &Context, job: &Job) -> Vec<Tab> {
         ("Dispatch", "/dispatch", is_parameterized(job)),
         ("Allocations", "/allocations", has_allocations),
         ("Logs", "/logs", true),
+        ("Actions", "/actions", has_allocations && job.actions().next().is_some()),
         ("Deployments", "/deployments", has_deployments),
         ("Versions", "/versions", job.parent_id.is_empty()),
         ("Definition", "/definition", true),

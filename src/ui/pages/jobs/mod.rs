@@ -18,7 +18,7 @@ pub(crate) mod schedule;
 mod summary;
 mod versions;
 
-pub(crate) use frame::frame;
+pub(crate) use frame::{api_path, frame};
 pub(crate) use list::run_button;
 
 use crate::link;

@@ -87,6 +87,10 @@ fn not_running(alloc: &Allocation) -> Markup {
 
 fn terminal(alloc: &Allocation, running: &[&str], selected: Option<&str>) -> Markup {
     let socket = format!("{}/terminal/socket", link::alloc(&alloc.id));
+    let intro = html! {
+        p { "Connect to open a shell in the task." }
+        p { "The command stops when you leave this page." }
+    };
     html! {
         #terminal.terminal.fill data-widget="terminal" data-socket=(socket) {
             form.toolbar {
@@ -106,30 +110,35 @@ fn terminal(alloc: &Allocation, running: &[&str], selected: Option<&str>) -> Mar
                     button #terminal-disconnect.button type="button" hidden { (Icon::STOP) "Disconnect" }
                 }
             }
-            .terminal-window data-keep {
-                .terminal-scroll role="group" aria-label="Terminal output" tabindex="0" {
-                    .terminal-scrollback {}
-                    .terminal-screen {
-                        .terminal-rows {}
-                        .terminal-cursor hidden {}
-                        textarea aria-label="Terminal input" aria-describedby="terminal-help" disabled rows="1"
-                            wrap="off" autocomplete="off" autocapitalize="off" autocorrect="off" spellcheck="false" {}
-                    }
+            (window(&intro, "Not connected", &html! {}))
+        }
+    }
+}
+
+/// Returns the screen. It shows `intro` and `status` before the first session, and `buttons` in its
+/// footer.
+pub(super) fn window(intro: &Markup, status: &str, buttons: &Markup) -> Markup {
+    html! {
+        .terminal-window data-keep {
+            .terminal-scroll role="group" aria-label="Terminal output" tabindex="0" {
+                .terminal-scrollback {}
+                .terminal-screen {
+                    .terminal-rows {}
+                    .terminal-cursor hidden {}
+                    textarea aria-label="Terminal input" aria-describedby="terminal-help" disabled rows="1"
+                        wrap="off" autocomplete="off" autocapitalize="off" autocorrect="off" spellcheck="false" {}
                 }
-                .terminal-intro {
-                    (Icon::TERMINAL)
-                    p { "Connect to open a shell in the task." }
-                    p { "The command stops when you leave this page." }
+            }
+            .terminal-intro { (Icon::TERMINAL) (intro) }
+            .terminal-keys {
+                @for (label, name, key) in TOUCH_KEYS {
+                    button type="button" data-key=(key) aria-label=(name) { (label) }
                 }
-                .terminal-keys {
-                    @for (label, name, key) in TOUCH_KEYS {
-                        button type="button" data-key=(key) aria-label=(name) { (label) }
-                    }
-                }
-                .terminal-footer {
-                    p.terminal-status.neutral role="status" { "Not connected" }
-                    p #terminal-help { "Ctrl+V pastes · Ctrl+C copies a selection · Shift+Tab leaves the terminal" }
-                }
+            }
+            .terminal-footer {
+                p.terminal-status.neutral role="status" { (status) }
+                p #terminal-help { "Ctrl+V pastes · Ctrl+C copies a selection · Shift+Tab leaves the terminal" }
+                (buttons)
             }
         }
     }

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 
 use super::screen::Size;
-use super::{command, exec, relay};
+use super::{actions, command, exec, relay};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::format;
@@ -35,13 +35,38 @@ struct Start {
     #[serde(default)]
     key: String,
     task: String,
+    #[serde(default)]
     command: String,
+    #[serde(default)]
+    action: String,
+    #[serde(default)]
+    allocation: String,
     #[serde(flatten)]
     size: Size,
 }
 
-/// `allocations/*/terminal/socket`. Nothing runs until the first message presents the CSRF token.
-pub(super) async fn upgrade(cx: Context, mut request: Parts) -> Result<Response> {
+/// Returns the API path of the session that the browser requests, or a message for the user.
+type SessionPath = fn(&Context, &Start) -> std::result::Result<String, String>;
+
+/// `allocations/*/terminal/socket`.
+pub(super) async fn upgrade(cx: Context, request: Parts) -> Result<Response> {
+    let path: SessionPath = |cx, start| {
+        let command = command::split(&start.command);
+        let command = command.ok_or("The command has a quote that is not closed.")?;
+        Ok(exec::path(cx.param(0), &start.task, &command))
+    };
+    accept(cx, request, path).await
+}
+
+/// `jobs/*/actions/socket`.
+pub(super) async fn upgrade_for_action(cx: Context, request: Parts) -> Result<Response> {
+    let path: SessionPath =
+        |cx, start| Ok(actions::api_path(cx, &start.allocation, &start.task, &start.action));
+    accept(cx, request, path).await
+}
+
+/// Nothing runs until the first message presents the CSRF token.
+async fn accept(cx: Context, mut request: Parts, path: SessionPath) -> Result<Response> {
     // Checks only the origin, because a browser cannot add a header to this request.
     csrf::check(&cx, &csrf::token(&cx))?;
     let upgrade = WebSocketUpgrade::from_request_parts(&mut request, &()).await;
@@ -54,17 +79,17 @@ pub(super) async fn upgrade(cx: Context, mut request: Parts) -> Result<Response>
     Ok(upgrade.on_upgrade(move |browser| {
         let tasks = cx.ui.settings.tasks.clone();
         tasks.spawn("terminal", async move {
-            Box::pin(serve(&cx, browser)).await;
+            Box::pin(serve(&cx, browser, path)).await;
             drop(permit);
         });
         std::future::ready(())
     }))
 }
 
-async fn serve(cx: &Context, mut browser: WebSocket) {
+async fn serve(cx: &Context, mut browser: WebSocket, path: SessionPath) {
     let result = tokio::select! {
         () = cx.ui.settings.stop.cancelled() => Err("The agent is shutting down.".to_owned()),
-        result = run(cx, &mut browser) => result,
+        result = run(cx, &mut browser, path) => result,
     };
     let last = match result {
         Ok(code) => json!({ "exit": code }),
@@ -82,7 +107,11 @@ async fn serve(cx: &Context, mut browser: WebSocket) {
 }
 
 /// Returns the command's exit code, or a message for the user.
-async fn run(cx: &Context, browser: &mut WebSocket) -> std::result::Result<i64, String> {
+async fn run(
+    cx: &Context,
+    browser: &mut WebSocket,
+    path: SessionPath,
+) -> std::result::Result<i64, String> {
     let start = match tokio::time::timeout(START_TIMEOUT, browser.recv()).await {
         Ok(Some(Ok(Message::Text(text)))) => serde_json::from_str::<Start>(&text).ok(),
         _ => None,
@@ -90,9 +119,7 @@ async fn run(cx: &Context, browser: &mut WebSocket) -> std::result::Result<i64, 
     let start = start.ok_or("The browser did not start a session.")?;
     csrf::check(cx, &start.csrf).map_err(|error| format!("{error} Reload the page."))?;
     origin_key::check(cx, &start.key).map_err(|error| format!("{error} Log in again."))?;
-    let command =
-        command::split(&start.command).ok_or("The command has a quote that is not closed.")?;
-    let path = exec::path(cx.param(0), &start.task, &command);
+    let path = path(cx, &start)?;
     if !cx.api.may(Method::GET, &path).await {
         return Err("Your token does not allow a terminal in this task. It needs the capability \
                     alloc-exec, and alloc-node-exec for a task that is not isolated."

@@ -95,6 +95,11 @@ job "redis" {
         END
       }
 
+      action "count-keys" {
+        command = "redis-cli"
+        args    = ["DBSIZE"]
+      }
+
       resources {
         cpu    = 50
         memory = 32
