@@ -8,6 +8,8 @@
 //! Pure: no I/O, clock or randomness.
 
 mod address_template;
+mod addresses;
+mod changes;
 pub mod client;
 mod cni;
 mod consul;
@@ -15,9 +17,12 @@ mod devices;
 pub mod error;
 mod hcl1_compat;
 pub mod host_volumes;
+mod legacy;
+mod lenient;
 mod options;
 mod plugin;
 mod ports;
+mod process;
 pub mod read;
 mod registries;
 mod schema;
@@ -25,10 +30,13 @@ pub mod search;
 mod server;
 mod settings;
 mod syntax;
+mod task_limits;
 mod ui;
 
 #[cfg(test)]
 mod documented;
+#[cfg(test)]
+mod nomad_files;
 #[cfg(test)]
 mod tests;
 
@@ -37,9 +45,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+pub(crate) use changes::changed_settings;
 pub use client::ClientRole;
 pub use error::ConfigError;
 pub use options::Options;
+pub use process::ProcessConfig;
+pub(crate) use process::{LogFileConfig, ShutdownDrain};
 pub use server::ServerRole;
 use settings::Settings;
 use stead_api::acl::TokenTtlBounds;
@@ -47,7 +58,6 @@ use stead_client::ClientConfig;
 use stead_client::volume::host::HostVolumeSettings;
 use stead_http::{Acl, Telemetry};
 use stead_network::NetworkConfig;
-use stead_network::rules::DEFAULT_BRIDGE;
 use stead_template::InterfaceAddress;
 pub use syntax::SourceLocation;
 pub use ui::UiConfig;
@@ -114,6 +124,10 @@ pub struct Config {
     pub log_json: bool,
     /// Settings of fuzzy search.
     pub search: stead_http::SearchLimits,
+    /// Log outputs, options of the HTTP listeners, and the drain on shutdown.
+    pub process: ProcessConfig,
+    /// Number of versions retained per job while this agent is the leader.
+    pub tracked_versions: usize,
     /// Server settings, if the agent runs a server.
     pub server: Option<ServerRole>,
     /// Client settings, if the agent runs a client.
@@ -191,10 +205,7 @@ pub(crate) fn resolve_with_history(
     is_upgraded: fn(&Path) -> bool,
     last_used: fn(&Path) -> Vec<InterfaceAddress>,
 ) -> Result<Config, ConfigError> {
-    let mut settings = Settings::default();
-    for (file, text) in files {
-        settings.merge(syntax::parse(file, text)?)?;
-    }
+    let settings = changes::merge(files)?;
     ConfigResolver { settings, options, host_facts, is_upgraded, last_used }.config()
 }
 
@@ -207,7 +218,7 @@ struct ConfigResolver<'a> {
 }
 
 impl ConfigResolver<'_> {
-    fn config(self) -> Result<Config, ConfigError> {
+    fn config(mut self) -> Result<Config, ConfigError> {
         let (s, o) = (&self.settings, self.options);
         let configured_dir = o.data_dir.clone().or_else(|| s.text("data_dir").map(PathBuf::from));
         let ephemeral = o.dev && configured_dir.is_none();
@@ -238,11 +249,6 @@ impl ConfigResolver<'_> {
         if acl.is_none() {
             self.check_binds(&http_bind, &mut warnings)?;
         }
-        let log_level = if o.dev { "debug" } else { "info" };
-        let log_level = s.text_or(o.log_level.as_ref(), "log_level", log_level).to_lowercase();
-        if !["trace", "debug", "info", "warn", "error", "off"].contains(&log_level.as_str()) {
-            return Err(s.invalid("log_level", "expected trace, debug, info, warn, error or off"));
-        }
         let mut config = Config {
             region: s.text_or(o.region.as_ref(), "region", "global"),
             datacenter,
@@ -256,7 +262,9 @@ impl ConfigResolver<'_> {
             rpc_port,
             telemetry: self.telemetry()?,
             has_public_metrics: false,
-            log_level,
+            log_level: process::log_level(s, o)?,
+            process: ProcessConfig::default(),
+            tracked_versions: stead_state::version_limit::VersionLimit::DEFAULT,
             log_json: o.log_json || s.flag("log_json").unwrap_or(false),
             acl,
             tls: self.tls(&data_dir)?,
@@ -272,7 +280,11 @@ impl ConfigResolver<'_> {
             warnings,
         };
         self.resolve_public_metrics(&mut config);
+        if config.safe_defaults {
+            legacy::translate(&mut self.settings);
+        }
         self.add_roles(&mut config)?;
+        lenient::resolve(&mut config, &self.settings, self.options);
         Ok(config)
     }
 
@@ -300,10 +312,15 @@ impl ConfigResolver<'_> {
 
     fn add_roles(&self, config: &mut Config) -> Result<(), ConfigError> {
         let (s, o) = (&self.settings, self.options);
-        let (is_server, is_client) = self.roles();
+        let (is_server, mut is_client) = self.roles();
+        if o.dev && is_server && !is_client && config.safe_defaults {
+            let text = "-dev always runs a client; hint: start the agent without -dev";
+            config.warnings.push(s.invalid("client.enabled", text).to_string());
+            is_client = true;
+        }
         if !is_server && !is_client {
             let text = "neither server nor client is enabled\nhint: add `server { enabled = true }`, `client { enabled = true }` or both";
-            return Err(ConfigError::Settled(text.to_owned()));
+            return Err(s.conflict(&["server.enabled", "client.enabled"], text));
         }
         if is_client {
             let mut client = ClientRole::resolve(self.node(config), s, o)?;
@@ -312,19 +329,18 @@ impl ConfigResolver<'_> {
             config.warnings.extend(registries::ignore_proxy_variables(&mut client, environment));
             let has_known_servers = || (self.host_facts.knows_servers)(&config.data_dir);
             if !is_server && client.servers.is_empty() && !has_known_servers() {
-                return Err(ConfigError::Settled(consul::missing_servers(s)));
+                return Err(s.conflict(&["client.enabled"], &consul::missing_servers(s)));
             }
             if !is_server && config.tls.is_none() {
-                return Err(ConfigError::Settled(
-                    "a client-only agent needs mutual TLS to connect to its servers\nhint: remove `tls { rpc = false }`"
-                        .to_owned(),
+                return Err(s.conflict(&["tls.rpc"], "a client-only agent needs mutual TLS to connect to its servers\nhint: remove `tls { rpc = false }`",
                 ));
             }
             config.warnings.extend(client::unknown_options(s));
             config.client = Some(client);
         }
         if is_server {
-            let server = ServerRole::resolve(s, o)?;
+            let mut server = ServerRole::resolve(s, o)?;
+            config.warnings.extend(server.ignore_join(s, o));
             server.check(s, config)?;
             let routable_addr = config.rpc_advertise.parse::<std::net::SocketAddr>();
             let is_standalone = server.bootstrap_expect == 1 && server.join.is_empty();
@@ -483,76 +499,8 @@ impl ConfigResolver<'_> {
             ));
             return Ok(());
         }
-        Err(ConfigError::Settled(format!(
+        Err(self.settings.conflict(&["addresses.http", "bind_addr", "acl.enabled"], &format!(
             "refusing to bind the HTTP API to {exposed} without access control: any client that can connect would have root access to this host\nhint: require tokens with\n  acl {{ enabled = true }}\nor use `bind_addr` for RPC only by adding\n  addresses {{ http = \"127.0.0.1\" }}"
         )))
-    }
-
-    fn addresses(&self, path: &str, default: &str) -> Result<Vec<IpAddr>, ConfigError> {
-        let text = self.address(path, None)?.unwrap_or_else(|| default.to_owned());
-        let parsed: Result<Vec<IpAddr>, _> = text.split_whitespace().map(str::parse).collect();
-        match parsed {
-            Ok(list) if !list.is_empty() => Ok(list),
-            Ok(_) | Err(_) => {
-                let path = if self.settings.text(path).is_some() { path } else { "bind_addr" };
-                Err(self.settings.invalid(path, &format!("`{text}` is not an IP address")))
-            }
-        }
-    }
-
-    /// Resolves an address setting. As in Nomad, it may be a template such as
-    /// `{{ GetInterfaceIP "eth0" }}`.
-    fn address(
-        &self,
-        path: &str,
-        explicit: Option<&String>,
-    ) -> Result<Option<String>, ConfigError> {
-        let Some(text) = explicit.cloned().or_else(|| self.settings.text(path)) else {
-            return Ok(None);
-        };
-        if !text.contains("{{") {
-            return Ok(Some(text));
-        }
-        let (s, host) = (&self.settings, &self.host_facts.addresses);
-        let bridge = s.text_or(None, "client.bridge_network_name", DEFAULT_BRIDGE);
-        let configured_dir = || PathBuf::from(s.text_or(None, "data_dir", DATA_DIR));
-        let last_used =
-            || (self.last_used)(&self.options.data_dir.clone().unwrap_or_else(configured_dir));
-        let found = address_template::evaluate(path, &text, host, &bridge, last_used);
-        match found.map_err(|error| self.settings.invalid(path, &error.to_string()))? {
-            found if found.is_empty() => {
-                Err(self.settings.invalid(path, "this host currently has no such address"))
-            }
-            found => Ok(Some(found)),
-        }
-    }
-
-    /// Returns the `host:port` to advertise for a listener on `bind`. As in Nomad, a wildcard bind
-    /// advertises the first private address.
-    fn advertise(&self, path: &str, bind: IpAddr, port: u16) -> Result<String, ConfigError> {
-        let bind = if bind.is_unspecified() { self.routable_addr(bind) } else { bind };
-        Ok(match self.address(path, None)? {
-            Some(text) if text.parse::<std::net::SocketAddr>().is_ok() => text,
-            Some(host) if host.contains(':') => {
-                format!("[{}]:{port}", host.trim_matches(['[', ']']))
-            }
-            Some(host) => format!("{host}:{port}"),
-            None => std::net::SocketAddr::new(bind, port).to_string(),
-        })
-    }
-
-    /// Picks the address to advertise for the wildcard address `bind`: private, then public, then
-    /// loopback.
-    fn routable_addr(&self, bind: IpAddr) -> IpAddr {
-        // Skip bridges without the default route: they usually lead only to local containers.
-        let is_routable =
-            |one: &&InterfaceAddress| one.is_default || !one.flags.contains(&"bridge");
-        let all = self.host_facts.addresses.iter().filter(is_routable);
-        let candidates: Vec<_> =
-            all.filter(|one| bind.is_ipv6() || one.address.is_ipv4()).cloned().collect();
-        let find = |text| stead_template::find_addresses("", text, &candidates).ok();
-        let mut found = ["{{ GetPrivateIP }}", "{{ GetPublicIP }}"].into_iter().filter_map(find);
-        let found = found.find_map(|address| address.parse().ok());
-        found.unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))
     }
 }

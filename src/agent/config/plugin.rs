@@ -15,6 +15,7 @@ use stead_api::duration;
 use stead_model::task::DRIVERS;
 
 use super::error::ConfigError;
+use super::lenient;
 use super::settings::Settings;
 
 /// Names of the `plugin` block of Podman's driver. Nomad uses the name of the plugin's file.
@@ -54,15 +55,16 @@ impl<'a> Plugins<'a> {
     /// Returns the driver settings.
     pub(super) fn drivers(&self) -> stead_driver::Settings {
         let legacy = self.settings.flag("client.options.driver.raw_exec.enable") == Some(true);
-        let raw_exec = self.get("raw_exec", "enabled").and_then(Value::as_bool);
+        let raw_exec = self.get("raw_exec", "enabled").and_then(lenient::flag);
         let volumes = self.container("volumes").and_then(|volumes| volumes.get("enabled"));
         let caps = self.container("allow_caps").and_then(Value::as_array);
         let caps = caps.into_iter().flatten().filter_map(Value::as_str);
         stead_driver::Settings {
             raw_exec: raw_exec.unwrap_or(self.dev) || legacy,
             mock: self.get("mock_driver", "enabled") == Some(&Value::Bool(true)),
-            allow_privileged: self.container("allow_privileged") == Some(&Value::Bool(true)),
-            volumes: volumes.and_then(Value::as_bool).unwrap_or(self.dev),
+            allow_privileged: self.container("allow_privileged").and_then(lenient::flag)
+                == Some(true),
+            volumes: volumes.and_then(lenient::flag).unwrap_or(self.dev),
             // Unlike in Nomad, the block alone does not enable host paths.
             podman_volumes: self.podman("volumes").and_then(|block| block["enabled"].as_bool()),
             denied_users: self.denied_users(),
@@ -110,6 +112,7 @@ impl<'a> Plugins<'a> {
             "allow_runtimes",
             "auth",
             "gc",
+            "image_pull_timeout",
             "no_new_privileges",
             "pids_limit",
             "volumes",
@@ -117,7 +120,9 @@ impl<'a> Plugins<'a> {
         let known = |name: &str| match name {
             "docker" | "container" => CONTAINER,
             "nomad-driver-podman" | "podman" => &["auth", "volumes"],
-            "raw_exec" | "mock_driver" => &["enabled"],
+            "exec" => &["allow_caps", "denied_host_gids", "denied_host_uids"],
+            "raw_exec" => &["denied_host_gids", "denied_host_uids", "enabled"],
+            "mock_driver" => &["enabled"],
             _ => super::devices::known_keys(name),
         };
         let unrecognized = self.by_name.iter().flat_map(|(name, config)| {

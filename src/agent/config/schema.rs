@@ -43,15 +43,18 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Text, Supported, "addresses.rpc advertise.rpc"),
     (Int, Ignored, "ports.serf"),
     (Text, Ignored, "addresses.serf advertise.serf plugin_dir license_path"),
+    (Bool, Ignored, "disable_update_check disable_anonymous_signature"),
+    (Bool, Supported, "leave_on_interrupt leave_on_terminate enable_debug enable_syslog"),
+    (Text, Supported, "log_file syslog_facility http_api_response_headers.*"),
+    (Bool, Unimplemented, "log_include_location"),
+    // 0.1.0 accepted values of any type here.
     (
-        Bool,
-        Ignored,
-        "disable_update_check disable_anonymous_signature leave_on_interrupt leave_on_terminate",
+        Any,
+        Supported,
+        "log_rotate_duration log_rotate_bytes log_rotate_max_files tls.tls_min_version \
+         server.job_tracked_versions client.chroot_env.** client.drain_on_shutdown.** \
+         client.gc_interval client.gc_parallel_destroys client.gc_inode_usage_threshold",
     ),
-    (Text, Unimplemented, "log_file syslog_facility"),
-    (Bool, Unimplemented, "log_include_location enable_debug enable_syslog"),
-    (Any, Unimplemented, "log_rotate_duration log_rotate_bytes log_rotate_max_files"),
-    (Text, Unimplemented, "http_api_response_headers.*"),
     (Any, Ignored, "eventlog.** sentinel.** audit.** reporting.**"),
     (Any, Unimplemented, "limits.** rpc.**"),
     (Bool, Supported, "tls.rpc tls.http tls.verify_https_client"),
@@ -109,7 +112,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Unimplemented, "server.plan_rejection_tracker.** server.job_max_source_size"),
     (Any, Supported, "server.search.**"),
     (Text, Supported, "server.oidc_issuer"),
-    (Any, Unimplemented, "server.job_tracked_versions server.deploy_query_rate_limit"),
+    (Any, Unimplemented, "server.deploy_query_rate_limit"),
     (Any, Unimplemented, "server.enable_event_broker server.event_buffer_size"),
     // Root keys are collected by the regular GC run.
     (Any, Ignored, "server.root_key_gc_interval"),
@@ -199,13 +202,6 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (List, Supported, "client.registry_ca_files client.registry_mirrors"),
     (Text, Supported, "client.cni_path client.cni_config_dir"),
     (Duration, Supported, "client.cni_timeout"),
-    (Any, Unimplemented, "client.chroot_env.**"),
-    (
-        Any,
-        Unimplemented,
-        "client.gc_interval client.gc_parallel_destroys client.gc_inode_usage_threshold",
-    ),
-    (Any, Unimplemented, "client.drain_on_shutdown.**"),
     (
         Any,
         Unimplemented,
@@ -252,7 +248,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (
         Any,
         Unimplemented,
-        "acl.replication_token tls.tls_cipher_suites tls.tls_min_version telemetry.** autopilot.** ui.** keyring.**",
+        "acl.replication_token tls.tls_cipher_suites telemetry.** autopilot.** ui.** keyring.**",
     ),
     // 0.1.0 accepted values of any type in the `consul` block.
     (
@@ -276,6 +272,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Unimplemented, "consul.** vault.**"),
     (Any, Supported, "plugin.*.config.**"),
     (Any, Ignored, "plugin.*.args"),
+    (Any, Unimplemented, "plugin.*.**"),
 ];
 
 /// Returns the type and support of the setting at `path`.
@@ -302,6 +299,9 @@ pub(super) fn has_children(path: &[String]) -> bool {
 /// Returns the most similar sibling name within an edit distance of 2.
 pub(super) fn suggest(path: &[String]) -> Option<String> {
     let (name, parent) = path.split_last()?;
+    if let Some((block, rest)) = name.split_once('.') {
+        return Some(format!("{block} {{ {rest} = … }}"));
+    }
     let siblings = entries().filter_map(|(pattern, _, _)| {
         let mut parts = pattern.split('.');
         let begins =

@@ -48,7 +48,7 @@ impl ServerRole {
         ])?;
         join.extend(options.join.iter().map(|server| address::server_rpc_addr(server)));
         let explicit = options.bootstrap_expect.or(s.number("server.bootstrap_expect")?);
-        if explicit == Some(0) {
+        if explicit == Some(0) && join.is_empty() {
             return Err(s.invalid("server.bootstrap_expect", "expected 1 (the default) or 3"));
         }
         let or =
@@ -84,6 +84,19 @@ impl ServerRole {
         })
     }
 
+    /// Drops the configured join addresses of a server that bootstraps alone, as it does in Nomad.
+    /// Returns the warning. With `-join` or `-join-token`, [`Self::check`] rejects the conflict.
+    pub(super) fn ignore_join(&mut self, s: &Settings, options: &Options) -> Option<String> {
+        let wants_to_join = !options.join.is_empty() || options.join_token.is_some();
+        if self.bootstrap_expect != 1 || self.join.is_empty() || wants_to_join {
+            return None;
+        }
+        self.join.clear();
+        let reason = "with 1, the server forms a cluster of its own and ignores the servers to \
+            join; hint: remove the setting to join them";
+        Some(s.invalid("server.bootstrap_expect", reason).to_string())
+    }
+
     /// Checks that the agent's configuration allows this server to be part of a multi-server
     /// cluster.
     pub(super) fn check(&self, s: &Settings, agent: &Config) -> Result<(), ConfigError> {
@@ -98,9 +111,9 @@ impl ServerRole {
         } else {
             return Ok(());
         };
-        let has_no_join = self.join.is_empty();
-        let path = if has_no_join { "server.bootstrap_expect" } else { "server.server_join" };
-        Err(s.invalid(path, reason))
+        let paths = ["server.bootstrap_expect", "server.retry_join", "server.start_join"];
+        let path = paths.into_iter().find(|path| s.get(path).is_some());
+        Err(s.invalid(path.unwrap_or("server.server_join"), reason))
     }
 
     /// Returns warnings about a valid but probably unintended configuration.

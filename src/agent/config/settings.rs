@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
-use stead_api::duration;
 use stead_model::Nanos;
 use stead_sys::address;
 
 use super::error::ConfigError;
+use super::lenient;
 use super::schema::{self, Kind, Support};
 use super::syntax::{Setting, SourceLocation};
 
@@ -19,6 +19,8 @@ const RPC_PORT: u16 = 4647;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Settings {
     entries: BTreeMap<String, (Value, SourceLocation)>,
+    /// The names that make up each path, which may themselves contain dots.
+    paths: BTreeSet<Vec<String>>,
     /// Warnings about unimplemented settings.
     pub(super) warnings: Vec<String>,
 }
@@ -38,8 +40,13 @@ impl Settings {
                     path: name,
                 });
             };
+            let Some(value) = normalize(kind, &name, value) else { continue };
             check_kind(kind, &value, &name, &location)?;
             match support {
+                Support::Unimplemented if name.starts_with("plugin.") => {
+                    let text = "has no effect outside of the plugin's `config` block";
+                    self.warnings.push(format!("{location}: `{name}` {text}"));
+                }
                 Support::Unimplemented => {
                     self.warnings.push(format!("{location}: `{name}` has no effect yet"));
                 }
@@ -56,8 +63,54 @@ impl Settings {
                 (_, value) => value,
             };
             self.entries.insert(name, (value, location));
+            self.paths.insert(path);
         }
         Ok(())
+    }
+
+    /// Replaces the setting `old` with `value` at `new`, and keeps its location.
+    pub(super) fn rename(&mut self, old: &str, new: &str, value: Value) {
+        if let Some((_, location)) = self.entries.remove(old) {
+            self.entries.insert(new.to_owned(), (value, location));
+        }
+    }
+
+    /// Returns the sorted paths whose values differ from `other`'s, except for ignored settings.
+    pub(super) fn differences(&self, other: &Self) -> Vec<String> {
+        let is_used = |path: &&Vec<String>| {
+            schema::find(path).is_some_and(|(_, support)| support == Support::Supported)
+        };
+        let names = self.paths.union(&other.paths).filter(is_used).map(|path| path.join("."));
+        names.filter(|name| self.get(name) != other.get(name)).collect()
+    }
+
+    /// Like [`Self::get`], but also finds a value inside an object that an ancestor is set to.
+    pub(super) fn nested(&self, path: &str) -> Option<Value> {
+        self.get(path).cloned().or_else(|| {
+            let (above, key) = path.rsplit_once('.')?;
+            merge_blocks(&self.nested(above)?).get(key).filter(|value| !value.is_null()).cloned()
+        })
+    }
+
+    /// Returns the entries of the map at `path`, which may be written as a block or as an object.
+    pub(super) fn map(&self, path: &str) -> Map<String, Value> {
+        let mut map = match self.get(path).map(merge_blocks) {
+            Some(Value::Object(map)) => map,
+            Some(_) | None => Map::new(),
+        };
+        let prefix = format!("{path}.");
+        map.extend(self.entries.iter().filter_map(|(name, (value, _))| {
+            Some((name.strip_prefix(&prefix)?.to_owned(), value.clone()))
+        }));
+        map
+    }
+
+    /// Builds an error about a combination of settings, at the first of `paths` that is set.
+    pub(super) fn conflict(&self, paths: &[&str], text: &str) -> ConfigError {
+        ConfigError::Settled(match paths.iter().find_map(|path| self.entries.get(*path)) {
+            Some((_, location)) => format!("{location}: {text}"),
+            None => text.to_owned(),
+        })
     }
 
     /// Returns a setting's value. Null counts as unset.
@@ -65,22 +118,22 @@ impl Settings {
         self.entries.get(path).map(|(value, _)| value).filter(|value| !value.is_null())
     }
 
-    /// Returns the location of a setting, or of its nearest ancestor that is set.
+    /// Returns the location of a setting or block, or else of its nearest ancestor that is set.
     fn location(&self, path: &str) -> SourceLocation {
-        match (self.entries.get(path), path.rsplit_once('.')) {
+        let prefix = format!("{path}.");
+        let mut below = self.entries.iter().filter(|(name, _)| name.starts_with(&prefix));
+        let found = self.entries.get(path).or_else(|| below.next().map(|(_, entry)| entry));
+        match (found, path.rsplit_once('.')) {
             (Some((_, location)), _) => location.clone(),
-            (None, Some((above, _))) => self.location(above),
-            (None, None) => SourceLocation::default(),
+            (None, Some((above, _))) if above.contains('.') => self.location(above),
+            // A flag may have set a setting of a top-level block.
+            (None, _) => SourceLocation::default(),
         }
     }
 
     /// Returns a string. As in HCL 1, numbers and booleans are converted.
     pub(super) fn text(&self, path: &str) -> Option<String> {
-        match self.get(path)? {
-            Value::String(text) => Some(text.clone()),
-            value @ (Value::Number(_) | Value::Bool(_)) => Some(value.to_string()),
-            Value::Null | Value::Array(_) | Value::Object(_) => None,
-        }
+        lenient::text(self.get(path)?)
     }
 
     /// Returns the flag's value if given, else the setting, else the default.
@@ -130,11 +183,7 @@ impl Settings {
     /// Returns a non-negative duration.
     pub(super) fn duration(&self, path: &str) -> Result<Option<Nanos>, ConfigError> {
         let Some(value) = self.get(path) else { return Ok(None) };
-        let read = match value.as_str() {
-            Some(text) => duration::parse(text).ok(),
-            None => value.as_i64().map(Nanos::from_secs),
-        };
-        let read = read.filter(|duration| *duration >= Nanos::ZERO).map(Some);
+        let read = lenient::duration(value).map(Some);
         read.ok_or_else(|| self.invalid(path, "expected a duration such as 30s, 5m or 1h30m"))
     }
 
@@ -151,9 +200,9 @@ impl Settings {
 
     /// Returns the labels of the blocks at `path`, such as `lan` for `client.host_network "lan"`.
     pub(super) fn blocks(&self, path: &str) -> BTreeSet<String> {
-        let prefix = format!("{path}.");
-        let below = self.entries.keys().filter_map(|name| name.strip_prefix(&prefix));
-        below.filter_map(|rest| rest.split('.').next()).map(str::to_owned).collect()
+        let block: Vec<&str> = path.split('.').collect();
+        let below = self.paths.iter().filter(|names| names.iter().take(block.len()).eq(&block));
+        below.filter_map(|names| names.get(block.len()).cloned()).collect()
     }
 
     /// Returns the values below `path` as strings, keyed by the rest of their path. Null counts as
@@ -227,6 +276,28 @@ fn put(map: &mut Map<String, Value>, path: &str, value: Value) {
             }
         }
     }
+}
+
+/// Converts the other spellings that Nomad accepts. Returns `None` for an empty or zero value that
+/// Nomad treats as unset, which files generated from templates often contain.
+fn normalize(kind: Kind, name: &str, value: Value) -> Option<Value> {
+    const OPTIONAL: [&str; 5] =
+        ["bind_addr", "client.node_pool", "data_dir", "datacenter", "log_level"];
+    let is_address = name.starts_with("addresses.") || name.starts_with("advertise.");
+    if value == "" && (kind == Kind::Duration || is_address || OPTIONAL.contains(&name)) {
+        return None;
+    }
+    if value == 0 && name.ends_with("_dynamic_port") {
+        return None;
+    }
+    let converted = match value.as_f64() {
+        _ if kind == Kind::Bool => lenient::flag(&value).map(Value::from),
+        Some(percent) if name.ends_with("_usage_threshold") => {
+            format!("{percent:.0}").parse::<i64>().ok().map(Value::from)
+        }
+        Some(_) | None => None,
+    };
+    Some(converted.unwrap_or(value))
 }
 
 fn check_kind(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 
-fn host_facts() -> HostFacts {
+pub(super) fn host_facts() -> HostFacts {
     HostFacts {
         hostname: "box".to_owned(),
         temporary: PathBuf::from("/tmp/x"),
@@ -292,10 +292,7 @@ fn tls_between_agents_needs_its_three_files() {
 fn clustered_server_needs_tls_and_data_dir() {
     let of_three = "server {\n  bootstrap_expect = 3\n  retry_join = [\"a\", \"[fd00::1]\"]\n  enabled = true\n}";
     let error = resolved(of_three).unwrap_err().to_string();
-    assert!(
-        error.contains("server.server_join") && error.contains("tls { rpc = true }"),
-        "{error}"
-    );
+    assert!(error.starts_with("agent.hcl:2:3") && error.contains("tls { rpc = true }"), "{error}");
     let tls =
         "tls {\n  rpc = true\n  ca_file = \"/a\"\n  cert_file = \"/b\"\n  key_file = \"/c\"\n}";
     let files = [("agent.hcl".to_owned(), format!("{of_three}\n{tls}"))];
@@ -317,8 +314,12 @@ fn clustered_server_needs_tls_and_data_dir() {
     };
     assert_eq!(resolved(joins.clone()).unwrap().server.unwrap().bootstrap_expect, 0);
     let both = joins.replace("  enabled", "  bootstrap_expect = 1\n  enabled");
-    let error = resolved(both).unwrap_err().to_string();
-    assert!(error.contains("a cluster of its own"), "{error}");
+    let alone = resolved(both.clone()).unwrap();
+    assert!(alone.warnings.iter().any(|warning| warning.contains("a cluster of its own")));
+    assert!(alone.server.unwrap().join.is_empty());
+    let join = Options { join: vec!["b".to_owned()], ..Options::default() };
+    let error = resolve(&[("agent.hcl".to_owned(), both)], &join, &host_facts()).unwrap_err();
+    assert!(error.to_string().starts_with("agent.hcl:3:3"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Parses a configuration file, HCL or JSON, into a flat list of settings with their locations.
 //! Pure: no I/O, clock or randomness.
 
+mod hcl1;
 mod json;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,23 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError>
     if text.trim_start().starts_with('{') {
         return parse_json(file, &json::to_hcl(text));
     }
+    // HCL 2 comes first, because 0.1.0 accepted some of its forms that HCL 1 lacks.
+    parse_hcl2(file, text).or_else(|error| {
+        let mut reader =
+            Reader { file, text, prefix: 0, quoted: BTreeMap::new(), found: Vec::new() };
+        let line = |error: &ConfigError| match error {
+            ConfigError::Syntax { place, .. } => place.line,
+            _ => 0,
+        };
+        match reader.hcl1() {
+            Ok(()) => Ok(reader.found),
+            // The parser that got further has found the real mistake.
+            Err(other) => Err(if line(&other) > line(&error) { other } else { error }),
+        }
+    })
+}
+
+fn parse_hcl2(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let plain = hcl1_compat::rewrite(text);
     let mut reader = Reader { file, text, prefix: 0, quoted: plain.names, found: Vec::new() };
     let body =
@@ -114,19 +132,26 @@ impl Reader<'_> {
                     path.push(self.name(&block.ident));
                     path.extend(block.labels.iter().map(|label| label.as_str().to_owned()));
                     self.body(&block.body, &path)?;
-                    if block.body.is_empty()
-                        && !schema::has_children(&path)
-                        && schema::find(&path).is_none()
-                    {
-                        // An unknown empty block has no setting to reject, so record the block
-                        // itself.
-                        let location = self.location(block.span());
-                        self.found.push(Setting { path, value: Value::Null, location });
+                    if block.body.is_empty() {
+                        self.empty_block(path, block.span());
                     }
                 }
             }
         }
         Ok(())
+    }
+
+    /// Records an empty block that is unknown, so that it is rejected, or that enables a feature.
+    fn empty_block(&mut self, path: Vec<String>, span: Option<std::ops::Range<usize>>) {
+        let value = if path == ["client", "drain_on_shutdown"] {
+            Value::Object(serde_json::Map::new())
+        } else if !schema::has_children(&path) && schema::find(&path).is_none() {
+            Value::Null
+        } else {
+            return;
+        };
+        let location = self.location(span);
+        self.found.push(Setting { path, value, location });
     }
 
     fn attribute(
