@@ -26,10 +26,11 @@ use tokio_rustls::TlsAcceptor;
 
 use super::admin_socket::{LOCK, SOCKET};
 use super::cluster::{self, Cluster};
-use super::config::{Config, HttpsFiles, ServerRole};
+use super::config::{Config, ServerRole};
 use super::data_check;
 use super::https::TlsListener;
 use super::node_api::LocalNodeApi;
+use super::reload::Reloader;
 use super::safe_defaults;
 use super::self_info::AgentInfo;
 use crate::cluster::pki::ca::{CertificateAuthority, is_from_another_ca, token_ca_hash};
@@ -54,7 +55,8 @@ pub struct Agent {
     listener: CancellationToken,
     pub(crate) tasks: TaskSet,
     server: Option<Server>,
-    pub(crate) client: Option<ClientHandle>,
+    client: Option<ClientHandle>,
+    pub(super) reloader: Arc<Reloader>,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,
@@ -134,7 +136,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
         ensure_certificate(&config, files, &tasks).await?;
     }
-    let https = config.https.as_ref().map(HttpsFiles::acceptor).transpose()?;
+    let https = config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
     let is_server = config.server.is_some();
     let tls = config.tls.as_ref().map(|files| Tls::load(files, &config.region, is_server));
     let cluster = tls.transpose()?.map(|tls| Cluster::new(&config, tls, tasks.clone()));
@@ -151,6 +153,8 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         (Some(cluster), Some(server)) => Some(cluster.membership(&config, server)?),
         _ => None,
     };
+    let rpc_tls = cluster.as_ref().map(Cluster::tls);
+    let reloader = Reloader::new(&config, node.clone(), https.clone(), rpc_tls);
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
@@ -158,7 +162,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         others: cluster
             .as_ref()
             .map(|cluster| cluster.forwarder(server.as_ref(), membership.clone())),
-        facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), node.as_ref())),
+        facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), &reloader)),
         acl: config.acl,
     });
     if let Some(cluster) = &cluster {
@@ -176,10 +180,9 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     }
     let listener = stop.child_token();
     let public = super::ui::mount(routes.clone(), &config, &tasks, &listener);
+    let public = stead_http::with_headers(public, &config.process.response_headers);
     serve(&public, listeners, https.as_ref(), &tasks, &listener);
-    let path = config.data_dir.join(SOCKET);
-    let socket = bind_admin_socket(&config.data_dir)
-        .with_context(|| format!("failed to listen on {}", path.display()))?;
+    let socket = admin_listener(&config.data_dir)?;
     let serving = stead_http::serve_admin_socket(routes, socket, server.clone(), listener.clone());
     tasks.spawn("admin http", serving);
     Ok(Agent {
@@ -188,6 +191,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         tasks,
         server,
         client,
+        reloader,
         mode: if config.ephemeral { ShutdownMode::Ends } else { ShutdownMode::GoesOn },
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
         _data_dir_lock: data_dir_lock,
@@ -197,7 +201,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
 /// Checks that the configured certificates load. Skips certificates from the built-in CA, which may
 /// not exist yet.
 pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    config.https.as_ref().map(HttpsFiles::acceptor).transpose()?;
+    config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
     if let Some(files) = config.tls.as_ref().filter(|files| !files.is_own) {
         Tls::load(files, &config.region, config.server.is_some())?;
     }
@@ -415,6 +419,11 @@ fn serve(
     }
 }
 
+fn admin_listener(data_dir: &Path) -> anyhow::Result<UnixListener> {
+    bind_admin_socket(data_dir)
+        .with_context(|| format!("failed to listen on {}", data_dir.join(SOCKET).display()))
+}
+
 /// Binds the root-only API socket, replacing a stale one from an earlier agent.
 fn bind_admin_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
     use std::os::unix::fs::PermissionsExt as _;
@@ -522,7 +531,7 @@ fn server_config(
         keyring,
         rotate_every: role.rotate_every.unwrap_or(defaults.rotate_every),
         scheduler: role.scheduler.clone(),
-        tracked_versions: defaults.tracked_versions,
+        tracked_versions: config.tracked_versions,
         directory,
         consul_task_identity: config.consul.task_login.identity.clone(),
         consul_service_identity: config.consul.service_login.identity.clone(),

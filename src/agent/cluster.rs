@@ -104,6 +104,10 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn tls(&self) -> Tls {
+        self.tls.clone()
+    }
+
     fn servers_file(config: &Config) -> PathBuf {
         config.data_dir.join(SERVERS_FILE)
     }

@@ -16,23 +16,28 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use super::config::HttpsFiles;
+use super::config::{HttpsFiles, ProcessConfig};
 use crate::cluster::pki::reload::Reloading;
 use crate::cluster::pki::tls::{TlsError, certified_key, load_ca_roots};
 
 impl HttpsFiles {
     /// Loads the files into an acceptor that reloads when they change.
-    pub(crate) fn acceptor(&self) -> Result<Arc<Reloading<TlsAcceptor>>, TlsError> {
-        let files = self.clone();
+    pub(crate) fn acceptor(
+        &self,
+        process: &ProcessConfig,
+    ) -> Result<Arc<Reloading<TlsAcceptor>>, TlsError> {
+        let (files, requires_tls13) = (self.clone(), process.requires_tls13);
         let paths = [&self.cert, &self.key].into_iter().chain(&self.clients);
-        Reloading::open(paths, move || files.read()).map(Arc::new)
+        Reloading::open(paths, move || files.read(requires_tls13)).map(Arc::new)
     }
 
-    fn read(&self) -> Result<TlsAcceptor, TlsError> {
+    fn read(&self, requires_tls13: bool) -> Result<TlsAcceptor, TlsError> {
+        let tls13 = [&rustls::version::TLS13];
+        let versions = if requires_tls13 { &tls13[..] } else { rustls::DEFAULT_VERSIONS };
         let resolver = Arc::new(SingleCertAndKey::from(certified_key(&self.cert, &self.key)?));
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(versions)
             .map_err(|source| TlsError::Certificate {
                 cert: self.cert.clone(),
                 key: self.key.clone(),

@@ -11,6 +11,8 @@
 //!   order.
 //! - `run` waits for a signal, then shuts down in reverse order: listeners, leader loops, client
 //!   loops (tasks keep running), Raft. A second signal exits immediately.
+//! - `reload` applies changed settings on SIGHUP, and `shutdown_drain` drains the node first if
+//!   the operator asked for that.
 //! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
 //!   and membership for agents on different hosts.
 //! - `preflight` finds the reasons why a submitted job will not work.
@@ -24,6 +26,7 @@ pub mod config;
 mod data_check;
 mod dev_cleanup;
 pub(crate) mod doctor;
+mod host_info;
 mod https;
 mod images;
 mod last_config;
@@ -34,9 +37,11 @@ mod node_api;
 mod notify;
 pub(crate) mod preflight;
 pub mod registry_auth;
+mod reload;
 pub mod run;
 mod safe_defaults;
 mod self_info;
+mod shutdown_drain;
 mod ui;
 mod upstream;
 

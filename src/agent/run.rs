@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -22,7 +23,8 @@ use super::config::{self, Config, HostFacts, Options};
 use super::data_check::{self, FileProblem};
 use super::last_config::{self, Fallback};
 use super::late_address::{self, LateAddresses};
-use super::{dev_cleanup, doctor, logging, notify, safe_defaults};
+use super::reload::Reloader;
+use super::{dev_cleanup, doctor, logging, notify, safe_defaults, shutdown_drain};
 
 #[doc(hidden)]
 pub use crate::compat::agent_run::*;
@@ -62,10 +64,11 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     }) {
         return Ok(());
     }
-    let on_start = move |config: &Config| {
+    let on_start = move |config: &Config, reloader: &Reloader| {
         if let Err(error) = last_config::save(&config.data_dir, options, &files) {
             tracing::debug!(%error, "failed to store a copy of the configuration");
         }
+        reloader.enable(config, options, files);
     };
     let result = runtime.block_on(run_until_signal(config, options, options.end_tasks, on_start));
     let result = if options.end_tasks {
@@ -107,7 +110,7 @@ fn clean_up_dev_agents(dev_dir: &Path, options: &Options, runtime: &Runtime) -> 
         let stopped = load_config(&dev_options).and_then(|config| {
             // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
             let config = Config { http_port: 0, rpc_port: 0, ..config };
-            runtime.block_on(run_until_signal(config, &dev_options, true, |_| ()))
+            runtime.block_on(run_until_signal(config, &dev_options, true, |_, _| ()))
         });
         match stopped.and_then(|()| Ok(remove_dev_dir(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return CleanupOutcome::Interrupted,
@@ -257,7 +260,7 @@ fn resolve_config(files: &[(String, String)], options: &Options) -> anyhow::Resu
     resolve_config_in(files, options, dev_cleanup::dev_dir())
 }
 
-fn resolve_config_in(
+pub(super) fn resolve_config_in(
     files: &[(String, String)],
     options: &Options,
     dev_dir: PathBuf,
@@ -315,18 +318,22 @@ impl Hangup {
     }
 }
 
-/// Announces the shutdown, and decides whether the tasks keep running.
-async fn prepare_shutdown(agent: &mut build::Agent, is_persistent: bool, reason: &str) {
+/// Announces the shutdown, decides whether the tasks keep running, and stops the agent.
+async fn shut_down(mut agent: build::Agent, is_persistent: bool, reason: &str) {
     notify::send("STOPPING=1");
+    let is_drained = is_persistent && shutdown_drain::run(&agent.reloader, reason).await;
     let effect = if !is_persistent {
         "all tasks stop too"
     } else if notify::is_host_shutting_down().await {
         agent.decide(ShutdownMode::Pauses);
         "tasks stop now and restart when the host boots"
+    } else if is_drained {
+        "the node was drained"
     } else {
         "tasks keep running"
     };
     tracing::info!(reason, "stead is shutting down; {effect}");
+    agent.shutdown(SHUTDOWN_GRACE).await;
 }
 
 /// Restarts the agent in this process, so that it binds and advertises the host's new addresses.
@@ -341,7 +348,7 @@ async fn run_until_signal(
     config: Config,
     options: &Options,
     end_tasks: bool,
-    on_start: impl FnOnce(&Config),
+    on_start: impl FnOnce(&Config, &Reloader),
 ) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
@@ -380,7 +387,8 @@ async fn run_until_signal(
     }
     tracing::info!(http = %agent.http_address, "stead is running");
     notify::send("READY=1");
-    on_start(&config);
+    on_start(&config, &agent.reloader);
+    shutdown_drain::spawn_undo(&agent.reloader, &agent.tasks);
     let addresses = LateAddresses::track(&config);
     let mut moved = Box::pin(addresses.changed(|| load_config(options).ok()));
     drop(config);
@@ -395,17 +403,13 @@ async fn run_until_signal(
                     // The terminal of a `-dev` agent was closed.
                     break "SIGHUP";
                 }
-                if let Some(client) = &agent.client {
-                    client.reload_volume_plugins();
-                }
-                tracing::info!("received SIGHUP: reloading the host volume plugins; certificates reload \
-                 automatically, other settings require a restart");
+                // The reloader logs the result.
+                drop(Arc::clone(&agent.reloader).reload().await);
             }
         }
     };
-    prepare_shutdown(&mut agent, is_persistent, reason).await;
     tokio::select! {
-        () = agent.shutdown(SHUTDOWN_GRACE) => {}
+        () = Box::pin(shut_down(agent, is_persistent, reason)) => {}
         _ = terminate.recv() => tracing::warn!("received a second signal; exiting immediately"),
         _ = interrupt.recv() => tracing::warn!("received a second signal; exiting immediately"),
     }

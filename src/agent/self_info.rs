@@ -9,15 +9,15 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value, json};
 use stead_api::admission::JobLimits;
-use stead_client::ClientEndpoint;
 use stead_http::node_api::NodeApiResult;
 use stead_http::preflight::{HostResource, Preflight};
-use stead_http::{Acl, AgentInfoSource, LeaderContact, Telemetry};
+use stead_http::{Acl, AgentInfoSource, LeaderContact, LogSource, ReloadReport, Telemetry};
 use stead_model::{NOMAD_VERSION, NodeId};
 use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
 use stead_server::Server;
 
 use super::config::Config;
+use super::reload::Reloader;
 use super::{logging, preflight};
 
 /// A server without contact for this long is reported as failed.
@@ -29,6 +29,7 @@ pub(crate) struct AgentInfo {
     config: Config,
     raft: Option<RaftHandle>,
     node: Option<NodeId>,
+    reloader: Arc<Reloader>,
     /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
     self_response: Mutex<CachedSelf>,
 }
@@ -42,14 +43,10 @@ struct CachedSelf {
 }
 
 impl AgentInfo {
-    pub(crate) fn new(
-        config: Config,
-        server: Option<&Server>,
-        node: Option<&ClientEndpoint>,
-    ) -> Self {
+    pub(crate) fn new(config: Config, server: Option<&Server>, reloader: &Arc<Reloader>) -> Self {
         let raft = server.map(|server| server.raft().clone());
-        let node = node.map(|node| node.node().id.clone());
-        Self { config, raft, node, self_response: Mutex::default() }
+        let node = reloader.node.as_ref().map(|node| node.node().id.clone());
+        Self { config, raft, node, reloader: Arc::clone(reloader), self_response: Mutex::default() }
     }
 
     fn host_port(address: &str) -> (String, u64) {
@@ -126,9 +123,9 @@ impl AgentInfo {
                 "DataDir": c.data_dir,
                 "BindAddr": c.rpc_bind.to_string(),
                 "DevMode": c.ephemeral,
-                "LogLevel": c.log_level.to_uppercase(),
+                "LogLevel": self.reloader.current().log_level.to_uppercase(),
                 "LogJson": c.log_json,
-                "EnableDebug": false,
+                "EnableDebug": c.process.enable_debug,
                 "Ports": { "HTTP": http_port, "RPC": c.rpc_port, "Serf": 0 },
                 "Addresses": { "HTTP": http, "RPC": c.rpc_bind.to_string(), "Serf": "" },
                 "AdvertiseAddrs": { "HTTP": c.http_advertise, "RPC": c.rpc_advertise, "Serf": "" },
@@ -179,6 +176,7 @@ impl AgentInfoSource for AgentInfo {
         let (members, leader) = (self.servers(), self.leader());
         let mut self_response = self.self_response.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(response) = &self_response.response
+            && response["config"]["LogLevel"] == self.reloader.current().log_level.to_uppercase()
             && (&self_response.members, &self_response.leader) == (&members, &leader)
         {
             return Arc::clone(response);
@@ -314,5 +312,24 @@ impl AgentInfoSource for AgentInfo {
 
     fn log(&self, min_level: tracing::Level) -> BoxStream<'static, Bytes> {
         logging::follow(min_level)
+    }
+
+    fn export_log(
+        &self,
+        source: &LogSource,
+    ) -> Option<NodeApiResult<BoxStream<'static, NodeApiResult<Bytes>>>> {
+        Some(logging::export(source))
+    }
+
+    fn reload(&self) -> Option<BoxFuture<'static, Result<ReloadReport, String>>> {
+        Some(Box::pin(Arc::clone(&self.reloader).reload()))
+    }
+
+    fn is_debug_enabled(&self) -> bool {
+        self.config.process.enable_debug
+    }
+
+    fn host(&self) -> Value {
+        super::host_info::collect(&self.config.data_dir)
     }
 }

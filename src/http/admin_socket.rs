@@ -60,7 +60,9 @@ fn is_local_request(uri: &Uri) -> bool {
     let paths = [
         "/v1/agent/self",
         "/v1/agent/health",
+        "/v1/agent/host",
         "/v1/agent/monitor",
+        "/v1/agent/reload",
         "/v1/agent/servers",
         "/v1/client/",
     ];

@@ -116,6 +116,53 @@ pub trait AgentInfoSource: Send + Sync {
     fn log(&self, _min_level: tracing::Level) -> BoxStream<'static, Bytes> {
         futures::stream::empty().boxed()
     }
+    /// Streams past log lines. `None` if the agent has no log.
+    fn export_log(
+        &self,
+        _source: &LogSource,
+    ) -> Option<NodeApiResult<BoxStream<'static, NodeApiResult<Bytes>>>> {
+        None
+    }
+    /// Reloads the configuration. The error is a message. `None` if the agent cannot reload.
+    fn reload(&self) -> Option<BoxFuture<'static, Result<ReloadReport, String>>> {
+        None
+    }
+    /// Returns whether `/v1/agent/host` is served although ACLs are disabled.
+    fn is_debug_enabled(&self) -> bool {
+        false
+    }
+    /// Returns the body of `/v1/agent/host`. May block.
+    fn host(&self) -> Value {
+        Value::Null
+    }
+}
+
+/// The source of a log export.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogSource {
+    /// The agent's `log_file`.
+    File,
+    /// The journal of a systemd unit.
+    Journal {
+        /// Validated name of the unit.
+        unit: String,
+        /// Age of the oldest line.
+        since: Duration,
+        /// Whether new lines follow.
+        follow: bool,
+    },
+}
+
+/// Result of a configuration reload. It names settings, but never contains their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ReloadReport {
+    /// Settings that changed and now apply.
+    pub reloaded: Vec<String>,
+    /// Settings that differ from those at startup and apply after a restart.
+    pub restart_required: Vec<String>,
+    /// Warnings about the configuration.
+    pub warnings: Vec<String>,
 }
 
 /// ACL settings. With ACLs disabled, every caller has full access.

@@ -167,8 +167,9 @@ pub(crate) async fn guard_followed_stream(
     response: Response<Body>,
 ) -> Result<Response<Body>, HttpError> {
     let path = request.uri().path();
-    let is_followed =
-        path.starts_with("/v1/client/fs/logs/") || path.starts_with("/v1/client/fs/stream/");
+    let is_followed = path.starts_with("/v1/client/fs/logs/")
+        || path.starts_with("/v1/client/fs/stream/")
+        || path.starts_with("/v1/agent/monitor");
     if !is_followed || cx.acl().is_none() {
         return Ok(response);
     }

@@ -102,8 +102,8 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
     All "agent/host" | "agent/monitor" | "agent/monitor/export", To::Node => unknown_path();
     All "agent/pprof/**", To::Node => not_applicable::go_profile();
     All "agent/keyring/**", To::Node => not_applicable::gossip_keyring();
-    Get "agent/reload", To::Node => invalid_method();
-    All "agent/reload" | "agent/schedulers" | "agent/schedulers/config", To::Node
+    All "agent/reload", To::Node => invalid_method();
+    All "agent/schedulers" | "agent/schedulers/config", To::Node
         => unimplemented::feature(r.path_after("agent/"));
     All "client" | "client/**" | "agent" | "agent/**", To::Node => unmatched(r);
 

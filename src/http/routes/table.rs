@@ -13,12 +13,12 @@ use crate::middleware::permissions::Requirement::{
     NodePool, Open, Operator, OperatorCapability, Plugin, PullImage, Services, Variable,
 };
 use crate::v1::{
-    acl, acl_auth_methods, acl_login, acl_tokens, agent, allocations, autopilot, client, client_fs,
-    consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations, events, exec,
-    fuzzy_search, host_volumes, images, job_actions, job_dispatch, job_health, job_scale,
-    job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces, node_pools, nodes,
-    not_applicable, operator, raft, schedulers, search, services, snapshot, unimplemented,
-    usage_history, variables, vault, volume_claims,
+    acl, acl_auth_methods, acl_login, acl_tokens, agent, agent_debug, allocations, autopilot,
+    client, client_fs, consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations,
+    events, exec, fuzzy_search, host_volumes, images, job_actions, job_dispatch, job_health,
+    job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces,
+    node_pools, nodes, not_applicable, operator, raft, schedulers, search, services, snapshot,
+    unimplemented, usage_history, variables, vault, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -306,15 +306,18 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Put "agent/servers", Agent(Write), To::Node => raft::set_servers(r.cx, r.query);
     Put "agent/join", Agent(Write), To::Node => raft::join(r.cx, r.query);
     Put "agent/force-leave", Agent(Write), To::Leader => raft::force_leave(r.cx, r.query).await;
-    Put "agent/reload", Agent(Write), To::Node => unimplemented::feature("reload");
+    Put "agent/reload", Agent(Write), To::Node => agent::reload(r.cx, r.query).await;
     Get "agent/schedulers", Agent(Read), To::Node => schedulers::workers(r.cx, r.query);
     Get "agent/schedulers/config", Agent(Read), To::Node => schedulers::config(r.cx, r.query);
     Put "agent/schedulers/config", Agent(Write), To::Node => not_applicable::worker_pool_change();
     Any "agent/keyring/*", Agent(Write), To::Node => not_applicable::gossip_keyring();
     Get "agent/doctor", Management, To::Node => agent::doctor(r.cx, r.query).await;
-    Get "agent/host", Agent(Read), To::Node => unimplemented::debug_endpoint();
-    Get "agent/monitor", Agent(Read), To::NodeOrLeader => agent::monitor(r.cx, r.query);
-    Get "agent/monitor/export", Agent(Read), To::Node => unimplemented::monitor_export();
+    Get "agent/host", Agent(Read), To::NodeOrLeader
+        => agent_debug::host(r.cx, r.query, r.request, r.auth).await;
+    Get "agent/monitor", Agent(Read), To::NodeOrLeader
+        => agent_debug::monitor(r.cx, r.query, r.request, r.auth).await;
+    Get "agent/monitor/export", Agent(Read), To::NodeOrLeader
+        => agent_debug::export(r.cx, r.query, r.request, r.auth).await;
     Get "agent/pprof/*", Agent(Write), To::Node => not_applicable::go_profile();
 
     // Cluster operations.

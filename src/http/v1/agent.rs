@@ -1,16 +1,12 @@
 //! `/v1/agent/…`, `/v1/status/…`, `/v1/regions` and `/v1/system/…`.
 
-use axum::body::{Body, Bytes};
-use axum::http::header;
+use axum::body::Body;
 use axum::response::IntoResponse as _;
-use base64::Engine as _;
-use futures::StreamExt as _;
 use serde_json::json;
 
-use super::{client, client_fs};
+use super::client;
 use crate::context::Context;
 use crate::error::HttpError;
-use crate::node_api::NodeApiError;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
 
@@ -43,53 +39,24 @@ pub(crate) fn servers(cx: &Context, query: &Query) -> HandlerResult {
     response::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
 }
 
+/// Reloads the configuration. As in Nomad, the body is empty, unless settings have changed.
+pub(crate) async fn reload(cx: &Context, query: &Query) -> HandlerResult {
+    client::check_node(cx, query)?;
+    let reload = cx.facts.reload().ok_or_else(|| HttpError::unsupported_feature("reload"))?;
+    let failed = |text| HttpError::nomad(stead_sys::error::ErrorKind::Internal, text);
+    let report = reload.await.map_err(failed)?;
+    if report.reloaded.is_empty() && report.restart_required.is_empty() {
+        return Ok(Body::empty().into_response());
+    }
+    response::plain(query, &report)
+}
+
 /// Returns the findings of `stead doctor` for the agent's host. Not in Nomad.
 pub(crate) async fn doctor(cx: &Context, query: &Query) -> HandlerResult {
     client::check_node(cx, query)?;
     let checks = cx.facts.doctor().ok_or_else(|| HttpError::unsupported_feature("doctor"))?;
     let findings = checks.await.map_err(|error| HttpError::standard(error.kind, error.text))?;
     response::plain(query, &findings)
-}
-
-/// Streams the agent's log as Nomad's frames, or as raw lines with `?plain`.
-pub(crate) fn monitor(cx: &Context, query: &Query) -> HandlerResult {
-    let level = query.non_empty("log_level").unwrap_or("info");
-    let Ok(min_level) = level.parse::<tracing::Level>() else {
-        return Err(HttpError::bad_request(format!("Unknown log level: {level}")));
-    };
-    client::check_node(cx, query)?;
-    if query.non_empty("server_id").is_some_and(|id| id != "leader") {
-        return Err(HttpError::unsupported_feature("monitoring a server other than `leader`"));
-    }
-    let plain = query.flag("plain", false)?;
-    let as_json = query.flag("log_json", false)?;
-    let lines = cx.facts.log(min_level);
-    let lines = lines.map(move |line| {
-        Ok::<Bytes, NodeApiError>(if as_json { json_log_line(&line) } else { line })
-    });
-    if plain {
-        let kind = [(header::CONTENT_TYPE, "text/plain")];
-        return Ok((kind, Body::from_stream(lines)).into_response());
-    }
-    let frame = |line: Bytes| {
-        let data = base64::engine::general_purpose::STANDARD.encode(line);
-        Bytes::from(json!({ "Data": data, "FileEvent": "log" }).to_string())
-    };
-    let frames = lines.map(move |line| line.map(frame)).boxed();
-    Ok(client_fs::framed(frames, "application/json"))
-}
-
-/// Converts a log line to Nomad's JSON log format. A line that is already JSON is unchanged.
-fn json_log_line(line: &Bytes) -> Bytes {
-    let text = String::from_utf8_lossy(line);
-    let parts = text.trim_end().split_once(' ').and_then(|(time, rest)| {
-        let (level, message) = rest.trim_start().split_once(' ')?;
-        time.ends_with('Z').then_some((time, level, message))
-    });
-    let Some((time, level, message)) = parts else { return line.clone() };
-    let level = level.to_lowercase();
-    let entry = json!({ "@level": level, "@message": message, "@timestamp": time });
-    Bytes::from(format!("{entry}\n"))
 }
 
 pub(crate) fn health(cx: &Context, query: &Query) -> HandlerResult {
@@ -143,21 +110,4 @@ pub(crate) async fn reconcile_summaries(cx: &Context) -> HandlerResult {
     let result = cx.server()?.reconcile_summaries().await;
     result.map_err(|error| HttpError::from_error(error.kind(), &error))?;
     Ok(Body::empty().into_response())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn converts_log_lines_to_json() {
-        let line = Bytes::from("2026-12-20T21:12:17.144824Z  INFO stead::agent::run: started\n");
-        let expected = r#"{"@level":"info","@message":"stead::agent::run: started","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
-        assert_eq!(json_log_line(&line), format!("{expected}\n"));
-        for other in
-            ["{\"level\":\"INFO\"}\n", "(3 log lines dropped: the reader is too slow)\n", "\n"]
-        {
-            assert_eq!(json_log_line(&Bytes::from(other)), other);
-        }
-    }
 }

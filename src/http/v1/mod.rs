@@ -5,6 +5,7 @@ pub(crate) mod acl_auth_methods;
 pub(crate) mod acl_login;
 pub(crate) mod acl_tokens;
 pub(crate) mod agent;
+pub(crate) mod agent_debug;
 pub(crate) mod allocations;
 pub(crate) mod autopilot;
 pub(crate) mod client;

@@ -6,7 +6,6 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
-use stead_sys::error::ErrorKind;
 
 use crate::error::HttpError;
 use crate::query::Query;
@@ -32,14 +31,4 @@ pub(crate) fn enterprise_only() -> HandlerResult {
 /// Responds like Nomad's community edition, which has no license.
 pub(crate) fn license() -> Response {
     StatusCode::NO_CONTENT.into_response()
-}
-
-/// Responds like Nomad without `enable_debug`.
-pub(crate) fn debug_endpoint() -> HandlerResult {
-    Err(HttpError::nomad(ErrorKind::Denied, "Permission denied"))
-}
-
-/// Responds like Nomad when no log source is selected.
-pub(crate) fn monitor_export() -> HandlerResult {
-    Err(HttpError::bad_request("Either -service-name or -on-disk must be set"))
 }

@@ -1,7 +1,15 @@
-//! Agent log output: text or JSON on stderr, copied to `/v1/agent/monitor` subscribers.
+//! Agent log output: text or JSON on stderr, copied to the log file, to syslog and to
+//! `/v1/agent/monitor` subscribers.
+
+mod entry;
+mod export;
+mod file;
+mod filter;
+mod outputs;
 
 use std::io::{self, Write};
-use std::sync::LazyLock;
+use std::path::PathBuf;
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -15,6 +23,10 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
+use self::entry::Entry;
+pub(crate) use self::export::export;
+use self::filter::MonitorLevel;
+use self::outputs::Outputs;
 use super::config::Config;
 
 /// Lines buffered for a slow subscriber. Older lines are dropped.
@@ -23,6 +35,8 @@ const MONITOR_BUFFER_LINES: usize = 512;
 /// Process-wide, because all agents that a test runs in one process share the log.
 static LINES: LazyLock<broadcast::Sender<(Level, Bytes)>> =
     LazyLock::new(|| broadcast::channel(MONITOR_BUFFER_LINES).0);
+
+static OUTPUTS: Mutex<Option<Outputs>> = Mutex::new(None);
 
 /// Log targets of 0.1.0, below `stead::`, and the targets that replace them.
 const MOVED_TARGETS: &[(&str, &str)] = &[
@@ -53,39 +67,64 @@ fn current_targets(filter: &str) -> String {
 /// Initializes logging. `STEAD_LOG` overrides the level with a full filter, such as
 /// `stead_client=debug`.
 pub(crate) fn init(config: &Config) {
-    // Targets match by prefix, so `stead` covers the `stead_*` crates.
-    // Below `error`, openraft logs an unreachable peer several times a second.
-    let level = format!("stead={},openraft=error,warn", config.log_level);
-    let filter = std::env::var("STEAD_LOG")
+    let fixed = std::env::var("STEAD_LOG")
         .ok()
         .and_then(|text| EnvFilter::try_new(current_targets(&text)).ok());
-    let filter = filter
-        .unwrap_or_else(|| EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info")));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Tee);
+    let is_fixed = fixed.is_some();
+    let initial = fixed.unwrap_or_else(|| filter::initial(&config.log_level));
+    let builder = tracing_subscriber::fmt().with_writer(Tee);
     // After the terminal closes, reporting the write error to that terminal would panic.
     let builder = builder.log_internal_errors(false);
-    // A second agent in the same process (in tests) reuses the first agent's subscriber.
-    if config.log_json {
-        builder.json().try_init().unwrap_or_default();
+    let (installed, reload): (_, Box<dyn Fn(EnvFilter) + Send>) = if config.log_json {
+        let builder = builder.json().with_env_filter(initial).with_filter_reloading();
+        let handle = builder.reload_handle();
+        (builder.try_init(), Box::new(move |filter| handle.reload(filter).unwrap_or_default()))
     } else {
-        builder
-            .fmt_fields(EscapedFields)
-            .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
-            .try_init()
-            .unwrap_or_default();
+        let builder =
+            builder.fmt_fields(EscapedFields).with_ansi(io::IsTerminal::is_terminal(&io::stderr()));
+        let builder = builder.with_env_filter(initial).with_filter_reloading();
+        let handle = builder.reload_handle();
+        (builder.try_init(), Box::new(move |filter| handle.reload(filter).unwrap_or_default()))
+    };
+    // A second agent in the same process (in tests) reuses the first agent's subscriber.
+    if installed.is_ok() && !is_fixed {
+        filter::enable(&config.log_level, reload);
+    }
+    for warning in open_outputs(config) {
+        tracing::warn!("{warning}");
     }
 }
 
-/// Streams new log lines of at least `min_level`. Lines below the agent's own level never appear.
+/// Applies the level, and reopens the log file and syslog. Returns the warnings.
+pub(crate) fn reload(config: &Config) -> Vec<String> {
+    filter::set_level(&config.log_level);
+    open_outputs(config)
+}
+
+fn open_outputs(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut outputs = OUTPUTS.lock().unwrap_or_else(PoisonError::into_inner);
+    *outputs = Outputs::open(config, &mut warnings);
+    warnings
+}
+
+fn file_path() -> Option<PathBuf> {
+    OUTPUTS.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.file_path()
+}
+
+/// Streams new log lines of at least `min_level`, which may be below the agent's own level.
 pub(crate) fn follow(min_level: Level) -> BoxStream<'static, Bytes> {
-    let lines = futures::stream::unfold(LINES.subscribe(), move |mut lines| async move {
+    let state = (LINES.subscribe(), MonitorLevel::new(min_level));
+    let lines = futures::stream::unfold(state, |(mut lines, wanted)| async move {
         loop {
             match lines.recv().await {
-                Ok((level, line)) if level <= min_level => return Some((line, lines)),
+                Ok((level, line)) if wanted.includes(level) => {
+                    return Some((line, (lines, wanted)));
+                }
                 Ok(_) => {}
                 Err(RecvError::Lagged(count)) => {
                     let note = format!("({count} log lines dropped: the reader is too slow)\n");
-                    return Some((note.into(), lines));
+                    return Some((note.into(), (lines, wanted)));
                 }
                 Err(RecvError::Closed) => return None,
             }
@@ -117,17 +156,23 @@ struct Tee;
 
 /// Writer for one log line.
 #[derive(Debug)]
-struct Line(Level);
+struct Line {
+    level: Level,
+    is_for_monitors_only: bool,
+}
 
 impl MakeWriter<'_> for Tee {
     type Writer = Line;
 
     fn make_writer(&self) -> Line {
-        Line(Level::ERROR)
+        Line { level: Level::ERROR, is_for_monitors_only: false }
     }
 
     fn make_writer_for(&self, metadata: &Metadata<'_>) -> Line {
-        Line(*metadata.level())
+        Line {
+            level: *metadata.level(),
+            is_for_monitors_only: filter::is_for_monitors_only(metadata),
+        }
     }
 }
 
@@ -136,12 +181,18 @@ impl Write for Line {
         // JSON encoding leaves DEL and the C1 controls unescaped. Any ESC is one of our colors.
         let text = String::from_utf8_lossy(bytes);
         let text = text::escape_controls(&text, &['\n', '\t', '\u{1b}']);
-        let line = text.as_bytes();
         if LINES.receiver_count() > 0 {
+            let line = Entry::parse(self.level, &text).line();
             // The last subscriber may have just disconnected.
-            let _no_subscribers = LINES.send((self.0, Bytes::copy_from_slice(line))).is_err();
+            let _no_subscribers = LINES.send((self.level, line.into())).is_err();
         }
-        io::stderr().write_all(line)?;
+        if self.is_for_monitors_only {
+            return Ok(bytes.len());
+        }
+        if let Some(outputs) = OUTPUTS.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            outputs.write(self.level, &text);
+        }
+        io::stderr().write_all(text.as_bytes())?;
         Ok(bytes.len())
     }
 
