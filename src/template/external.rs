@@ -10,13 +10,6 @@ pub enum ExternalQuery {
     Consul(consul::Request),
     /// A read, list or write in Vault.
     Vault(vault::Query),
-    /// A certificate from `pkiCert`. The result has the fields of Vault's `issue` endpoint.
-    Certificate {
-        /// The write that issues it.
-        issue: vault::Query,
-        /// Name of the template. A valid certificate in its output is used instead of a new one.
-        destination: String,
-    },
 }
 
 /// Result of an [`ExternalQuery`].
@@ -24,7 +17,7 @@ pub enum ExternalQuery {
 pub enum ExternalData {
     /// Result of [`ExternalQuery::Consul`].
     Consul(consul::Response),
-    /// Result of the other queries.
+    /// Result of [`ExternalQuery::Vault`].
     Vault(vault::Response),
 }
 
@@ -35,7 +28,7 @@ impl ExternalQuery {
             Self::Consul(request) => {
                 matches!(request.query, consul::Query::Key(_) | consul::Query::Tree(_))
             }
-            Self::Vault(_) | Self::Certificate { .. } => true,
+            Self::Vault(_) => true,
         }
     }
 }

@@ -9,7 +9,7 @@ use super::{Call, Function, Functions, consul, variadic, vault};
 use crate::Settings;
 use crate::data_source::{DataResult, EmptyDataSource};
 use crate::dependency::DependencyStatus;
-use crate::external::{ExternalCall, ExternalData, ExternalDependency};
+use crate::external::{ExternalCall, ExternalData, ExternalDependency, ExternalQuery};
 use crate::go::Type::Any;
 use crate::go::{Argument, CallSite, Template};
 
@@ -89,7 +89,7 @@ fn external_call(site: &CallSite<'_>) -> Option<ExternalCall> {
     let query = if is_computed && site.function != "datacenters" {
         Ok(None)
     } else if is_vault {
-        vault::query(site.function, &arguments, "")
+        vault::query(site.function, &arguments).map(|query| query.map(ExternalQuery::Vault))
     } else {
         arguments.retain(|argument| !argument.is_empty() || site.function != "service");
         consul::query::of_call(site.function, &arguments)

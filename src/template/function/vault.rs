@@ -28,12 +28,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Returns the query that a call of `function` makes in the template `destination`, if any.
-pub(super) fn query(
-    function: &str,
-    arguments: &[&str],
-    destination: &str,
-) -> Result<Option<ExternalQuery>, String> {
+/// Returns the query that a call of `function` makes, if any.
+pub(super) fn query(function: &str, arguments: &[&str]) -> Result<Option<Query>, String> {
     let Some((text, fields)) = arguments.split_first() else { return Ok(None) };
     if function == "secrets" && text.is_empty() {
         return Ok(None);
@@ -51,29 +47,23 @@ pub(super) fn query(
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let (bare, parameters) = path.split_once('?').unwrap_or((path, ""));
     Ok(Some(match function {
-        "secrets" => ExternalQuery::Vault(Query::List { path: path.to_owned() }),
-        "pkiCert" => ExternalQuery::Certificate {
-            issue: Query::Write { path: decode(bare), data },
-            destination: destination.to_owned(),
-        },
+        "secrets" => Query::List { path: path.to_owned() },
+        "pkiCert" => Query::Write { path: decode(bare), data },
         _ if fields.is_empty() => {
             let pairs = parameters.split('&').filter(|pair| !pair.is_empty());
             let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
             let decoded = pairs.map(|(key, value)| (decode(key), decode(&value.replace('+', " "))));
-            ExternalQuery::Vault(Query::Read { path: decode(bare), parameters: decoded.collect() })
+            Query::Read { path: decode(bare), parameters: decoded.collect() }
         }
-        _ => ExternalQuery::Vault(Query::Write { path: path.to_owned(), data }),
+        _ => Query::Write { path: path.to_owned(), data },
     }))
 }
 
 /// Returns consul-template's name of a query. That of a write has a hash of the fields, which is
 /// left out if they may be secret.
-fn name(query: &ExternalQuery, may_be_secret: bool) -> String {
+fn name(query: &Query, may_be_secret: bool) -> String {
     match query {
-        ExternalQuery::Certificate { issue, destination } => {
-            format!("vault.pki({}->{destination})", issue.path())
-        }
-        ExternalQuery::Vault(Query::Write { path, data }) if !may_be_secret => {
+        Query::Write { path, data } if !may_be_secret => {
             let mut hash = Sha1::new();
             for (key, value) in data {
                 hash.update(format!("{key}={value:?}"));
@@ -81,21 +71,24 @@ fn name(query: &ExternalQuery, may_be_secret: bool) -> String {
             let hash = data_encoding::HEXLOWER.encode(&hash.finalize()[..4]);
             format!("vault.write({path} -> {hash})")
         }
-        ExternalQuery::Vault(Query::Read { path, parameters }) => match parameters.get("version") {
+        Query::Read { path, parameters } => match parameters.get("version") {
             Some(version) => format!("vault.read({path}.v{version})"),
             None => format!("vault.read({path})"),
         },
-        ExternalQuery::Vault(query) => query.to_string(),
-        ExternalQuery::Consul(_) => String::new(),
+        Query::Write { .. } | Query::List { .. } => query.to_string(),
     }
 }
 
 /// Makes the query of a call. A missing secret makes the render wait.
 fn read(call: &mut Call<'_, '_>, function: &str) -> Result<Option<Arc<ExternalData>>, String> {
-    let Some(query) = query(function, &call.texts()?, call.functions.destination)? else {
-        return Ok(None);
+    let Some(query) = query(function, &call.texts()?)? else { return Ok(None) };
+    let is_write = matches!(query, Query::Write { .. });
+    let name = if function == "pkiCert" {
+        format!("vault.pki({}->{})", query.path(), call.functions.destination)
+    } else {
+        name(&query, is_write && call.functions.has_read_secrets())
     };
-    let is_write = !matches!(query, ExternalQuery::Vault(Query::Read { .. } | Query::List { .. }));
+    let query = ExternalQuery::Vault(query);
     // A write has effects, and its arguments may come from data that has not arrived.
     if is_write
         && call.functions.reads.is_waiting()
@@ -103,7 +96,6 @@ fn read(call: &mut Call<'_, '_>, function: &str) -> Result<Option<Arc<ExternalDa
     {
         return Ok(None);
     }
-    let name = name(&query, is_write && call.functions.has_read_secrets());
     let dependency = ExternalDependency { query, name };
     let data = call.read_external(&dependency)?;
     let is_empty = matches!(data.as_deref(), Some(ExternalData::Vault(Response::Secret(None))));
