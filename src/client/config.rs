@@ -79,6 +79,8 @@ pub struct ClientConfig {
     pub host_networks: BTreeMap<String, HostNetwork>,
     /// Template functions that are disabled. Names may contain `*` wildcards.
     pub denied_functions: Vec<String>,
+    /// The other settings of templates.
+    pub template: crate::template::config::TemplateConfig,
     /// Directories that jobs may mount by name.
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// Names of the host volumes that the operator marked as shared with other nodes.
@@ -256,6 +258,7 @@ impl ClientConfig {
             service_discovery: true,
             lists_unhealthy: false,
             host_networks: BTreeMap::new(),
+            template: crate::template::config::TemplateConfig::default(),
             denied_functions: stead_template::DENIED.map(str::to_owned).to_vec(),
             host_volumes: BTreeMap::new(),
             shared_volumes: BTreeSet::new(),

@@ -83,6 +83,8 @@ pub struct ClientContext {
     pub trust: RootStore,
     /// Allocations referenced by the rendered templates on this node.
     pub mentions: AllocRefs,
+    /// Settings of templates.
+    pub(crate) templates: crate::template::config::TemplateConfig,
     /// State that survives agent restarts.
     pub journal: Journal,
     /// Jobs that are set aside because they crashed a runner.

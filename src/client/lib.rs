@@ -287,6 +287,7 @@ impl ClientEndpoint {
             vault: vault::Vault::new(&config, &upstream, &identity.id),
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
+            templates: config.template.clone(),
             has_neighbours: AtomicBool::new(false),
             journal,
             crashes: crash::Crashes::open(&config.state_dir),

@@ -10,6 +10,8 @@ use crate::config::ClientConfig;
 const MAX_KILL_TIMEOUT: &str = "stead.max_kill_timeout";
 const FUNCTION_DENYLIST: &str = "stead.template.denylist";
 const DNS_DOMAIN: &str = "stead.dns.domain";
+/// Node attribute that is set if the node uses a real Consul, even one that has not responded.
+pub const CONSUL_BACKEND: &str = "stead.consul.backend";
 
 /// The restrictions of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +45,7 @@ pub fn attributes(config: &ClientConfig) -> BTreeMap<String, String> {
     let attributes = [
         (MAX_KILL_TIMEOUT, duration::format(config.max_kill_timeout)),
         (FUNCTION_DENYLIST, config.denied_functions.join(",")),
+        (CONSUL_BACKEND, config.consul.connection.iter().map(|_| "external").collect()),
         (DNS_DOMAIN, domain.unwrap_or_default()),
         (docker_socket::NODE_ATTRIBUTE, config.docker_api.iter().map(|_| "true").collect()),
     ];

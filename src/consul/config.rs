@@ -109,6 +109,10 @@ pub struct Connection {
     pub tls: ApiTls,
     /// Timeout of a request, in addition to the wait time of a blocking query.
     pub timeout: Duration,
+    /// Wait time of a blocking query, if it is not the default of five minutes.
+    pub wait: Option<Duration>,
+    /// Age up to which a follower may answer a read. `None` sends all reads to the leader.
+    pub max_stale: Option<Duration>,
 }
 
 impl Connection {
@@ -133,6 +137,8 @@ impl Connection {
                 skips_verify: is_one_of("CONSUL_HTTP_SSL_VERIFY", ["false", "f", "0"]),
             },
             timeout: Duration::from_secs(5),
+            wait: None,
+            max_stale: None,
         }
     }
 }

@@ -2,15 +2,21 @@
 //! Files are read on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use stead_driver::TaskDirs;
 use stead_model::{
     AllocId, Node, ServiceKey, ServiceRegistration, Variable, VariableKey, VariableMetadata,
 };
 use stead_template::data_source::InterfaceAddress;
-use stead_template::{DataResult, DataSource, Dependency, VariablePath};
+use stead_template::{
+    DataResult, DataSource, Dependency, ExternalData, ExternalQuery, VariablePath,
+};
 
-use super::{paths, sink};
+use super::config::TemplateConfig;
+use super::external_cache::ExternalCache;
+use super::paths::ConfinedPath;
+use super::{host_file, sink};
 use crate::fingerprint;
 use crate::task::interpolate::Interpolator;
 use crate::upstream::{TaskIdentity, WatchQuery, WatchResult};
@@ -19,6 +25,7 @@ use crate::upstream::{TaskIdentity, WatchQuery, WatchResult};
 #[derive(Debug, Default)]
 pub(super) struct DataCache {
     results: BTreeMap<Dependency, Result<WatchResult, String>>,
+    pub external: ExternalCache,
 }
 
 impl DataCache {
@@ -121,9 +128,15 @@ pub(super) struct TaskDataSource<'a> {
     pub dirs: &'a TaskDirs,
     pub region: &'a str,
     pub node: &'a Node,
+    pub settings: &'a TemplateConfig,
 }
 
 impl TaskDataSource<'_> {
+    /// Locates a file that a template reads.
+    pub(super) fn locate(&self, path: &str) -> ConfinedPath {
+        host_file::resolve(path, self.dirs, self.settings)
+    }
+
     fn foreign_region_error<T>(&self, region: &str) -> Option<DataResult<T>> {
         let reason = format!("region `{region}` is not reachable from region `{}`", self.region);
         (region != self.region).then_some(DataResult::Failed(reason))
@@ -144,7 +157,7 @@ impl DataSource for TaskDataSource<'_> {
     }
 
     fn file(&self, path: &str) -> DataResult<Vec<u8>> {
-        match sink::read(&paths::resolve(path, self.dirs)) {
+        match sink::read(&self.locate(path)) {
             Ok(bytes) => DataResult::Known(bytes),
             Err(error) => DataResult::Failed(format!("`{path}`: {error}")),
         }
@@ -200,6 +213,11 @@ impl DataSource for TaskDataSource<'_> {
         };
         self.foreign_region_error(&prefix.region)
             .unwrap_or_else(|| self.cache.result(&Dependency::Variables(prefix.clone()), pick))
+    }
+
+    /// A failed query counts as pending, and `missing` reports its cause.
+    fn external(&self, query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
+        self.cache.external.data(query).cloned().map_or(DataResult::NotYet, DataResult::Known)
     }
 }
 

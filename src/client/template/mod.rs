@@ -10,6 +10,7 @@
 //!
 //! The `wait` block debounces changes. `file_watch` watches the files that templates read.
 //! `alloc_refs` delays stopping an allocation until no template on this node references it.
+//! `external_cache` and `external_query` serve the functions of Consul and Vault.
 //! `mounted` overwrites the files that a container has mounted by themselves.
 //!
 //! The digests of the rendered files are journaled after the task has been notified. A restarted
@@ -17,10 +18,15 @@
 
 pub mod alloc_refs;
 pub mod change_mode;
+pub mod config;
 mod data_cache;
 mod env_file;
+mod external_cache;
+mod external_query;
 mod file_watch;
 pub(crate) mod handle;
+mod host_file;
+mod missing;
 pub(crate) mod mounted;
 mod notify;
 pub mod paths;

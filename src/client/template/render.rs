@@ -10,11 +10,13 @@ use stead_model::task::Template;
 use stead_model::{Allocation, Timestamp};
 use stead_sys::text::{self, EncodingError};
 use stead_template::{
-    DataResult, DataSource as _, Dependency, Rendering, Settings, SideFile, render_metered,
+    DataResult, DataSource as _, Dependency, ExternalQuery, Rendering, Settings, SideFile,
+    render_metered,
 };
 
 use super::data_cache::TaskDataSource;
 use super::env_file;
+use super::missing::{self, Missing};
 use super::mounted::MountSources;
 use super::paths::{self, ConfinedPath};
 use super::secrets::Secrets;
@@ -129,11 +131,15 @@ pub(super) struct RenderPass {
     pub stale: Vec<RenderFailure>,
     /// Dependencies that do not exist yet.
     pub missing: BTreeSet<String>,
+    /// The first of them whose cause is known, with that cause.
+    pub cause: Option<(String, String)>,
     pub failures: Vec<String>,
     pub reads: BTreeSet<Dependency>,
     /// The dependencies of templates embedded in the job. Other templates come from files, which
     /// the task may have written.
     pub embedded_reads: BTreeSet<Dependency>,
+    /// Queries of Consul and Vault, each with whether an embedded template makes it.
+    pub external_reads: BTreeMap<ExternalQuery, bool>,
 }
 
 impl RenderPass {
@@ -199,15 +205,11 @@ impl RenderPass {
             }
         }
         let rendered_at = rendering.is_dated.then_some(now);
-        let reads = || rendering.reads.iter().map(|(dependency, _)| dependency.clone());
-        if template.source_path.is_empty() {
-            self.embedded_reads.extend(reads());
-        }
-        self.reads.extend(reads());
+        self.add_reads(template, &rendering);
         let awaited = awaited(&rendering, context);
         let secrets = Secrets::new(&rendering.reads, context);
         if !awaited.is_empty() {
-            self.missing.extend(awaited.iter().map(|name| secrets.redact(name, &text)));
+            self.add_missing(awaited, |message| secrets.redact(message, &text));
             self.stale.push(stale());
             return;
         }
@@ -220,6 +222,38 @@ impl RenderPass {
                 self.failures.push(secrets.redact(&failure, &text));
                 self.stale.push(stale());
             }
+        }
+    }
+
+    fn add_reads(&mut self, template: &Template, rendering: &Rendering) {
+        let is_embedded = template.source_path.is_empty();
+        let reads = || rendering.reads.iter().map(|(dependency, _)| dependency.clone());
+        if is_embedded {
+            self.embedded_reads.extend(reads());
+        }
+        self.reads.extend(reads());
+        for (dependency, _) in rendering.reads.external() {
+            *self.external_reads.entry(dependency.query.clone()).or_default() |= is_embedded;
+        }
+    }
+
+    fn add_missing(&mut self, awaited: Vec<Missing>, redact: impl Fn(&str) -> String) {
+        for Missing { name: plain, cause, is_write, is_final } in awaited {
+            let name = redact(&plain);
+            // Other causes quote no secret, and a value such as the job's name must stay in a hint.
+            let cause =
+                cause.map(|cause| if is_write || name != plain { redact(&cause) } else { cause });
+            match cause {
+                Some(cause) if is_final => {
+                    self.failures.push(format!("{name}: {cause}"));
+                    continue;
+                }
+                Some(cause) if self.cause.is_none() => {
+                    self.cause = Some((name.clone(), cause));
+                }
+                Some(_) | None => {}
+            }
+            self.missing.insert(name);
         }
     }
 
@@ -274,10 +308,10 @@ impl RenderPass {
     /// Returns the files that the templates read.
     pub(super) fn files_read<'a>(
         &'a self,
-        dirs: &'a TaskDirs,
+        source: TaskDataSource<'a>,
     ) -> impl Iterator<Item = ConfinedPath> + 'a {
-        self.reads.iter().filter_map(|dependency| match dependency {
-            Dependency::File(path) => Some(paths::resolve(path, dirs)),
+        self.reads.iter().filter_map(move |dependency| match dependency {
+            Dependency::File(path) => Some(source.locate(path)),
             Dependency::Environment
             | Dependency::Addresses
             | Dependency::Service(..)
@@ -294,11 +328,16 @@ impl RenderPass {
         }
         let listed: Vec<&str> =
             self.missing.iter().take(MAX_LISTED_MISSING).map(String::as_str).collect();
-        match self.missing.len().checked_sub(MAX_LISTED_MISSING) {
-            _ if listed.is_empty() => None,
-            None | Some(0) => Some(format!("Missing: {}", listed.join(", "))),
-            Some(more) => Some(format!("Missing: {}, and {more} more", listed.join(", "))),
-        }
+        let names = match self.missing.len().checked_sub(MAX_LISTED_MISSING) {
+            _ if listed.is_empty() => return None,
+            None | Some(0) => listed.join(", "),
+            Some(more) => format!("{}, and {more} more", listed.join(", ")),
+        };
+        Some(match &self.cause {
+            Some((name, cause)) if *name == names => format!("Missing: {name}: {cause}"),
+            Some((name, cause)) => format!("Missing: {names}; {name}: {cause}"),
+            None => format!("Missing: {names}"),
+        })
     }
 }
 
@@ -312,9 +351,13 @@ fn source_text(
         return Ok(template.embedded_tmpl.clone());
     }
     let path = interpolator.fill(&template.source_path);
-    let bytes = sink::read(&paths::resolve(&path, context.source.dirs)).map_err(|error| {
-        let hint = if error.kind() == io::ErrorKind::NotFound && path.starts_with('/') {
-            " (absolute paths are resolved within the task directory)"
+    let bytes = sink::read(&context.source.locate(&path)).map_err(|error| {
+        let hint = if error.kind() == io::ErrorKind::NotFound
+            && path.starts_with('/')
+            && !context.source.settings.reads_host_files
+        {
+            " (absolute paths are resolved within the task directory); hint: to read files of the \
+             host, set `client.template.disable_file_sandbox`"
         } else {
             ""
         };
@@ -375,8 +418,8 @@ fn output_files(
     Ok(files)
 }
 
-/// Returns the names of the dependencies that a template has to wait for.
-fn awaited(rendering: &Rendering, context: &RenderContext<'_>) -> Vec<String> {
+/// Returns the dependencies that a template has to wait for.
+fn awaited(rendering: &Rendering, context: &RenderContext<'_>) -> Vec<Missing> {
     let mut awaited: Vec<String> = rendering.reads.awaited().map(ToString::to_string).collect();
     if rendering.output.is_err() {
         // An empty service may have caused the error, as in indexing its first instance. Wait for
@@ -384,7 +427,8 @@ fn awaited(rendering: &Rendering, context: &RenderContext<'_>) -> Vec<String> {
         let reads = rendering.reads.iter();
         awaited.extend(reads.filter_map(|(dependency, _)| empty_service(dependency, context)));
     }
-    awaited
+    let native = awaited.into_iter().map(|name| Missing { name, ..Missing::default() });
+    native.chain(missing::external(&rendering.reads, &context.source.cache.external)).collect()
 }
 
 /// Returns the name of a service dependency that has no instances.

@@ -18,6 +18,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::alloc_refs::AllocRefGuard;
 use super::data_cache::TaskDataSource;
+use super::external_cache::{ExternalRequest, ExternalResult};
+use super::external_query;
 use super::file_watch::FileWatcher;
 use super::handle::{RenderResult, TemplateHandle, TemplateStatus};
 use super::mounted::MountSources;
@@ -28,7 +30,7 @@ use crate::context::{self, ClientContext};
 use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand, TaskSnapshot};
 use crate::task::prepare::{self, TaskSandbox};
-use crate::upstream;
+use crate::upstream::TaskIdentity;
 
 /// Arguments of a template runner.
 pub(crate) struct TemplateRunnerConfig {
@@ -53,6 +55,7 @@ struct Runner {
     files: FileWatcher,
     references: AllocRefGuard,
     queries: FuturesUnordered<BoxFuture<'static, QueryResult>>,
+    external_queries: FuturesUnordered<BoxFuture<'static, ExternalResult>>,
     deliveries: FuturesUnordered<BoxFuture<'static, ()>>,
     cancel_notifications: CancellationToken,
     /// Reply channel of a task that is waiting to start.
@@ -70,6 +73,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
         alloc: Arc::clone(&alloc),
         task,
         region: client.settings.region.clone(),
+        settings: client.templates.clone(),
         digests,
         is_recovered: snapshot.borrow().running,
     })?;
@@ -87,6 +91,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
         files: FileWatcher::default(),
         references,
         queries: FuturesUnordered::new(),
+        external_queries: FuturesUnordered::new(),
         deliveries: FuturesUnordered::new(),
         cancel_notifications: CancellationToken::new(),
         reply: None,
@@ -116,6 +121,10 @@ impl Runner {
                 Some(first) = self.queries.next() => {
                     let ready = std::iter::from_fn(|| self.queries.next().now_or_never()?);
                     Event::QueryResults(std::iter::once(first).chain(ready).collect())
+                }
+                Some(first) = self.external_queries.next() => {
+                    let ready = std::iter::from_fn(|| self.external_queries.next().now_or_never()?);
+                    Event::ExternalResults(std::iter::once(first).chain(ready).collect())
                 }
                 Ok(()) = self.sandbox.changed(), if self.state.is_recovering() => {
                     Event::SandboxReady
@@ -168,6 +177,7 @@ impl Runner {
             Action::Query(query) => {
                 self.queries.push(Box::pin(run_query(Arc::clone(&self.client), query)));
             }
+            Action::QueryExternal(request) => self.query_external(request),
             Action::Reply(result) => {
                 // The start may have been cancelled.
                 drop(self.reply.take().map(|reply| reply.send(result)));
@@ -217,6 +227,7 @@ impl Runner {
                 dirs: &dirs,
                 region: &client.settings.region,
                 node: &node,
+                settings: &client.templates,
             },
             alloc,
             task,
@@ -230,7 +241,8 @@ impl Runner {
         let render = || {
             let mut pass = RenderPass::render(due(), &context);
             // Render again after adding a watch, because the file may have changed before that.
-            while pass.files_read(&dirs).fold(false, |added, file| files.add(file) | added) {
+            while pass.files_read(context.source).fold(false, |added, file| files.add(file) | added)
+            {
                 pass = RenderPass::render(due(), &context);
             }
             pass
@@ -244,6 +256,14 @@ impl Runner {
         };
         let fallback = with_fallback.then(|| pass.fallback(state.digests(), &dirs)).flatten();
         Event::Rendered { pass: Box::new(pass), fallback }
+    }
+
+    fn query_external(&mut self, request: ExternalRequest) {
+        let (alloc, task) = (self.state.alloc(), self.state.task());
+        let is_from_job = request.is_from_job;
+        let task = TaskIdentity { alloc: alloc.id.clone(), task: task.to_owned(), is_from_job };
+        let query = external_query::run(Arc::clone(&self.client), task, request);
+        self.external_queries.push(Box::pin(query));
     }
 
     fn mount_sources(&self) -> MountSources {
@@ -269,20 +289,24 @@ fn write(file: &RenderedFile, mounts: &MountSources) -> Result<(), String> {
     file.write(mounts).map_err(|error| format!("failed to write template `{destination}`: {error}"))
 }
 
-/// Runs a blocking query, retrying while the servers are unavailable. A rejection is a result.
+/// Runs a blocking query, retrying while the servers are unavailable. A rejection is a result, and
+/// so is the last of the configured attempts.
 async fn run_query(client: Arc<ClientContext>, query: Query) -> QueryResult {
     let Query { dependency, request, after, was_rejected } = query;
     let node = client.node.borrow().id.clone();
     // A rejection rarely changes soon, so repeat it with the longest backoff.
-    let mut failures = if was_rejected { usize::MAX } else { 0 };
+    let (retry, mut failures) = (client.templates.nomad_retry, 0);
     loop {
-        if failures > 0 {
-            tokio::time::sleep(upstream::retry_after(failures)).await;
+        if was_rejected || failures > 0 {
+            tokio::time::sleep(retry.delay(if was_rejected { usize::MAX } else { failures })).await;
         }
         let (index, result) = match client.upstream.learn(&node, request.clone(), after).await {
             Ok((index, data)) => (index, Ok(data)),
-            Err(error) if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy) => {
-                failures = failures.saturating_add(1);
+            Err(error)
+                if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy)
+                    && !retry.is_exhausted(failures + 1) =>
+            {
+                failures += 1;
                 continue;
             }
             Err(error) => (after, Err(error.reason)),

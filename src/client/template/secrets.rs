@@ -1,8 +1,13 @@
 //! The secrets that one rendering had access to, so that they stay out of task events and reach the
 //! task's environment unchanged.
 
-use stead_template::{DataResult, DataSource as _, Dependencies, Dependency};
+use std::collections::BTreeSet;
 
+use serde_json::Value;
+use stead_model::vault;
+use stead_template::{DataResult, DataSource as _, Dependencies, Dependency, ExternalData};
+
+use super::external_cache;
 use super::render::RenderContext;
 
 /// Minimum length of a secret that is redacted, in bytes. A shorter one matches by chance.
@@ -12,7 +17,7 @@ const MIN_REDACTED_BYTES: usize = 4;
 pub(super) struct Secrets(Vec<String>);
 
 impl Secrets {
-    /// Collects the task's credentials and the items of the variables in `reads`.
+    /// Collects the task's credentials and the values of the variables, keys and secrets in `reads`.
     pub(super) fn new(reads: &Dependencies, context: &RenderContext<'_>) -> Self {
         let credentials = context.credentials.secrets.values();
         let mut values: Vec<String> =
@@ -23,6 +28,12 @@ impl Secrets {
             {
                 values.extend(variable.items.0.into_values());
             }
+        }
+        let queries: BTreeSet<_> = reads.external().map(|(read, _)| &read.query).collect();
+        for data in
+            queries.into_iter().filter_map(|query| context.source.cache.external.data(query))
+        {
+            add_external(data, &mut values);
         }
         values.retain(|value| value != &context.alloc.namespace && value != context.source.region);
         values.sort_by_key(|value| std::cmp::Reverse(value.len()));
@@ -42,5 +53,23 @@ impl Secrets {
         let found = self.inserted_in(message, source).into_iter().map(str::trim);
         let found = found.filter(|value| value.len() >= MIN_REDACTED_BYTES);
         found.fold(message.to_owned(), |message, value| message.replace(value, "<redacted>"))
+    }
+}
+
+/// Adds the values of keys, or the strings of a secret.
+fn add_external(data: &ExternalData, values: &mut Vec<String>) {
+    let pairs = external_cache::pairs(data).iter();
+    values.extend(pairs.map(|pair| String::from_utf8_lossy(&pair.value).into_owned()));
+    let ExternalData::Vault(vault::Response::Secret(Some(secret))) = data else { return };
+    values.extend(secret.auth.iter().map(|auth| auth.client_token.clone()));
+    let mut pending: Vec<&Value> = secret.data.values().collect();
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::String(text) => values.push(text.clone()),
+            Value::Number(number) => values.push(number.to_string()),
+            Value::Array(items) => pending.extend(items),
+            Value::Object(entries) => pending.extend(entries.values()),
+            Value::Null | Value::Bool(_) => {}
+        }
     }
 }

@@ -11,16 +11,15 @@ use stead_model::consul::{
 
 use super::{Client, Error, Reply, send};
 
-/// Wait time of a blocking query.
+/// Default and minimum wait time of a blocking query.
 const WAIT: Duration = Duration::from_mins(5);
-/// Consul adds up to a sixteenth of the wait time.
-const WAIT_JITTER: Duration = Duration::from_secs(20);
+const MIN_WAIT: Duration = Duration::from_secs(1);
 /// The list of datacenters has no blocking query.
 const DATACENTERS_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// Returns the result of `request` with its index. If `after` is not 0, blocks for up to five
-    /// minutes until the index exceeds it. The index is lower than `after` if Consul lost its
+    /// Returns the result of `request` with its index. If `after` is not 0, blocks for up to the wait
+    /// time until the index exceeds it. The index is lower than `after` if Consul lost its
     /// state.
     pub async fn read(&self, request: &Request, after: Index) -> Result<(Index, Response), Error> {
         let mut query = Vec::new();
@@ -43,10 +42,15 @@ impl Client {
                 kv_path(prefix)
             }
         };
+        let connection = &self.shared.connection;
+        let millis = |time: Duration| format!("{}ms", time.as_millis());
+        query.extend(connection.max_stale.map(|age| ("max_stale", millis(age))));
         let mut wait = Duration::ZERO;
         if after > 0 {
-            query.extend([("index", after.to_string()), ("wait", format!("{}s", WAIT.as_secs()))]);
-            wait = WAIT + WAIT_JITTER;
+            wait = connection.wait.unwrap_or(WAIT).max(MIN_WAIT);
+            query.extend([("index", after.to_string()), ("wait", millis(wait))]);
+            // Consul adds up to a sixteenth of the wait time.
+            wait += wait / 15;
         }
         let reply = send(self.request(Method::GET, &path, &query, wait).await?).await?;
         Ok((reply.index, parse(&request.query, &reply)?))

@@ -17,6 +17,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod external;
 mod protocol;
 #[cfg(test)]
 mod tests;
@@ -26,13 +27,14 @@ use std::sync::Arc;
 
 use stead_model::task::{ChangeScript, Template};
 use stead_model::{Allocation, Index, MonotonicTime, Nanos, Timestamp};
-use stead_template::Dependency;
+use stead_template::{Dependency, ExternalQuery};
 
 pub(super) use self::protocol::{
     Action, Event, Inputs, Notification, Query, QueryResult, WriteResult,
 };
 use super::alloc_refs::ReferencedAllocs;
 use super::change_mode::{self, ChangeAction, Debounce};
+use super::config::TemplateConfig;
 use super::data_cache::{self, DataCache};
 use super::handle::{RenderResult, TemplateStatus};
 use super::render::{RenderPass, RenderedFile};
@@ -45,7 +47,7 @@ const REPORT_DELAY: Nanos = Nanos::from_secs(3);
 /// Delay before a failed write is retried.
 const WRITE_RETRY_INTERVAL: Nanos = Nanos::from_secs(3);
 
-/// Maximum number of services and variables that the templates of one task may read.
+/// Maximum number of services, variables, keys and secrets that the templates of one task may read.
 const MAX_QUERIES: usize = 1000;
 
 /// Digests of rendered files, by destination.
@@ -61,6 +63,7 @@ pub(super) struct Config {
     pub task: String,
     /// Region of the node.
     pub region: String,
+    pub settings: TemplateConfig,
     /// Digests from the journal.
     pub digests: Digests,
     /// Whether the task was started by a previous agent and is still running.
@@ -84,6 +87,7 @@ pub(super) struct State {
     alloc: Arc<Allocation>,
     task: String,
     region: String,
+    settings: TemplateConfig,
     templates: Vec<Template>,
     /// Destinations of `once` templates that an in-place update has changed.
     updated_once: BTreeSet<String>,
@@ -97,6 +101,7 @@ pub(super) struct State {
     queried: BTreeSet<Dependency>,
     /// Dependencies of the last render pass.
     reads: BTreeSet<Dependency>,
+    external_reads: BTreeMap<ExternalQuery, bool>,
 
     /// Digests of the files as last written.
     digests: Digests,
@@ -132,12 +137,13 @@ pub(super) struct State {
 impl State {
     /// Returns the initial state, or `None` if the task has no templates.
     pub(super) fn new(config: Config) -> Option<Self> {
-        let Config { alloc, task, region, digests, is_recovered } = config;
+        let Config { alloc, task, region, settings, digests, is_recovered } = config;
         let templates = alloc.group()?.task(&task)?.templates.clone();
         (!templates.is_empty()).then(|| Self {
             alloc,
             task,
             region,
+            settings,
             templates,
             updated_once: BTreeSet::new(),
             is_starting: false,
@@ -145,6 +151,7 @@ impl State {
             cache: DataCache::default(),
             queried: BTreeSet::new(),
             reads: BTreeSet::new(),
+            external_reads: BTreeMap::new(),
             journaled: digests.clone(),
             digests,
             debounced: BTreeMap::new(),
@@ -221,6 +228,7 @@ impl State {
                 self.refresh(inputs, out);
             }
             Event::QueryResults(results) => self.on_results(results, inputs, out),
+            Event::ExternalResults(results) => self.on_external_results(results, inputs, out),
             Event::AllocUpdated(alloc) => {
                 self.update(alloc);
                 self.refresh(inputs, out);
@@ -318,14 +326,19 @@ impl State {
         out: &mut Vec<Action>,
     ) {
         self.reads.clone_from(&pass.reads);
-        let queries = self.new_queries(&pass);
-        if self.queried.len() + queries.len() > MAX_QUERIES {
-            let error = format!("more than {MAX_QUERIES} services and variables are read");
+        self.external_reads = std::mem::take(&mut pass.external_reads);
+        let (queries, external) = (self.new_queries(&pass), self.new_external_queries());
+        let watched = self.queried.len() + self.cache.external.count();
+        if watched + queries.len() + external.len() > MAX_QUERIES {
+            let error = format!("more than {MAX_QUERIES} services, variables and keys are read");
             self.reply(Err(format!("Template failed: {error}")), out);
             pass.failures.insert(0, error);
         } else {
             self.queried.extend(queries.iter().map(|query| query.dependency.clone()));
             out.extend(queries.into_iter().map(Action::Query));
+            for (query, is_from_job) in external {
+                out.push(Action::QueryExternal(self.cache.external.watch(query, is_from_job)));
+            }
         }
         if self.is_starting {
             self.set_error(pass.error_message(), inputs.now, out);
@@ -362,7 +375,9 @@ impl State {
         let is_pending = |dependency: &Dependency| {
             self.queried.contains(dependency) && !self.cache.contains(dependency)
         };
-        if self.report_at.is_some() && pass.reads.iter().any(is_pending) {
+        let is_waiting = pass.reads.iter().any(is_pending)
+            || self.external_reads.keys().any(|query| self.cache.external.is_pending(query));
+        if self.report_at.is_some() && is_waiting {
             // Give the servers until the error is reported before falling back to old files.
             return;
         }
@@ -420,11 +435,12 @@ impl State {
     /// Returns whether the `wait` block of its template holds `file` back.
     fn debounce(&mut self, file: &RenderedFile, now: MonotonicTime) -> bool {
         let template = self.templates.iter().find(|one| one.dest_path == file.template_dest);
-        let Some(wait) = template.and_then(|template| template.wait.as_ref()) else { return false };
+        let own = template.and_then(|template| template.wait.as_ref());
+        let Some(wait) = self.settings.wait_of(own) else { return false };
         let entry = self.debounced.entry(file.destination.clone());
         let debounce = entry.or_insert_with(|| Debounce::begin(&file.digest, now));
         debounce.note(&file.digest, now);
-        let deadline = debounce.ends(wait);
+        let deadline = debounce.ends(&wait);
         if deadline <= now {
             self.debounced.remove(&file.destination);
             return false;
@@ -528,7 +544,7 @@ impl State {
             return;
         }
         if inputs.is_running && self.mode == Mode::Watching && self.debounced.is_empty() {
-            self.set_references(ReferencedAllocs::Only(self.cache.instances()), out);
+            self.set_references(ReferencedAllocs::Only(self.instances()), out);
         }
         if self.journaled != self.digests {
             self.journaled.clone_from(&self.digests);

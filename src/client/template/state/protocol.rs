@@ -11,6 +11,7 @@ use stead_template::Dependency;
 use super::{Digests, Environment};
 use crate::template::alloc_refs::ReferencedAllocs;
 use crate::template::change_mode::ChangeAction;
+use crate::template::external_cache::{ExternalRequest, ExternalResult};
 use crate::template::handle::{RenderResult, TemplateStatus};
 use crate::template::render::{RenderPass, RenderedFile};
 use crate::upstream::{WatchQuery, WatchResult};
@@ -36,6 +37,8 @@ pub(in crate::template) enum Event {
     SandboxReady,
     /// Queries that returned together.
     QueryResults(Vec<QueryResult>),
+    /// Queries of Consul and Vault that returned together.
+    ExternalResults(Vec<ExternalResult>),
     /// The servers updated the allocation in place.
     AllocUpdated(Arc<Allocation>),
     /// The task's status changed.
@@ -72,6 +75,8 @@ pub(in crate::template) enum Action {
     WriteChanged(Vec<RenderedFile>),
     /// Start a blocking query.
     Query(Query),
+    /// Start a blocking query of Consul or Vault.
+    QueryExternal(ExternalRequest),
     /// Let the task start, or fail its start.
     Reply(RenderResult),
     /// Warm up the driver, because a change script is likely to run soon.

@@ -66,6 +66,7 @@ impl Harness {
             alloc: alloc(template, 1),
             task: "main".to_owned(),
             region: "global".to_owned(),
+            settings: TemplateConfig::default(),
             digests: journaled.map(|text| (DEST.to_owned(), text.to_owned())).into_iter().collect(),
             is_recovered,
         });
@@ -340,7 +341,7 @@ fn rejected_query_is_repeated_and_an_unused_one_is_dropped() {
 fn too_many_dependencies_fail_the_start_without_any_query() {
     let mut harness = Harness::new(template("signal"), None, false);
     harness.reads = (0..=MAX_QUERIES).map(|n| service(&format!("s{n}"))).collect();
-    let expected = "fail: Template failed: more than 1000 services and variables are read";
+    let expected = "fail: Template failed: more than 1000 services, variables and keys are read";
     assert_eq!(harness.send(Event::StartRequested), [expected]);
     assert!(harness.query.is_none());
 }
