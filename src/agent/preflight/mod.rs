@@ -10,19 +10,25 @@
 //! - `task_network`: network options of containers that cannot work.
 //! - `mounts`: bind sources and devices that do not exist.
 //! - `devices`: GPUs and USB devices that are missing or too few.
-//! - `references`: names and addresses of Consul, Vault and Docker in a task's configuration.
+//! - `references`: Docker's bridge address and unknown attributes in a task's configuration.
+//! - `requirements`: the agent settings that stand in for Consul, Vault and Docker.
+//! - `consul`: missing keys, invalid queries and names that do not resolve.
+//! - `docker_socket`: mounts of Docker's socket on nodes that do not serve it.
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
 //! The admission code of `stead_api` warns about options without effect.
 
 mod cni;
+mod consul;
 mod csi;
 mod devices;
+mod docker_socket;
 pub(super) mod host;
 mod mounts;
 mod placement;
 mod references;
+pub(crate) mod requirements;
 mod task;
 mod task_network;
 #[cfg(test)]
@@ -32,9 +38,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_http::preflight::{HostCheck, HostResource, Preflight};
+use stead_model::consul::variable_key;
 use stead_model::{Job, Node, Task, TaskGroup};
 use stead_state::State;
-use stead_state::command::RowTable;
 
 pub(crate) use self::task::start_errors;
 
@@ -46,7 +52,8 @@ const MAX_WARNINGS: usize = 50;
 /// The facts about a cluster that the checks use.
 struct Cluster<'a> {
     nodes: Vec<&'a Arc<Node>>,
-    has_namespace: &'a dyn Fn(&str) -> bool,
+    /// Whether the built-in store has a Consul key.
+    has_key: &'a dyn Fn(&str) -> bool,
     has_service: &'a dyn Fn(&str) -> bool,
 }
 
@@ -79,12 +86,11 @@ pub(crate) fn check(job: &Job, state: Option<&State>) -> Preflight {
     if nodes.len() > MAX_NODES {
         nodes.clear();
     }
-    let has_namespace =
-        |name: &str| state.is_none_or(|state| state.row(RowTable::Namespaces, name).is_some());
+    let has_key =
+        |key: &str| state.is_none_or(|state| state.variable(&variable_key(key)).is_some());
     let has_service =
         |name: &str| state.is_none_or(|state| state.services().any(|(key, _)| &*key.name == name));
-    let mut found =
-        check_in(job, &Cluster { nodes, has_namespace: &has_namespace, has_service: &has_service });
+    let mut found = check_in(job, &Cluster { nodes, has_key: &has_key, has_service: &has_service });
     found.warnings.extend(csi::warnings(job, state));
     found.warnings.dedup();
     found.warnings.truncate(MAX_WARNINGS);
@@ -103,7 +109,9 @@ fn check_in(job: &Job, cluster: &Cluster<'_>) -> Preflight {
             task_network::check_task(subject, &mut found.warnings);
             mounts::check(subject, &mut found);
             devices::check(subject, &mut found);
-            references::check(subject, cluster, &mut found);
+            references::check(subject, &mut found);
+            consul::check(subject, cluster, &mut found.warnings);
+            docker_socket::check(subject, &mut found);
         }
         if found.warnings.len() >= MAX_WARNINGS {
             break;

@@ -10,6 +10,7 @@ use std::path::Path;
 use stead_driver::Settings;
 use stead_http::preflight::{HostCheck, HostResource, Preflight};
 use stead_model::bind_mount::{BindMount, bind_mounts, device_paths};
+use stead_model::docker_socket::is_socket_path;
 use stead_model::{Node, Task};
 
 use super::Subject;
@@ -87,15 +88,11 @@ fn host_source(subject: Subject<'_>, mount: BindMount<'_>) -> Option<HostCheck> 
     let forbids_mounts = |node: &Node| {
         Settings::from_attributes(&node.attributes).is_some_and(|found| !found.volumes)
     };
-    if is_data_dir || may_be_created(subject, source) {
+    // `docker_socket` reports the socket.
+    if is_data_dir || is_socket_path(source) || may_be_created(subject, source) {
         return None;
     }
-    let hint = if source.ends_with("docker.sock") || source.ends_with("podman.sock") {
-        "stead does not serve Docker's API; use stead's API instead, such as Traefik's `nomad` \
-         provider"
-    } else {
-        "create it on the node, or correct the path"
-    };
+    let hint = "create it on the node, or correct the path";
     let start = outcome(subject.task, mount);
     let warning = format!("{start} exists on no node that it may use; hint: {hint}");
     let path = mount.source.to_owned();

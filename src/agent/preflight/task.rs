@@ -8,7 +8,7 @@ use stead_driver::{DriverError, Settings};
 use stead_image::Reference;
 use stead_model::bind_mount::items;
 use stead_model::task_network::{NetworkMode, TaskNetwork};
-use stead_model::{Nanos, Node, Task, duration, glob, host_image};
+use stead_model::{Nanos, Node, Task, docker_socket, duration, glob, host_image};
 use stead_template::{called_functions, unavailable_function};
 
 use super::Subject;
@@ -68,7 +68,14 @@ fn image(task: &Task) -> Option<String> {
 }
 
 fn config(subject: Subject<'_>) -> Vec<String> {
-    let errors = |settings: &Settings| driver_errors(subject.task, settings);
+    // Docker's socket needs no permission to mount host paths, and has its own warning.
+    let mut config = subject.task.config.clone().unwrap_or_default();
+    if subject.task.is_container() {
+        docker_socket::take_mounts(&mut config, |path| docker_socket::is_socket_path(path));
+    }
+    let errors = |settings: &Settings| -> Vec<String> {
+        config_errors(&subject.task.driver, &config, settings).iter().map(describe).collect()
+    };
     let mut anywhere = errors(&Settings::permissive());
     let forbidden = |node: &Node| {
         let mut errors = errors(&Settings::from_attributes(&node.attributes)?);

@@ -68,7 +68,7 @@ fn warnings(text: &str, nodes: &[Arc<Node>]) -> Vec<String> {
     };
     let cluster = Cluster {
         nodes: nodes.iter().collect(),
-        has_namespace: &|name| name == "default",
+        has_key: &|key| key == "exists",
         has_service: &|_| false,
     };
     let found = check_in(&job, &cluster);
@@ -107,34 +107,18 @@ fn assert_silent(table: &str, nodes: &[Arc<Node>]) {
 
 /// The features of real homelab jobs that no configuration of a node provides.
 const UNAVAILABLE: &str = r#"
-    template | {{ with secret "kv/a" }}{{ .Data.a }}{{ end }} | `secret`: it requires Vault
-    task     | vault {} | Vault "default" not enabled
-    task     | env { A = "http://vault.service.consul:8200" } | stead has no Vault
-    template | {{ key "a" }} | `key`: it requires Consul
-    template | {{ range ls "a" }}{{ end }} | `ls`: it requires Consul
-    template | {{ range tree "a" }}{{ end }} | `tree`: it requires Consul
-    template | {{ range service "a" }}{{ end }} | use `nomadService`
-    template | {{ range services }}{{ end }} | `services`
-    template | {{ range nodes }}{{ end }} | `nodes`
-    template | {{ with node }}{{ end }} | `node`
+    template | {{ range connect "a" }}{{ end }} | requires Consul Connect
+    template | {{ key "a" }} | reads the key "a", which does not exist
+    template | {{ service "a b" }} | cannot call `service`: health.service: invalid format
+    template | {{ key "exists?ns=team" }} | unsupported option
+    task     | env { A = "db.query.consul" } | no prepared queries
     template | {{ sprig_genPrivateKey "rsa" }} | generating keys
     driver   | containerd-driver | no driver "containerd-driver"
     driver   | qemu | no driver "qemu"
     driver   | java | no driver "java"
     driver   | exec2 | no driver "exec2"
-    config   | args = ["--providers.consulcatalog=true"] | Traefik's `nomad` provider
-    template | [providers.consulCatalog] | Traefik's `nomad` provider
-    template | consul_sd_configs: | `nomad_sd_configs`
-    template | address: consul.service.consul:8500 | stead has no Consul
-    config   | args = ["fabiolb/fabio"] | reads Consul's catalog
-    task     | env { CONSUL_HTTP_ADDR = "${attr.unique.network.ip-address}:8500" } | Consul's HTTP API
-    task     | env { A = "master.db.service.consul" } | no lookup by tag
-    task     | env { A = "http://nomad.service.consul:4646" } | api.sock
-    task     | env { A = "box.node.consul" } | no nodes or datacenters
-    template | server=/consul/127.0.0.1#8600 | port 8600
     group    | network { mode = "bridge" };;service {;;name = "s";;port = "80";;connect {;;sidecar_service {};;};;} | connect (no node will fit
     task     | csi_plugin {;;id = "p";;type = "node";;} | csi_plugin
-    config   | volumes = ["/var/run/docker.sock:/var/run/docker.sock"] | does not serve Docker's API
     config   | dns_servers = ["172.17.0.1"] | Docker's bridge address
     group    | network {;;dns { servers = ["${attr.driver.docker.bridge_ip}"] };;} | bridge_ip}" is set on no node
     config   | volumes = ["pgdata:/data"] | inside the allocation directory
@@ -152,8 +136,8 @@ const UNAVAILABLE: &str = r#"
     config   | runtime = "runsc";;args = ["${NOMAD_PORT_a}"] | runtime `runsc`
     config   | runtime = "nvidia" | device "nvidia/gpu" of task
     task     | resources {;;device "nvidia/gpu" {};;} | is on no node that it may use; hint: install its driver
-    job      | constraint {;;attribute = "${attr.consul.datacenter}";;value = "dc1";;} | no node has this attribute
-    task     | env { A = "${attr.consul.datacenter}" } | is not replaced
+    job      | constraint {;;attribute = "${attr.platform.aws.instance-type}";;value = "dc1";;} | no node has this attribute
+    task     | env { A = "${attr.platform.aws.instance-type}" } | is not replaced
     task     | action "a" { command = "x" } | action
     config   | prots = ["http"] | unknown config key `prots`; did you mean `ports`?
     job      | datacenters = ["home"] | one of the datacenters ["home"]
@@ -179,10 +163,60 @@ const RESTRICTED: &str = r#"
     task     | kill_timeout = "2m" | at most 30s
     template | {{ writeToFile "local/a" "" "" "" "x" }} | function_denylist
     template | {{ define "a" }}{{ end }}{{ executeTemplate "a" }} | function_denylist
-    task     | env { A = "db.service.consul" } | domain = "consul"
-    config   | dns_servers = ["192.0.2.53"];;args = ["db.service.consul"] | domain = "consul"
     job      | constraint {;;attribute = "${attr.driver.docker.privileged.enabled}";;value = "true";;} | `allow_privileged = true`
 "#;
+
+/// The features that need a setting which stands in for Consul, Vault or Docker.
+const STAND_INS: &str = r#"
+    config   | args = ["--providers.consulcatalog=true"] | builtin_api
+    template | [providers.consulCatalog] | builtin_api
+    template | consul_sd_configs: | builtin_api
+    template | address: consul.service.consul:8500 | builtin_api
+    config   | args = ["fabiolb/fabio"] | builtin_api
+    task     | env { CONSUL_HTTP_ADDR = "${attr.unique.network.ip-address}:8500" } | builtin_api
+    template | server=/consul/127.0.0.1#8600 | builtin_dns
+    config   | dns_servers = ["192.0.2.53"];;args = ["db.service.consul"] | builtin_dns
+    config   | volumes = ["/var/run/docker.sock:/var/run/docker.sock:ro"] | docker_api
+    config   | labels { a = "b" } | docker_api
+    task     | env { A = "http://active.vault.service.consul:8200" } | no Vault API
+    task     | vault {};;env { T = "${VAULT_TOKEN}" } | no Vault API
+"#;
+
+fn with_attributes(attributes: &[(&str, &str)]) -> Arc<Node> {
+    let mut node = Node::clone(&default_node());
+    node.attributes
+        .extend(attributes.iter().map(|(name, value)| ((*name).into(), (*value).into())));
+    Arc::new(node)
+}
+
+#[test]
+fn missing_stand_in_gets_a_warning_that_names_its_setting() {
+    assert_warned(STAND_INS, &[default_node()]);
+    assert_warned(STAND_INS, &[permissive_node()]);
+    let shared = [
+        (stead_model::docker_socket::NODE_ATTRIBUTE, "true"),
+        (stead_model::vault::BACKEND_ATTRIBUTE, "external"),
+    ];
+    let built_in = [(stead_model::consul::API_PORT_ATTRIBUTE, "8500"), ("consul.dns.port", "8600")];
+    let real = [(restrictions::CONSUL_BACKEND, "external")];
+    for consul in [&built_in[..], &real[..]] {
+        assert_silent(
+            STAND_INS,
+            &[default_node(), with_attributes(&[&shared[..], consul].concat())],
+        );
+    }
+    assert_silent(r#"template | {{ key "a" }} db.query.consul"#, &[with_attributes(&real)]);
+}
+
+#[test]
+fn name_of_the_agents_gets_a_warning_if_their_api_is_on_loopback() {
+    let listening_on = |address: &str| {
+        [Arc::new(Node { http_addr: address.to_owned(), ..Node::clone(&default_node()) })]
+    };
+    let row = r#"task | env { A = "http://nomad.service.consul:4646" } | api.sock"#;
+    assert_warned(row, &listening_on("127.0.0.1:4646"));
+    assert_silent(row, &listening_on("10.0.0.1:4646"));
+}
 
 #[test]
 fn unavailable_features_get_a_warning() {
@@ -227,8 +261,7 @@ fn options_without_effect_get_a_warning() {
         group  | volume "v" {;;type = "host";;source = "data";;access_mode = "single-node-writer";;} | `access_mode` has no effect
         group  | network {;;mode = "bridge";;cni { args = { a = "b" } };;} | `cni` block has no effect
         group  | network { ip = "192.0.2.1" } | `ip` has no effect
-        group  | service {;;meta { a = "b" };;} | `meta` has no effect
-        group  | service {;;weights { passing = 2 };;} | `weights` has no effect
+        group  | service {;;provider = "nomad";;meta { a = "b" };;} | `meta` has no effect
         group  | service { enable_tag_override = true } | `enable_tag_override` has no effect
         group  | service {;;port = "80";;check {;;type = "tcp";;path = "/";;interval = "5s";;timeout = "1s";;};;} | `path` has no effect
         task   | dispatch_payload { file = "a" } | `dispatch_payload` has no effect
@@ -268,6 +301,11 @@ fn jobs_that_work_get_no_warning() {
         config   | cpu_hard_limit = true;;cpu_cfs_period = 1000
         template | {{ range nomadService "key" }}{{ .Address }}{{ end }} key secret service
         template | {{ if env "USE_CONSUL" }}{{ key "a" }}{{ end }}
+        template | {{ key "/exists" }}{{ keyOrDefault "a" "b" }}{{ ls "a" }}{{ service "a" }}{{ node }}
+        template | {{ with keyExists "a" }}{{ key "a" }}{{ end }}{{ key (env "A") }}
+        task     | env { A = "master.db.service.dc1.consul box.node.consul nomad.service.consul" }
+        config   | dns_servers = ["192.0.2.53"];;args = ["--providers.consulcatalog=false"]
+        group    | consul {};;service {;;meta { a = "b" };;weights { passing = 2 };;}
         template | # consul_sd_configs: db.service.consul
     "#;
     assert_silent(table, &[node(|_, drivers| drivers.volumes = true)]);

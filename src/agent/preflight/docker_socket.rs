@@ -1,0 +1,43 @@
+//! Mounts of Docker's socket and container labels on nodes that do not serve Docker's API.
+//! Pure: no I/O, clock or randomness.
+
+use stead_driver::Settings;
+use stead_http::preflight::{HostResource, Preflight};
+use stead_model::Node;
+use stead_model::bind_mount::{bind_mounts, items};
+use stead_model::docker_socket::{is_served_by, is_socket_path};
+
+use super::Subject;
+use super::requirements::{AgentSetting, Requirement};
+
+pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
+    let task = subject.task;
+    let Some(config) = task.config.as_ref().filter(|_| task.is_container()) else { return };
+    if !subject.on_all_nodes(|node| !is_served_by(node)) {
+        return;
+    }
+    if !items(config, "labels").is_empty() {
+        found.warnings.push(format!(
+            "task {:?}: `labels` has no effect: no node that it may use serves Docker's API; hint: \
+             use a service's `tags`, or set `{}` in the agent's configuration",
+            task.name,
+            AgentSetting::DockerApi.hcl()
+        ));
+    }
+    let forbids_mounts = |node: &Node| {
+        Settings::from_attributes(&node.attributes).is_some_and(|settings| !settings.volumes)
+    };
+    let sources = bind_mounts(config).into_iter().map(|mount| mount.source);
+    for path in sources.filter(|path| is_socket_path(path)) {
+        let cause = format!("it mounts {path:?}");
+        let warning = Requirement { setting: AgentSetting::DockerApi, cause }.warning(task);
+        // A node that allows host paths may have the socket of a real Docker.
+        let mut check = subject.host_check(HostResource::File(path.to_owned()), warning);
+        check.nodes.retain(|node| !forbids_mounts(node));
+        if check.nodes.is_empty() {
+            found.warnings.push(check.warning);
+        } else {
+            found.host_checks.push(check);
+        }
+    }
+}
