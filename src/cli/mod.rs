@@ -17,6 +17,7 @@ mod compat;
 mod completion;
 mod config;
 mod connection;
+mod consul;
 mod deployment;
 mod desktop;
 mod devices;
@@ -101,6 +102,9 @@ enum Command {
     /// Validate agent configuration
     #[command(subcommand)]
     Config(config::Command),
+    /// Manage the keys and external services of the built-in stand-in for Consul
+    #[command(subcommand)]
+    Consul(consul::Command),
     /// Inspect and control deployments
     #[command(subcommand)]
     Deployment(deployment::Command),
@@ -358,6 +362,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         }
         Command::Scaling(command) => scaling::run(command, &connection.client()).await,
         Command::Server(command) => server::run(command, connection).await,
+        Command::Consul(command) => consul::run(command, connection).await,
         Command::Service(command) => service::run(command, connection).await,
         Command::System(command) => system::run(command, connection).await,
         Command::Status(args) => status::run(args, connection).await,
