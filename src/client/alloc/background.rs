@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use stead_model::{Allocation, TaskGroup};
+use stead_model::{Allocation, Registration, TaskGroup};
 
 use super::dir::AllocDir;
-use super::setup;
+use super::{proxy_delay, setup};
 use crate::context::ClientContext;
 use crate::journal::AllocRow;
 use crate::status::PendingUpdates;
@@ -61,17 +61,26 @@ pub(super) async fn retry_set_up(args: SetupArgs) -> Completion {
 
 /// Waits until traffic has moved away from the allocation: the servers have deregistered its
 /// services, local templates no longer reference it, and other nodes have had time to update
-/// theirs.
+/// theirs. `in_consul` are its services in Consul's catalog.
 pub(super) async fn deregister(
     updates: Option<Arc<PendingUpdates>>,
     client: Arc<ClientContext>,
     alloc: Arc<Allocation>,
+    in_consul: Vec<Registration>,
 ) -> Completion {
     client.consul.services_synced().await;
     if let Some(updates) = updates {
         // After a timeout, the deregistration is still sent once a server is reachable.
         drop(tokio::time::timeout(DEREGISTER_TIMEOUT, updates.delivered()).await);
     }
+    tokio::join!(
+        wait_for_templates(&client, &alloc),
+        proxy_delay::wait(&client, &alloc, &in_consul)
+    );
+    Completion::Deregistered
+}
+
+async fn wait_for_templates(client: &ClientContext, alloc: &Allocation) {
     let has_services = |group: &TaskGroup| {
         !group.services.is_empty() || group.tasks.iter().any(|task| !task.services.is_empty())
     };
@@ -84,7 +93,6 @@ pub(super) async fn deregister(
     {
         tracing::warn!(alloc = %alloc.id, "stopping allocation while other tasks' templates still reference it");
     }
-    Completion::Deregistered
 }
 
 /// Like [`deregister`], for an allocation that keeps other services. Templates still reference it,

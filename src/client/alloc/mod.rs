@@ -17,7 +17,7 @@
 //! - `setup` and [`dir`] create and remove the directories and the network.
 //! - `bridge_options` applies the network options of the tasks.
 //! - `disk` hands a sticky ephemeral disk to the successor.
-//! - `services` runs the checks.
+//! - `services` runs the checks, and `proxy_delay` lets proxies drop an instance before it stops.
 //! - `switch` takes over the static ports of a predecessor.
 
 mod background;
@@ -31,6 +31,7 @@ pub mod health;
 pub mod lifecycle;
 pub(crate) mod mixed;
 pub mod network;
+mod proxy_delay;
 pub mod registration;
 pub(crate) mod runner;
 mod service_details;

@@ -256,6 +256,12 @@ impl Services {
         resolved.iter().filter(is_up).map(registrations).collect()
     }
 
+    /// Returns the services whose provider is `consul`, whether or not they are registered.
+    pub(super) fn in_consul(&self) -> Vec<Registration> {
+        let all = self.resolved().iter().map(|resolved| &resolved.registration);
+        all.filter(|service| self.details.contains_key(&service.id)).cloned().collect()
+    }
+
     /// Returns the details of the `registered` services, with the current status of each check.
     pub(super) fn details(&self, registered: &[Registration]) -> BTreeMap<String, ServiceDetails> {
         let current = |service: &Registration| {

@@ -503,6 +503,7 @@ impl Runner {
                     updates,
                     Arc::clone(&self.client),
                     alloc,
+                    self.services.in_consul(),
                 )));
                 return;
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Runner;
 use crate::alloc::background::{Completion, deregister, deregister_some};
+use crate::alloc::proxy_delay;
 use crate::task::handle::{TaskCommand, TaskRunnerHandle};
 
 impl Runner {
@@ -26,12 +27,14 @@ impl Runner {
         let (updates, client) = (Arc::clone(&self.updates), Arc::clone(&self.client));
         let (alloc, has_services_left) =
             (Arc::clone(&self.row.alloc), !self.row.services.is_empty());
+        let in_consul = self.services.in_consul();
         self.background.push(Box::pin(async move {
             if has_services_left {
                 client.consul.services_synced().await;
                 deregister_some(&updates).await;
+                proxy_delay::wait(&client, &alloc, &in_consul).await;
             } else {
-                deregister(Some(updates), client, alloc).await;
+                deregister(Some(updates), client, alloc, in_consul).await;
             }
             for handle in waiting {
                 handle.send(TaskCommand::Deregistered).await;
