@@ -27,6 +27,7 @@ use tokio_rustls::TlsAcceptor;
 use super::admin_socket::{LOCK, SOCKET};
 use super::cluster::{self, Cluster};
 use super::config::{Config, ServerRole};
+use super::consul_api::AgentBackend;
 use super::data_check;
 use super::https::TlsListener;
 use super::node_api::LocalNodeApi;
@@ -154,13 +155,12 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     };
     let rpc_tls = cluster.as_ref().map(Cluster::tls);
     let reloader = Reloader::new(&config, node.clone(), https.clone(), rpc_tls);
+    let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
         local: node.clone().map(|node| node_api(node, &config, &tasks)),
-        others: cluster
-            .as_ref()
-            .map(|cluster| cluster.forwarder(server.as_ref(), membership.clone())),
+        others: others.clone(),
         facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), &reloader)),
         acl: config.acl,
     });
@@ -178,6 +178,8 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
     let listener = stop.child_token();
+    let backend = AgentBackend::new(server.clone(), node, others, routes.clone());
+    backend.serve_if_enabled(&config, &tasks, &listener);
     let public = super::ui::mount(routes.clone(), &config, &tasks, &listener);
     let public = stead_http::with_headers(public, &config.process.response_headers);
     serve(&public, listeners, https.as_ref(), &tasks, &listener);

@@ -16,6 +16,7 @@
 //! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
 //!   and membership for agents on different hosts.
 //! - `preflight` finds the reasons why a submitted job will not work.
+//! - `consul_api` serves the Consul-compatible API on a `private_socket`.
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
@@ -23,6 +24,7 @@ mod admin_socket;
 pub mod build;
 mod cluster;
 pub mod config;
+mod consul_api;
 mod data_check;
 mod dev_cleanup;
 pub(crate) mod doctor;
@@ -36,6 +38,7 @@ mod logging;
 mod node_api;
 mod notify;
 pub(crate) mod preflight;
+mod private_socket;
 pub mod registry_auth;
 mod reload;
 pub mod run;

@@ -211,6 +211,13 @@ fn legacy_networks(interfaces: &[Interface]) -> Vec<NetworkResource> {
     std::iter::once(bridge).chain(host).collect()
 }
 
+/// Returns the ports that the operator reserved, and those of the Consul-compatible listeners.
+fn reserved_ports(config: &ClientConfig) -> String {
+    let configured = Some(config.reserved.ports.clone()).filter(|ports| !ports.trim().is_empty());
+    let own = [config.consul.builtin_api, config.consul.builtin_dns].into_iter().flatten();
+    configured.into_iter().chain(own.map(|port| port.to_string())).collect::<Vec<_>>().join(",")
+}
+
 fn reserved(config: &ClientConfig) -> NodeReservedResources {
     NodeReservedResources {
         cpu: NodeReservedCpu {
@@ -219,7 +226,7 @@ fn reserved(config: &ClientConfig) -> NodeReservedResources {
         },
         memory: NodeMemory { memory_mb: config.reserved.memory },
         disk: NodeDisk { disk_mb: config.reserved.disk },
-        networks: NodeReservedNetworks { reserved_host_ports: config.reserved.ports.clone() },
+        networks: NodeReservedNetworks { reserved_host_ports: reserved_ports(config) },
     }
 }
 

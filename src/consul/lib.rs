@@ -1,5 +1,6 @@
 //! Client of a Consul server, and a Consul-compatible HTTP API.
 
+pub mod api;
 pub mod client;
 pub mod config;
 

@@ -97,6 +97,11 @@ impl ClientEndpoint {
         Arc::clone(&self.node.borrow())
     }
 
+    /// Returns the client's connection to the servers.
+    pub fn upstream(&self) -> &dyn crate::upstream::Upstream {
+        &*self.client.upstream
+    }
+
     /// Changes the node's dynamic metadata. Returns the effective metadata and its sources.
     pub async fn change_meta(
         &self,

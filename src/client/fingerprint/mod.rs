@@ -162,6 +162,8 @@ fn built_in_attributes(config: &ClientConfig) -> Vec<(&'static str, String)> {
         ("plugins.secrets.nomad.version", plugin()),
     ];
     attributes.extend(crate::consul::attributes::built_in(config));
+    let api_port = config.consul.builtin_api.map(|port| port.to_string());
+    attributes.extend(api_port.map(|port| (stead_model::consul::API_PORT_ATTRIBUTE, port)));
     attributes.extend(crate::vault::attributes(config));
     attributes
 }
