@@ -31,6 +31,7 @@ mod server;
 mod settings;
 mod syntax;
 mod task_limits;
+mod template;
 mod ui;
 
 #[cfg(test)]
