@@ -5,12 +5,16 @@
 //!
 //! - [`rotate`]: the rotation policy and the writer used by the shim. Needs no thread or runtime.
 //! - [`follow`]: reads across files from either end and waits for more with inotify.
+//! - [`times`]: an optional index of the times of writes.
+//! - [`merged`]: reads both streams as lines with times.
 //!
 //! Tasks may be able to write to the log directory, so every open rejects symlinks and non-regular
 //! files. The client supplies the directory, authorizes readers and signals when a task has exited.
 
 pub mod follow;
+pub mod merged;
 pub mod rotate;
+pub mod times;
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};

@@ -15,7 +15,9 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 use nix::unistd::{UnlinkatFlags, unlinkat};
+use stead_sys::clock;
 
+use super::times::Recorder;
 use super::{Stream, indexes, open_dir, open_file};
 
 /// Rotation limits of one stream.
@@ -67,6 +69,7 @@ pub struct Writer {
     index: u64,
     size: u64,
     file: File,
+    times: Option<Recorder>,
 }
 
 impl Writer {
@@ -80,9 +83,14 @@ impl Writer {
         let prefix = stream.prefix(task);
         let last = indexes(&dir, &prefix)?.last().copied().unwrap_or(0);
         let (index, file, size) = open_from(&dir, &prefix, last)?;
-        let writer = Self { dir, prefix, policy, index, size, file };
+        let writer = Self { dir, prefix, policy, index, size, file, times: None };
         writer.remove_old()?;
         Ok(writer)
+    }
+
+    /// Also writes the time index, if the allocation of the log directory `dir` has one.
+    pub(crate) fn with_times(self, dir: &Path) -> Self {
+        Self { times: Recorder::open(dir), ..self }
     }
 
     /// Writes all of `bytes`, rotating as needed.
@@ -90,6 +98,9 @@ impl Writer {
         while !bytes.is_empty() {
             match step(self.policy, self.size, bytes) {
                 Step::Write(count) => {
+                    if let Some(times) = &mut self.times {
+                        times.record(&self.prefix, self.index, self.size, clock::unix_nanos());
+                    }
                     self.file.write_all(&bytes[..count])?;
                     self.size += count as u64;
                     bytes = &bytes[count..];
@@ -115,6 +126,9 @@ impl Writer {
                 let name = format!("{}.{index}", self.prefix);
                 // Ignore errors: the file may be gone already, or replaced by a directory.
                 let _ = unlinkat(&self.dir, name.as_str(), UnlinkatFlags::NoRemoveDir);
+                if let Some(times) = &self.times {
+                    times.remove(&name);
+                }
             }
         }
         Ok(())

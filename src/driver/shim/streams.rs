@@ -145,6 +145,7 @@ impl Pump {
             max_file_size: u64::from(context.logs.max_file_size_mb) << 20,
         };
         let log = Writer::open(&context.dirs.logs, &context.task, stream, policy).ok();
+        let log = log.map(|log| log.with_times(&context.dirs.logs));
         Ok(Self { fifo: File::from(fifo), log, tail: Vec::new() })
     }
 
