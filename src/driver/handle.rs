@@ -23,6 +23,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::OnceCell;
 
 use super::cgroup::{self, Cgroup, stats, usage};
+use super::container::remount;
 use super::context::TaskContext;
 use super::error::error_chain;
 use super::notices::Notices;
@@ -111,6 +112,19 @@ impl TaskHandle {
             .map(|mount| (mount.source, mount.read_only))
             .chain(named)
             .collect()
+    }
+
+    /// Replaces a running container's mounts of the socket `source`, which was bound again. Blocks.
+    pub fn remount_socket(&self, source: &std::path::Path) -> io::Result<()> {
+        let Inner::Shim(task) = &self.0 else { return Ok(()) };
+        let Some(process) = task.process.as_ref().filter(|process| process.is_alive()) else {
+            return Ok(());
+        };
+        let Task { context, workload: Workload::Container(_) } = task.state_dir.task()? else {
+            return Ok(());
+        };
+        let mut mounts = context.mounts.iter().filter(|mount| mount.source == source);
+        mounts.try_for_each(|mount| remount::socket(process.fd(), source, &mount.target))
     }
 
     /// Waits for the task to exit. Can be called repeatedly and concurrently.

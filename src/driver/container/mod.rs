@@ -47,6 +47,7 @@ pub(crate) mod named_volumes;
 mod network_options;
 pub(crate) mod plan;
 pub(crate) mod podman;
+pub(crate) mod remount;
 mod rootfs;
 pub(crate) mod runtime;
 mod seccomp;

@@ -158,14 +158,14 @@ fn join(base: &Path, path: &Path) -> PathBuf {
 }
 
 /// Opens `path` without following any symlink, because the task may be able to plant one.
-fn open_exact(path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn open_exact(path: &Path) -> io::Result<OwnedFd> {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
     Ok(openat2(nix::fcntl::AT_FDCWD, path, how)?)
 }
 
-fn detach(path: &Path) -> io::Result<()> {
+pub(super) fn detach(path: &Path) -> io::Result<()> {
     let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
     fchdir(open_exact(parent)?)?;
     Ok(umount2(name, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?)
