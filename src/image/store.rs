@@ -18,7 +18,7 @@ use super::error::ImageError;
 use super::manifest::Platform;
 use super::progress::Progress;
 use super::pull::LocalInput;
-use super::reference::Reference;
+use super::reference::{Name, Reference};
 use super::registry::{Registries, RegistryConfig, RegistrySources};
 use super::unpack::UnpackLimit;
 use super::upload::Upload;
@@ -423,6 +423,13 @@ impl Store {
             in_use: catalog.is_pinned(&record.id),
         };
         catalog.images().map(summary).collect()
+    }
+
+    /// Returns the registry's digest of the image `id`, if it was pulled under `name` and the name
+    /// still refers to it.
+    pub fn pulled_digest(&self, name: &Name, id: &Digest) -> Option<Digest> {
+        let target = *self.inner.catalog().name(&name.to_string())?;
+        target.reported.or(target.manifest).filter(|_| target.image == *id)
     }
 
     /// Returns the time at which an image was pulled or loaded.
