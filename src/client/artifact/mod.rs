@@ -1,7 +1,7 @@
 //! Downloads and unpacks the artifacts of a task before it starts. Called by the task runner.
 //!
 //! ```text
-//! source ──▶ http or git ──▶ unnamed temporary file ──▶ archive ──▶ confined_dir (task directory)
+//! source ──▶ http, s3 or git ──▶ unnamed temporary file ──▶ archive ──▶ confined_dir (task directory)
 //! ```
 //!
 //! Downloads are untrusted, and tasks can write to the destination. Therefore nothing in an
@@ -14,6 +14,8 @@ mod confined_dir;
 mod format;
 mod git;
 mod http;
+mod s3;
+mod s3_location;
 mod source;
 
 use std::ffi::OsStr;
@@ -37,6 +39,7 @@ use tokio::sync::OnceCell;
 
 use self::archive::{Budget, BudgetReader};
 use self::confined_dir::ConfinedDir;
+use self::format::Format;
 use self::source::{Getter, Source};
 
 /// Size and time limits for one artifact.
@@ -106,6 +109,8 @@ enum FetchFailure {
     GitNotInstalled,
     #[error("git: {0}")]
     Git(String),
+    #[error("{0}")]
+    S3(String),
     #[error("failed to use the agent's download directory")]
     Scratch(#[source] io::Error),
     #[error("failed to write to the destination")]
@@ -200,8 +205,11 @@ impl ArtifactFetcher {
         artifact: &TaskArtifact,
         target: Target,
     ) -> Result<Option<Warning>, FetchFailure> {
-        let source = Source::parse(&artifact.getter_source, &artifact.getter_options)?;
-        let (path, name) = source.resolve_destination(&artifact.getter_mode, &target.path)?;
+        let mut source = Source::parse(&artifact.getter_source, &artifact.getter_options)?;
+        // Only its server knows whether an S3 source is a directory.
+        if !matches!(source.getter, Getter::S3(_)) {
+            source.resolve_destination(&artifact.getter_mode, &target.path)?;
+        }
         let available = available_bytes(&self.scratch);
         if available == 0 {
             return Err(FetchFailure::DiskFull);
@@ -209,13 +217,58 @@ impl ArtifactFetcher {
         let file = anonymous_file(&self.scratch).map_err(FetchFailure::Scratch)?;
         let into = file.try_clone().map_err(FetchFailure::Scratch)?;
         let max_bytes = self.limits.fetched.min(available);
-        let fetched = match &source.getter {
+        let fetched = self.download(artifact, &mut source, into, max_bytes).await;
+        let has_submodules = fetched.map_err(|failure| match failure {
+            FetchFailure::TooLarge(max_bytes) if max_bytes < self.limits.fetched => {
+                FetchFailure::DiskFull
+            }
+            failure => failure,
+        })?;
+        let (path, name) = source.resolve_destination(&artifact.getter_mode, &target.path)?;
+        let cancelled = Arc::new(AtomicBool::new(false));
+        let _cancel_on_drop = CancelOnDrop(Arc::clone(&cancelled));
+        let bytes = self.limits.unpacked.min(available_bytes(&target.base));
+        let budget = Budget { bytes, entries: self.limits.files, cancelled };
+        let written = tokio::task::spawn_blocking(stead_sys::crash::inherit(move || {
+            let dir = ConfinedDir::open(&target.base, &path, target.owner)
+                .map_err(FetchFailure::Write)?;
+            install(file, &source, name.as_deref(), budget, &dir)
+        }));
+        written.await.map_err(|error| FetchFailure::Write(io::Error::other(error)))??;
+        Ok(has_submodules.then_some("Git submodules were not fetched"))
+    }
+
+    /// Downloads into `into`, and sets the format of an S3 directory. Returns whether the source is a
+    /// repository with submodules.
+    async fn download(
+        &self,
+        artifact: &TaskArtifact,
+        source: &mut Source,
+        into: File,
+        max_bytes: u64,
+    ) -> Result<bool, FetchFailure> {
+        match &source.getter {
             Getter::Http => {
                 let client = self.client(artifact.getter_insecure).await?;
                 let (url, headers) = (source.url.clone(), &artifact.getter_headers);
                 http::download(client, url, headers, into, max_bytes, source.checksum.as_ref())
                     .await
                     .map(|()| false)
+            }
+            Getter::S3(location) => {
+                let request = s3::Request {
+                    client: self.client(artifact.getter_insecure).await?,
+                    source: &*source,
+                    location,
+                    mode: &artifact.getter_mode,
+                    scratch: &self.scratch,
+                    max_bytes,
+                    max_files: self.limits.files,
+                };
+                if Box::pin(s3::fetch(request, into)).await? == s3::Content::Directory {
+                    source.format = Some(Format::Tar);
+                }
+                Ok(false)
             }
             Getter::Git { reference, key } => {
                 let options = git::CloneOptions {
@@ -229,24 +282,7 @@ impl ArtifactFetcher {
                 };
                 git::fetch(options, into, self.scratch.clone(), &self.tasks).await
             }
-        };
-        let has_submodules = fetched.map_err(|failure| match failure {
-            FetchFailure::TooLarge(max_bytes) if max_bytes < self.limits.fetched => {
-                FetchFailure::DiskFull
-            }
-            failure => failure,
-        })?;
-        let cancelled = Arc::new(AtomicBool::new(false));
-        let _cancel_on_drop = CancelOnDrop(Arc::clone(&cancelled));
-        let bytes = self.limits.unpacked.min(available_bytes(&target.base));
-        let budget = Budget { bytes, entries: self.limits.files, cancelled };
-        let written = tokio::task::spawn_blocking(stead_sys::crash::inherit(move || {
-            let dir = ConfinedDir::open(&target.base, &path, target.owner)
-                .map_err(FetchFailure::Write)?;
-            install(file, &source, name.as_deref(), budget, &dir)
-        }));
-        written.await.map_err(|error| FetchFailure::Write(io::Error::other(error)))??;
-        Ok(has_submodules.then_some("Git submodules were not fetched"))
+        }
     }
 
     async fn client(&self, is_insecure: bool) -> Result<&Client, ClientBuildError> {

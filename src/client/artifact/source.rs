@@ -11,6 +11,7 @@ use reqwest::Url;
 
 use super::checksum::Checksum;
 use super::format::{Format, unpacked_name};
+use super::s3_location::{AmazonHost, Location};
 
 /// Parsed artifact source. It may contain credentials, so messages must use [`redact`].
 #[derive(Clone, PartialEq, Eq)]
@@ -30,6 +31,7 @@ pub(super) struct Source {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Getter {
     Http,
+    S3(Box<Location>),
     Git {
         /// Branch, tag or commit, or `None` for the default branch.
         reference: Option<String>,
@@ -48,7 +50,7 @@ pub enum SourceError {
     #[error("{0}")]
     Url(String),
     /// The getter is not supported.
-    #[error("unsupported getter `{0}`: expected `http`, `https` or `git`")]
+    #[error("unsupported getter `{0}`: expected `http`, `https`, `git` or `s3`")]
     Getter(String),
     /// An option has an invalid value.
     #[error("invalid option `{name}`: {reason}")]
@@ -96,7 +98,9 @@ impl Source {
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .chain(options.iter().map(|(name, value)| (name.as_str(), value.as_str())))
             .collect();
+        let is_s3 = is_s3(forced_getter, &url, &all);
         let is_git = match (forced_getter, url.scheme()) {
+            _ if is_s3 => false,
             (Some("git"), _) | (None, "git" | "ssh") => true,
             (None, "http" | "https") => is_repository || is_git_url(&url),
             (Some("http" | "https"), "http" | "https") => false,
@@ -115,6 +119,8 @@ impl Source {
             let getter = git(&all)?;
             return Ok(Self { url, getter, part, name: None, format: Some(Format::Tar), checksum });
         }
+        let getter =
+            if is_s3 { Getter::S3(Box::new(Location::parse(&url, &all)?)) } else { Getter::Http };
         let getter_options = ["archive", "checksum", "filename"];
         let is_getter_option = |name: &String| getter_options.contains(&name.as_str());
         if query_pairs.iter().any(|(name, _)| is_getter_option(name))
@@ -139,7 +145,7 @@ impl Source {
             })?),
         };
         let name = Some(name).filter(|name| !name.is_empty()).map(str::to_owned);
-        Ok(Self { url, getter: Getter::Http, part, name, format, checksum })
+        Ok(Self { url, getter, part, name, format, checksum })
     }
 }
 
@@ -173,6 +179,18 @@ impl Source {
     }
 }
 
+/// A plain URL of Amazon's service is downloaded over HTTP, unless the job gives keys for it.
+fn is_s3(forced_getter: Option<&str>, url: &Url, options: &BTreeMap<&str, &str>) -> bool {
+    match (forced_getter, url.scheme()) {
+        (Some("s3"), "http" | "https") | (Some("s3") | None, "s3") => true,
+        (None, "https") => {
+            options.contains_key("aws_access_key_id")
+                && url.host_str().and_then(AmazonHost::parse).is_some()
+        }
+        _ => false,
+    }
+}
+
 fn is_git_url(url: &Url) -> bool {
     Path::new(url.path()).extension().is_some_and(|end| end == "git")
 }
@@ -198,6 +216,9 @@ fn expand_shorthand(text: &str) -> Result<(bool, String), SourceError> {
     }
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let parts: Vec<&str> = path.splitn(4, '/').collect();
+    if parts.first().copied().and_then(AmazonHost::parse).is_some() {
+        return Ok((false, format!("s3://{text}")));
+    }
     if let [host, owner, name, rest @ ..] = &parts[..]
         && SHORTHAND_HOSTS.contains(host)
     {
@@ -319,7 +340,7 @@ mod tests {
         for (text, expected) in [
             ("local.txt", "has no scheme"),
             ("file:///etc/shadow", "getter `file`"),
-            ("s3::https://s3.amazonaws.com/a/b", "getter `s3`"),
+            ("gcs::https://example.com/a/b", "getter `gcs`"),
             ("git::https://a/b?ref=--upload-pack=x", "`ref`: must not start"),
             ("https://a/b?checksum=sha256:00", "`checksum`"),
             ("https://a/b?archive=rar", "archive format `rar`"),

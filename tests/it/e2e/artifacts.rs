@@ -228,7 +228,7 @@ fn download_failures_are_reported_in_task_events() {
         (format!("{url}/hostile.tar.gz"), "", "`../../stead-escaped` escapes the destination"),
         (format!("{url}/data.txz//four"), "", "no archive entry matches `four`"),
         ("http://127.0.0.1:1/x".to_owned(), "", "Connection refused"),
-        ("s3::https://s3.amazonaws.com/a/b".to_owned(), "", "unsupported getter `s3`"),
+        (format!("gcs::{url}/a/b"), "", "unsupported getter `gcs`"),
     ]
     .into_iter()
     .enumerate()
