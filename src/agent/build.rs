@@ -539,7 +539,7 @@ fn server_config(
         issuer: role.oidc_issuer.clone(),
         has_acl: config.acl.is_some() || cluster.is_some_and(Cluster::servers_have_acl),
         safe_defaults: config.safe_defaults,
-        vault: defaults.vault,
+        vault: config.vault.server.clone(),
         acl_reset_file: Some(config.data_dir.join("server/acl-bootstrap-reset")),
     })
 }

@@ -47,6 +47,7 @@ mod self_info;
 mod shutdown_drain;
 mod ui;
 mod upstream;
+mod vault_uses;
 
 pub use admin_socket::{admin_address, default_port_admin_address};
 pub use build::{is_join_token, is_member};

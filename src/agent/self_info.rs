@@ -286,6 +286,13 @@ impl AgentInfoSource for AgentInfo {
         stead_template::check(name, text, delimiters).err().map(|error| error.to_string())
     }
 
+    fn vault_uses(
+        &self,
+        template: &stead_model::task::Template,
+    ) -> Vec<stead_http::preflight::VaultUse> {
+        super::vault_uses::of(template)
+    }
+
     fn config_error(&self, driver: &str, config: &Map<String, Value>) -> Option<String> {
         stead_driver::static_config_error(driver, config).map(|error| error.to_string())
     }

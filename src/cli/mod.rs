@@ -61,6 +61,7 @@ mod tls_info;
 mod ui;
 mod usage;
 mod var;
+mod vault;
 mod volume;
 
 use std::process::ExitCode;
@@ -155,6 +156,9 @@ enum Command {
     /// Manage variables (encrypted configuration and secrets)
     #[command(subcommand)]
     Var(var::Command),
+    /// Manage the built-in Vault store: secrets, and the access of jobs to them
+    #[command(subcommand)]
+    Vault(vault::Command),
     /// Print the version
     Version,
     /// Manage dynamic host volumes and CSI volumes
@@ -368,6 +372,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Status(args) => status::run(args, connection).await,
         Command::Ui(args) => ui::run(args, connection).await,
         Command::Var(command) => var::run(command, connection).await,
+        Command::Vault(command) => vault::run(command, connection).await,
         Command::Volume(command) => volume::run(command, connection).await,
         Command::Run(args) => job::run::run(args, connection).await,
         Command::Action(args) => alloc::action::run(args, connection).await,

@@ -21,7 +21,7 @@ use stead_state::{State, Watch};
 use super::error::HttpError;
 use super::forwarder::{Destination, ForwardError, Forwarder, NO_LEADER};
 use super::node_api::{NodeApi, NodeApiResult};
-use super::preflight::{HostResource, Preflight};
+use super::preflight::{HostResource, Preflight, VaultUse};
 use super::telemetry::Telemetry;
 
 /// A server's contact with the leader.
@@ -81,6 +81,10 @@ pub trait AgentInfoSource: Send + Sync {
         _delimiters: (&str, &str),
     ) -> Option<String> {
         None
+    }
+    /// Returns the Vault queries in the text of a template.
+    fn vault_uses(&self, _template: &stead_model::task::Template) -> Vec<VaultUse> {
+        Vec::new()
     }
     /// Returns the error in a task's driver `config` that would fail on every node, if any.
     fn config_error(&self, _driver: &str, _config: &Map<String, Value>) -> Option<String> {

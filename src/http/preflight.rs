@@ -16,6 +16,17 @@ pub struct Preflight {
     pub host_checks: Vec<HostCheck>,
 }
 
+/// A Vault query that a task will make.
+#[derive(Debug, Clone)]
+pub struct VaultUse {
+    /// The query.
+    pub query: stead_model::vault::Query,
+    /// Whether the path is computed. A placeholder then stands for its unknown part.
+    pub is_computed: bool,
+    /// Whether the query is made only under a condition.
+    pub is_conditional: bool,
+}
+
 /// A warning that applies if all of `nodes` lack `resource`.
 #[derive(Debug, Clone)]
 pub struct HostCheck {

@@ -4,29 +4,24 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use serde_json::Value;
 use stead_consul::config::{Advertise, DNS_PORT, HTTP_PORT, Login};
 use stead_consul::{Connection, ConsulConfig};
 use stead_model::Nanos;
 use stead_model::task::WorkloadIdentity;
 
+use super::block::Block;
 use super::settings::Settings;
 
 /// Settings that need an address. In Nomad the address has a default.
 const CONNECTION_SETTINGS: [&str; 6] = ["token", "auth", "ssl", "ca_file", "cert_file", "key_file"];
-
-/// Reads settings below `consul`, and warns about the invalid ones.
-struct Block<'a> {
-    settings: &'a Settings,
-    warnings: &'a mut Vec<String>,
-}
 
 pub(super) fn resolve(
     settings: &Settings,
     environment: &BTreeMap<String, String>,
     warnings: &mut Vec<String>,
 ) -> ConsulConfig {
-    let (mut block, default) = (Block { settings, warnings }, ConsulConfig::default());
+    let (mut block, default) =
+        (Block { name: "consul", settings, warnings }, ConsulConfig::default());
     let connection = block.connection(environment);
     let mut builtin_api = block.listener("builtin_api", HTTP_PORT);
     if connection.is_some() && builtin_api.take().is_some() {
@@ -59,50 +54,6 @@ pub(super) fn missing_servers(settings: &Settings) -> String {
 }
 
 impl Block<'_> {
-    fn warn(&mut self, name: &str, reason: &str) {
-        self.warnings.push(self.settings.invalid(&format!("consul.{name}"), reason).to_string());
-    }
-
-    /// Returns the value as `parse` reads it, or `None` if it is unset or invalid.
-    fn read<T>(
-        &mut self,
-        name: &str,
-        expected: &str,
-        parse: impl FnOnce(&Settings, &str) -> Option<T>,
-    ) -> Option<T> {
-        let path = format!("consul.{name}");
-        self.settings.get(&path)?;
-        let value = parse(self.settings, &path);
-        if value.is_none() {
-            self.warn(name, &format!("expected {expected}; the setting is ignored"));
-        }
-        value
-    }
-
-    fn text(&mut self, name: &str) -> Option<String> {
-        self.read(name, "text", Settings::text).filter(|text| !text.is_empty())
-    }
-
-    fn flag(&mut self, name: &str) -> Option<bool> {
-        self.read(name, "true or false", |settings, path| match settings.text(path)?.as_str() {
-            "true" | "1" => Some(true),
-            "false" | "0" => Some(false),
-            _ => None,
-        })
-    }
-
-    fn duration(&mut self, name: &str) -> Option<Nanos> {
-        self.read(name, "a duration such as 30s", |settings, path| settings.duration(path).ok()?)
-    }
-
-    fn list(&mut self, name: &str) -> Vec<String> {
-        let list = self.read(name, "a list of strings", |settings, path| {
-            let is_valid = settings.get(path)?.as_array()?.iter().all(Value::is_string);
-            is_valid.then(|| settings.list(path))
-        });
-        list.unwrap_or_default()
-    }
-
     fn listener(&mut self, name: &str, default_port: u16) -> Option<u16> {
         let port =
             self.read(&format!("{name}.port"), "a port from 1 to 65535", |settings, path| {

@@ -9,6 +9,7 @@
 
 mod address_template;
 mod addresses;
+mod block;
 mod changes;
 pub mod client;
 mod cni;
@@ -33,6 +34,7 @@ mod syntax;
 mod task_limits;
 mod template;
 mod ui;
+mod vault;
 
 #[cfg(test)]
 mod documented;
@@ -62,6 +64,7 @@ use stead_network::NetworkConfig;
 use stead_template::InterfaceAddress;
 pub use syntax::SourceLocation;
 pub use ui::UiConfig;
+pub use vault::VaultConfig;
 
 pub use crate::cluster::pki::tls::TlsFiles;
 
@@ -115,6 +118,8 @@ pub struct Config {
     pub ui: UiConfig,
     /// The `consul` block.
     pub consul: stead_consul::ConsulConfig,
+    /// The `vault` block.
+    pub vault: VaultConfig,
     /// Selection of the published metrics.
     pub telemetry: Telemetry,
     /// Whether other hosts can read the metrics without a token.
@@ -274,6 +279,7 @@ impl ConfigResolver<'_> {
             ui: UiConfig::resolve(s, &mut warnings),
             consul: consul::resolve(s, &self.host_facts.environment, &mut warnings),
             search: search::resolve(s, &mut warnings),
+            vault: vault::resolve(s, &mut warnings),
             server: None,
             client: None,
             safe_defaults: self.safe_defaults(&data_dir, &mut warnings),
@@ -377,6 +383,7 @@ impl ConfigResolver<'_> {
             host_env: self.host_facts.environment.clone(),
             safe_defaults: config.safe_defaults,
             consul: config.consul.clone(),
+            vault: config.vault.node.clone(),
             has_local_server: self.roles().0,
             network: self.host_facts.is_root.then(network),
             dynamic_volumes: HostVolumeSettings::in_dir(&config.data_dir),

@@ -283,6 +283,17 @@ const TABLE: &[(Kind, Support, &str)] = &[
         "consul.client_auto_join consul.server_auto_join consul.server_serf_check_name \
          consul.grpc_address consul.grpc_ca_file consul.share_ssl consul.allow_unauthenticated",
     ),
+    // 0.1.0 accepted values of any type in the `vault` block.
+    (
+        Any,
+        Supported,
+        "vault.address vault.enabled vault.name vault.namespace vault.ca_file vault.ca_path \
+         vault.cert_file vault.key_file vault.tls_server_name vault.tls_skip_verify \
+         vault.jwt_auth_backend_path vault.create_from_role vault.default_role \
+         vault.default_identity.aud vault.default_identity.ttl vault.default_identity.env \
+         vault.default_identity.file vault.default_identity.extra_claims.*",
+    ),
+    (Any, Ignored, "vault.token vault.task_token_ttl vault.allow_unauthenticated"),
     (Any, Unimplemented, "consul.** vault.**"),
     (Any, Supported, "plugin.*.config.**"),
     (Any, Ignored, "plugin.*.args"),

@@ -10,6 +10,9 @@ use stead_model::{Constraint, Job, Service, Task, TaskGroup};
 pub(super) fn constraints(job: &mut Job) {
     for group in &mut job.task_groups {
         let mut implied = Vec::new();
+        if group.tasks.iter().any(|task| task.vault.is_some()) {
+            implied.push(constraint("${attr.vault.version}", "semver", ">= 0.6.1"));
+        }
         implied.extend(signals(group));
         implied.extend(discovery(group));
         if group.services.iter().any(|service| service.provider == "consul") {

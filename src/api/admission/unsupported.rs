@@ -310,7 +310,6 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
             "${secret.…} in the source of an artifact; use it in its headers or options",
         );
     }
-    flag_if(task.vault.is_some(), "vault");
     used.dedup();
     used
 }

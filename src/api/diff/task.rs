@@ -18,6 +18,20 @@ pub(super) fn diff(name: &str, old: &Value, new: &Value) -> TaskDiff {
     TaskDiff { kind, name: name.to_owned(), fields, objects, annotations: Vec::new() }
 }
 
+fn vault(old: &Value, new: &Value) -> Option<ObjectDiff> {
+    if old["Policies"] == new["Policies"] {
+        return simple_of("Vault", old, new);
+    }
+    let policies = || super::field::set("Policies", &old["Policies"], &new["Policies"]);
+    block(
+        "Vault",
+        old,
+        new,
+        |value| flat(value, &["Policies"]),
+        || policies().into_iter().collect(),
+    )
+}
+
 fn objects(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     let plain = |field: &str, name: &str| simple_of(name, &old[field], &new[field]);
     let mut found: Vec<ObjectDiff> =
@@ -27,7 +41,7 @@ fn objects(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     found.extend(plain("LogConfig", "LogConfig"));
     found.extend(keyed_by("RelativeDest", &old["Artifacts"], &new["Artifacts"], artifact));
     found.extend(service::services(&old["Services"], &new["Services"]));
-    found.extend(plain("Vault", "Vault"));
+    found.extend(vault(&old["Vault"], &new["Vault"]));
     found.extend(plain("Consul", "Consul"));
     found.extend(keyed_by("DestPath", &old["Templates"], &new["Templates"], template));
     found.extend(identity(&old["Identity"], &new["Identity"]));

@@ -8,6 +8,7 @@ mod purge;
 mod put;
 mod show;
 
+pub(super) use put::value_of;
 use stead_api::decode;
 use stead_api::variable::Variable;
 

@@ -141,7 +141,7 @@ pub(super) fn read_spec(word: &str, format: Option<&str>) -> Result<Variable, Fa
 }
 
 /// Resolves an item's value: a literal, `@file`, or `-` for stdin.
-fn value_of(word: &str) -> Result<String, Failure> {
+pub(in crate::cli) fn value_of(word: &str) -> Result<String, Failure> {
     if word == "-" || word.starts_with('@') {
         return file_value(word.strip_prefix('@').unwrap_or(word));
     }

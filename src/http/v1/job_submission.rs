@@ -13,7 +13,7 @@ use stead_state::command::RowTable;
 use stead_sys::error::ErrorKind;
 
 use super::job_ownership::{self, Lineage, Submitter};
-use super::{job_preflight, job_templates, namespaces};
+use super::{job_preflight, job_templates, job_vault, namespaces};
 use crate::body;
 use crate::context::Context;
 use crate::error::HttpError;
@@ -97,7 +97,7 @@ fn validate(
     query: &Query,
     mut submitted: SubmittedJob,
 ) -> Result<Result<(Job, Warnings), AdmissionError>, HttpError> {
-    let state = cx.state()?;
+    let (state, server) = (cx.state()?, cx.server()?);
     let submitter = Submitter {
         is_operator: query.allows(Permission::Management),
         safe_defaults: cx.facts.safe_defaults(),
@@ -117,6 +117,8 @@ fn validate(
             errors.push(forbidden);
         }
         job_templates::check(cx, &job, &mut errors, &mut warnings.ours);
+        job_vault::add_identities(server, &mut job);
+        job_vault::check(cx, query, &job, &mut errors, &mut warnings.ours);
         if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
     }))
 }

@@ -32,6 +32,7 @@ pub(crate) mod job_scale;
 pub(crate) mod job_statuses;
 pub(crate) mod job_submission;
 mod job_templates;
+mod job_vault;
 pub(crate) mod job_versions;
 pub(crate) mod job_write;
 pub(crate) mod jobs;

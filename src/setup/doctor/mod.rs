@@ -8,6 +8,7 @@ mod data_dir;
 mod exposure;
 mod firewall;
 mod probe;
+mod vault;
 
 use std::io;
 use std::path::Path;
@@ -52,6 +53,7 @@ pub fn main() -> ExitCode {
 /// `config` is `None` if it is invalid, which `facts` reports.
 fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
     let mut findings = checks::evaluate(facts);
+    findings.extend(config.and_then(vault::finding));
     if facts.is_root {
         findings.extend(config.into_iter().flat_map(data_dir::findings));
         findings.extend(firewall::findings(config));

@@ -141,13 +141,13 @@ fn tasks(job: &Job) -> impl Iterator<Item = &Task> {
     job.task_groups.iter().flat_map(|group| &group.tasks)
 }
 
-/// Rejects jobs that need Vault or a non-default Consul cluster. Neither is supported.
+/// Rejects jobs that need a Vault or Consul cluster other than the default one.
 fn vault_and_consul(job: &Job, errors: &mut MultiError) {
     let cluster = |task: &Task| {
         let vault = task.vault.as_ref()?;
         Some(vault["Cluster"].as_str().unwrap_or_default().to_owned())
     };
-    if let Some(cluster) = tasks(job).find_map(cluster) {
+    if let Some(cluster) = tasks(job).filter_map(cluster).find(|cluster| cluster != "default") {
         errors.push(format!("Vault \"{cluster}\" not enabled but used in the job"));
     }
     for group in &job.task_groups {

@@ -107,6 +107,8 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
         "LogConfig.Disabled",
         "`enabled = false` disables logs; Nomad's servers discard it",
     ),
+    ("consul-vault", "Vault \"default\" not enabled", "only other Vault clusters are rejected"),
+    ("secrets", "accepted", "the built-in store takes the place of Vault"),
     ("gateway-ingress", "rejected", "Nomad tries to reach Consul"),
     ("gateway-ingress-tls", "rejected", "Nomad tries to reach Consul"),
     ("gateway-terminating-mesh", "rejected", "Nomad tries to reach Consul"),

@@ -86,7 +86,7 @@ impl TaskAccess {
     }
 
     /// Returns the names of the policies that count.
-    pub(super) fn policy_names(&self) -> BTreeSet<String> {
+    pub fn policy_names(&self) -> BTreeSet<String> {
         let named = self.named.iter().flat_map(|(_, policies)| policies);
         let names = named.map(|policy| &policy.name);
         names.filter(|name| self.granted.contains_key(*name)).cloned().collect()

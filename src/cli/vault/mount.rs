@@ -1,0 +1,61 @@
+//! The `vault mount` and `vault mounts` commands.
+
+use http::Method;
+use serde_json::json;
+use stead_model::vault::Mount;
+
+use super::route;
+use crate::cli::connection::Connection;
+use crate::cli::exit::Outcome;
+use crate::cli::output::{self, row, table};
+use crate::cli::output_format::OutputFormat;
+use crate::cli::request::{failed, get, put};
+
+/// Record the KV version of a mount
+///
+/// Without a record, a path with `data/` after its first segment is read as KV v2, and any other
+/// path as KV v1.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Path of the mount, such as `secret`
+    path: String,
+    /// KV version: 1 or 2
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
+    version: u8,
+    /// Delete the record instead; the secrets remain
+    #[arg(long, conflicts_with = "version")]
+    delete: bool,
+}
+
+/// Output flags of `mounts`
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ListArgs {
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
+    let (client, route) = (connection.client(), route("mount", &args.path)?);
+    if args.delete {
+        let deleted = client.send(Method::DELETE, &route, &[], None).await;
+        deleted.map_err(failed("Error deleting mount"))?;
+        output::line(format!("Deleted the record of mount {:?}", args.path));
+    } else {
+        let body = json!({ "Type": "kv", "Version": args.version });
+        put(&client, &route, &[], &body, "Error writing mount").await?;
+        output::line(format!("Mount {:?} is KV version {}", args.path, args.version));
+    }
+    Ok(0)
+}
+
+pub(super) async fn list(args: ListArgs, connection: &Connection) -> Outcome {
+    let mounts = get(&connection.client(), "/v1/vault/mounts", &[], "Error listing mounts").await?;
+    args.format.print(mounts, |mounts: Vec<Mount>| {
+        if mounts.is_empty() {
+            return "No mounts found".to_owned();
+        }
+        let mut rows = vec![row(["Path", "Type", "Version"])];
+        rows.extend(mounts.into_iter().map(|it| vec![it.path, it.engine, it.version.to_string()]));
+        table(&rows)
+    })
+}
