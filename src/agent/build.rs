@@ -153,8 +153,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         (Some(cluster), Some(server)) => Some(cluster.membership(&config, server)?),
         _ => None,
     };
-    let rpc_tls = cluster.as_ref().map(Cluster::tls);
-    let reloader = Reloader::new(&config, node.clone(), https.clone(), rpc_tls);
+    let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let routes = stead_http::router(Context {
         server: server.clone(),
@@ -197,6 +196,12 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
         _data_dir_lock: data_dir_lock,
     })
+}
+
+fn open_cluster(config: &Config, tasks: &TaskSet) -> anyhow::Result<Option<Cluster>> {
+    let is_server = config.server.is_some();
+    let tls = config.tls.as_ref().map(|files| Tls::load(files, &config.region, is_server));
+    Ok(tls.transpose()?.map(|tls| Cluster::new(config, tls, tasks.clone())))
 }
 
 /// Checks that the configured certificates load. Skips certificates from the built-in CA, which may

@@ -11,6 +11,7 @@ use stead_http::ReloadReport;
 use stead_sys::tasks::blocking;
 use tokio_rustls::TlsAcceptor;
 
+use super::cluster::Cluster;
 use super::config::{self, Config, Options, ShutdownDrain};
 use super::{logging, run};
 use crate::cluster::pki::reload::Reloading;
@@ -86,9 +87,9 @@ impl Reloader {
         config: &Config,
         node: Option<ClientEndpoint>,
         https: Option<Arc<Reloading<TlsAcceptor>>>,
-        rpc: Option<Tls>,
+        cluster: Option<&Cluster>,
     ) -> Arc<Self> {
-        let rpc = rpc.zip(config.tls.as_ref().map(|files| files.is_own));
+        let rpc = cluster.map(Cluster::tls).zip(config.tls.as_ref().map(|files| files.is_own));
         let current = Mutex::new(Current::of(config));
         Arc::new(Self { node, https, rpc, source: Mutex::new(None), current })
     }

@@ -156,7 +156,6 @@ pub struct ClientHandle {
     updates: Arc<PendingUpdates>,
     networks: LazyNetwork,
     halting: Arc<AtomicBool>,
-    needs_fingerprint: Arc<Notify>,
     resolver: Option<Resolver>,
     standby: Standby,
     writer: journal::Writer,
@@ -169,11 +168,6 @@ impl ClientHandle {
     /// `None`.
     pub fn task_sockets(&mut self) -> Option<mpsc::Receiver<TaskSocket>> {
         self.sockets.take()
-    }
-
-    /// Fingerprints the host volume plugins again, in the background.
-    pub fn reload_volume_plugins(&self) {
-        self.needs_fingerprint.notify_one();
     }
 
     /// Stops all tasks, removes all allocations from the node, and shuts down. If the servers keep
@@ -323,7 +317,6 @@ impl ClientEndpoint {
             updates,
             networks,
             halting: Arc::clone(&client.halts),
-            needs_fingerprint: Arc::clone(&client.host_volumes.needs_fingerprint),
             writer,
             grace: config.grace,
             sockets: Some(task_sockets),
