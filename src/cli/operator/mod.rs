@@ -2,6 +2,7 @@
 
 mod api;
 mod autopilot;
+mod debug;
 mod grow;
 mod join_token;
 mod keyring;
@@ -22,6 +23,7 @@ pub(super) enum Command {
     #[command(subcommand)]
     Autopilot(autopilot::Command),
     ClientState(offline::ClientStateArgs),
+    Debug(debug::Args),
     Grow(grow::Grow),
     JoinToken(join_token::Args),
     Metrics(metrics::Args),
@@ -45,6 +47,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Api(args) => api::run(args, connection).await,
         Command::Autopilot(command) => autopilot::run(command, connection).await,
         Command::ClientState(args) => offline::client_state(&args),
+        Command::Debug(args) => debug::run(args, connection).await,
         Command::Grow(args) => grow::grow(args, connection).await,
         Command::Shrink(args) => grow::shrink(args, connection).await,
         Command::JoinToken(args) => join_token::run(args, connection).await,
