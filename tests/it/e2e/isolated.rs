@@ -50,7 +50,8 @@ pub(crate) fn with_agent(extra: &'static str, test: impl FnOnce(&mut Isolated) +
         ));
         let archive = agent.dir().join("web.tar");
         std::fs::write(&archive, busybox_archive(&json!({"Env": ["ORIGIN=store"]}))).unwrap();
-        agent.ok(&["image", "load", archive.to_str().unwrap()]);
+        let loaded = agent.as_root(&["image", "load", archive.to_str().unwrap()]);
+        assert!(loaded.status.success(), "{loaded:?}\n{}", agent.log());
         test(&mut Isolated { agent, host, neighbour, internet });
     });
 }

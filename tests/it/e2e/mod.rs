@@ -34,6 +34,7 @@ mod least_privilege;
 mod mixed_groups;
 mod no_change;
 mod node_volumes;
+mod nomad_surface;
 mod podman;
 mod prometheus;
 mod propagation;
