@@ -4,8 +4,8 @@
 //! agent stops ──snapshot file──▶ `stead __dns` serves it ──next agent deletes the file──▶ exit
 //! ```
 //!
-//! The standby process exists only while no agent runs, and only if tasks on the bridge keep
-//! running and a service exists. It forwards other names as the agent does.
+//! The standby process exists only while no agent runs, and only if tasks keep running that may
+//! need a name of a service or of Consul. It forwards other names as the agent does.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use stead_model::consul::Request;
 use stead_network::dns_standby::{ADDRESS, Bridge, flush_flows};
+use stead_network::host_dns::Server;
 use stead_sys::clock;
 use stead_sys::command::command;
 use stead_sys::fs::write_atomic;
@@ -29,8 +31,12 @@ use stead_sys::tasks::{CancellationToken, TaskSet, blocking};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Child;
 
+use super::consul::dns_cache::CatalogSnapshot;
 use super::discovery::dns::alias::{self, Alias};
-use super::discovery::dns::{Domain, Instance, Listener, ServiceLookup};
+use super::discovery::dns::{
+    CatalogResult, Domain, Instance, Listener, ServiceLookup, private_port,
+};
+use super::host_dns;
 use super::resolver::host_resolvers;
 
 /// First argument that makes the binary run [`main`].
@@ -57,7 +63,14 @@ pub(crate) type Services = BTreeMap<String, Option<Vec<(String, u16)>>>;
 pub(crate) struct Snapshot {
     pub(crate) domain: String,
     pub(crate) port: u16,
-    pub(crate) bridge: Bridge,
+    /// `None` if no task on the bridge needs the standby.
+    pub(crate) bridge: Option<Bridge>,
+    /// Resolver address of the tasks in the host's network, if they need the standby.
+    pub(crate) host_nameserver: Option<Ipv4Addr>,
+    /// Port of the listener for Consul's names only, if it is in use.
+    pub(crate) consul_port: Option<u16>,
+    #[serde(default)]
+    pub(crate) consul: CatalogSnapshot,
     /// Namespace of each task address.
     pub(crate) namespaces: BTreeMap<IpAddr, String>,
     /// Services by namespace.
@@ -69,6 +82,10 @@ pub(crate) struct Snapshot {
 impl ServiceLookup for Snapshot {
     fn namespace(&self, client: IpAddr) -> String {
         self.namespaces.get(&client).map_or("default", String::as_str).to_owned()
+    }
+
+    fn consul(&self, request: Request) -> BoxFuture<'_, CatalogResult> {
+        Box::pin(std::future::ready(self.consul.get(&request)))
     }
 
     fn aliases(&self, client: IpAddr) -> Vec<Alias> {
@@ -188,22 +205,25 @@ async fn serve(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     let snapshot: Snapshot = serde_json::from_reader(io::BufReader::new(&file))?;
     let domain = Domain::parse(&snapshot.domain).ok_or(io::ErrorKind::InvalidData)?;
-    let (bridge, port, started) = (snapshot.bridge.clone(), snapshot.port, clock::monotonic());
-    let listener = loop {
-        match Listener::bind_at((ADDRESS, port).into()).await {
-            // The previous standby has not exited yet.
-            Err(error)
-                if error.kind() == io::ErrorKind::AddrInUse
-                    && started.elapsed() < START_TIMEOUT =>
-            {
-                tokio::time::sleep(POLL_INTERVAL / 4).await;
-            }
-            bound => break bound?,
-        }
-    };
+    let (snapshot, started) = (Arc::new(snapshot), clock::monotonic());
+    let (port, lookup) = (snapshot.port, || Arc::clone(&snapshot) as Arc<dyn ServiceLookup>);
     let tasks = TaskSet::new("dns standby", &CancellationToken::new());
-    listener.serve(domain, Arc::new(snapshot), &tasks);
-    let redirect = bridge.redirect(port).await?;
+    if let Some(nameserver) = snapshot.host_nameserver {
+        let listener = bind(Server::Standby.address(nameserver, port).into()).await?;
+        host_dns::serve(Server::Standby, nameserver, listener, lookup(), &tasks).await?;
+    }
+    if let Some(port) = snapshot.consul_port {
+        private_port::serve(port, lookup(), &tasks);
+    }
+    let mut redirect = None;
+    if let Some(bridge) = &snapshot.bridge {
+        bind((ADDRESS, port).into()).await?.serve(domain, lookup(), &tasks);
+        let has_other_users = snapshot.host_nameserver.is_some() || snapshot.consul_port.is_some();
+        redirect = match bridge.redirect(port).await {
+            Err(error) if !has_other_users => return Err(error),
+            redirect => redirect.ok(),
+        };
+    }
     report(READY)?;
     tasks.spawn("dns handover", async {
         // The agent closes the pipe after it has removed its own redirect.
@@ -215,5 +235,22 @@ async fn serve(path: &Path) -> io::Result<()> {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(redirect);
+    tasks.shutdown(POLL_INTERVAL).await;
     flush_flows()
+}
+
+/// Binds `address`, and waits for the previous standby to release it.
+async fn bind(address: SocketAddr) -> io::Result<Listener> {
+    let started = clock::monotonic();
+    loop {
+        match Listener::bind_at(address).await {
+            Err(error)
+                if error.kind() == io::ErrorKind::AddrInUse
+                    && started.elapsed() < START_TIMEOUT =>
+            {
+                tokio::time::sleep(POLL_INTERVAL / 4).await;
+            }
+            bound => return bound,
+        }
+    }
 }

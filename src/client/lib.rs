@@ -48,6 +48,7 @@ pub mod fingerprint;
 mod gc;
 mod heartbeat_stop;
 pub mod history;
+mod host_dns;
 pub mod identity;
 mod image_gc;
 mod init;
@@ -204,9 +205,9 @@ impl ClientHandle {
     }
 
     /// Returns the data for the DNS standby, if tasks keep running that may need it.
-    async fn dns_snapshot(&self) -> Option<dns_standby::Snapshot> {
+    async fn dns_snapshot(&self, uses_bridge: bool) -> Option<dns_standby::Snapshot> {
         let resolver = self.resolver.as_ref().filter(|_| !self.halting.load(Ordering::Acquire))?;
-        resolver.snapshot(self.networks.standby_bridge()?).await
+        resolver.snapshot(uses_bridge.then(|| self.networks.standby_bridge()).flatten()).await
     }
 
     /// Stops the background loops and flushes the journal. Tasks keep running.
@@ -218,20 +219,23 @@ impl ClientHandle {
         if !self.tasks.shutdown(self.grace).await {
             tracing::warn!("client: timed out waiting for background tasks to stop");
         }
-        let mut snapshot = None;
+        let mut uses_bridge = false;
         let network = self.networks.opened().await;
         if let Some(network) = network {
             let removed =
                 if will_restart { network.release().await } else { network.remove_all().await };
             match removed {
                 // Running allocations keep their networks, and therefore the bridge and its rules.
-                Err(NetworkError::InUse(_)) => snapshot = self.dns_snapshot().await,
+                Err(NetworkError::InUse(_)) => uses_bridge = true,
                 Ok(()) => {}
                 Err(error) => {
                     tracing::warn!(error = %stead_sys::error::chain(&error), "failed to remove the network bridge");
                 }
             }
         }
+        let has_tasks = self.allocs.borrow().values().any(|alloc| !alloc.snapshot.borrow().ended);
+        let is_needed = uses_bridge || (will_restart && has_tasks);
+        let snapshot = if is_needed { self.dns_snapshot(uses_bridge).await } else { None };
         let standby = self.standby.replace(snapshot).await;
         if let Some(network) = network {
             network.clone().close().await;
@@ -259,7 +263,7 @@ impl ClientEndpoint {
         let InitializedClient { config, deps, identity, meta, journal, node } = prepared;
         let (journal, writer, recovered) = journal;
         let consul = consul::Consul::new(&config, &upstream, &identity.id);
-        let resolver = Resolver::start(config.dns.as_ref(), &upstream, &identity.id).await;
+        let resolver = Resolver::start(&config, &upstream, &identity, &consul).await;
         let (networks, plans) =
             networks(&config, &identity, &node, &recovered, resolver.as_ref(), stop);
         let (node_out, node) = watch::channel(Arc::new(node));

@@ -7,18 +7,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use stead_model::{Allocation, NodeId, ServiceKey, ServiceRegistration};
+use stead_model::consul::Request;
+use stead_model::{AllocId, Allocation, ServiceKey, ServiceRegistration};
 use stead_network::dns_standby::Bridge;
 use stead_network::types::Protocol;
 use stead_network::{dns, etc_files, port_owner};
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
-use super::config::DnsConfig;
+use super::alloc::host_resolv_conf::Rank;
+use super::config::ClientConfig;
+use super::consul::Consul;
+use super::consul::dns_cache::CatalogSnapshot;
 use super::dns_standby::{Services, Snapshot};
-use super::query_cache::QueryCache;
+use super::host_dns::HostDns;
+use super::identity::Identity;
+use super::query_cache::{QueryCache, Servers};
 use super::upstream::{Upstream, WatchQuery, WatchResult};
 use crate::discovery::dns::alias::{self, Alias};
-use crate::discovery::dns::{Domain, Instance, Listener, ServiceLookup};
+use crate::discovery::dns::{
+    CatalogMiss, CatalogResult, Domain, Instance, Listener, ServiceLookup, private_port,
+};
 
 /// Namespace for queries that do not come from a task.
 const DEFAULT_NAMESPACE: &str = "default";
@@ -33,13 +41,17 @@ const MAX_SNAPSHOT_SERVICES: usize = 500;
 pub(crate) struct Resolver {
     domain: Domain,
     port: u16,
+    /// Port of the listener for Consul's names only, if it is enabled.
+    consul_port: Option<u16>,
     inner: Arc<Backend>,
     tasks: TaskSet,
 }
 
 #[derive(Debug)]
 struct Backend {
-    cache: QueryCache,
+    cache: QueryCache<Servers>,
+    consul: QueryCache<Consul>,
+    host: HostDns,
     /// Namespace of each allocation address, overwritten when an address is reused. Never held
     /// across an await.
     namespaces: Mutex<HashMap<IpAddr, String>>,
@@ -51,11 +63,12 @@ impl Resolver {
     /// Starts the DNS server if it is configured. If the port is in use, logs a warning and returns
     /// `None`. Tasks then use the host's resolvers.
     pub(crate) async fn start(
-        config: Option<&DnsConfig>,
+        client: &ClientConfig,
         upstream: &Arc<dyn Upstream>,
-        node: &NodeId,
+        identity: &Identity,
+        consul: &Consul,
     ) -> Option<Self> {
-        let config = config?;
+        let config = client.dns.as_ref()?;
         let listener = match Listener::bind(config.port).await {
             Ok(listener) => listener,
             Err(error) => {
@@ -72,12 +85,36 @@ impl Resolver {
         // Uses its own stop token: DNS must keep working until task queries are redirected, which
         // happens last in a shutdown.
         let tasks = TaskSet::new("dns", &CancellationToken::new());
-        let cache = QueryCache::new(Arc::clone(upstream), node.clone(), tasks.clone());
-        let inner =
-            Arc::new(Backend { cache, namespaces: Mutex::default(), aliases: Mutex::default() });
+        let servers = Servers { upstream: Arc::clone(upstream), node: identity.id.clone() };
+        let inner = Arc::new(Backend {
+            cache: QueryCache::new(servers, tasks.clone()),
+            consul: QueryCache::new(consul.clone(), tasks.clone()),
+            host: HostDns::new(identity.seed()),
+            namespaces: Mutex::default(),
+            aliases: Mutex::default(),
+        });
         let (domain, port) = (config.domain.clone(), listener.port());
         listener.serve(domain.clone(), Arc::clone(&inner) as Arc<dyn ServiceLookup>, &tasks);
-        Some(Self { domain, port, inner, tasks })
+        let consul_port = client.consul.builtin_dns;
+        if let Some(port) = consul_port {
+            private_port::serve(port, Arc::clone(&inner) as Arc<dyn ServiceLookup>, &tasks);
+        }
+        Some(Self { domain, port, consul_port, inner, tasks })
+    }
+
+    /// Serves the tasks of `alloc` that use the host's network. Returns their resolver's address,
+    /// or `None` if their queries cannot be redirected.
+    pub(crate) async fn serve_host(&self, alloc: &AllocId, rank: Rank) -> Option<Ipv4Addr> {
+        let (host, lookup) = (&self.inner.host, Arc::clone(&self.inner) as Arc<dyn ServiceLookup>);
+        host.start(self.port, lookup, &self.tasks).await.then(|| {
+            host.add(alloc, rank);
+            host.nameserver
+        })
+    }
+
+    /// Undoes [`Self::serve_host`].
+    pub(crate) fn release_host(&self, alloc: &AllocId) {
+        self.inner.host.remove(alloc);
     }
 
     /// Returns the loopback port.
@@ -120,26 +157,41 @@ impl Resolver {
         }));
     }
 
-    /// Returns the services of the namespaces that tasks run in or have queried. Returns `None` if
-    /// no task uses the bridge or no service or alias is known.
-    pub(crate) async fn snapshot(&self, bridge: Bridge) -> Option<Snapshot> {
+    /// Returns the services of the namespaces that tasks run in or have queried, and Consul's
+    /// catalog. `bridge` is `None` if no task uses it. Returns `None` if no name would be missed.
+    pub(crate) async fn snapshot(&self, bridge: Option<Bridge>) -> Option<Snapshot> {
         let known = self.inner.namespaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let namespaces: BTreeMap<IpAddr, String> = known.into_iter().collect();
-        if namespaces.is_empty() {
-            return None;
-        }
+        let bridge = bridge.filter(|_| !namespaces.is_empty());
         let queried = self.inner.cache.queries().into_iter().filter_map(|query| match query {
             WatchQuery::Services { namespace } => Some(namespace),
             _ => None,
         });
         let wanted: BTreeSet<String> = namespaces.values().cloned().chain(queried).collect();
-        let services = join_all(wanted.into_iter().map(|one| self.inner.services(one))).await;
+        let wanted = wanted.into_iter().filter(|_| bridge.is_some());
+        let services = join_all(wanted.map(|one| self.inner.services(one))).await;
         let services: BTreeMap<_, _> = services.into_iter().flatten().collect();
         let (domain, port) = (self.domain.as_str().to_owned(), self.port);
         let has_services = services.values().any(|services| !services.is_empty());
         let aliases = self.inner.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let is_needed = has_services || !aliases.is_empty();
-        is_needed.then_some(Snapshot { domain, port, bridge, namespaces, services, aliases })
+        let (host, uses_consul) = (&self.inner.host, !self.inner.consul.queries().is_empty());
+        let bridge = bridge.filter(|_| has_services || !aliases.is_empty() || uses_consul);
+        let serves_host = host.is_used(Rank::Only) || (uses_consul && host.is_used(Rank::First));
+        let consul_port = self.consul_port.filter(|_| uses_consul);
+        if bridge.is_none() && !serves_host && consul_port.is_none() {
+            return None;
+        }
+        Some(Snapshot {
+            domain,
+            port,
+            bridge,
+            host_nameserver: serves_host.then_some(host.nameserver),
+            consul_port,
+            namespaces,
+            services,
+            aliases,
+            consul: CatalogSnapshot::take(&self.inner.consul).await,
+        })
     }
 
     pub(crate) async fn shutdown(&self, grace: Duration) {
@@ -174,6 +226,12 @@ impl ServiceLookup for Backend {
     fn namespace(&self, client: IpAddr) -> String {
         let inner = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
         inner.get(&client).map_or(DEFAULT_NAMESPACE, String::as_str).to_owned()
+    }
+
+    fn consul(&self, request: Request) -> BoxFuture<'_, CatalogResult> {
+        Box::pin(
+            async move { self.consul.get(request).await.unwrap_or(Err(CatalogMiss::Unavailable)) },
+        )
     }
 
     fn aliases(&self, client: IpAddr) -> Vec<Alias> {
@@ -233,6 +291,10 @@ impl ServiceLookup for AllocLookup {
         namespace: String,
     ) -> BoxFuture<'_, Option<Vec<Instance>>> {
         self.backend.instances(service, namespace)
+    }
+
+    fn consul(&self, request: Request) -> BoxFuture<'_, CatalogResult> {
+        self.backend.consul(request)
     }
 
     fn resolvers(&self) -> Vec<SocketAddr> {

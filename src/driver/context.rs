@@ -127,6 +127,14 @@ pub struct EtcFiles {
     pub gateway: Option<IpAddr>,
 }
 
+impl EtcFiles {
+    /// Returns the path of the `resolv.conf` for tasks in the host's network. If that file exists,
+    /// it replaces `resolv_conf` for them.
+    pub fn host_resolv_conf(&self) -> Option<PathBuf> {
+        Some(self.resolv_conf.as_ref()?.with_file_name("host-resolv.conf"))
+    }
+}
+
 /// A bind mount of a host path into the task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {

@@ -42,6 +42,7 @@ pub mod etc_files;
 mod filter;
 pub mod firewall;
 mod forward_probe;
+pub mod host_dns;
 pub mod host_links;
 pub mod ipam;
 mod iptables;

@@ -3,9 +3,41 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use stead_client::discovery::dns::consul::{self, ConsulName, Target};
 use stead_client::discovery::dns::{Domain, Instance, Transport, answer, question};
 
+fn consul_name(packet: &[u8]) {
+    let question::Disposition::Own(mut question) = question::read(packet, &Domain::consul()) else {
+        return;
+    };
+    let (name, tag) = match ConsulName::of(&question) {
+        Some(ConsulName::Service { name, tag, .. }) => (name, tag),
+        Some(ConsulName::Node { name, .. }) => (name, None),
+        Some(ConsulName::Address(address)) => (address.to_string(), None),
+        None => return,
+    };
+    // The queried name doubles as catalog data, which may be any text.
+    let entry = |address: &str| {
+        let mut entry = stead_model::consul::ServiceEntry::default();
+        (entry.node.node, entry.node.address) = (name.clone(), address.to_owned());
+        entry.service.tags.extend(tag.clone());
+        entry
+    };
+    let entries = [entry("192.0.2.1"), entry("fd00::1"), entry(&name)];
+    let targets = Target::of_service(&entries, tag.as_deref());
+    assert_eq!(targets.len(), entries.len());
+    for known in [None, Some(&targets[..]), Some(&[])] {
+        let limit = question.limit(Transport::Udp);
+        let Some(answer) = answer::encode(&consul::answer(&mut question, known), limit) else {
+            continue;
+        };
+        assert!(answer.len() <= usize::from(limit));
+        assert_eq!(answer[..2], packet[..2]);
+    }
+}
+
 fuzz_target!(|packet: &[u8]| {
+    consul_name(packet);
     let domain = Domain::parse("stead").unwrap();
     let instance = |address: &str| Instance { address: address.to_owned(), port: 80 };
     let many: Vec<_> = (0..200).map(|n| instance(&format!("192.0.2.{n}"))).collect();

@@ -28,6 +28,7 @@ pub(crate) mod disk;
 pub(crate) mod handle;
 mod handover;
 pub mod health;
+pub(crate) mod host_resolv_conf;
 pub mod lifecycle;
 pub(crate) mod mixed;
 pub mod network;

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use stead_driver::{EtcFiles, Isolation};
-use stead_model::TaskGroup;
+use stead_model::task_network::TaskNetwork;
+use stead_model::{Allocation, Task, TaskGroup};
 use stead_network::types::Attachment;
 use stead_network::{Mode, NetworkPlan, NetworkStatus, etc_files};
 use stead_sys::{error, remove_tree};
 
 use super::dir::{AllocDir, DirError};
-use super::{bridge_options, disk, network};
+use super::{bridge_options, disk, host_resolv_conf, network};
 use crate::context::ClientContext;
 use crate::journal::{AllocRow, Entry};
 use crate::task::env::identity;
@@ -66,6 +67,7 @@ pub(super) async fn set_up_alloc(
         if has_root {
             let searches = searches.into_iter().flatten().collect();
             sandbox.etc = etc(&client, row.alloc.id.as_str(), &status.plan, searches).await?;
+            Box::pin(set_up_host_dns(&client, &row.alloc, &status.plan, &sandbox.etc)).await?;
         }
     }
     crate::cni::set_up(&client, &mut row, &mut sandbox, has_root).await?;
@@ -190,6 +192,45 @@ async fn etc(
     .await
 }
 
+/// Makes the agent a resolver of the tasks that have their own root and the host's network.
+async fn set_up_host_dns(
+    client: &ClientContext,
+    alloc: &Allocation,
+    plan: &NetworkPlan,
+    files: &EtcFiles,
+) -> Result<(), String> {
+    let (Some(group), Some(path)) = (alloc.group(), files.host_resolv_conf()) else {
+        return Ok(());
+    };
+    let is_user = |task: &Task| {
+        group.task_network(task) == TaskNetwork::Host
+            && client.drivers.get(&task.driver).is_ok_and(|it| it.isolation() != Isolation::None)
+    };
+    if !group.tasks.iter().any(is_user) {
+        return Ok(());
+    }
+    let served = match (&client.resolver, host_resolv_conf::rank(alloc, plan)) {
+        (Some(resolver), Some(rank)) => resolver.serve_host(&alloc.id, rank).await.zip(Some(rank)),
+        _ => None,
+    };
+    let plan = NetworkPlan { attachment: Attachment::Host, ..plan.clone() };
+    blocking(move || {
+        let Some((agent, rank)) = served else {
+            // A previous agent may have written it.
+            std::fs::remove_file(&path).unwrap_or_default();
+            return Ok(());
+        };
+        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+        let host = etc_files::HOST_RESOLV_CONFS.map(read);
+        let base = etc_files::texts(&plan, &[], &host.each_ref().map(String::as_str), &[]);
+        let text = host_resolv_conf::text(&base.resolv_conf, agent, rank);
+        let is_current = std::fs::read_to_string(&path).is_ok_and(|stored| stored == text);
+        let written = if is_current { Ok(()) } else { std::fs::write(&path, text) };
+        written.map_err(|error| format!("failed to write `{}`: {error}", path.display()))
+    })
+    .await
+}
+
 fn etc_dir(client: &ClientContext, alloc: &str) -> PathBuf {
     client.settings.state_dir.join("etc").join(alloc)
 }
@@ -201,6 +242,9 @@ pub(super) async fn tear_down(
     row: AllocRow,
     dir: AllocDir,
 ) -> Vec<String> {
+    if let Some(resolver) = &client.resolver {
+        resolver.release_host(&row.alloc.id);
+    }
     Box::pin(client.consul.log_out(&row.alloc)).await;
     Box::pin(volume::csi::release(&client, &row.alloc.id)).await;
     let unshared = volume::propagation::release(&client, &row.alloc.id).await;

@@ -11,6 +11,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod definition;
+pub(crate) mod dns_cache;
 mod monitor;
 mod registrar;
 mod tokens;

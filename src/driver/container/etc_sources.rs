@@ -34,7 +34,9 @@ pub(super) fn files(
     // A container can use the host's network although the rest of its group is on the bridge.
     let is_usable =
         |text: &String| !is_on_host || !gateway.is_some_and(|ip| etc::resolves_through(text, ip));
-    let resolv_conf = group.resolv_conf.as_ref().and_then(read).filter(is_usable);
+    let for_host = group.host_resolv_conf().filter(|_| is_on_host).and_then(read);
+    let resolv_conf =
+        for_host.or_else(|| group.resolv_conf.as_ref().and_then(read).filter(is_usable));
     let resolv_conf = resolv_conf.or_else(|| read("/etc/resolv.conf")).unwrap_or_default();
     [
         ("hosts", etc::hosts(hosts.as_deref(), plan, hostname, group_name, gateway)),

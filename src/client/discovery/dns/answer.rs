@@ -147,18 +147,18 @@ pub fn encode(answer: &Message, limit: u16) -> Option<Vec<u8>> {
     Some(packet)
 }
 
-fn host_name(text: &str) -> Option<Name> {
+pub(super) fn host_name(text: &str) -> Option<Name> {
     Name::from_ascii(format!("{}.", text.trim_end_matches('.'))).ok()
 }
 
-fn address_data(address: IpAddr) -> RData {
+pub(super) fn address_data(address: IpAddr) -> RData {
     match address {
         IpAddr::V4(v4) => RData::A(A(v4)),
         IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
     }
 }
 
-fn record(name: Name, data: RData) -> Record {
+pub(super) fn record(name: Name, data: RData) -> Record {
     Record::from_rdata(name, TTL, data)
 }
 

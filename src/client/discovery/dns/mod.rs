@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  packet ──parse──▶ service name ──ServiceLookup──▶ instances ──answer──▶ packet
+//!               ├──▶ name in Consul's catalog ──consul──▶ packet
 //!               └──▶ other name ──forward──▶ the host's resolvers ──▶ packet, unchanged
 //! ```
 //!
@@ -15,13 +16,16 @@
 //! time. A service without healthy instances returns NXDOMAIN, so that resolvers continue with
 //! their search list. An instance whose address is a hostname has no address record of its own.
 //!
-//! The server listens only on loopback, so it is not an open resolver. nftables rules redirect the
-//! queries that tasks send to their gateway. The client starts the server and implements
-//! [`ServiceLookup`].
+//! A listener that forwards is only on loopback, so it is not an open resolver. nftables rules
+//! redirect the queries that tasks send to their gateway. The client starts the server and
+//! implements [`ServiceLookup`].
 
 pub mod alias;
 pub mod answer;
+pub mod consul;
 mod forward;
+mod other_names;
+pub(crate) mod private_port;
 pub mod question;
 mod server;
 
@@ -36,6 +40,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 pub use question::Domain;
 use server::Responder;
+use stead_model::consul::{Request, Response};
 use stead_sys::tasks::TaskSet;
 use tokio::net::{TcpListener, UdpSocket};
 
@@ -48,6 +53,29 @@ pub struct Instance {
     pub port: u16,
 }
 
+/// Reason why Consul's catalog has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CatalogMiss {
+    /// The catalog does not have the name or the datacenter.
+    Unknown,
+    /// The catalog is unreachable.
+    Unavailable,
+}
+
+/// Result of a query of Consul's catalog.
+pub type CatalogResult = Result<Arc<Response>, CatalogMiss>;
+
+/// The names that a listener resolves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// Aliases, the service domain and Consul's names. Others are forwarded.
+    All,
+    /// Consul's names. Others are forwarded, so they resolve as on the host.
+    ConsulAndForward,
+    /// Consul's names. Nothing is forwarded, so the host's resolver can forward here without a loop.
+    ConsulOnly,
+}
+
 /// Data source of the DNS server.
 pub trait ServiceLookup: Debug + Send + Sync {
     /// Returns the default namespace for queries from this address.
@@ -57,6 +85,11 @@ pub trait ServiceLookup: Debug + Send + Sync {
     /// `None` if the servers are unreachable.
     fn instances(&self, service: String, namespace: String)
     -> BoxFuture<'_, Option<Vec<Instance>>>;
+
+    /// Queries Consul's catalog.
+    fn consul(&self, _request: Request) -> BoxFuture<'_, CatalogResult> {
+        Box::pin(std::future::ready(Err(CatalogMiss::Unknown)))
+    }
 
     /// Returns the aliases of containers that `client` can resolve.
     fn aliases(&self, _client: IpAddr) -> Vec<alias::Alias> {
@@ -117,7 +150,18 @@ impl Listener {
 
     /// Serves queries until `tasks` is stopped.
     pub fn serve(self, domain: Domain, lookup: Arc<dyn ServiceLookup>, tasks: &TaskSet) {
-        let responder = Arc::new(Responder { domain, lookup });
+        self.serve_in(Scope::All, domain, lookup, tasks);
+    }
+
+    /// Like [`Self::serve`], for the names of `scope`.
+    pub(crate) fn serve_in(
+        self,
+        scope: Scope,
+        domain: Domain,
+        lookup: Arc<dyn ServiceLookup>,
+        tasks: &TaskSet,
+    ) {
+        let responder = Arc::new(Responder { scope, domain, lookup });
         let stop = tasks.stop_token();
         tasks.spawn("dns over udp", server::udp(Arc::clone(&responder), self.udp, stop));
         tasks.spawn("dns over tcp", server::tcp(responder, self.tcp, tasks.clone()));

@@ -24,6 +24,13 @@ impl Domain {
         text.split('.').all(is_label).then_some(Self { name, text })
     }
 
+    /// Returns Consul's domain.
+    pub fn consul() -> Self {
+        // The name is valid.
+        let name = Name::from_ascii("consul.").unwrap_or_else(|_| Name::new());
+        Self { name, text: "consul".to_owned() }
+    }
+
     pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
@@ -35,11 +42,7 @@ impl Domain {
 
     /// Returns the `<hexadecimal>.addr.<domain>` name of an address.
     pub(super) fn name_of(&self, address: IpAddr) -> Option<Name> {
-        let digits = match address {
-            IpAddr::V4(v4) => format!("{:08x}", v4.to_bits()),
-            IpAddr::V6(v6) => format!("{:032x}", v6.to_bits()),
-        };
-        Name::from_ascii(format!("{digits}.addr.{}.", self.text)).ok()
+        Name::from_ascii(format!("{}.addr.{}.", hex(address), self.text)).ok()
     }
 }
 
@@ -134,7 +137,16 @@ fn query_target(name: &Name, domain: &Domain) -> QueryTarget {
     }
 }
 
-fn address(digits: &str) -> Option<IpAddr> {
+/// Encodes an address as a label.
+pub(super) fn hex(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(v4) => format!("{:08x}", v4.to_bits()),
+        IpAddr::V6(v6) => format!("{:032x}", v6.to_bits()),
+    }
+}
+
+/// Decodes the result of [`hex`].
+pub(super) fn address(digits: &str) -> Option<IpAddr> {
     match digits.len() {
         8 => u32::from_str_radix(digits, 16).ok().map(|bits| Ipv4Addr::from_bits(bits).into()),
         32 => u128::from_str_radix(digits, 16).ok().map(|bits| Ipv6Addr::from_bits(bits).into()),

@@ -2,7 +2,7 @@
 //! does not block other queries.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use hickory_proto::op::ResponseCode;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
 use super::question::{self, Disposition, Domain, QueryTarget};
-use super::{ServiceLookup, Transport, alias, answer, forward};
+use super::{Scope, ServiceLookup, Transport, alias, answer, forward};
 
 /// Maximum number of UDP queries waiting for an upstream response.
 const MAX_PENDING_QUERIES: usize = 1024;
@@ -33,6 +34,7 @@ const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 /// Resolves queries for both transports.
 #[derive(Debug)]
 pub(super) struct Responder {
+    pub(super) scope: Scope,
     pub(super) domain: Domain,
     pub(super) lookup: Arc<dyn ServiceLookup>,
 }
@@ -40,6 +42,10 @@ pub(super) struct Responder {
 impl Responder {
     /// Returns the response to a packet, or `None` to drop it.
     async fn answer(&self, packet: &[u8], from: IpAddr, transport: Transport) -> Option<Vec<u8>> {
+        if self.scope != Scope::All {
+            // Tasks in the host's network have a loopback address, but get the resolvers of tasks.
+            return self.answer_other(packet, Ipv4Addr::UNSPECIFIED.into(), transport).await;
+        }
         let aliases = self.lookup.aliases(from);
         if let Some(response) = alias::respond(packet, &self.domain, &aliases, transport) {
             return Some(response);
@@ -47,11 +53,7 @@ impl Responder {
         let question = match question::read(packet, &self.domain) {
             Disposition::Noise => return None,
             Disposition::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
-            Disposition::Foreign(failure) => {
-                let answer =
-                    forward::query(&self.lookup.resolvers_for(from), packet, transport).await;
-                return answer.or_else(|| answer::encode(&failure, u16::MAX));
-            }
+            Disposition::Foreign(_) => return self.answer_other(packet, from, transport).await,
             Disposition::Own(question) => question,
         };
         let instances = match &question.wanted {
@@ -69,6 +71,12 @@ impl Responder {
             QueryTarget::Domain | QueryTarget::Address(_) | QueryTarget::Nobody => None,
         };
         let mut answer = question.answer(&self.domain, instances.as_deref());
+        // The service domain may be `consul` itself.
+        if answer.metadata.response_code == ResponseCode::NXDomain
+            && let Some(response) = self.answer_from_catalog(packet, from, transport).await
+        {
+            return Some(response);
+        }
         if let Some(host) = question.host(instances.as_deref().unwrap_or_default())
             && let Some(upstream_query) = question.about(&host)
         {

@@ -1,0 +1,128 @@
+//! Resolves the names outside the service domain: from Consul's catalog if it has them, and
+//! otherwise through the host's resolvers.
+
+use std::net::IpAddr;
+
+use hickory_proto::op::ResponseCode;
+use stead_model::consul::{Query, Request, Response};
+
+use super::consul::{self, ConsulName, Target};
+use super::question::{self, Disposition, Domain, QueryTarget, Question};
+use super::server::Responder;
+use super::{CatalogMiss, Scope, Transport, answer, forward};
+
+/// Response code of a name that does not exist.
+const NXDOMAIN: u8 = 3;
+
+impl Responder {
+    /// Returns the response to a query that is not in the service domain.
+    pub(super) async fn answer_other(
+        &self,
+        packet: &[u8],
+        from: IpAddr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let forwards = self.scope != Scope::ConsulOnly;
+        let mut question = match question::read(packet, &Domain::consul()) {
+            Disposition::Noise => return None,
+            Disposition::Refused(refusal) => return answer::encode(&refusal, u16::MAX),
+            Disposition::Foreign(failure) if forwards => {
+                let response = self.forward(packet, from, transport).await;
+                return response.or_else(|| answer::encode(&failure, u16::MAX));
+            }
+            Disposition::Foreign(mut refusal) => {
+                refusal.metadata.response_code = ResponseCode::Refused;
+                return answer::encode(&refusal, u16::MAX);
+            }
+            Disposition::Own(question) => question,
+        };
+        let miss = match self.targets(&question).await {
+            Ok(targets) => return self.respond(question, &targets, from, transport).await,
+            Err(miss) => miss,
+        };
+        let response = if forwards {
+            // Only the catalog could say that the name does not exist.
+            let is_usable = |response: &Vec<u8>| {
+                miss == CatalogMiss::Unknown
+                    || response.get(3).is_some_and(|it| it & 0xf != NXDOMAIN)
+            };
+            if let Some(response) = self.forward(packet, from, transport).await.filter(is_usable) {
+                return Some(response);
+            }
+            consul::answer(&mut question, None)
+        } else if question.wanted == QueryTarget::Domain {
+            question.answer(&Domain::consul(), None)
+        } else {
+            consul::answer(&mut question, (miss == CatalogMiss::Unknown).then_some(&[]))
+        };
+        answer::encode(&response, question.limit(transport))
+    }
+
+    /// Returns the response if `packet` queries a name that Consul's catalog has.
+    pub(super) async fn answer_from_catalog(
+        &self,
+        packet: &[u8],
+        from: IpAddr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let Disposition::Own(question) = question::read(packet, &Domain::consul()) else {
+            return None;
+        };
+        let targets = self.targets(&question).await.ok()?;
+        self.respond(question, &targets, from, transport).await
+    }
+
+    async fn forward(&self, packet: &[u8], from: IpAddr, transport: Transport) -> Option<Vec<u8>> {
+        forward::query(&self.lookup.resolvers_for(from), packet, transport).await
+    }
+
+    /// Encodes the response. If the address is a hostname, it has that name's records too.
+    async fn respond(
+        &self,
+        mut question: Question,
+        targets: &[Target],
+        from: IpAddr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let mut response = consul::answer(&mut question, Some(targets));
+        if let Some(host) = question.host(&Target::instances(targets))
+            && let Some(packet) = question.about(&host)
+        {
+            // The host's resolver may send a name in Consul's domain back here.
+            let records =
+                if let Disposition::Own(mut next) = question::read(&packet, &Domain::consul()) {
+                    let targets = self.targets(&next).await.ok();
+                    answer::encode(&consul::answer(&mut next, targets.as_deref()), u16::MAX)
+                } else {
+                    self.forward(&packet, from, transport).await
+                };
+            question.lead(&mut response, host, records.as_deref());
+        }
+        answer::encode(&response, question.limit(transport))
+    }
+
+    /// Checks the list of names first, so that unknown names start no blocking query.
+    async fn targets(&self, question: &Question) -> Result<Vec<Target>, CatalogMiss> {
+        match ConsulName::of(question).ok_or(CatalogMiss::Unknown)? {
+            ConsulName::Address(address) => Ok(vec![Target::address(address.to_string())]),
+            ConsulName::Node { name, datacenter } => {
+                let nodes = self.lookup.consul(Request { query: Query::Nodes, datacenter }).await?;
+                let Response::Nodes(nodes) = &*nodes else { return Err(CatalogMiss::Unavailable) };
+                let node = nodes.iter().find(|node| node.node.eq_ignore_ascii_case(&name));
+                Ok(vec![Target::address(node.ok_or(CatalogMiss::Unknown)?.address.clone())])
+            }
+            ConsulName::Service { name, tag, datacenter } => {
+                let all = Request { query: Query::Services, datacenter: datacenter.clone() };
+                let all = self.lookup.consul(all).await?;
+                let Response::Services(all) = &*all else { return Err(CatalogMiss::Unavailable) };
+                let name = all.keys().find(|known| known.eq_ignore_ascii_case(&name));
+                let query = Query::Service(name.ok_or(CatalogMiss::Unknown)?.clone());
+                let found = self.lookup.consul(Request { query, datacenter }).await?;
+                let Response::Service(found) = &*found else {
+                    return Err(CatalogMiss::Unavailable);
+                };
+                Ok(Target::of_service(found, tag.as_deref()))
+            }
+        }
+    }
+}
