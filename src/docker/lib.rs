@@ -1,1 +1,75 @@
-//! Read-only Docker Engine API.
+//! A read-only Docker Engine API over the tasks of a node.
+//!
+//! ```text
+//! task ──socket──▶ server ──▶ route ──▶ handler ──▶ Backend (the client)
+//!                                          └─▶ system, containers, resources, logs, stats, events
+//! ```
+//!
+//! This crate only speaks the protocol. The client creates the sockets, and its [`Backend`] decides
+//! which containers a socket shows and what is known about them. No request changes anything.
+//!
+//! See <https://docs.docker.com/reference/api/engine/version/v1.47/>.
+
+mod containers;
+mod error;
+mod events;
+mod filters;
+mod handler;
+mod logs;
+mod query;
+mod resources;
+mod route;
+mod server;
+mod stats;
+mod system;
+#[cfg(test)]
+mod tests;
+mod types;
+
+use std::io;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+pub use server::serve;
+pub use types::{
+    Action, Container, Event, Health, Host, Image, Interface, LogLine, LogQuery, Mount, Network,
+    Port, Spec, State, Usage,
+};
+
+/// Source of everything that one socket shows.
+pub trait Backend: Send + Sync + 'static {
+    /// Describes the node.
+    fn host(&self) -> Host;
+
+    /// Returns the containers that the socket's task may see. May block.
+    fn containers(&self) -> Vec<Container>;
+
+    /// Returns a future that completes once the containers may have changed since this call.
+    fn changed(&self) -> BoxFuture<'static, ()>;
+
+    /// Reads a container's counters, or returns `None` if it is not running. May block.
+    fn usage(&self, container: &Spec) -> Option<Usage>;
+
+    /// Streams a container's output in batches, oldest first.
+    fn logs(
+        &self,
+        container: &Spec,
+        query: LogQuery,
+    ) -> BoxStream<'static, io::Result<Vec<LogLine>>>;
+}
+
+/// Entry point for the fuzzer.
+#[doc(hidden)]
+pub mod fuzz {
+    use super::query::Query;
+    use super::{containers, events, logs, route};
+
+    /// Parses `text` as the path and the query string of a request.
+    pub fn request(text: &str) {
+        drop(route::parse(&http::Method::GET, text));
+        let query = Query::parse(text);
+        drop(containers::list(&[], &query, 0));
+        drop(logs::parse(&query));
+        drop(events::Subscription::parse(&query));
+    }
+}
