@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use stead_model::allocation::TaskEvent;
 use stead_model::gauge::{Gauge, Labels, float, launch};
 use stead_model::usage::{Capacity, NodeUsage};
 use stead_model::{Allocation, ClientStatus, Node, TaskState};
 
 use super::stats::{AllocUsage, DiskUsage, HostUsage, Usage};
+use super::task_counters;
 use crate::alloc::status;
 
 /// An allocation with the state and resource usage of its tasks.
@@ -17,6 +17,7 @@ use crate::alloc::status;
 pub(super) struct AllocSample {
     pub alloc: Arc<Allocation>,
     pub tasks: BTreeMap<String, TaskState>,
+    pub oom_kills: BTreeMap<String, u64>,
     pub usage: AllocUsage,
 }
 
@@ -123,25 +124,21 @@ fn alloc_gauges(sample: &AllocSample) -> Vec<Gauge> {
     let parent = alloc.job.as_ref().map_or("", |job| job.parent_id.as_str());
     alloc_labels.extend(launch(&alloc.job_id, parent));
     let mut gauges = Vec::new();
+    for (name, task) in &sample.tasks {
+        let oom_kills = sample.oom_kills.get(name).copied().unwrap_or(0);
+        let labels = with_label(&alloc_labels, "task", name);
+        gauges.extend(task_counters::of(task, oom_kills, &labels, sample.usage.timestamp));
+    }
     for (name, usage) in &sample.usage.tasks {
         let labels = with_label(&alloc_labels, "task", name);
         gauges.extend(usage_gauges(&labels, &usage.resource_usage));
         let allocated = alloc.allocated_resources.tasks.get(name);
         let allocated =
             allocated.map_or((0, 0), |task| (task.cpu.cpu_shares, task.memory.memory_mb));
-        let restarts = sample.tasks.get(name).map_or(0, |task| task.restarts);
-        let events = sample.tasks.get(name).into_iter().flat_map(|task| &task.events);
-        let is_oom = |event: &&TaskEvent| {
-            event.details.get("oom_killed").is_some_and(|killed| killed == "true")
-        };
-        let oom_kills = i64::try_from(events.filter(is_oom).count()).unwrap_or(i64::MAX);
         gauges.extend(
             [
                 ("nomad.client.allocs.cpu.allocated", float(allocated.0)),
                 ("nomad.client.allocs.memory.allocated", float(allocated.1 * MIB)),
-                ("nomad.client.allocs.restart", float(restarts)),
-                // Counted from the last ten task events.
-                ("nomad.client.allocs.oom_killed", float(oom_kills)),
             ]
             .map(|(name, value)| Gauge::new(name, &labels, value)),
         );
@@ -194,11 +191,13 @@ mod tests {
             allocated.memory.memory_mb = 300;
             alloc.allocated_resources.tasks.insert("main".into(), allocated);
             let task = TaskState { state, restarts: 2, ..TaskState::default() };
-            let mut usage = AllocUsage::default();
+            let timestamp = stead_model::Timestamp(i64::MAX);
+            let mut usage = AllocUsage { timestamp, ..AllocUsage::default() };
             if state == TaskPhase::Running {
                 usage.tasks.insert("main".into(), TaskUsage::default());
             }
-            AllocSample { alloc: alloc.into(), tasks: [("main".to_owned(), task)].into(), usage }
+            let tasks = [("main".to_owned(), task)].into();
+            AllocSample { alloc: alloc.into(), tasks, usage, ..AllocSample::default() }
         };
         let allocs = [sample(TaskPhase::Running), sample(TaskPhase::Dead)];
         let gauges = all(&node, &HostUsage::default(), &allocs);

@@ -1,17 +1,20 @@
 //! The node's API: files, signals, restarts, exec, statistics and garbage collection. The HTTP
 //! layer calls it.
 
+mod baseline;
 mod control;
 mod file_info;
 mod files;
 mod gauges;
 mod reconfigure;
 mod stats;
+mod task_counters;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
+pub(crate) use baseline::Baselines;
+use baseline::Reading;
 pub use files::{FileInfo, OpenedFile};
 pub(crate) use stats::host_memory;
 pub use stats::{
@@ -24,7 +27,6 @@ use stead_model::allocation::TaskPhase;
 use stead_model::gauge::Gauge;
 use stead_model::node::MetaChange;
 use stead_model::{AllocCheck, AllocId, Allocation, Node};
-use stead_sys::clock;
 use tokio::sync::watch;
 
 use super::alloc::dir::AllocDir;
@@ -47,35 +49,7 @@ pub struct ClientEndpoint {
     pub(crate) node: watch::Sender<Arc<Node>>,
     /// Node metadata. The lock is held while a change is persisted.
     pub(crate) meta: Arc<Mutex<Metadata>>,
-    /// Recent samples for [`ClientEndpoint::gauges`], newest first. Never held across an await.
-    pub(crate) samples: Arc<Mutex<StatsSamples>>,
     pub(crate) history: History,
-}
-
-/// Shortest interval that gives a meaningful CPU average.
-const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-
-pub(crate) type StatsSamples = [Option<Arc<StatsSample>>; 2];
-
-/// CPU counters of the host and its tasks at one time.
-#[derive(Debug)]
-pub(crate) struct StatsSample {
-    at: Instant,
-    host_cpu: String,
-    tasks: BTreeMap<AllocId, stats::Counters>,
-}
-
-impl StatsSample {
-    fn take(handles: &AllocHandles) -> Self {
-        let tasks =
-            handles.iter().map(|(id, runner)| (id.clone(), stats::task_counters(runner))).collect();
-        Self { at: clock::monotonic(), host_cpu: stats::host_cpu_counters(), tasks }
-    }
-
-    /// Returns whether the sample is a usable baseline: neither too recent nor stale.
-    fn is_usable_baseline(&self) -> bool {
-        (MIN_SAMPLE_INTERVAL..Duration::from_mins(5)).contains(&self.at.elapsed())
-    }
 }
 
 /// A task that keeps an image in use.
@@ -227,10 +201,9 @@ impl ClientEndpoint {
     pub async fn stats(&self, alloc: &str, task: Option<&str>) -> Result<AllocUsage, ClientError> {
         let (runner, task) = (self.runner(alloc)?, task.map(str::to_owned));
         let mhz = self.core_mhz();
-        let read = runner.clone();
-        let before = blocking(move || Ok(stats::task_counters(&read))).await?;
-        tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
+        let before = self.baseline().await?;
         let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
+        let before = before.tasks.get(&alloc.id).cloned().unwrap_or_default();
         let mut usage = blocking(move || {
             let now = stats::task_counters(&runner);
             Ok(stats::alloc(&runner, task.as_deref(), mhz, &before, &now))
@@ -243,11 +216,9 @@ impl ClientEndpoint {
     /// Returns the resource usage of the host.
     pub async fn host_stats(&self) -> Result<HostUsage, ClientError> {
         let (dir, mhz) = (self.client.settings.alloc_dir.clone(), self.core_mhz());
-        let before = blocking(|| Ok(stats::host_cpu_counters())).await?;
-        tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
-        let mut usage =
-            blocking(move || Ok(stats::host(&dir, mhz, &before, &stats::host_cpu_counters())))
-                .await?;
+        let before = self.baseline().await?;
+        let measure = move || stats::host(&dir, mhz, &before.host_cpu, &stats::host_cpu_counters());
+        let mut usage = blocking(move || Ok(measure())).await?;
         usage.device_stats = Sample::of_host(&self.client.devices).await.host_stats();
         Ok(usage)
     }
@@ -264,19 +235,18 @@ impl ClientEndpoint {
         })
     }
 
-    /// Returns the node's metrics. Sampling happens only on request, so CPU percentages are
-    /// averages since the previous request.
+    /// Returns the reading from which CPU usage is averaged.
+    async fn baseline(&self) -> Result<Arc<Reading>, ClientError> {
+        let (baselines, handles) =
+            (Arc::clone(&self.history.baselines), self.handles.borrow().clone());
+        let reading = blocking(move || Ok(baselines.select(&handles))).await?;
+        reading.mature().await;
+        Ok(reading)
+    }
+
+    /// Returns the node's metrics.
     pub async fn gauges(&self) -> Result<Vec<Gauge>, ClientError> {
-        let last = self.samples.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let before =
-            if let Some(last) = last.into_iter().flatten().find(|last| last.is_usable_baseline()) {
-                last
-            } else {
-                let handles = self.handles.borrow().clone();
-                let first = blocking(move || Ok(StatsSample::take(&handles))).await?;
-                tokio::time::sleep(stats::SAMPLE_INTERVAL).await;
-                Arc::new(first)
-            };
+        let before = self.baseline().await?;
         let endpoint = self.clone();
         let mut gauges = blocking(move || Ok(endpoint.gauges_since(&before))).await?;
         gauges.extend(crate::volume::host::gauges(&self.client).await);
@@ -293,9 +263,9 @@ impl ClientEndpoint {
         self.handles.borrow().values().filter_map(live).collect()
     }
 
-    fn gauges_since(&self, before: &StatsSample) -> Vec<Gauge> {
+    fn gauges_since(&self, before: &Reading) -> Vec<Gauge> {
         let (handles, mhz) = (self.handles.borrow().clone(), self.core_mhz());
-        let now = StatsSample::take(&handles);
+        let now = Reading::take(&handles);
         let none = stats::Counters::new();
         let sample = |(id, runner): (&AllocId, &AllocHandle)| {
             let (old, new) = (before.tasks.get(id), now.tasks.get(id));
@@ -303,7 +273,11 @@ impl ClientEndpoint {
             let state = |(name, runner): (&String, &TaskRunnerHandle)| {
                 (name.clone(), runner.snapshot.borrow().state.clone())
             };
+            let oom_kills = |(name, runner): (&String, &TaskRunnerHandle)| {
+                (name.clone(), runner.snapshot.borrow().oom_kills)
+            };
             gauges::AllocSample {
+                oom_kills: runner.tasks.iter().map(oom_kills).collect(),
                 alloc: Arc::clone(&runner.snapshot.borrow().alloc),
                 tasks: runner.tasks.iter().map(state).collect(),
                 usage: stats::alloc(runner, None, mhz, old, new),
@@ -312,11 +286,6 @@ impl ClientEndpoint {
         let allocs: Vec<gauges::AllocSample> = handles.iter().map(sample).collect();
         let alloc_dir = &self.client.settings.alloc_dir;
         let host = stats::host(alloc_dir, mhz, &before.host_cpu, &now.host_cpu);
-        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        if samples[0].as_ref().is_none_or(|last| last.at.elapsed() >= MIN_SAMPLE_INTERVAL) {
-            *samples = [Some(Arc::new(now)), samples[0].take()];
-        }
-        drop(samples);
         gauges::all(&self.node(), &host, &allocs)
     }
 

@@ -19,9 +19,9 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Returns the contents of `/proc/stat`.
+/// Returns the CPU lines of `/proc/stat`.
 pub(super) fn host_cpu_counters() -> String {
-    read(PROC_STAT)
+    read(PROC_STAT).split_inclusive('\n').take_while(|line| line.starts_with("cpu")).collect()
 }
 
 /// Cumulative usage counters of each task of an allocation.
@@ -92,8 +92,8 @@ pub struct CpuStats {
     pub measured: Option<Vec<&'static str>>,
 }
 
-/// Delay between the two CPU samples of a request.
-pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Shortest period of a CPU average.
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reads the current counters of the allocation's running tasks.
 pub(super) fn task_counters(runner: &AllocHandle) -> Counters {
@@ -118,12 +118,13 @@ pub(super) fn alloc(
     for (name, runner) in runner.tasks.iter().filter(|(name, _)| task.is_none_or(|t| t == *name)) {
         let Some(stats) = now.get(name) else { continue };
         // If the task restarted between the samples, average from its start.
-        let before = before.get(name).filter(|before| before.cpu_total <= stats.cpu_total);
-        let since =
-            before.map_or_else(|| runner.snapshot.borrow().state.started_at.0, |one| one.at);
-        let before = before.cloned().unwrap_or_default();
+        let handle = runner.snapshot.borrow().handle.clone();
+        let started = handle.and_then(|handle| handle.started_at()).unwrap_or(stats.at);
+        let before = before.get(name).filter(|before| before.at >= started);
+        let shortest = i64::try_from(SAMPLE_INTERVAL.as_nanos()).unwrap_or(i64::MAX);
+        let nanos = stats.at.saturating_sub(before.map_or(started, |one| one.at)).max(shortest);
         let task_usage =
-            usage_between(stats, &before, stats.at.saturating_sub(since).max(1), core_mhz);
+            usage_between(stats, &before.cloned().unwrap_or_default(), nanos, core_mhz);
         add(&mut usage.resource_usage, &task_usage);
         let pids = stats.pids.iter().map(|pid| (pid.to_string(), Usage::default())).collect();
         let entry = TaskUsage { resource_usage: task_usage, timestamp, pids: Some(pids) };

@@ -9,7 +9,7 @@
 //! start. A task that starts and exits between two samples is not recorded.
 
 mod format;
-mod host;
+pub(crate) mod host;
 mod query;
 mod sampler;
 mod store;
@@ -32,6 +32,7 @@ use store::Writer;
 use tokio::sync::{Semaphore, watch};
 
 use crate::ClientConfig;
+use crate::endpoint::Baselines;
 use crate::run::AllocHandles;
 
 /// Default time between two samples.
@@ -47,6 +48,8 @@ pub(crate) struct History {
     interval: Option<u64>,
     /// Queries run one at a time, because the blocking pool never stops a thread that it started.
     turn: Arc<Semaphore>,
+    /// Refreshed with each sample, so that requests for current usage need not wait.
+    pub baselines: Arc<Baselines>,
 }
 
 impl History {
@@ -59,13 +62,15 @@ impl History {
     ) -> Self {
         let dir = config.state_dir.join("history");
         let interval = config.usage_history.map(|interval| interval.as_secs().max(1));
+        let baselines = Arc::<Baselines>::default();
         if let Some(interval) = interval {
+            let baselines = Arc::clone(&baselines);
             let (sampler, writer) =
                 (Sampler::new(config.alloc_dir.clone()), Writer::new(dir.clone()));
-            let recorder = Recorder { sampler, writer, node, allocs, is_failing: false };
+            let recorder = Recorder { sampler, writer, node, allocs, baselines, is_failing: false };
             tasks.spawn("usage history", recorder.run(interval, tasks.stop_token()));
         }
-        Self { dir, interval, turn: Arc::new(Semaphore::new(1)) }
+        Self { dir, interval, turn: Arc::new(Semaphore::new(1)), baselines }
     }
 
     pub(crate) async fn query(&self, selection: Selection, window: Window) -> io::Result<Value> {
@@ -106,6 +111,7 @@ struct Recorder {
     writer: Writer,
     node: watch::Receiver<Arc<Node>>,
     allocs: watch::Receiver<AllocHandles>,
+    baselines: Arc<Baselines>,
     /// Whether the last write failed. Only the first of several failures is logged.
     is_failing: bool,
 }
@@ -136,6 +142,7 @@ impl Recorder {
         }
         let node = Arc::clone(&self.node.borrow());
         let allocs = self.allocs.borrow().clone();
+        self.baselines.refresh(&allocs);
         let written = self.writer.append(self.sampler.sample(time, &node, &allocs));
         if let (Err(error), false) = (&written, self.is_failing) {
             tracing::warn!(%error, "failed to write the usage history; its graphs will have a gap");
