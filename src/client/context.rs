@@ -71,6 +71,8 @@ pub struct ClientContext {
     pub(crate) disks: crate::alloc::disk::Disks,
     /// GPUs and USB devices.
     pub(crate) devices: crate::device::Devices,
+    /// The sockets that replace Docker's, or `None` if they are disabled.
+    pub(crate) docker_api: Option<crate::docker_api::DockerApi>,
     /// Dynamic host volumes.
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
     /// Secrets from the built-in store or a Vault server.

@@ -41,6 +41,7 @@ mod desired;
 pub mod device;
 pub mod discovery;
 pub mod dns_standby;
+mod docker_api;
 pub mod endpoint;
 mod error;
 mod exposure;
@@ -279,6 +280,7 @@ impl ClientEndpoint {
             csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
             disks: alloc::disk::Disks::new(&tasks),
             devices: device::Devices::new(config.devices.clone()),
+            docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
             host_volumes: volume::host::HostVolumes::new(&config),
             resolver: resolver.clone(),
             consul,
@@ -326,9 +328,8 @@ impl ClientEndpoint {
             sockets: Some(task_sockets),
             resolver,
         };
-        let (meta, samples) = (Arc::new(Mutex::new(meta)), Arc::default());
-        let (handles, node) = (allocs, node_out);
-        Ok((Self { client, handles, registered, node, meta, samples, history }, running))
+        let (handles, node, meta) = (allocs, node_out, Arc::new(Mutex::new(meta)));
+        Ok((Self { client, handles, registered, node, meta, history }, running))
     }
 }
 
@@ -402,6 +403,7 @@ fn spawn_maintenance(
     consul::spawn(client, tasks);
     exposure::spawn(client, allocs.clone(), tasks);
     cni::spawn(client, allocs.clone(), tasks);
+    docker_api::spawn(client, allocs.clone(), tasks);
     vault::spawn(client, tasks);
     tasks.spawn("devices", device::run(Arc::clone(client), allocs.clone(), stop()));
     tasks.spawn("cores", cores::enforce(Arc::clone(client), allocs, stop()));

@@ -81,7 +81,7 @@ pub fn detect(config: &ClientConfig) -> Fingerprint {
         ("unique.storage.bytesfree", free.to_string()),
     ];
     put(&mut found, storage);
-    found.host_volumes = available_volumes(&config.host_volumes);
+    found.host_volumes = available_volumes(config);
     found.attributes.extend(volumes::attributes(config, &found.host_volumes));
     let selection = AddressSelection::of(config);
     for warning in selection.warnings() {
@@ -97,8 +97,11 @@ pub fn detect(config: &ClientConfig) -> Fingerprint {
 }
 
 /// Returns the volumes whose directory exists. A missing disk blocks only the jobs that use it.
-fn available_volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, HostVolume> {
+fn available_volumes(config: &ClientConfig) -> BTreeMap<String, HostVolume> {
     let exists = |(name, volume): &(&String, &HostVolume)| {
+        if config.docker_api.is_some() && stead_model::docker_socket::is_socket_path(&volume.path) {
+            return true;
+        }
         let found = volume.path.metadata();
         if let Err(error) = &found {
             let path = volume.path.display();
@@ -109,7 +112,7 @@ fn available_volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, H
         }
         found.is_ok()
     };
-    let available = named.iter().filter(exists);
+    let available = config.host_volumes.iter().filter(exists);
     available.map(|(name, volume)| (name.clone(), volume.clone())).collect()
 }
 

@@ -11,7 +11,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Two cumulative counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Pair {
+pub(crate) struct Pair {
     /// Identifies the devices or the process that were counted.
     pub origin: u64,
     pub values: [u64; 2],
@@ -49,7 +49,7 @@ fn parse_cpu(stat: &str) -> Option<Pair> {
 }
 
 /// Returns the `major:minor` of the physical disks, and the bytes read from and written to them.
-pub(super) fn disks() -> (Vec<String>, Option<Pair>) {
+pub(crate) fn disks() -> (Vec<String>, Option<Pair>) {
     parse_disks(&read("/proc/diskstats"), |name| {
         // With NVMe multipath, `nvme0c0n1` is a path to `nvme0n1`.
         let is_path = name.starts_with("nvme") && name.contains('c');
@@ -94,7 +94,7 @@ pub(super) fn network() -> Option<Pair> {
 }
 
 /// Identifies the network namespace of a process. `pid` may be `self`.
-pub(super) fn namespace_of(pid: impl std::fmt::Display) -> Option<u64> {
+pub(crate) fn namespace_of(pid: impl std::fmt::Display) -> Option<u64> {
     Some(fs::metadata(format!("/proc/{pid}/ns/net")).ok()?.ino())
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::event::TaskEventKind;
 use super::lifecycle::ShutdownDelay;
+use super::prepare::TaskSandbox;
 use super::restart::ExitReason;
 use crate::alloc::lifecycle::TaskReport;
 use crate::error::ClientError;
@@ -62,6 +63,8 @@ pub(crate) struct TaskSnapshot {
     pub is_deregistering: bool,
     /// Image that the task keeps in use.
     pub image: Option<Digest>,
+    /// Number of its runs that the OOM killer ended since this agent started.
+    pub oom_kills: u64,
 }
 
 /// Mailbox and status of a task runner.
@@ -75,6 +78,8 @@ pub(crate) struct TaskRunnerHandle {
     pub renderer: Option<TemplateHandle>,
     /// Provides the secrets, for the same purpose.
     pub credentials: Arc<CredentialsHandle>,
+    /// The allocation's network, without the task's credentials.
+    pub sandbox: watch::Receiver<Arc<TaskSandbox>>,
 }
 
 impl TaskRunnerHandle {

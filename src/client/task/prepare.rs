@@ -24,11 +24,11 @@ use super::{image, signal};
 use crate::alloc::dir::AllocDir;
 use crate::artifact::ArtifactError;
 use crate::context::ClientContext;
-use crate::device;
 use crate::template::handle::TemplateHandle;
 use crate::upstream::UpstreamError;
 use crate::volume::{self, VolumeError};
 use crate::workload::{TaskCredentials, secret};
+use crate::{device, docker_api};
 
 /// Resources that a task needs before it starts: the allocation's network and the task's
 /// credentials.
@@ -245,6 +245,7 @@ pub(super) async fn prepare(
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
     let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
+    let sockets = docker_api::take_mounts(client, task_ref, &mut config);
     let mut plan = driver.plan(&TaskConfig { config })?;
     let known = &alloc.allocated_resources.shared.ports;
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
@@ -286,6 +287,7 @@ pub(super) async fn prepare(
         cgroup_parent: client.settings.cgroup_parent.clone(),
     };
     super::network::leave_namespace(task_ref, &mut context);
+    docker_api::mount(client, alloc, sockets, &mut context)?;
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
     device::inject(client, task_ref, devices, (&mut plan, &mut context), &emit).await?;
     Ok(PreparedTask { driver: task_ref.task.driver.clone(), plan, context, kill_signal, image })
@@ -313,6 +315,7 @@ pub(super) async fn pull(
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
     let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
+    docker_api::take_mounts(client, task_ref, &mut config);
     let plan = driver.plan(&TaskConfig { config })?;
     let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {

@@ -75,6 +75,7 @@ struct Runner {
     is_force_killing: bool,
     /// Exit time of the process, which may fall into agent downtime.
     ended_at: Option<Timestamp>,
+    oom_kills: u64,
     preparing: CancellationToken,
     background: FuturesUnordered<BoxFuture<'static, Completion>>,
     out: watch::Sender<TaskSnapshot>,
@@ -84,8 +85,8 @@ struct Runner {
 /// is reattached.
 pub(crate) async fn run(start: TaskRunnerConfig, tasks: &TaskSet) -> TaskRunnerHandle {
     let (commands, mailbox) = mpsc::channel(MAILBOX_CAPACITY);
-    let (client, sandbox) = (&start.client, &start.sandbox);
-    let credentials = CredentialsHandle::new(client, &start.alloc, &start.task, sandbox, tasks);
+    let (client, sandbox) = (&start.client, start.sandbox.clone());
+    let credentials = CredentialsHandle::new(client, &start.alloc, &start.task, &sandbox, tasks);
     let mut runner = Runner::new(start, Arc::clone(&credentials), commands.downgrade()).await;
     runner.resume();
     runner.publish();
@@ -97,7 +98,7 @@ pub(crate) async fn run(start: TaskRunnerConfig, tasks: &TaskSet) -> TaskRunnerH
     tasks.spawn(&name, Arc::clone(&credentials).run(snapshot.clone(), commands.downgrade()));
     let renderer = runner.templates.clone();
     tasks.spawn(&name, runner.run(mailbox, tasks.stop_token()));
-    TaskRunnerHandle { commands, snapshot, templates, renderer, credentials }
+    TaskRunnerHandle { commands, snapshot, templates, renderer, credentials, sandbox }
 }
 
 impl Runner {
@@ -148,6 +149,7 @@ impl Runner {
             running: false,
             is_deregistering: false,
             image: None,
+            oom_kills: 0,
         };
         let mut runner = Self {
             client,
@@ -166,6 +168,7 @@ impl Runner {
             started: None,
             is_force_killing: false,
             ended_at: None,
+            oom_kills: 0,
             preparing: CancellationToken::new(),
             background,
             out: watch::channel(snapshot).0,
@@ -355,6 +358,7 @@ impl Runner {
             Completion::Exited(exit) => {
                 self.row.is_over = true;
                 self.ended_at = Some(Timestamp(exit.finished_at));
+                self.oom_kills += u64::from(exit.oom_killed);
                 Some(Event::Exited(Exit {
                     code: exit.exit_code,
                     signal: exit.signal,
@@ -561,6 +565,7 @@ impl Runner {
             running: self.lifecycle.is_running(),
             is_deregistering: self.lifecycle.is_deregistering(),
             image: self.image.as_ref().map(|image| image.id),
+            oom_kills: self.oom_kills,
         };
         self.out.send_replace(snapshot);
         self.changed.notify_one();

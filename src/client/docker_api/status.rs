@@ -1,0 +1,90 @@
+//! Converts a task's state, events and checks to Docker's. Pure: no I/O, clock or randomness.
+
+use std::sync::Arc;
+
+use stead_docker::{Action, Container, Event, Health, Spec, State};
+use stead_model::allocation::TaskPhase;
+use stead_model::{AllocCheck, CheckStatus, TaskEvent, TaskState};
+
+/// `checks` are the task's own, and `pid` is that of its last process.
+pub(super) fn container<'a>(
+    spec: Arc<Spec>,
+    task: &TaskState,
+    checks: impl Iterator<Item = &'a AllocCheck>,
+    pid: i32,
+) -> Container {
+    let state = match task.state {
+        TaskPhase::Running => State::Running,
+        TaskPhase::Pending => State::Restarting,
+        TaskPhase::Dead => State::Exited,
+    };
+    let is_running = state == State::Running;
+    let exit = task.events.iter().rfind(|event| event.kind == "Terminated");
+    let health = |check: &AllocCheck| match check.status {
+        CheckStatus::Success => Health::Healthy,
+        CheckStatus::Pending => Health::Starting,
+        CheckStatus::Failure => Health::Unhealthy,
+    };
+    Container {
+        spec,
+        state,
+        health: checks.map(health).max().filter(|_| is_running),
+        started: task.started_at,
+        finished: exit.map_or(task.finished_at, |exit| exit.time),
+        exit_code: exit.filter(|_| !is_running).map_or(0, exit_code),
+        is_oom_killed: !is_running && exit.is_some_and(is_oom_kill),
+        pid: if is_running { pid } else { 0 },
+        restarts: task.restarts,
+        events: events(task),
+    }
+}
+
+fn exit_code(exit: &TaskEvent) -> i64 {
+    exit.details.get("exit_code").and_then(|code| code.parse().ok()).unwrap_or(0)
+}
+
+fn is_oom_kill(exit: &TaskEvent) -> bool {
+    exit.details.get("oom_killed").is_some_and(|killed| killed == "true")
+}
+
+fn events(task: &TaskState) -> Vec<Event> {
+    let mut events = Vec::new();
+    for event in &task.events {
+        let actions = match event.kind.as_str() {
+            "Started" if task.restarts == 0 => vec![Action::Create, Action::Start],
+            "Started" => vec![Action::Start],
+            "Killing" | "Signaling" | "Restart Signaled" => vec![Action::Kill],
+            "Terminated" if is_oom_kill(event) => vec![Action::Oom, Action::Die(exit_code(event))],
+            "Terminated" => vec![Action::Die(exit_code(event))],
+            "Killed" => vec![Action::Stop],
+            _ => continue,
+        };
+        events.extend(actions.into_iter().map(|action| Event { time: event.time, action }));
+    }
+    events
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_model::Timestamp;
+
+    use super::*;
+    use crate::task::event::{Exit, TaskEventKind};
+
+    #[test]
+    fn exit_and_worst_check_are_reported_for_the_matching_state() {
+        let mut task = TaskState { state: TaskPhase::Pending, restarts: 1, ..TaskState::default() };
+        task.push(TaskEventKind::Started.at(Timestamp(1)));
+        let exit = Exit { code: 137, oom_killed: true, ..Exit::default() };
+        task.push(TaskEventKind::Terminated(exit).at(Timestamp(2)));
+        let checks = [CheckStatus::Success, CheckStatus::Failure]
+            .map(|status| AllocCheck { status, ..AllocCheck::default() });
+        let found = container(Arc::default(), &task, checks.iter(), 7);
+        assert_eq!((found.state, found.exit_code, found.health), (State::Restarting, 137, None));
+        let actions: Vec<Action> = found.events.iter().map(|event| event.action).collect();
+        assert_eq!(actions, [Action::Start, Action::Oom, Action::Die(137)]);
+        task.state = TaskPhase::Running;
+        let found = container(Arc::default(), &task, checks.iter(), 7);
+        assert_eq!((found.exit_code, found.health, found.pid), (0, Some(Health::Unhealthy), 7));
+    }
+}
