@@ -3,12 +3,18 @@
 #![no_main]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
+use stead_model::consul::{KvPair, NodeServices, Query, Response, ServiceEntry};
+use stead_model::vault::{self, Secret};
 use stead_model::{ServiceRegistration, Timestamp, Variable, VariableMetadata};
 use stead_template::data_source::InterfaceAddress;
 use stead_template::go::Limits;
-use stead_template::{DataResult, DataSource, Settings, VariablePath, find_addresses, render};
+use stead_template::{
+    DataResult, DataSource, ExternalData, ExternalQuery, Settings, VariablePath, external_calls,
+    find_addresses, render,
+};
 
 /// Data source with one value of each kind; variable listings stay pending.
 struct FixedData;
@@ -58,11 +64,55 @@ impl DataSource for FixedData {
     fn variables(&self, _: &VariablePath) -> DataResult<Vec<VariableMetadata>> {
         DataResult::NotYet
     }
+
+    fn external(&self, query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
+        DataResult::Known(Arc::new(match query {
+            ExternalQuery::Consul(request) if request.datacenter.is_some() => {
+                return DataResult::NotYet;
+            }
+            ExternalQuery::Consul(request) => ExternalData::Consul(consul(&request.query)),
+            ExternalQuery::Vault(vault::Query::List { path }) => {
+                ExternalData::Vault(vault::Response::List(vec![path.clone()]))
+            }
+            ExternalQuery::Vault(query) => {
+                let mut secret = Box::<Secret>::default();
+                secret.data.insert("certificate".to_owned(), query.path().into());
+                secret.data.insert("data".to_owned(), [("a", 1.5)].into_iter().collect());
+                let exists = query.path().contains('/');
+                ExternalData::Vault(vault::Response::Secret(exists.then_some(secret)))
+            }
+        }))
+    }
+}
+
+fn consul(query: &Query) -> Response {
+    let pair = |key: String| KvPair { key, value: vec![b'1', 0xff], ..KvPair::default() };
+    let mut entry = ServiceEntry::default();
+    entry.service.tags.push("a".to_owned());
+    entry.service.meta.insert("a".to_owned(), "1".to_owned());
+    match query {
+        Query::Datacenters => Response::Datacenters(vec!["dc1".to_owned()]),
+        Query::Nodes => Response::Nodes(vec![entry.node]),
+        Query::Node(name) => Response::Node(name.is_empty().then(|| {
+            let services = BTreeMap::from([(String::new(), entry.service)]);
+            Box::new(NodeServices { node: entry.node, services })
+        })),
+        Query::Services => Response::Services(BTreeMap::from([("a".into(), entry.service.tags)])),
+        Query::Service(_) => Response::Service(vec![entry]),
+        Query::Checks => Response::Checks(Vec::new()),
+        Query::Key(key) => Response::Key(key.contains('/').then(|| pair(key.clone()))),
+        Query::Tree(prefix) => Response::Tree(
+            ["", "/a", "/a/b", "/c/"].map(|rest| pair(format!("{prefix}{rest}"))).to_vec(),
+        ),
+    }
 }
 
 fuzz_target!(|text: &str| {
     if let DataResult::Known(host) = FixedData.addresses() {
         assert_eq!(find_addresses("fuzz", text, &host), find_addresses("fuzz", text, &host));
+    }
+    for call in external_calls(text, ("", "")) {
+        assert!(call.query.is_none() || call.error.is_none());
     }
     let settings = Settings {
         limits: Limits { steps: 20_000, output: 100_000 },

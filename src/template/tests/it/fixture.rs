@@ -1,11 +1,14 @@
 //! A fake data source for template tests, filled from recorded cases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::Value as Json;
+use stead_model::consul::{self, KvPair};
+use stead_model::vault;
 use stead_model::{Items, ServiceRegistration, Timestamp, Variable, VariableKey, VariableMetadata};
 use stead_template::data_source::InterfaceAddress;
-use stead_template::{DataResult, DataSource, Settings, VariablePath};
+use stead_template::{DataResult, DataSource, ExternalData, ExternalQuery, Settings, VariablePath};
 
 /// A fake data source. Data that is not set is pending.
 #[derive(Default)]
@@ -15,6 +18,12 @@ pub(crate) struct FakeDataSource {
     pub services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
     pub names: Option<BTreeMap<String, BTreeSet<String>>>,
     pub variables: Option<Vec<Variable>>,
+    /// Consul's keys, sorted.
+    pub keys: Option<Vec<KvPair>>,
+    /// Results of the other queries of Consul's local datacenter.
+    pub catalog: BTreeMap<consul::Query, consul::Response>,
+    /// Results of Vault's queries, by path.
+    pub secrets: BTreeMap<String, vault::Response>,
     /// Whether missing services and variables are reported as absent rather than pending.
     pub is_complete: bool,
 }
@@ -67,6 +76,21 @@ pub(crate) fn variable(json: &Json) -> Variable {
 }
 
 impl FakeDataSource {
+    fn consul(&self, request: &consul::Request) -> Option<consul::Response> {
+        if request.datacenter.is_some() {
+            return None;
+        }
+        let keys = self.keys.as_ref().map(|keys| keys.iter());
+        if let consul::Query::Key(key) = &request.query {
+            Some(consul::Response::Key(keys?.find(|pair| pair.key == *key).cloned()))
+        } else if let consul::Query::Tree(prefix) = &request.query {
+            let found = keys?.filter(|pair| pair.key.starts_with(prefix));
+            Some(consul::Response::Tree(found.cloned().collect()))
+        } else {
+            self.catalog.get(&request.query).cloned()
+        }
+    }
+
     fn lookup<T>(&self, found: Option<T>, none: T) -> DataResult<T> {
         match found {
             Some(found) => DataResult::Known(found),
@@ -124,5 +148,15 @@ impl DataSource for FakeDataSource {
             all.iter().map(|one| &one.metadata).filter(is_in).cloned().collect()
         };
         self.lookup(self.variables.as_ref().map(found), Vec::new())
+    }
+
+    fn external(&self, query: &ExternalQuery) -> DataResult<Arc<ExternalData>> {
+        let data = match query {
+            ExternalQuery::Consul(request) => self.consul(request).map(ExternalData::Consul),
+            ExternalQuery::Vault(query) => {
+                self.secrets.get(query.path()).cloned().map(ExternalData::Vault)
+            }
+        };
+        data.map(Arc::new).map_or(DataResult::NotYet, DataResult::Known)
     }
 }

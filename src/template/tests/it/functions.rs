@@ -6,8 +6,9 @@ use std::fs;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value as Json, json};
+use stead_model::consul::KvPair;
 use stead_model::{ServiceRegistration, Timestamp};
-use stead_template::{Settings, environment, render};
+use stead_template::{DependencyStatus, Rendering, Settings, environment, render};
 use stead_testkit::{Report, conformance};
 
 use super::fixture::{FakeDataSource, default_settings, service, texts, variable};
@@ -29,6 +30,25 @@ fn difference(case: &Json, actual: &Result<Vec<u8>, String>) -> Option<String> {
         let actual = actual.as_ref().map(shown);
         format!("{}\n    ours:   {actual:?}\n    theirs: {expected:?}", case["template"])
     })
+}
+
+fn keys(json: &Json) -> Vec<KvPair> {
+    let pair =
+        |(key, value): (String, String)| KvPair { key, value: value.into(), ..KvPair::default() };
+    texts(json).into_iter().map(pair).collect()
+}
+
+/// Returns the names of the Consul and Vault dependencies that the recorder lists as missing. It had
+/// no response for an absent key, where Consul responds that the key does not exist.
+fn external_waits(rendering: &Rendering, case: &Json) -> Vec<String> {
+    let is_absent = |name: &str| {
+        let key = name.strip_prefix("kv.get(").and_then(|rest| rest.strip_suffix(')'));
+        key.is_some_and(|key| case["state"]["kv"][key].is_null())
+    };
+    let all = rendering.reads.external();
+    let waits =
+        all.filter(|(read, status)| *status == DependencyStatus::Awaited || is_absent(&read.name));
+    waits.map(|(read, _)| read.name.clone()).collect()
 }
 
 #[test]
@@ -62,6 +82,7 @@ fn functions_match_consul_template() {
             services,
             names,
             variables,
+            keys: state["kv"].is_object().then(|| keys(&state["kv"])),
             is_complete,
             ..FakeDataSource::default()
         };
@@ -76,10 +97,17 @@ fn functions_match_consul_template() {
             settings.now = Timestamp::parse_rfc3339(now).unwrap();
         }
         let rendering = render("", case["template"].as_str().unwrap(), &settings, &world);
+        let (waits, external) =
+            (rendering.reads.awaited().count(), external_waits(&rendering, case));
         let actual = rendering.output.map_err(|error| error.to_string());
-        let waits = rendering.reads.awaited().count();
         let problem = difference(case, &actual).or_else(|| {
-            let expected = case["missing"].as_array().map_or(0, Vec::len);
+            let mut missing = list(&case["missing"], |name| name.as_str().unwrap().to_owned());
+            let count = missing.len();
+            missing.retain(|name| !external.contains(name));
+            if count - missing.len() != external.len() {
+                return Some(format!("{} waits for {external:?}", case["template"]));
+            }
+            let expected = missing.len();
             (actual.is_ok() && waits != expected)
                 .then(|| format!("{} waits for {waits}, not {expected}", case["template"]))
         });

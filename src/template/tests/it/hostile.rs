@@ -240,6 +240,7 @@ const FUNCTIONS: &str = "and or not eq ne lt le gt ge len index slice print prin
     toUnescapedJSONPretty toYAML toTOML base64Encode base64Decode base64URLEncode base64URLDecode md5sum sha256Hex hmacSHA256Hex \
     add subtract multiply divide modulo minimum maximum loop in contains containsAny containsAll containsNone containsNotAll \
     mergeMap mergeMapWithOverride explodeMap byTag byPort timestamp scratch spew_dump spew_sdump spew_printf spew_sprintf \
+    keyExists keyOrDefault ls safeLs tree safeTree service services node nodes datacenters byKey byMeta explode secrets pkiCert \
     sockaddr key secret scratch.Get scratch.Set scratch.SetX scratch.Key scratch.MapSet scratch.MapSetX scratch.MapValues";
 
 const SPRIG: &str = "hello upper lower title untitle swapcase snakecase kebabcase camelcase initials nospace trim trimall \

@@ -102,16 +102,6 @@ fn errors_include_location_and_cause() {
         ("é {{ nope }}", "site.conf:1:6: function \"nope\" not defined"),
         ("{{if true}}\n", "site.conf:2:1: unexpected end of the template"),
         (
-            "{{key \"a\"}}",
-            "site.conf:1:3: at <key \"a\">: error calling key: requires Consul, which is not \
-             configured; hint: use `nomadService` for services and `nomadVar` for variables",
-        ),
-        (
-            "{{secret \"a\"}}",
-            "site.conf:1:3: at <secret \"a\">: error calling secret: requires Vault, which is \
-             not configured",
-        ),
-        (
             "{{plugin \"a\"}}",
             "site.conf:1:3: at <plugin \"a\">: error calling plugin: function is disabled",
         ),
