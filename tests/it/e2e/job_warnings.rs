@@ -133,13 +133,13 @@ fn certain_faults_do_not_replace_a_running_version() {
     let working = text("mock_driver", "run_for = \"1h\"", "");
     assert!(run(&working).status.success());
     agent.alloc_with("app", "running");
-    let template = "template {\ndestination = \"local/a\"\ndata = \"{{ key `a` }}\"\n}";
+    let template = "template {\ndestination = \"local/a\"\ndata = \"{{ caLeaf `a` }}\"\n}";
     let unchecked = working.replace("port = \"http\"", "port = \"htp\"");
     for (broken, cause) in [
         (text("docker", "image = \"x\"\nports = [\"htp\"]", ""), "port \"htp\""),
         (text("docker", "image = \"BB:1 \"", ""), "image reference"),
         (text("qemu", "image = \"x\"", ""), "no driver"),
-        (text("mock_driver", "run_for = \"1h\"", template), "cannot call `key`"),
+        (text("mock_driver", "run_for = \"1h\"", template), "cannot call `caLeaf`"),
         (unchecked.clone(), "checks would not run"),
     ] {
         let refused = run(&broken);

@@ -44,6 +44,7 @@ pub(crate) mod resource_exhaustion;
 mod services;
 mod setup;
 mod snapshots;
+mod template_stores;
 mod templates;
 mod traffic;
 mod upgraded;
