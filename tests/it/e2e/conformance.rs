@@ -193,11 +193,8 @@ const CLI_SECTIONS: &[&str] = &[
 const UNIMPLEMENTED: &[&str] = &[
     "acl",
     "alloc pause",
-    "check",
-    "job action",
     "license",
     "node identity",
-    "node pool init",
     "operator api -dryrun",
     "operator utilization",
     "quota",
@@ -219,7 +216,7 @@ struct CliRecording {
 const CLI: CliRecording = CliRecording {
     dir: "cli/plain",
     unimplemented: UNIMPLEMENTED,
-    commands: 344,
+    commands: 347,
     allowed: include_str!("conformance.cli.allow.json"),
 };
 
