@@ -138,8 +138,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         ensure_certificate(&config, files, &tasks).await?;
     }
     let https = config.https.as_ref().map(|files| files.acceptor(&config.process)).transpose()?;
-    let tls = config.tls.as_ref().map(|it| Tls::load(it, &config.region, config.server.is_some()));
-    let cluster = tls.transpose()?.map(|tls| Cluster::new(&config, tls, tasks.clone()));
+    let cluster = open_cluster(&config, &tasks)?;
     let preparing = prepare(&config, &data_dir_lock)?;
     let server = match &config.server {
         Some(role) => Some(start_server(&config, role, cluster.as_ref(), stop).await?),

@@ -111,9 +111,10 @@ impl ServerRole {
         } else {
             return Ok(());
         };
-        let paths = ["server.bootstrap_expect", "server.retry_join", "server.start_join"];
-        let path = paths.into_iter().find(|path| s.get(path).is_some());
-        Err(s.invalid(path.unwrap_or("server.server_join"), reason))
+        let lists = ["server.server_join", "server.retry_join", "server.start_join"];
+        let list = lists.into_iter().find(|path| s.get(path).is_some() || !s.map(path).is_empty());
+        let list = list.filter(|_| self.bootstrap_expect != 1);
+        Err(s.invalid(list.unwrap_or("server.bootstrap_expect"), reason))
     }
 
     /// Returns warnings about a valid but probably unintended configuration.

@@ -292,7 +292,7 @@ fn tls_between_agents_needs_its_three_files() {
 fn clustered_server_needs_tls_and_data_dir() {
     let of_three = "server {\n  bootstrap_expect = 3\n  retry_join = [\"a\", \"[fd00::1]\"]\n  enabled = true\n}";
     let error = resolved(of_three).unwrap_err().to_string();
-    assert!(error.starts_with("agent.hcl:2:3") && error.contains("tls { rpc = true }"), "{error}");
+    assert!(error.starts_with("agent.hcl:3:3") && error.contains("tls { rpc = true }"), "{error}");
     let tls =
         "tls {\n  rpc = true\n  ca_file = \"/a\"\n  cert_file = \"/b\"\n  key_file = \"/c\"\n}";
     let files = [("agent.hcl".to_owned(), format!("{of_three}\n{tls}"))];
