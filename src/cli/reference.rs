@@ -55,7 +55,8 @@ fn section(path: &str, command: &Command) -> String {
     let mut text =
         format!("\n{level} {path}\n\n{}\n\n```text\n{usage}\n```\n", description(command));
     if command.has_subcommands() {
-        return text + "\n" + &command_table(command, path);
+        text += "\n";
+        text += &command_table(command, path);
     }
     let is_listed =
         |arg: &&Arg| !arg.is_global_set() && !arg.is_hide_set() && arg.get_id() != "help";

@@ -14,6 +14,7 @@ pub(super) fn with_nomad_usage(command: Command, path: &str) -> Command {
         command.get_subcommands().map(|command| command.get_name().to_owned()).collect();
     let usage = match (names.is_empty(), path.contains(' ')) {
         (true, _) => format!("{path} [options]{}", positionals(&command)),
+        (false, true) if path == "stead monitor" => format!("{path} [options]"),
         // Nomad omits `[args]` here.
         (false, true) if path == "stead volume" => format!("{path} <subcommand> [options]"),
         (false, true) => format!("{path} <subcommand> [options] [args]"),
