@@ -1,5 +1,5 @@
-//! Fuzzes the parsers for HCL, HCL's JSON syntax, API JSON and volume specifications. Every HCL
-//! error must have a location.
+//! Fuzzes the parsers for HCL, HCL's JSON syntax, API JSON, volume specifications and agent
+//! configurations in HCL 1. Every HCL error must have a location.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -19,6 +19,9 @@ fuzz_target!(|text: &str| {
     if let Err(error) = stead_jobspec::parse_volume(&source) {
         let is_too_large = text.len() > stead_jobspec::MAX_VOLUME_SOURCE;
         assert!(is_too_large || error.to_string().contains("fuzz.hcl:"), "no location: {error}");
+    }
+    if let Err((offset, _)) = stead_jobspec::agent_config::parse(text) {
+        assert!(text.is_char_boundary(offset), "the error is outside of the text");
     }
     drop(stead_jobspec::parse_api_json(&source, &Inputs::default()));
 });

@@ -73,3 +73,25 @@ async fn a_program_in_the_task_directory_is_found() {
     within(task.destroy()).await.unwrap();
     fixture.assert_nothing_is_left();
 }
+
+#[tokio::test]
+async fn chroot_env_replaces_the_host_directories() {
+    if !may_run() {
+        return;
+    }
+    let shared = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&shared, "shared\n").unwrap();
+    fs::set_permissions(&shared, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
+    let same = ["/bin", "/lib", "/lib64", "/usr", "/usr/bin", "/missing"];
+    let same = same.into_iter().map(|path| (path.into(), path.into()));
+    let chroot_env = same.chain([("/opt/a/file".into(), shared.path().into())]).collect();
+    let fixture = Fixture::with("x-env", Settings { chroot_env, ..Settings::default() });
+    let script = "id -u; cat /opt/a/file; echo x >/opt/a/file || echo ro; ls /etc";
+    let config = json!({"command": "/bin/sh", "args": ["-c", script]});
+    let task = fixture.start("exec", config, fixture.context()).await;
+    within(task.wait()).await;
+    let expected = "65534\nshared\nro\nhostname\nhosts\nresolv.conf\n";
+    assert_eq!(fixture.log("stdout"), expected, "{}", fixture.log("stderr"));
+    within(task.destroy()).await.unwrap();
+    fixture.assert_nothing_is_left();
+}

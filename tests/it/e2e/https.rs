@@ -70,4 +70,26 @@ fn https_api_reloads_certificates_without_a_restart() {
     eventually("the new CA is trusted", || node_status(&shown).status.success().then_some(()));
     let with_old_cert = node_status(&["-client-cert", &old, "-client-key", &old_key]);
     assert!(!with_old_cert.status.success(), "the old CA is no longer trusted");
+    check_reload(&agent, &ca);
+}
+
+/// A reload rejects a missing file, drops the client check and requires TLS 1.3.
+fn check_reload(agent: &Agent, ca: &str) {
+    let url = agent.address().replace("http://", "https://") + "/v1/status/leader";
+    let connects = |version: &str| {
+        let flags = ["-sS", "--cacert", ca, "--tls-max", version, &url];
+        Command::new("curl").args(flags).output().unwrap().status.success()
+    };
+    let path = agent.dir().join("agent.hcl");
+    let base = std::fs::read_to_string(&path).unwrap();
+    let reload = |tls: &str| {
+        std::fs::write(&path, format!("{base}\ntls {{ {tls} }}")).unwrap();
+        agent.as_root(&["operator", "api", "-X", "PUT", "/v1/agent/reload"])
+    };
+    reload("verify_https_client = false, cert_file = \"/nonexistent.pem\"");
+    assert!(agent.log().contains("/nonexistent.pem") && !connects("1.3"));
+    reload("verify_https_client = false");
+    assert!(connects("1.2"));
+    reload("verify_https_client = false, tls_min_version = \"tls13\"");
+    assert!(connects("1.3") && !connects("1.2"));
 }

@@ -4,6 +4,7 @@
 
 mod acl;
 mod admission;
+mod agent_settings;
 mod allow_list;
 mod artifacts;
 mod cleanup;
@@ -15,6 +16,7 @@ pub(crate) mod csi;
 pub(crate) mod csi_plugin;
 mod damaged_files;
 mod data_order;
+mod debug_archive;
 mod devices;
 mod docker_bridge;
 mod docker_options;
