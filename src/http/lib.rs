@@ -30,6 +30,7 @@ pub mod preflight;
 mod principal;
 mod query;
 mod request;
+mod request_metrics;
 mod response;
 mod router;
 mod routes;

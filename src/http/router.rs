@@ -28,6 +28,7 @@ use crate::middleware::forward_target::RequestTarget;
 use crate::middleware::permissions::RouteAuth;
 use crate::middleware::{auth, forward, preflight, reauth};
 use crate::query::Query;
+use crate::request_metrics;
 use crate::response::{self, HandlerResult};
 use crate::routes::{self, BufferedHandler, Call, Handler, Resolved, Upload, UploadHandler};
 use crate::serve::CompressUnlessStream;
@@ -61,6 +62,7 @@ async fn handle(State(pipeline): State<Arc<Pipeline>>, request: Request<Body>) -
     let is_cors_allowed = preflight::is_cors_allowed(&request, &path);
     let disk_problem = pipeline.cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
     let mut response = pipeline.limit(request, &path).await;
+    request_metrics::count_response(response.status());
     let headers = response.headers_mut();
     preflight::add_cors_headers(headers, is_cors_allowed);
     if let Some(disk_problem) = disk_problem {
@@ -183,6 +185,7 @@ impl Pipeline {
             };
         }
         let query = &auth::authorize(cx, request, request.body(), &route.auth).await?;
+        let _timer = request_metrics::start(request.method(), route.pattern, &target);
         let mut response = match path.strip_prefix("acl/") {
             Some(rest) if !rest.is_empty() && cx.acl().is_none() => {
                 acl_tokens::acls_disabled(rest, query)

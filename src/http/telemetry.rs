@@ -1,7 +1,8 @@
 //! Metric filtering and labelling, from the agent's `telemetry` block.
 //! Pure: no I/O, clock or randomness.
 
-use stead_model::gauge::Gauge;
+use stead_model::gauge::{Gauge, Labels};
+use stead_sys::metrics::Series;
 
 /// Settings of `/v1/metrics`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +39,16 @@ impl Telemetry {
         }
         gauges.sort_by_key(|gauge| gauge.name);
         gauges
+    }
+
+    /// Filters counters and samples, and returns each with all its labels.
+    pub(crate) fn apply_to_series(&self, series: Vec<Series>) -> Vec<(Series, Labels)> {
+        let label = |series: Series| {
+            let own = series.labels.iter().map(|(name, value)| (*name, (*value).to_owned()));
+            let labels: Labels = own.chain(self.host.clone().map(|host| ("host", host))).collect();
+            (series, labels)
+        };
+        series.into_iter().filter(|series| self.is_allowed(series.name)).map(label).collect()
     }
 }
 

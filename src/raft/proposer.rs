@@ -11,8 +11,8 @@ use futures::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use stead_model::Index;
 use stead_state::{Command, Reply, Watch};
-use stead_sys::clock;
 use stead_sys::tasks::{CancellationToken, yield_to_ready};
+use stead_sys::{clock, metrics};
 use tokio::sync::{mpsc, oneshot};
 
 use super::apply::BatchReplies;
@@ -177,10 +177,14 @@ pub(crate) async fn propose_single(
 /// Commits a batch. Retries while the lease is expired, in which case nothing was appended. A
 /// follower's disk may stall for a second.
 async fn write(raft: &Openraft, batch: Batch) -> Result<BatchReplies, ProposeError> {
-    let deadline = clock::monotonic() + LEASE_RETRY_TIMEOUT;
+    let started = clock::monotonic();
+    let deadline = started + LEASE_RETRY_TIMEOUT;
     loop {
         let failure = match raft.client_write(batch.clone()).await {
-            Ok(response) => return Ok(response.data),
+            Ok(response) => {
+                metrics::observe("nomad.raft.commitTime", &[], started.elapsed());
+                return Ok(response.data);
+            }
             Err(error) => propose_error(error),
         };
         if failure != ProposeError::no_quorum() || clock::monotonic() > deadline {

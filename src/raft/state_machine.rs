@@ -96,6 +96,7 @@ impl StateMachine {
         delta: &mut StateDelta,
         outdated: &mut Option<Arc<State>>,
     ) -> io::Result<BatchReplies> {
+        let _timer = stead_sys::metrics::Timer::start("nomad.raft.fsm.apply");
         match batch.take(|speculation| speculation.is_valid(&lock(&self.published).state, delta))? {
             BatchWork::Pending(commands) => Ok(delta.apply(&mut self.state, commands)),
             BatchWork::Speculated(speculation) => {

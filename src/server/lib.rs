@@ -41,6 +41,7 @@ mod endpoint;
 mod error;
 pub mod leader;
 mod management_token;
+mod metrics;
 mod node_calls;
 mod propose;
 mod purge;

@@ -8,7 +8,7 @@ use stead_state::{Operation, Reply, State};
 use super::error::ServerError;
 use super::leader::triggers::{Triggers, pending_triggers};
 use super::leader::{Loops, deployment_watcher, evals, heartbeat};
-use super::{Server, scheduler_config};
+use super::{Server, metrics, scheduler_config};
 
 /// The result of an applied operation.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,8 +38,11 @@ impl Server {
         let server = self.clone();
         let proposal = async move {
             let expected = pending_triggers(&intent);
+            let timer = metrics::proposal_timer(&intent);
             let proposed = server.inner.raft.submit(intent).await;
+            drop(timer);
             let (index, reply) = proposed.map_err(ServerError::Propose)?;
+            metrics::count_rejections(&reply);
             if let Reply::Refused(error) = reply {
                 return Err(error.into());
             }

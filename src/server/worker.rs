@@ -11,6 +11,7 @@ use stead_model::{
 };
 use stead_scheduler::Outcome;
 use stead_state::{FirstPlan, Operation, Reply};
+use stead_sys::metrics::{self, Timer};
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::mpsc;
 
@@ -51,6 +52,7 @@ pub(crate) async fn run(
             }
             Err(error) => {
                 tracing::warn!(eval = %eval.id, job = %eval.job_id, %error, "evaluation failed; retrying");
+                metrics::increment("stead.eval.failures", &[]);
                 evals::runner::Event::Nack(eval.id.clone(), token)
             }
         };
@@ -69,6 +71,7 @@ fn attempts(eval: &Evaluation) -> u32 {
 }
 
 async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerError> {
+    let _timer = Timer::start("nomad.nomad.broker.process_time");
     let mut left = attempts(eval);
     let mut at_least: Index = eval.modify_index;
     while left > 0 {
@@ -138,6 +141,7 @@ fn decide(
     let input = snapshot.input(eval, job, &config, &server.inner.node_sets);
     let start = stead_sys::clock::monotonic();
     let mut outcome = set_aside::schedule(&input, now())?;
+    metrics::observe(crate::metrics::scheduler_sample(eval), &[], start.elapsed());
     record_allocation_time(&mut outcome, start.elapsed());
     Ok(outcome)
 }
@@ -171,6 +175,7 @@ async fn submit(
         // Commit the follow-up evaluations first, because the plan refers to them.
         server.propose(Operation::UpsertEvals(follow_ups)).await?;
     }
+    let _timer = Timer::start("nomad.nomad.plan.submit");
     let preemption_evals = preemption_evals(&plan, eval);
     let intent = Operation::ApplyPlan { plan: Box::new(plan), preemption_evals, on_full };
     match server.propose(intent).await?.reply {

@@ -15,6 +15,7 @@ use stead_raft::RpcKind;
 use stead_server::Server;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
+use stead_sys::metrics;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -99,6 +100,7 @@ pub(crate) async fn serve(rpc_server: RpcServer, listener: TcpListener, stop: Ca
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
+        metrics::increment("nomad.nomad.rpc.accept_conn", &[]);
         let (rpc_server, stop) = (rpc_server.clone(), rpc_server.tasks.stop_token());
         let (tasks, reject_log) = (rpc_server.tasks.clone(), Arc::clone(&reject_log));
         tasks.spawn("rpc connection", async move {
@@ -244,6 +246,9 @@ impl RpcServer {
                         rpc_server.handle_rpc(request, role?).await
                     };
                     let result = result.await;
+                    if result.is_err() {
+                        metrics::increment("nomad.nomad.rpc.request_error", &[]);
+                    }
                     result.map_or_else(
                         |error| error_response(&error),
                         |bytes| Response::new(full_body(bytes)),
@@ -285,6 +290,7 @@ impl RpcServer {
             with_timeout(&path, REQUEST_BODY_TIMEOUT, collect(request.into_body(), max_bytes))
                 .await??;
         if let Some(method) = path.strip_prefix("/node/") {
+            metrics::increment("nomad.nomad.rpc.request", &[]);
             return match self.leader.conn().await? {
                 Some(leader) => {
                     leader

@@ -29,6 +29,8 @@ use crate::middleware::permissions::RouteAuth;
 pub(crate) struct Resolved<'a> {
     /// The path after `/v1/`.
     pub(crate) path: &'a str,
+    /// The route's pattern. Empty for a fallback.
+    pub(crate) pattern: &'static str,
     pub(crate) auth: RouteAuth,
     pub(crate) forward: ForwardRule<'a>,
     pub(crate) handler: Handler,
@@ -46,6 +48,7 @@ pub(crate) fn resolve<'a>(method: &Method, path: &'a str) -> Resolved<'a> {
         if let Some(route) = routes.iter().find(|route| route.methods.contains(method)) {
             return Resolved {
                 path,
+                pattern: route.path,
                 auth: RouteAuth { requirement: route.requirement, id: params[0].to_owned() },
                 forward: rule(route.forwarding, params),
                 handler: route.handler,
@@ -58,6 +61,7 @@ pub(crate) fn resolve<'a>(method: &Method, path: &'a str) -> Resolved<'a> {
     let (fallback, params) = fallback::find(method, path);
     Resolved {
         path,
+        pattern: "",
         auth: RouteAuth::management(),
         is_known_path: known.is_some(),
         forward: known.unwrap_or_else(|| rule(fallback.forwarding, params)),

@@ -90,6 +90,7 @@ impl Server {
 
     /// Records a heartbeat. [`ServerError::NotFound`] means that the node must register again.
     pub async fn heartbeat(&self, id: &NodeId) -> Result<NodeLease, ServerError> {
+        let _timer = stead_sys::metrics::Timer::start("nomad.nomad.client.update_status");
         let state = self.state();
         let node = state.node(id).ok_or_else(ServerError::node_not_found)?;
         if node.status != NodeStatus::Ready {

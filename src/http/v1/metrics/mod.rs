@@ -1,5 +1,6 @@
-//! `/v1/metrics`: metrics of this agent's process, server and node, collected per request.
+//! `/v1/metrics`: metrics of this agent's process, server and node.
 //!
+//! Gauges are collected per request. Counters and samples come from `stead_sys::metrics`.
 //! Each agent reports its own metrics. Only the leader reports cluster-wide metrics, so that they
 //! are not counted once per server.
 
@@ -13,7 +14,7 @@ use axum::http::{Request, header};
 use axum::response::IntoResponse as _;
 use stead_model::Timestamp;
 use stead_model::gauge::Gauge;
-use stead_sys::clock;
+use stead_sys::{clock, metrics};
 
 use super::autopilot;
 use crate::context::Context;
@@ -30,17 +31,19 @@ pub(crate) async fn read(cx: &Context, query: &Query, request: &Request<Bytes>) 
         return Err(HttpError::unsupported_media_type("Prometheus is not enabled"));
     }
     let gauges = telemetry.apply(gather(cx).await?);
+    let series = telemetry.apply_to_series(metrics::series());
     if is_for_prometheus {
         let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-        return Ok((kind, encode::prometheus(&gauges)).into_response());
+        return Ok((kind, encode::prometheus(&gauges, &series)).into_response());
     }
-    response::plain(query, &encode::json(&gauges, Timestamp(clock::unix_nanos())))
+    response::plain(query, &encode::json(&gauges, &series, Timestamp(clock::unix_nanos())))
 }
 
 async fn gather(cx: &Context) -> Result<Vec<Gauge>, HttpError> {
     let mut gauges = process::gauges();
     if let Some(server) = &cx.server {
         gauges.extend(servers::raft_gauges(&server.raft().stats(), server.raft().last_contact()));
+        gauges.push(servers::peers_gauge(server.raft().members().len()));
         if let Some(queues) = server.queues().await {
             gauges.extend(servers::state_gauges(&server.state()));
             gauges.extend(servers::broker_gauges(&queues));

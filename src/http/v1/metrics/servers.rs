@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use stead_model::gauge::{Gauge, Labels, float, launch};
-use stead_model::{Job, JobStatus, NodeId, NodeStatus};
+use stead_model::{EvalStatus, Job, JobStatus, NodeId, NodeStatus};
 use stead_server::{BrokerStats, RaftStats};
 use stead_state::State;
 
@@ -19,13 +19,22 @@ pub(super) fn raft_gauges(stats: &RaftStats, last_contact: Duration) -> Vec<Gaug
         ("nomad.raft.apply", float(stats.entries)),
         ("nomad.raft.applied_index", float(stats.applied_index)),
         ("nomad.raft.last_index", float(stats.last_log_index)),
+        ("nomad.raft.appliedIndex", float(stats.applied_index)),
+        ("nomad.raft.lastIndex", float(stats.last_log_index)),
         ("nomad.raft.leader.lastContact", last_contact.as_secs_f64() * 1000.0),
     ])
 }
 
+pub(super) fn peers_gauge(members: usize) -> Gauge {
+    Gauge::new("nomad.raft.peers", &Labels::new(), float(members as u64))
+}
+
+/// The shorter names are those of 0.1.0.
 pub(super) fn autopilot_gauges(is_healthy: bool, tolerance: usize) -> Vec<Gauge> {
     let tolerance = u32::try_from(tolerance).unwrap_or(u32::MAX);
     unlabelled([
+        ("nomad.nomad.autopilot.healthy", f64::from(u8::from(is_healthy))),
+        ("nomad.nomad.autopilot.failure_tolerance", f64::from(tolerance)),
         ("nomad.autopilot.healthy", f64::from(u8::from(is_healthy))),
         ("nomad.autopilot.failure_tolerance", f64::from(tolerance)),
     ])
@@ -66,6 +75,28 @@ pub(super) fn state_gauges(state: &State) -> Vec<Gauge> {
         ("nomad.nomad.job_status.dead", jobs(JobStatus::Dead)),
     ]);
     gauges.extend(state.jobs().flat_map(|job| job_gauges(state, job)));
+    gauges.extend(blocked_gauges(state));
+    gauges
+}
+
+/// Returns the CPU and memory that the blocked evaluations of each job lack.
+fn blocked_gauges(state: &State) -> Vec<Gauge> {
+    let (mut jobs, mut escaped) = (BTreeMap::<_, (i64, i64)>::new(), 0_u64);
+    for eval in state.evals().filter(|eval| eval.status == EvalStatus::Blocked) {
+        escaped += u64::from(eval.escaped_computed_class);
+        let (cpu, memory) = jobs.entry((eval.namespace.clone(), eval.job_id.clone())).or_default();
+        for lacking in eval.failed_tg_allocs.values().flat_map(|it| it.resources_exhausted.values())
+        {
+            *cpu = cpu.saturating_add(lacking.cpu);
+            *memory = memory.saturating_add(lacking.memory_mb);
+        }
+    }
+    let mut gauges = unlabelled([("nomad.nomad.blocked_evals.total_escaped", float(escaped))]);
+    for ((namespace, job), (cpu, memory)) in jobs {
+        let labels = Labels::from([("job", job), ("namespace", namespace)]);
+        gauges.push(Gauge::new("nomad.nomad.blocked_evals.job.cpu", &labels, float(cpu)));
+        gauges.push(Gauge::new("nomad.nomad.blocked_evals.job.memory", &labels, float(memory)));
+    }
     gauges
 }
 

@@ -114,6 +114,7 @@ async fn on_missed_heartbeat(server: &Server, id: &NodeId) -> Option<Nanos> {
     if node.status == status {
         return Some(DISCONNECTED_POLL_INTERVAL);
     }
+    let _timer = stead_sys::metrics::Timer::start("nomad.nomad.heartbeat.invalidate");
     let event = NodeEvent::new("Cluster", "Node heartbeat missed");
     let evals = Server::node_evals(&state, id, EvalTrigger::NodeUpdate);
     let intent =
