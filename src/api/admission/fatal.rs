@@ -18,7 +18,7 @@ pub fn start_errors(group: &TaskGroup, task: &Task) -> Vec<String> {
     }
     let unavailable = [
         (task.driver == "raw_exec" && !task.volume_mounts.is_empty(), "`volume_mount` in raw_exec"),
-        (has_unsupported_getter(task), "an artifact from s3, gcs or hg"),
+        (has_unsupported_getter(task), "an artifact from gcs or hg"),
     ];
     let used = unavailable.into_iter().filter(|(is_used, _)| *is_used);
     errors.extend(used.map(|(_, feature)| format!("{feature} is not supported")));

@@ -221,7 +221,7 @@ pub(super) fn has_unsupported_getter(task: &Task) -> bool {
 }
 
 fn is_unsupported_getter(source: &str) -> bool {
-    ["s3::", "gcs::", "hg::"].iter().any(|getter| source.starts_with(getter))
+    ["gcs::", "hg::"].iter().any(|getter| source.starts_with(getter))
 }
 
 /// Returns relative mount sources. Docker and Compose treat them as named volumes or host
@@ -301,7 +301,7 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         let source = artifact.getter_source.as_str();
         flag_if(
             is_unsupported_getter(source),
-            "artifact from s3, gcs or hg (it will not start: only http, https and git are \
+            "artifact from gcs or hg (it will not start: only http, https, git and s3 are \
              supported)",
         );
         let has_secret = secret_references(source).next().is_some();
