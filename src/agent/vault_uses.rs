@@ -17,9 +17,7 @@ fn vault_use(call: ExternalCall) -> Option<VaultUse> {
     let ExternalCall { function, query, path_prefix, error, is_conditional } = call;
     let is_computed = query.is_none();
     let query = match query {
-        Some(ExternalQuery::Vault(query) | ExternalQuery::Certificate { issue: query, .. }) => {
-            query
-        }
+        Some(ExternalQuery::Vault(query)) => query,
         None if error.is_none() => {
             let prefix = path_prefix.trim_start_matches('/');
             let path =

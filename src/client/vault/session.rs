@@ -163,6 +163,9 @@ impl Session {
         let result = self.client.with_token(token).query(query).await;
         if result.as_ref().is_err_and(Error::is_invalid_token) {
             self.rejected.notify_one();
+        } else if result.as_ref().is_err_and(|error| !error.is_transient()) {
+            // A later outage must not bring back a secret that the task may no longer read.
+            self.update(|state| state.entries.retain(|entry| entry.query != *query));
         }
         let (response, default) = (self.observe(result)?, self.remote.settings.default_lease);
         let lease = Lease::of(&response, default, context::now(), ids::random_u64());
