@@ -14,9 +14,15 @@ fuzz_target!(|bytes: &[u8]| {
     stead_ui::fuzz::terminal(bytes);
     // The first byte is the size of the chunks.
     stead_ui::fuzz::check_log_lines(bytes, bytes.first().map_or(1, |size| usize::from(*size)));
+    let stored = stead_model::consul::encode_items(bytes, 1);
+    assert_eq!(stead_model::consul::decode_items(&stored), Ok((bytes.to_vec(), 1)));
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
     stead_login::fuzz::parse(&text);
+    drop((
+        stead_model::consul::check_key(&text),
+        stead_model::consul::ServiceAddress::parse(&text),
+    ));
     let secrets: Vec<&str> = text.split('=').take(4).collect();
     for is_lenient in [false, true] {
         drop(environment::parse_with(&text, Options { secrets: &secrets, is_lenient }));

@@ -5,6 +5,7 @@ mod acl_forwarding;
 mod bridge_subnets;
 mod client_join;
 mod cluster;
+mod consul_api;
 mod csi;
 mod disk_rollback;
 mod dns;
