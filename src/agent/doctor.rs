@@ -35,6 +35,8 @@ static ONE_AT_A_TIME: Semaphore = Semaphore::const_new(1);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub options: Options,
+    /// See [`super::flag_settings`].
+    pub flag_settings: Option<String>,
     pub pid: i32,
     /// The directory in use, whatever the configuration files contain now.
     pub data_dir: PathBuf,
@@ -53,7 +55,8 @@ pub(super) async fn findings(data_dir: PathBuf) -> NodeApiResult<Value> {
     };
     let options = OPTIONS.get().cloned();
     let options = options.ok_or_else(|| failed(ErrorKind::Internal, &"not a stead process"))?;
-    let request = Request { options, pid: nix::unistd::getpid().as_raw(), data_dir };
+    let flag_settings = super::flag_settings::get();
+    let request = Request { options, flag_settings, pid: nix::unistd::getpid().as_raw(), data_dir };
     let run = async {
         let permit = ONE_AT_A_TIME.acquire().await.map_err(io::Error::other)?;
         blocking(move || {

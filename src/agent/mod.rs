@@ -28,6 +28,7 @@ mod consul_api;
 mod data_check;
 mod dev_cleanup;
 pub(crate) mod doctor;
+pub(crate) mod flag_settings;
 mod host_info;
 mod https;
 mod images;

@@ -252,6 +252,9 @@ pub(crate) fn load_config(options: &Options) -> anyhow::Result<Config> {
 
 /// Like [`load_config`], for the agent in another process, whose `-dev` directory is its own.
 pub(crate) fn load_config_of(agent: &doctor::Request) -> anyhow::Result<Config> {
+    if let Some(settings) = &agent.flag_settings {
+        super::flag_settings::set(settings.clone());
+    }
     let files = config::read::read(&agent.options.config)?;
     resolve_config_in(&files, &agent.options, agent.data_dir.clone())
 }
@@ -279,7 +282,7 @@ pub(super) fn resolve_config_in(
         knows_servers: |data| data.join(SERVERS_FILE).exists(),
     };
     let mut config = config::resolve_with_history(
-        files,
+        &super::flag_settings::after(files),
         options,
         &machine,
         safe_defaults::is_upgraded,

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::agent_settings::SettingFlags;
 use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use crate::agent;
@@ -79,6 +80,8 @@ pub(super) struct Args {
     /// Write logs as JSON
     #[arg(long)]
     log_json: bool,
+    #[command(flatten)]
+    settings: SettingFlags,
     /// Print the version and exit
     #[arg(long)]
     version: bool,
@@ -88,6 +91,9 @@ pub(super) fn run(args: Args, connection: &Connection) -> Outcome {
     if args.version {
         super::print_version();
         return Ok(0);
+    }
+    if let Some(settings) = args.settings.0 {
+        agent::flag_settings::set(settings);
     }
     let options = agent::Options {
         config: args.config,

@@ -9,6 +9,7 @@ mod acl;
 mod agent;
 mod agent_info;
 mod agent_monitor;
+mod agent_settings;
 mod alloc;
 mod alloc_failures;
 mod check;
