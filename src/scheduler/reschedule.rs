@@ -10,13 +10,17 @@ const MAX_TRACKED_EVENTS: usize = 5;
 
 /// Returns the time at which `alloc` should be rescheduled, or `None` if it is not eligible.
 pub fn due(alloc: &Allocation) -> Option<Timestamp> {
-    let policy = policy_of(alloc)?;
     let failed_at = ended_at(alloc);
     let is_stopped = alloc.desired_status == DesiredStatus::Stop;
     if is_stopped || alloc.client_status != ClientStatus::Failed || failed_at.is_never() {
         return None;
     }
-    is_eligible(alloc, policy, failed_at).then(|| failed_at.plus(next_delay(alloc)))
+    due_after(alloc, failed_at)
+}
+
+/// Like [`due`], for an allocation that counts as failed at `failed_at`, whatever its status.
+pub(crate) fn due_after(alloc: &Allocation, failed_at: Timestamp) -> Option<Timestamp> {
+    is_eligible(alloc, policy_of(alloc)?, failed_at).then(|| failed_at.plus(next_delay(alloc)))
 }
 
 /// Returns the reschedule policy from the allocation's job version, or `None` if rescheduling is

@@ -21,7 +21,7 @@ struct ClassifiedAllocs {
     migrate: AllocSet,
     lost: AllocSet,
     /// Allocations on a down node that may still be running. They are not replaced until
-    /// `stop_on_client_after` has stopped them.
+    /// `stop_on_client_after` has stopped them. Those that `requeue` holds keep their place too.
     maybe_running: AllocSet,
     now: AllocSet,
     waits: bool,
@@ -118,7 +118,8 @@ impl Reconciler<'_, '_> {
 
     /// Classifies allocations by node status and failure, and schedules delayed follow-ups.
     fn classify(&mut self, group: &TaskGroup, all: &AllocSet) -> ClassifiedAllocs {
-        let by_node = by_node(all.clone(), self.input.lookup, self.now);
+        let mut by_node = by_node(all.clone(), self.input.lookup, self.now);
+        let requeued = self.requeue(all, &mut by_node.migrate);
         self.count(&group.name, |d| d.ignore += as_u64(by_node.ignore.len()));
         let (untainted, reconnected) =
             self.reconnect(group, by_node.untainted, by_node.reconnecting);
@@ -135,11 +136,13 @@ impl Reconciler<'_, '_> {
             d.reschedule_now += as_u64(due.len());
             d.reschedule_later += as_u64(later.len());
         });
-        let (maybe_running, lost) = self.split_maybe_running(by_node.lost);
+        let (mut maybe_running, lost) = self.split_maybe_running(by_node.lost);
         let waits = !later.is_empty() || !maybe_running.is_empty();
         self.schedule_reschedules(later);
         let (replaced, kept) = self.disconnect(group, by_node.disconnecting);
         due.extend(replaced);
+        due.extend(requeued.due);
+        maybe_running.extend(requeued.held);
         untainted.extend(kept);
         ClassifiedAllocs {
             untainted,

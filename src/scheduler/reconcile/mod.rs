@@ -20,6 +20,7 @@ pub(crate) mod deployment;
 mod group;
 pub(crate) mod handover;
 mod names;
+mod requeue;
 mod set;
 mod stop;
 
@@ -48,6 +49,8 @@ pub mod reason {
     pub const MIGRATING: &str = "alloc is being migrated";
     /// Failed and rescheduled.
     pub const RESCHEDULED: &str = "alloc was rescheduled because it failed";
+    /// Stopped on request, to be replaced under its reschedule policy. Not a text of Nomad.
+    pub(crate) const REQUEUED: &str = "alloc was stopped to be rescheduled";
     /// The node is down.
     pub const LOST: &str = "alloc is lost since its node is down";
     /// The node is disconnected.

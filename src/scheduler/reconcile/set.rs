@@ -14,7 +14,7 @@ use crate::reschedule;
 pub type AllocSet = Vec<Arc<Allocation>>;
 
 /// A reschedule that is due within this window happens immediately.
-const RESCHEDULE_NOW_WINDOW: Nanos = Nanos::from_secs(1);
+pub(super) const RESCHEDULE_NOW_WINDOW: Nanos = Nanos::from_secs(1);
 
 /// Allocations classified by the status of their node.
 #[derive(Debug, Default)]

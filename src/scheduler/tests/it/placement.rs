@@ -290,6 +290,42 @@ fn migrating_allocation_moves_to_another_node() {
 }
 
 #[test]
+fn batch_allocation_stopped_with_reschedule_follows_its_policy() {
+    let mut harness = Harness::with_nodes(2);
+    let mut work = rescheduling(group("app", 1, 100, 100), 30);
+    let policy = work.reschedule_policy.as_mut().unwrap();
+    (policy.unlimited, policy.attempts, policy.interval) = (false, 1, Nanos::from_secs(3600));
+    harness.register(job("work", JobType::Batch, vec![work]));
+    harness.run("work");
+    let stop = |harness: &mut Harness| {
+        let id = first_alive(harness, "work").id;
+        harness.change(&id, |alloc| {
+            alloc.client_status = ClientStatus::Running;
+            alloc.desired_transition.migrate = Some(true);
+            alloc.desired_transition.reschedule = Some(true);
+        });
+        let follow_ups = harness.run("work").follow_ups;
+        harness.wait(10);
+        assert!(harness.run("work").follow_ups.is_empty());
+        assert!(harness.alive("work").is_empty(), "the replacement waits");
+        (id, follow_ups)
+    };
+
+    let (first, follow_ups) = stop(&mut harness);
+    assert_eq!(follow_ups.len(), 1);
+    harness.wait(20);
+    harness.run_eval(&follow_ups[0]);
+    harness.run("work");
+    assert_eq!(harness.alive("work").len(), 1);
+    assert_eq!(first_alive(&harness, "work").previous_allocation, first);
+
+    assert!(stop(&mut harness).1.is_empty(), "no attempt is left");
+    harness.wait(60);
+    harness.run("work");
+    assert!(harness.alive("work").is_empty());
+}
+
+#[test]
 fn nodes_of_other_pools_data_centres_and_drivers_are_not_used() {
     let mut harness = Harness::new();
     harness.add_node(Node { node_pool: "gpu".into(), ..node("pool", 1000, 1000) });
