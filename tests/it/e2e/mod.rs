@@ -43,6 +43,7 @@ mod propagation;
 mod recovery;
 mod rerun;
 pub(crate) mod resource_exhaustion;
+mod s3_artifacts;
 mod services;
 mod setup;
 mod snapshots;

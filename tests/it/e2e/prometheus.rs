@@ -92,6 +92,16 @@ fn prometheus_scrapes_an_agent_and_its_tasks() {
         "nomad_client_allocs_memory_allocated{task=\"web\"} == 32 * 1024 * 1024",
         "sum(nomad_client_host_cpu_total) > 0",
         "nomad_autopilot_healthy == 1",
+        "nomad_nomad_autopilot_healthy == 1",
+        "nomad_client_allocs_running{task=\"web\"} == 1",
+        "nomad_client_allocs_failed{task=\"web\"} == 0",
+        "nomad_nomad_job_register_count == 1",
+        "nomad_nomad_plan_apply_count >= 1",
+        "nomad_nomad_worker_invoke_scheduler_service_sum > 0",
+        "nomad_raft_commitTime{quantile=\"0.99\"} > 0",
+        "nomad_raft_peers == 1",
+        "nomad_nomad_rpc_request >= nomad_nomad_rpc_query",
+        "stead_http_requests{code=\"2xx\"} > 1",
     ] {
         eventually(holds, || prometheus.finds(holds).then_some(()));
     }
