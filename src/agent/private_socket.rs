@@ -10,30 +10,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use nix::libc::linger;
 use nix::sys::socket::{setsockopt, sockopt};
-use socket2::{SockFilter, SockRef};
 use stead_http::Listener;
 use stead_model::exposure::is_private;
 use stead_network::ipam::Subnet4;
+use stead_network::private_filter;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::local_peer;
-
-// Classic BPF, from linux/filter.h.
-const LOAD_WORD: u16 = 0x20;
-const LOAD_BYTE: u16 = 0x30;
-const AND: u16 = 0x54;
-const JUMP_IF_EQUAL: u16 = 0x15;
-const RETURN: u16 = 0x06;
-const NETWORK_HEADER: u32 = libc::SKF_NET_OFF.cast_unsigned();
-const LINK_TYPE: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_HATYPE).cast_unsigned();
-
-/// The ranges of [`is_private`].
-const PRIVATE_V4: [(Ipv4Addr, Ipv4Addr); 4] = [
-    (Ipv4Addr::new(10, 0, 0, 0), Ipv4Addr::new(255, 0, 0, 0)),
-    (Ipv4Addr::new(100, 64, 0, 0), Ipv4Addr::new(255, 192, 0, 0)),
-    (Ipv4Addr::new(172, 16, 0, 0), Ipv4Addr::new(255, 240, 0, 0)),
-    (Ipv4Addr::new(192, 168, 0, 0), Ipv4Addr::new(255, 255, 0, 0)),
-];
 
 pub(super) struct PrivateSocket {
     socket: TcpListener,
@@ -52,8 +35,7 @@ impl PrivateSocket {
             }
             Err(_) => (TcpSocket::new_v4()?, IpAddr::from(Ipv4Addr::UNSPECIFIED)),
         };
-        let filter = source_filter(bridge.map(|(_, subnet)| subnet));
-        if let Err(error) = SockRef::from(&socket).attach_filter(&filter) {
+        if let Err(error) = private_filter::attach(&socket, bridge.map(|(_, subnet)| subnet)) {
             tracing::warn!(%error, port, "failed to attach a socket filter; public peers get a reset");
         }
         socket.set_reuseaddr(true)?;
@@ -84,33 +66,4 @@ impl PrivateSocket {
 pub(super) fn addresses(stream: &TcpStream) -> Option<(IpAddr, IpAddr)> {
     let (peer, own) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
     Some((peer.ip().to_canonical(), own.ip().to_canonical()))
-}
-
-/// Returns a program that accepts packets from this host, from private addresses and from `bridge`.
-fn source_filter(bridge: Option<Subnet4>) -> Vec<SockFilter> {
-    let statement = |code, value| SockFilter::new(code, 0, 0, value);
-    // Loads a field, and returns `verdict` if its masked value matches.
-    let rule = |load, offset, mask, value, verdict| {
-        let skip_unless_equal = SockFilter::new(JUMP_IF_EQUAL, 0, 1, value);
-        [
-            statement(load, offset),
-            statement(AND, mask),
-            skip_unless_equal,
-            statement(RETURN, verdict),
-        ]
-    };
-    let mut program =
-        Vec::from(rule(LOAD_WORD, LINK_TYPE, u32::MAX, libc::ARPHRD_LOOPBACK.into(), u32::MAX));
-    // IPv6: accept fc00::/7 and drop the rest. IPv4 skips these five instructions.
-    program.extend([statement(LOAD_BYTE, NETWORK_HEADER), statement(AND, 0xf0)]);
-    program.push(SockFilter::new(JUMP_IF_EQUAL, 0, 5, 0x60));
-    program.extend(rule(LOAD_BYTE, NETWORK_HEADER + 8, 0xfe, 0xfc, u32::MAX));
-    program.push(statement(RETURN, 0));
-    let bridge = bridge.map(|subnet| (subnet.network(), subnet.mask()));
-    for (network, mask) in PRIVATE_V4.into_iter().chain(bridge) {
-        let (network, mask) = (network.to_bits(), mask.to_bits());
-        program.extend(rule(LOAD_WORD, NETWORK_HEADER + 12, mask, network, u32::MAX));
-    }
-    program.push(statement(RETURN, 0));
-    program
 }

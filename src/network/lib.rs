@@ -55,6 +55,7 @@ pub mod plan;
 pub mod port_owner;
 mod port_reservation;
 pub mod ports;
+pub mod private_filter;
 mod proxy;
 pub mod rules;
 mod sysctl;

@@ -1,13 +1,18 @@
-//! Serves Consul's names on a port of the host's loopback and private addresses, the bridge's
-//! among them. It binds each address by itself, so the port is never open on a public one.
+//! Serves Consul's names on a port of their own, to this host, its tasks and private networks.
+//!
+//! Each address is bound by itself, so that a UDP response comes from the queried address. Tasks
+//! use the node's advertised address even if that is public, so a socket filter drops the packets
+//! of public peers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_model::exposure::is_private;
+use stead_model::exposure::{is_private, is_public};
 use stead_network::cni::AddressWatch;
+use stead_network::private_filter;
 use stead_sys::tasks::TaskSet;
 
 use super::{Domain, Listener, Scope, ServiceLookup};
@@ -29,17 +34,25 @@ pub(crate) fn serve(port: u16, lookup: Arc<dyn ServiceLookup>, tasks: &TaskSet) 
     });
 }
 
+async fn bind(address: IpAddr, port: u16) -> io::Result<Listener> {
+    let listener = Listener::bind_at((address, port).into()).await?;
+    private_filter::attach(&listener.udp, None)?;
+    private_filter::attach(&listener.tcp, None)?;
+    Ok(listener)
+}
+
 async fn follow_addresses(port: u16, lookup: &Arc<dyn ServiceLookup>, tasks: &TaskSet) {
     let watch = AddressWatch::new().ok();
     let (mut bound, mut failures) = (BTreeMap::new(), 0_u32);
     loop {
         let found = fingerprint::addresses().into_iter().map(|found| found.address);
-        let mut wanted: BTreeSet<IpAddr> = found.filter(|address| is_private(*address)).collect();
+        let mut wanted: BTreeSet<IpAddr> =
+            found.filter(|ip| is_private(*ip) || is_public(*ip)).collect();
         wanted.insert(Ipv4Addr::LOCALHOST.into());
         bound.retain(|address, _| wanted.remove(address));
         let mut failure = None;
         for address in wanted {
-            match Listener::bind_at((address, port).into()).await {
+            match bind(address, port).await {
                 Ok(listener) => {
                     let own = TaskSet::new("consul dns", &tasks.stop_token());
                     listener.serve_in(
