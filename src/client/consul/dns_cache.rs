@@ -39,7 +39,7 @@ impl Source for Consul {
         after: Index,
     ) -> BoxFuture<'a, Result<(Index, CatalogResult), UpstreamError>> {
         Box::pin(async move {
-            let (index, response) = self.read_once(None, query, after).await?;
+            let (index, response) = self.read(None, query, after).await?;
             Ok((index, Ok(Arc::new(response))))
         })
     }
@@ -101,7 +101,7 @@ async fn fetch_missing(
     for request in queries.into_iter().map(Request::from) {
         if !results.contains_key(&request) {
             fetches.push(async move {
-                let (_, response) = consul.read_once(None, &request, 0).await.ok()?;
+                let (_, response) = consul.read(None, &request, 0).await.ok()?;
                 Some((request, response))
             });
         }

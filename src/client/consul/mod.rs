@@ -25,7 +25,7 @@ use stead_consul::{Client, ConsulConfig};
 use stead_model::consul::{Request, Response};
 use stead_model::{Index, NodeId};
 use stead_sys::clock;
-use stead_sys::error::{self, ErrorKind};
+use stead_sys::error;
 use stead_sys::tasks::TaskSet;
 
 use crate::config::ClientConfig;
@@ -39,7 +39,7 @@ const FAST_RETRIES: usize = 30;
 
 /// Source of Consul's data. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub struct Consul {
+pub(crate) struct Consul {
     upstream: Arc<dyn Upstream>,
     node: NodeId,
     remote: Option<Arc<Remote>>,
@@ -74,52 +74,13 @@ impl Consul {
     }
 
     /// Returns whether a real Consul agent is configured.
-    pub fn is_remote(&self) -> bool {
+    pub(crate) fn is_remote(&self) -> bool {
         self.remote.is_some()
     }
 
-    /// Runs a blocking query with the permissions of `task`, or else of the agent. Retries during
-    /// an outage. Once a real Consul has returned a result (`after` is not 0), every error is
-    /// retried. The returned index may be lower than `after`, with new data, if Consul lost its
-    /// state.
-    pub async fn read(
-        &self,
-        task: Option<&TaskIdentity>,
-        request: &Request,
-        after: Index,
-    ) -> Result<(Index, Response), UpstreamError> {
-        let mut failures = 0;
-        loop {
-            // A restarted Consul may never reach the old index.
-            let was_down = self.is_remote() && (failures > 0 || self.is_down());
-            let error = match self.read_once(task, request, if was_down { 0 } else { after }).await
-            {
-                Ok((index, response)) if was_down && index == after => {
-                    tokio::time::sleep(MIN_QUERY_INTERVAL).await;
-                    return Ok((index, response));
-                }
-                Ok(result) => return Ok(result),
-                Err(error) => error,
-            };
-            let is_final = if self.is_remote() {
-                let is_refusal = matches!(error.kind, ErrorKind::Invalid | ErrorKind::Denied);
-                is_refusal && after == 0 && !self.is_down()
-            } else {
-                !matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy)
-            };
-            if is_final {
-                return Err(error);
-            }
-            if failures == 0 && self.is_remote() && error.kind != ErrorKind::Unavailable {
-                tracing::warn!(error = error.reason, ?request, "consul: query failed; retrying");
-            }
-            failures += 1;
-            tokio::time::sleep(retry_delay(failures)).await;
-        }
-    }
-
-    /// Like [`Self::read`], without retries.
-    pub(crate) async fn read_once(
+    /// Runs a blocking query with the permissions of `task`, or else of the agent. After a failure,
+    /// retry with `after` 0, because a Consul that lost its state may never reach the old index.
+    pub(crate) async fn read(
         &self,
         task: Option<&TaskIdentity>,
         request: &Request,

@@ -91,12 +91,15 @@ struct Registrar<'a> {
     owned: BTreeSet<String>,
     /// The last result that Consul received for each TTL check.
     reported: BTreeMap<String, Report>,
+    /// The last tags that the job gave each service with `enable_tag_override`.
+    tags: BTreeMap<String, Vec<String>>,
 }
 
 pub(super) async fn run(client: &ClientContext, remote: &Remote) {
     let stored = std::fs::read(remote.state_dir.join(FILE)).unwrap_or_default();
     let owned = serde_json::from_slice(&stored).unwrap_or_default();
-    let mut registrar = Registrar { client, remote, owned, reported: BTreeMap::new() };
+    let (reported, tags) = (BTreeMap::new(), BTreeMap::new());
+    let mut registrar = Registrar { client, remote, owned, reported, tags };
     let mut failures = 0_usize;
     loop {
         let wanted = remote.services.wanted.borrow().clone();
@@ -132,6 +135,7 @@ impl Registrar<'_> {
             }
         }
         self.store(owned).await;
+        self.tags.retain(|id, _| listed.contains(id));
         self.reported.retain(|id, _| state.checks.contains_key(id));
         for (alloc, services) in &wanted.allocs {
             for service in services {
@@ -152,8 +156,11 @@ impl Registrar<'_> {
         definition: &ServiceDefinition,
         state: &AgentState,
     ) -> Result<(), UpstreamError> {
-        let is_reported = |(id, report)| self.reported.get::<String>(id) == Some(report);
-        if state.is_current(definition) && service.reports.iter().all(is_reported) {
+        if definition.enable_tag_override {
+            self.tags.entry(service.id.clone()).or_insert_with(|| definition.tags.clone());
+        }
+        let is_reported = service.reports.iter().all(|(id, it)| self.reported.get(id) == Some(it));
+        if state.is_current(definition) && is_reported && !self.has_new_tags(definition) {
             return Ok(());
         }
         let workload = Workload::service(alloc, &service.task, &definition.name);
@@ -175,7 +182,13 @@ impl Registrar<'_> {
         definition: &ServiceDefinition,
         state: &AgentState,
     ) -> Result<(), stead_consul::Error> {
-        consul.ensure_service(definition, state).await?;
+        if self.has_new_tags(definition) {
+            consul.ensure_service(definition, &AgentState::default()).await?;
+            self.tags.insert(service.id.clone(), definition.tags.clone());
+            self.remote.services.wake();
+        } else {
+            consul.ensure_service(definition, state).await?;
+        }
         for (id, report) in &service.reports {
             if self.reported.get(id) != Some(report) {
                 consul.update_ttl(id, report.status, &report.output).await?;
@@ -183,6 +196,11 @@ impl Registrar<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the job changed the tags, as a promotion does. That replaces overridden tags.
+    fn has_new_tags(&self, definition: &ServiceDefinition) -> bool {
+        self.tags.get(&definition.id).is_some_and(|tags| *tags != definition.tags)
     }
 
     /// Reports a failure. Returns whether an immediate retry would fail in the same way.

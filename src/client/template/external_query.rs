@@ -22,7 +22,7 @@ pub(super) async fn run(
         ExternalQuery::Consul(query) => {
             // A restarted Consul may never reach the old index.
             let after = if request.failures > 0 { 0 } else { request.after };
-            let read = client.consul.read_once(Some(&task), query, after).await;
+            let read = client.consul.read(Some(&task), query, after).await;
             read.map(|(index, response)| (index, ExternalData::Consul(response)))
         }
         ExternalQuery::Vault(query) => {
