@@ -16,7 +16,8 @@
 //! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
 //!   and membership for agents on different hosts.
 //! - `preflight` finds the reasons why a submitted job will not work.
-//! - `consul_api` serves the Consul-compatible API on a `private_socket`.
+//! - `consul_api` serves the Consul-compatible API on a `private_socket`, and `consul_advertise`
+//!   registers the agent in a real Consul.
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
@@ -24,6 +25,7 @@ mod admin_socket;
 pub mod build;
 mod cluster;
 pub mod config;
+mod consul_advertise;
 mod consul_api;
 mod data_check;
 mod dev_cleanup;

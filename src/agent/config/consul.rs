@@ -9,6 +9,7 @@ use stead_consul::{Connection, ConsulConfig};
 use stead_model::Nanos;
 use stead_model::task::WorkloadIdentity;
 
+use super::Config;
 use super::block::Block;
 use super::settings::Settings;
 
@@ -38,6 +39,14 @@ pub(super) fn resolve(
         task_login: block.login("task", default.task_login),
         templates_use_agent_token: shares_token.unwrap_or_default(),
     }
+}
+
+/// Returns a warning if `builtin_dns` is enabled on an agent that serves no DNS.
+pub(super) fn dns_warning(settings: &Settings, config: &Config) -> Option<String> {
+    let serves_dns = config.client.as_ref().is_some_and(|client| client.node.dns.is_some());
+    let reason = "the listener stays off, because it needs a client with `client.dns.enabled`";
+    (config.consul.builtin_dns.is_some() && !serves_dns)
+        .then(|| settings.invalid("consul.builtin_dns.enabled", reason).to_string())
 }
 
 /// Returns the error for a client that has no server addresses.

@@ -4,6 +4,7 @@
 //! fixes.
 
 pub mod checks;
+mod consul;
 mod data_dir;
 mod exposure;
 mod firewall;
@@ -53,6 +54,7 @@ pub fn main() -> ExitCode {
 /// `config` is `None` if it is invalid, which `facts` reports.
 fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
     let mut findings = checks::evaluate(facts);
+    findings.extend(config.and_then(consul::finding));
     findings.extend(config.and_then(vault::finding));
     if facts.is_root {
         findings.extend(config.into_iter().flat_map(data_dir::findings));
