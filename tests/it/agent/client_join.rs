@@ -199,3 +199,23 @@ fn bind_sources_are_looked_up_on_the_client() {
     });
     assert!(!warnings.contains("agent.hcl"), "{warnings}");
 }
+
+#[test]
+fn client_only_agent_drains_itself_on_shutdown() {
+    let Some(lan) = Lan::new() else { return };
+    let mut cluster = Cluster::new(&lan);
+    cluster.server.run_job("sleeper.hcl", SLEEPER);
+    let first = cluster.server.alloc_with("sleeper", "running")["ID"].clone();
+    let path = cluster.client.dir.join("agent.hcl");
+    let drain = "leave_on_terminate = true\nclient { drain_on_shutdown { force = true } }";
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + drain).unwrap();
+    cluster.client.ok(&["operator", "api", "-X", "PUT", "/v1/agent/reload"]);
+    cluster.client.terminate();
+    assert_eq!(cluster.server.alloc_with("sleeper", "complete")["ID"], first);
+    assert_eq!(cluster.server.api("/v1/nodes")[0]["SchedulingEligibility"], "ineligible");
+    cluster.client.launch();
+    assert_ne!(cluster.server.alloc_with("sleeper", "running")["ID"], first);
+    // The harness stops the client while the server may be gone.
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace(drain, "")).unwrap();
+    cluster.client.ok(&["operator", "api", "-X", "PUT", "/v1/agent/reload"]);
+}

@@ -243,3 +243,19 @@ fn follower_does_not_wait_for_a_hung_leader() {
         });
     }
 }
+
+#[test]
+fn server_id_reaches_a_follower_through_its_node() {
+    let Some(lan) = Lan::new() else { return };
+    let servers = three(&lan, "enable_debug = true\nclient { enabled = true }");
+    servers.0[0].wait_for_nodes("ready", 3);
+    for target in &servers.0 {
+        let name = target.api("/v1/agent/self")["member"]["Name"].as_str().unwrap().to_owned();
+        let path = format!("/v1/agent/host?server_id={name}");
+        let host: Value = eventually("the server responds", || {
+            serde_json::from_slice(&servers.0[1].cli(&["operator", "api", &path]).stdout).ok()
+        });
+        let mut addresses = host["Network"].as_array().unwrap().iter();
+        assert!(addresses.any(|one| one["address"] == target.address), "{name}: {host}");
+    }
+}
