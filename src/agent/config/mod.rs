@@ -291,7 +291,7 @@ impl ConfigResolver<'_> {
             legacy::translate(&mut self.settings);
         }
         self.add_roles(&mut config)?;
-        config.warnings.extend(consul::dns_warning(s, &config));
+        config.warnings.extend(consul::dns_warning(&self.settings, &config));
         lenient::resolve(&mut config, &self.settings, self.options);
         Ok(config)
     }

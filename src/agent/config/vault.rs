@@ -113,7 +113,7 @@ mod tests {
         }"#;
         let config = resolved(text).unwrap();
         assert!(!config.warnings.concat().contains("vault"), "{:?}", config.warnings);
-        let node = config.client.unwrap().config.vault.unwrap();
+        let node = config.client.unwrap().node.vault.unwrap();
         assert_eq!((node.auth_path.as_str(), node.default_role.as_str()), ("jwt-nomad", "apps"));
         assert_eq!(node.connection.tls.server_name.as_deref(), Some("vault"));
         assert_eq!(config.vault.server.default_identity.unwrap().audience, ["lab"]);
