@@ -11,6 +11,8 @@ use stead_scheduler::constraint::{self, ConstraintCache};
 use stead_scheduler::feasible::{Requirements, has_driver};
 use stead_scheduler::input::may_host;
 
+use super::requirements::{AgentSetting, is_socket_volume};
+
 /// The nodes that are left for one group.
 struct Candidates<'a, 'w> {
     group: &'w TaskGroup,
@@ -211,6 +213,14 @@ fn volumes(candidates: &mut Candidates<'_, '_>, namespace: &str) {
                     return format!(
                         "host volume {name:?} is read-only on every node that it may use; hint: \
                          set `read_only = true` in the job's `volume` block"
+                    );
+                }
+                if is_socket_volume(&name) {
+                    return format!(
+                        "host volume {name:?} is on no node that it may use; hint: add `client {{ \
+                         host_volume {name:?} {{ path = \"/var/run/docker.sock\" }} }}` and `{}` \
+                         to the agent's configuration",
+                        AgentSetting::DockerApi.hcl()
                     );
                 }
                 format!(

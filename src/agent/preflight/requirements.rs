@@ -106,6 +106,9 @@ pub(crate) fn of_task(job: &Job, group: &TaskGroup, task: &Task) -> Vec<Requirem
     let lines = lines(subject, &values);
     let mounts = task.config.iter().filter(|_| task.is_container()).flat_map(bind_mounts);
     let socket = mounts.map(|mount| mount.source).find(|path| docker_socket::is_socket_path(path));
+    let volumes = task.volume_mounts.iter().filter_map(|mount| group.volumes.get(&mount.volume));
+    let mut volumes = volumes.map(|volume| volume.source.as_str());
+    let socket = socket.or_else(|| volumes.find(|name| is_socket_volume(name)));
     let causes = [
         (AgentSetting::ConsulApi, consul_api(job, &lines)),
         (AgentSetting::ConsulDns, consul_dns(subject, &lines)),
@@ -115,6 +118,11 @@ pub(crate) fn of_task(job: &Job, group: &TaskGroup, task: &Task) -> Vec<Requirem
     let needed =
         |(setting, cause): (_, Option<String>)| Some(Requirement { setting, cause: cause? });
     causes.into_iter().filter_map(needed).collect()
+}
+
+/// Returns whether the name of a host volume suggests Docker's socket, such as `docker-sock-ro`.
+pub(super) fn is_socket_volume(name: &str) -> bool {
+    name.contains("sock") && (name.contains("docker") || name.contains("podman"))
 }
 
 /// Returns those of the task's requirements that none of its nodes meets.

@@ -144,6 +144,7 @@ const UNAVAILABLE: &str = r#"
     task     | kill_signal = "SIGNOPE" | `kill_signal`
     driver   | raw_exec | enabled = true
     group    | network {;;port "p" { host_network = "tailnet" };;} | host network "tailnet" of port "p"
+    group    | volume "v" {;;type = "host";;source = "docker-sock-ro";;} | docker_api
     group    | volume "v" {;;type = "host";;source = "photos";;} | host volume "photos" is on no node
     group    | volume "v" {;;type = "host";;source = "media";;} | host volume "media" is read-only
     config   | mount {;;type = "bind";;source = "/srv/a";;target = "/a";;} | will not start: bind source "/srv/a"
