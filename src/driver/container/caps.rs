@@ -5,7 +5,7 @@ use crate::DriverError;
 /// Docker's default set without `CAP_NET_RAW`, as in Nomad. That capability lets a container spoof
 /// its neighbours on the bridge (CVE-2021-32575). Ping works without it through
 /// `net.ipv4.ping_group_range`.
-pub(super) const DEFAULT: [&str; 13] = [
+pub const DEFAULT: [&str; 13] = [
     "CAP_AUDIT_WRITE",
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",

@@ -23,7 +23,7 @@
 //! `CAP_MKNOD` and its root is mounted `nodev`, so it can use only the nodes it was given.
 
 pub(crate) mod apparmor;
-mod caps;
+pub(crate) mod caps;
 pub(crate) mod chroot;
 mod chroot_env;
 pub(crate) mod config;
