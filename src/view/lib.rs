@@ -25,6 +25,7 @@ mod node;
 pub mod placement;
 mod port;
 mod scheduling;
+mod start;
 
 pub use alloc::*;
 pub use auth::*;

@@ -14,7 +14,7 @@ use crate::cli::format;
 use crate::cli::monitor::MonitorArgs;
 use crate::cli::output::{self, pairs};
 use crate::cli::output_format::OutputFormat;
-use crate::cli::request::{decode_versions, failed, get};
+use crate::cli::request::{decode_versions, failed, get, try_get};
 use crate::cli::resolve::{self, JobRef};
 
 /// The base that each job version is diffed against.
@@ -169,7 +169,7 @@ async fn revert_to(client: &Client, job: &JobRef, version: i64, monitor: Monitor
 
 /// Start stopped jobs
 ///
-/// Resubmits the most recent version of each job that was not stopped.
+/// Resubmits the most recent version of each job that was not stopped, or the imported one.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct StartArgs {
     /// Job IDs or ID prefixes
@@ -184,21 +184,30 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
     let mut code = 0;
     for prefix in &args.jobs {
         let job = resolve::job(&client, prefix).await?;
-        let history = decode_versions(&versions(&client, &job, Diffs::None).await?)?;
-        if !history.first().is_some_and(|latest| latest.stop) {
+        let history = versions(&client, &job, Diffs::None).await?;
+        let decoded = decode_versions(&history)?;
+        let Some(current) = decoded.first().filter(|latest| latest.stop) else {
             return Err(Failure::new(format!("Job \"{}\" is not stopped", job.id)).hint(format!(
                 "restart its tasks with {}, or try a failed job again with `stead job run`",
                 command("restart", &job)
             )));
-        }
-        let last = history.iter().find(|version| !version.stop).ok_or_else(|| {
-            Failure::new(format!("Job \"{}\" has no running version left in its history", job.id))
-                .hint("submit it again with `stead job run`")
-        })?;
+        };
         if args.monitor.detach {
             output::line("Job start successful");
         }
-        code = code.max(revert_to(&client, &job, last.version, args.monitor).await?);
+        if let Some(version) = history.version_to_resume() {
+            code = code.max(revert_to(&client, &job, version, args.monitor).await?);
+            continue;
+        }
+        let version = current.version.to_string();
+        let query = [("namespace", job.namespace.as_str()), ("version", &version)];
+        let submission: Option<Value> = try_get(&client, &job.path("/submission"), &query).await;
+        let body = history.start_request(submission.as_ref());
+        let result = job.put(&client, "", &body, "Error starting job").await?;
+        if !result.warnings.is_empty() {
+            output::note(format!("Job Warnings:\n{}\n", result.warnings));
+        }
+        code = code.max(args.monitor.follow(&client, &result).await?);
     }
     Ok(code)
 }

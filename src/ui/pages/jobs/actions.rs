@@ -42,19 +42,21 @@ pub(super) async fn purge(cx: &Context) -> Result<Outcome> {
     Ok(Outcome::done(format!("Purged {}.", quoted(cx))).then_go(next))
 }
 
-/// Submits the newest version that was not stopped, as `job start` does.
+/// Submits the newest version that was not stopped, or the imported one, as `job start` does.
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
     let history: JobVersions = cx.api.get(&api_path(cx, "/versions")).await?;
-    let versions: Vec<Job> = api::decode(Value::Array(history.versions))?;
-    let Some(current) = versions.first().filter(|current| current.stop) else {
+    let current: Option<Job> = history.versions.first().cloned().map(api::decode).transpose()?;
+    let Some(current) = current.filter(|current| current.stop) else {
         return Err(UiError::invalid(format!("{} is not stopped.", quoted(cx))));
     };
-    let last = versions.iter().find(|version| !version.stop).ok_or_else(|| {
-        UiError::invalid("The job has no running version left in its history.")
-            .hint("Edit the job and run it.")
-    })?;
-    let body = json!({ "JobVersion": last.version, "EnforcePriorVersion": current.version });
-    cx.api.put::<Value>(&api_path(cx, "/revert"), &body).await?;
+    if let Some(version) = history.version_to_resume() {
+        let body = json!({ "JobVersion": version, "EnforcePriorVersion": current.version });
+        cx.api.put::<Value>(&api_path(cx, "/revert"), &body).await?;
+    } else {
+        let path = format!("{}&version={}", api_path(cx, "/submission"), current.version);
+        let submission: Option<Value> = cx.api.optional(&path).await?;
+        cx.api.put::<Value>(&api_path(cx, ""), &history.start_request(submission.as_ref())).await?;
+    }
     Ok(Outcome::done(format!("Starting {}.", quoted(cx))))
 }
 
