@@ -19,6 +19,7 @@ fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = text::normalize(bytes) else { return };
     assert!(!text::escape_controls(&text, &[]).contains(char::is_control));
     stead_login::fuzz::parse(&text);
+    stead_migrate::vault::fuzz::policy(&text);
     stead_docker::fuzz::request(&text);
     drop((
         stead_model::consul::check_key(&text),

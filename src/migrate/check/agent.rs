@@ -1,0 +1,81 @@
+//! Reads the facts of a running agent, and has it validate jobs.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use stead_model::Node;
+
+use crate::api::{self, ApiError, Method, Reader, Transport, segment, text};
+
+/// Maximum number of nodes that are read.
+const MAX_NODES: usize = 64;
+
+/// A stead cluster that has nodes.
+#[derive(Debug)]
+pub struct Cluster<'a> {
+    stead: &'a dyn Transport,
+    pub(super) nodes: Vec<Node>,
+    pub(super) namespaces: BTreeSet<String>,
+}
+
+/// The result of a validation.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    pub(super) errors: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Reads the nodes of a Nomad or stead cluster, with the fields that describe their configuration.
+pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError> {
+    const FIELDS: [&str; 11] = [
+        "Attributes",
+        "Datacenter",
+        "Drivers",
+        "HostNetworks",
+        "HostVolumes",
+        "ID",
+        "Meta",
+        "Name",
+        "NodeClass",
+        "NodePool",
+        "Status",
+    ];
+    let mut nodes = Vec::new();
+    for stub in server.list("/v1/nodes").await?.iter().take(MAX_NODES) {
+        let node = server.get(&format!("/v1/node/{}", segment(text(&stub["ID"])))).await?;
+        // Go writes an empty map as null.
+        let fields = FIELDS.into_iter().filter(|field| !node[*field].is_null());
+        let mut selected: Value = fields.map(|field| (field, node[field].clone())).collect();
+        let drivers = selected.get_mut("Drivers").and_then(Value::as_object_mut);
+        for driver in drivers.into_iter().flat_map(serde_json::Map::values_mut) {
+            *driver = json!({ "Detected": driver["Detected"], "Healthy": driver["Healthy"] });
+        }
+        nodes.extend(Node::deserialize(&selected).ok());
+    }
+    Ok(nodes)
+}
+
+impl<'a> Cluster<'a> {
+    /// Reads the nodes and namespaces. Returns `None` if there are no nodes.
+    pub async fn read(stead: &'a dyn Transport) -> Result<Option<Self>, ApiError> {
+        let nodes = read_nodes(Reader::new(stead)).await?;
+        let namespaces = Reader::new(stead).list("/v1/namespaces").await?;
+        let namespaces = namespaces.iter().map(|one| text(&one["Name"]).to_owned()).collect();
+        Ok((!nodes.is_empty()).then_some(Self { stead, nodes, namespaces }))
+    }
+
+    /// Validates `job` for any node of the cluster, in `namespace`. Changes nothing.
+    pub(super) async fn validate(&self, job: &Value, namespace: &str) -> Result<Verdict, ApiError> {
+        let mut job = job.as_object().cloned().unwrap_or_default();
+        job.remove("Region");
+        job.insert("Namespace".to_owned(), namespace.into());
+        job.insert("NodePool".to_owned(), "all".into());
+        job.insert("Datacenters".to_owned(), json!(["*"]));
+        let target = format!("/v1/validate/job?namespace={}", segment(namespace));
+        let body = json!({ "Job": job }).to_string().into_bytes();
+        let result = api::json(&api::write(self.stead, Method::Put, &target, body).await?)?;
+        let warnings = text(&result["Warnings"]).split("\n* ").skip(1).map(str::to_owned).collect();
+        Ok(Verdict { errors: api::strings(&result["ValidationErrors"]), warnings })
+    }
+}

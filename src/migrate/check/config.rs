@@ -1,0 +1,229 @@
+//! Writes the agent configuration that a set of jobs needs on one node.
+//!
+//! The result is complete for an agent with default settings, so it can replace an earlier one. It
+//! never makes a port public.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use stead_driver::{DEFAULT_CAPS, Settings};
+use stead_model::exposure::DEFAULT_PUBLIC_PORTS;
+use stead_model::{Node, duration};
+use stead_scheduler::constraint::resolve;
+
+use super::setting::{Property, Setting, capability, default_node, setting_of};
+use crate::report::one_line;
+
+/// The needs of all jobs.
+#[derive(Debug, Default)]
+pub(super) struct Needs {
+    /// The number of jobs that depend on each setting.
+    pub(super) settings: BTreeMap<Setting, usize>,
+    /// Static ports that are private in stead.
+    pub(super) private_ports: BTreeSet<u16>,
+}
+
+/// The lines of each block.
+#[derive(Debug, Default)]
+struct Blocks {
+    top: Vec<String>,
+    client: Vec<String>,
+    meta: Vec<String>,
+    consul: Vec<String>,
+    docker: Vec<String>,
+    last: Vec<String>,
+}
+
+/// Returns `text` as an HCL string without interpolations.
+pub(crate) fn hcl_string(text: &str) -> String {
+    Value::from(text).to_string().replace("${", "$${").replace("%{", "%%{")
+}
+
+fn block(header: &str, lines: &[String]) -> Vec<String> {
+    if lines.is_empty() {
+        return Vec::new();
+    }
+    let body = lines.iter().map(|line| format!("  {line}"));
+    [format!("{header} {{")].into_iter().chain(body).chain(["}".to_owned()]).collect()
+}
+
+fn enabled(name: &str) -> Vec<String> {
+    block(name, &["enabled = true".to_owned()])
+}
+
+fn list(items: impl IntoIterator<Item = String>) -> String {
+    format!("[{}]", items.into_iter().collect::<Vec<_>>().join(", "))
+}
+
+impl Needs {
+    /// Returns the configuration, which is empty if none is needed. Paths and interfaces are taken
+    /// from stead's `own` nodes, or else from the nodes of the `source`.
+    pub(super) fn hcl(&self, own: &[Node], source: &[Node]) -> String {
+        let mut blocks = Blocks::default();
+        self.properties(&mut blocks, own.iter().chain(source));
+        self.lists(&mut blocks, own);
+        for setting in self.settings.keys() {
+            blocks.add(setting, own, source);
+        }
+        blocks.client.extend(block("meta", &blocks.meta));
+        let sections = [
+            blocks.top,
+            block("client", &blocks.client),
+            block("consul", &blocks.consul),
+            block("plugin \"docker\"", &block("config", &blocks.docker)),
+            blocks.last,
+        ];
+        let sections = sections.iter().filter(|lines| !lines.is_empty());
+        sections.map(|lines| lines.join("\n") + "\n").collect::<Vec<_>>().join("\n")
+    }
+
+    /// Gives each property the value that most jobs accept.
+    fn properties<'a>(&self, blocks: &mut Blocks, nodes: impl Iterator<Item = &'a Node> + Clone) {
+        let mut by_target: BTreeMap<&str, Vec<(&Property, usize)>> = BTreeMap::new();
+        for (setting, jobs) in &self.settings {
+            if let Setting::Property(property) = setting {
+                by_target.entry(&property.target).or_default().push((property, *jobs));
+            }
+        }
+        let plain = default_node();
+        for (target, conditions) in by_target {
+            let default = resolve(target, &plain).map(str::to_owned);
+            let known = nodes.clone().filter_map(|node| resolve(target, node)).map(str::to_owned);
+            let derived = conditions.iter().flat_map(|(property, _)| property.candidates());
+            let values = [default.clone()].into_iter().chain(known.chain(derived).map(Some));
+            let rejections = |value: &Option<String>| -> usize {
+                let failed = conditions.iter().filter(|(it, _)| !it.accepts(value.as_deref()));
+                failed.map(|(_, jobs)| *jobs).sum()
+            };
+            let best = values.min_by_key(rejections).flatten();
+            let name = setting_of(target).unwrap_or_default();
+            let (lines, key) = match name.strip_prefix("client.") {
+                None => (&mut blocks.top, name.clone()),
+                Some(key) => match key.strip_prefix("meta.") {
+                    Some(key) => (&mut blocks.meta, hcl_string(key)),
+                    None => (&mut blocks.client, key.to_owned()),
+                },
+            };
+            if let Some(value) = best.as_ref().filter(|_| best != default) {
+                lines.push(format!("{key} = {}", hcl_string(value)));
+            }
+            for (property, jobs) in conditions.iter().filter(|(it, _)| !it.accepts(best.as_deref()))
+            {
+                let setting = one_line(&Setting::Property(Property::clone(property)).to_string());
+                let subject = if *jobs == 1 { "1 job needs" } else { &format!("{jobs} jobs need") };
+                lines.push(format!("# {subject} a change, or another node with {setting}"));
+            }
+        }
+    }
+
+    /// Adds the settings that combine the needs of several jobs.
+    fn lists(&self, blocks: &mut Blocks, own: &[Node]) {
+        let (mut caps, mut denied) = (BTreeSet::new(), stead_template::DENIED.to_vec());
+        let mut timeout = None;
+        for setting in self.settings.keys() {
+            match setting {
+                Setting::Capability(name) => caps.extend([name.clone()]),
+                Setting::TemplateFunction(name) => denied.retain(|other| other != name),
+                Setting::KillTimeout(needed) => timeout = timeout.max(Some(*needed)),
+                _ => {}
+            }
+        }
+        if !caps.is_empty() {
+            // The list replaces the defaults, and the one that the agent has.
+            let current = own.iter().filter_map(|node| Settings::from_attributes(&node.attributes));
+            caps.extend(current.flat_map(|found| found.allow_caps).map(|name| capability(&name)));
+            caps.extend(DEFAULT_CAPS.map(capability));
+            let names = caps.iter().map(String::as_str).map(hcl_string);
+            blocks.docker.push(format!("allow_caps = {}", list(names)));
+        }
+        if let Some(timeout) = timeout {
+            blocks.client.push(format!("max_kill_timeout = \"{}\"", duration::format(timeout)));
+        }
+        if denied.len() < stead_template::DENIED.len() {
+            let line = format!("function_denylist = {}", list(denied.into_iter().map(hcl_string)));
+            blocks.client.extend(block("template", &[line]));
+        }
+        if !self.private_ports.is_empty() {
+            let ports = DEFAULT_PUBLIC_PORTS.iter().chain(&self.private_ports).map(u16::to_string);
+            blocks.client.extend([
+                "# Only 80 and 443 answer on public addresses. List those that the internet needs."
+                    .to_owned(),
+                format!("# public_ports = {}", list(ports)),
+            ]);
+        }
+    }
+}
+
+impl Blocks {
+    fn add(&mut self, setting: &Setting, own: &[Node], source: &[Node]) {
+        match setting {
+            Setting::Driver(name) => {
+                self.last
+                    .extend(block(&format!("plugin {}", hcl_string(name)), &enabled("config")));
+            }
+            Setting::Privileged => self.docker.push("allow_privileged = true".to_owned()),
+            Setting::HostPaths => self.docker.extend(enabled("volumes")),
+            Setting::RootUser => {
+                self.client.extend(block("options", &["\"user.denylist\" = \"\"".to_owned()]));
+            }
+            Setting::HostVolume(name) => self.client.extend(host_volume(name, own, source)),
+            Setting::HostNetwork(name) => self.client.extend(host_network(name, own, source)),
+            Setting::ConsulApi => self.consul.extend(enabled("builtin_api")),
+            Setting::ConsulDns => self.consul.extend(enabled("builtin_dns")),
+            Setting::DockerApi => self.client.extend(enabled("docker_api")),
+            Setting::Vault => {
+                let settings = ["enabled = true", "address = \"https://vault.example.org:8200\""];
+                let lines = block("vault", &settings.map(str::to_owned));
+                self.last.push("# Some jobs need a real Vault, which then serves all jobs.".into());
+                self.last.extend(lines.iter().map(|line| format!("# {line}")));
+            }
+            Setting::Property(_)
+            | Setting::Capability(_)
+            | Setting::KillTimeout(_)
+            | Setting::TemplateFunction(_) => {}
+        }
+    }
+}
+
+fn host_volume(name: &str, own: &[Node], source: &[Node]) -> Vec<String> {
+    let mut volumes = own.iter().flat_map(|node| node.host_volumes.values());
+    if volumes.any(|volume| volume.name == name && !volume.id.is_empty()) {
+        return Vec::new();
+    }
+    let lines = match own.iter().chain(source).find_map(|node| node.host_volumes.get(name)) {
+        Some(known) => {
+            let path = format!("path = {}", hcl_string(&known.path));
+            [path].into_iter().chain(known.read_only.then(|| "read_only = true".into())).collect()
+        }
+        None => {
+            let dir = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
+            vec![
+                "# Replace it with the directory of the data.".into(),
+                format!("path = \"/srv/{dir}\""),
+            ]
+        }
+    };
+    block(&format!("host_volume {}", hcl_string(name)), &lines)
+}
+
+fn host_network(name: &str, own: &[Node], source: &[Node]) -> Vec<String> {
+    let lines = match own.iter().chain(source).find_map(|node| node.host_networks.get(name)) {
+        Some(known) => {
+            let fields = [
+                ("cidr", &known.cidr),
+                ("interface", &known.interface),
+                ("reserved_ports", &known.reserved_ports),
+            ];
+            let set = fields.into_iter().filter(|(_, value)| !value.is_empty());
+            set.map(|(key, value)| format!("{key} = {}", hcl_string(value))).collect()
+        }
+        None if name.starts_with("tail") => vec!["interface = \"tailscale0\"".to_owned()],
+        None => vec![
+            "# Replace it with the network's range, or with its `interface`.".to_owned(),
+            "cidr = \"127.0.0.0/8\"".to_owned(),
+        ],
+    };
+    block(&format!("host_network {}", hcl_string(name)), &lines)
+}

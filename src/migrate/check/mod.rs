@@ -1,0 +1,349 @@
+//! Judges whether jobs run on stead as they are, what they need, or what blocks them.
+//!
+//! Without an agent, a job is judged for one node with the default configuration. With one, it is
+//! judged for that cluster's nodes, and the agent's own warnings name the missing keys, secrets,
+//! grants, volumes and devices.
+
+mod agent;
+mod config;
+pub mod files;
+mod reads;
+mod setting;
+
+use std::collections::BTreeSet;
+
+pub use agent::Cluster;
+pub(crate) use agent::read_nodes;
+pub(crate) use config::hcl_string;
+pub use reads::Reads;
+use serde::Serialize;
+use serde_json::Value;
+pub use setting::{Property, Setting};
+use stead_api::admission::{self, AdmissionContext, Warnings};
+use stead_model::vault::shell_word;
+use stead_model::{Job, Node, Task, TaskGroup, cni, csi};
+use stead_scheduler::constraint::{self, ConstraintCache};
+
+use self::agent::Verdict;
+use self::config::Needs;
+use self::files::{JobFile, PLACEHOLDER};
+use crate::api::{self, ApiError, text};
+
+/// Phrases of the warnings about something without which a job does not run.
+const FATAL_PHRASES: [&str; 6] = [
+    "cannot be placed",
+    "permission denied",
+    "waits for it",
+    "will not start",
+    "will not work",
+    "will wait",
+];
+/// Phrases of the warnings that a [`Setting`] stands for.
+const SETTING_PHRASES: [&str; 7] = [
+    "agent's configuration",
+    "agent's `plugin",
+    "`client { host_network }`",
+    "`client.template.",
+    "`stead node meta apply`",
+    "`user.denylist`",
+    "docker.sock",
+];
+
+/// The checks of the agent's preflight, which this crate cannot depend on.
+pub trait Preflight: std::fmt::Debug {
+    /// Returns the reasons why a task starts on no node.
+    fn start_errors(&self, task: &Task) -> Vec<String>;
+    /// Returns the warnings that need no cluster.
+    fn warnings(&self, job: &Job) -> Vec<String>;
+    /// Returns the settings that a task needs in place of Consul, Vault and Docker.
+    fn settings(&self, job: &Job, group: &TaskGroup, task: &Task) -> Vec<Setting>;
+    /// Returns whether a node has one of those settings, or a limit of the client.
+    fn is_on(&self, setting: &Setting, node: &Node) -> bool;
+}
+
+/// The verdict on a job.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    /// It runs as it is.
+    #[default]
+    Ready,
+    /// It runs unchanged after its settings and steps.
+    NeedsSetup,
+    /// It must be changed.
+    Blocked,
+}
+
+/// The report on one job.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct JobReport {
+    /// ID of the job. Empty if its file cannot be parsed.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Namespace of the job.
+    pub namespace: String,
+    /// Path of its file. Empty for an imported job.
+    pub file: String,
+    /// The verdict.
+    pub status: Status,
+    /// Reasons why it must be changed.
+    pub blockers: Vec<String>,
+    /// Agent settings that it needs and lacks.
+    pub settings: Vec<String>,
+    /// Other things that must be provided.
+    pub steps: Vec<String>,
+    /// Findings that do not keep it from running.
+    pub warnings: Vec<String>,
+    /// Its data from Consul and Vault.
+    #[serde(flatten)]
+    pub reads: Reads,
+    /// The errors with which a submission is refused.
+    #[serde(skip)]
+    pub(crate) refusals: Vec<String>,
+}
+
+/// The report on a set of jobs.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct JobsReport {
+    /// The jobs, in the order in which they were added.
+    pub jobs: Vec<JobReport>,
+    /// The configuration that they need beyond the defaults, as HCL.
+    pub agent_config: String,
+}
+
+/// Applies defaults to a job and validates it, for a cluster that has its namespace and pool.
+pub(crate) fn admit(job: Value) -> Result<(Job, Warnings), Vec<String>> {
+    let (mut job, dropped) =
+        stead_api::job::Job::decode(job).map_err(|error| vec![error.to_string()])?;
+    job.region = None;
+    let mut context = AdmissionContext::default();
+    context.namespaces.extend(job.namespace.clone());
+    context.node_pools.extend(job.node_pool.clone());
+    admission::admit(job, &dropped, &context).map_err(|error| error.list())
+}
+
+/// Collects the reports on jobs.
+#[derive(Debug)]
+pub struct Checker<'a> {
+    preflight: &'a dyn Preflight,
+    cluster: Option<Cluster<'a>>,
+    /// The nodes of the cluster that the jobs come from. Empty if they come from files.
+    pub(crate) source_nodes: Vec<Node>,
+    needs: Needs,
+    jobs: Vec<JobReport>,
+}
+
+impl<'a> Checker<'a> {
+    /// Creates a checker for `cluster`, or for a default agent.
+    pub fn new(preflight: &'a dyn Preflight, cluster: Option<Cluster<'a>>) -> Self {
+        let (source_nodes, jobs) = (Vec::new(), Vec::new());
+        Self { preflight, cluster, source_nodes, needs: Needs::default(), jobs }
+    }
+
+    /// Judges the job in a file.
+    pub async fn add_file(&mut self, file: JobFile) -> Result<(), ApiError> {
+        let JobFile { name, job, unset } = file;
+        let mut report = match job {
+            Ok(job) => self.judge(&job).await?,
+            Err(refusals) => JobReport { refusals, ..JobReport::default() },
+        };
+        let (namespace, known) = (&report.namespace, self.cluster.as_ref());
+        let is_known = known.is_some_and(|cluster| cluster.namespaces.contains(namespace));
+        if !is_known && !matches!(namespace.as_str(), "" | "default") {
+            let command = format!("stead namespace apply {}", shell_word(namespace));
+            report.steps.push(format!("namespace {namespace:?} must exist; hint: run `{command}`"));
+        }
+        if !unset.is_empty() {
+            let hint = "hint: pass -var or -var-file";
+            report.steps.push(format!("variables without a value: {}; {hint}", unset.join(", ")));
+            // The stand-ins may be the cause.
+            let refusals = std::mem::take(&mut report.refusals).into_iter();
+            report.warnings.extend(refusals.map(|error| format!("without their values: {error}")));
+        }
+        self.jobs.push(JobReport { file: name, ..report }.finished());
+        Ok(())
+    }
+
+    /// Judges a job in API JSON, and returns the errors with which its submission is refused.
+    pub(crate) async fn add_job(&mut self, job: &Value) -> Result<Vec<String>, ApiError> {
+        let report = self.judge(job).await?.finished();
+        let refusals = report.refusals.clone();
+        self.jobs.push(report);
+        Ok(refusals)
+    }
+
+    /// Returns the report.
+    pub fn finish(self) -> JobsReport {
+        let own = self.cluster.map(|cluster| cluster.nodes).unwrap_or_default();
+        JobsReport { agent_config: self.needs.hcl(&own, &self.source_nodes), jobs: self.jobs }
+    }
+
+    async fn judge(&mut self, json: &Value) -> Result<JobReport, ApiError> {
+        let namespace = Some(text(&json["Namespace"])).filter(|name| !name.is_empty());
+        let (id, namespace) = (text(&json["ID"]).to_owned(), namespace.unwrap_or("default"));
+        let mut report = JobReport { id, namespace: namespace.to_owned(), ..JobReport::default() };
+        let (job, warnings) = match admit(json.clone()) {
+            Ok(admitted) => admitted,
+            Err(refusals) => return Ok(JobReport { refusals, ..report }),
+        };
+        let verdict = self.verdict(json, namespace).await?;
+        let mut needed = BTreeSet::new();
+        for group in &job.task_groups {
+            needed.extend(self.judge_group(&job, group, verdict.as_ref(), &mut report));
+            self.needs.private_ports.extend(setting::private_ports(group));
+        }
+        for setting in needed {
+            *self.needs.settings.entry(setting).or_default() += 1;
+        }
+        if let Some(Verdict { errors, warnings }) = verdict {
+            report.refusals = errors;
+            report.add_warnings(warnings);
+        } else {
+            report.steps.extend(job.task_groups.iter().flat_map(resources));
+            report.add_warnings([warnings.ours.list(), &self.preflight.warnings(&job)].concat());
+        }
+        let is_new = self.cluster.as_ref().is_some_and(|it| !it.namespaces.contains(namespace));
+        if is_new && !report.reads.grants.is_empty() {
+            let step =
+                "it has no grants yet; hint: run `stead import vault` or `stead vault allow`";
+            report.steps.push(step.to_owned());
+        }
+        Ok(report)
+    }
+
+    /// Returns the agent's verdict, unless there is no agent or the token may not validate the job.
+    async fn verdict(&self, job: &Value, namespace: &str) -> Result<Option<Verdict>, ApiError> {
+        let Some(cluster) = &self.cluster else { return Ok(None) };
+        let exists = cluster.namespaces.contains(namespace);
+        let verdict = cluster.validate(job, if exists { namespace } else { "default" }).await;
+        let mut verdict = api::reached(verdict)?.ok();
+        if let Some(verdict) = verdict.as_mut().filter(|_| !exists) {
+            // These are about another namespace.
+            verdict.warnings.retain(|warning| !warning.contains("permission denied"));
+        }
+        Ok(verdict)
+    }
+
+    /// Adds the findings about a group, and returns all settings that it depends on.
+    fn judge_group(
+        &self,
+        job: &Job,
+        group: &TaskGroup,
+        verdict: Option<&Verdict>,
+        report: &mut JobReport,
+    ) -> BTreeSet<Setting> {
+        let mut needed = setting::of_group(job, group);
+        let is_refused = |it: &Verdict| it.errors.iter().any(|error| needs_real_vault(error));
+        for task in group.tasks.iter().filter(|task| !is_generated(task)) {
+            let is_dynamic = report.reads.add(task);
+            let is_dynamic = verdict.map_or(is_dynamic, is_refused);
+            needed.extend(is_dynamic.then_some(Setting::Vault));
+            needed.extend(self.preflight.settings(job, group, task));
+            let mut errors = self.preflight.start_errors(task);
+            errors.extend(admission::start_errors(group, task));
+            errors.extend(template_errors(task));
+            report.blockers.extend(errors.iter().map(|it| format!("task {:?}: {it}", task.name)));
+        }
+        if let Some(service) = group.all_services().find(|service| service.connect.is_some()) {
+            report.blockers.push(format!(
+                "service {:?} uses Consul Connect; hint: reach services by their DNS names",
+                service.name
+            ));
+        }
+        needed.retain(|setting| !setting.to_string().contains(PLACEHOLDER));
+
+        let default = [setting::default_node()];
+        let nodes = self.cluster.as_ref().map_or(&default[..], |cluster| &cluster.nodes);
+        let lacks = |setting: &Setting, node: &Node| {
+            let is_on = setting.is_on(node, &job.namespace);
+            !is_on.unwrap_or_else(|| self.preflight.is_on(setting, node))
+        };
+        let lacking = |node| needed.iter().filter(|it| lacks(it, node)).collect::<Vec<_>>();
+        let fewest = nodes.iter().map(lacking).min_by_key(Vec::len).unwrap_or_default();
+        report.settings.extend(fewest.iter().map(ToString::to_string));
+        let others =
+            setting::constraints(job, group).filter(|it| setting::of_constraint(it).is_none());
+        for one in others {
+            let text = constraint::text(one);
+            if self.cluster.is_none() {
+                let warning = format!("it runs only on a node with {text}");
+                report.warnings.extend(one.left.contains("unique.").then_some(warning));
+            } else if !nodes.iter().any(|node| ConstraintCache::default().meets(node, one)) {
+                report.steps.push(format!("no node meets the constraint {text}"));
+            }
+        }
+        needed
+    }
+}
+
+/// Returns whether admission has added the task for Connect.
+fn is_generated(task: &Task) -> bool {
+    task.kind.starts_with("connect-") && !task.kind.starts_with("connect-native")
+}
+
+fn needs_real_vault(error: &str) -> bool {
+    error.contains("needs a real Vault")
+}
+
+fn template_errors(task: &Task) -> impl Iterator<Item = String> {
+    task.templates.iter().filter_map(|template| {
+        let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
+        let checked =
+            stead_template::check(&template.dest_path, &template.embedded_tmpl, delimiters);
+        checked.err().map(|error| format!("invalid template: {error}"))
+    })
+}
+
+/// Returns the things besides settings that the cluster must have for `group`.
+fn resources(group: &TaskGroup) -> Vec<String> {
+    let volumes = csi::requests(group).map(|volume| {
+        let source = &volume.source;
+        format!(
+            "CSI volume {source:?} must exist; hint: run its plugin and `stead volume register`"
+        )
+    });
+    let network = cni::network_name(group.network_mode()).map(|name| {
+        format!("CNI network {name:?} must exist; hint: put its file in /opt/cni/config")
+    });
+    let devices = stead_scheduler::device::DeviceRequest::all(group).into_iter();
+    let devices = devices.map(|it| format!("a node must have the device {:?}", it.block.name));
+    volumes.chain(network).chain(devices).collect()
+}
+
+impl JobReport {
+    /// Sorts warnings into steps and others, without those that the report already has.
+    fn add_warnings(&mut self, warnings: Vec<String>) {
+        for warning in warnings {
+            let has = |phrases: &[&str]| phrases.iter().any(|phrase| warning.contains(phrase));
+            let is_fatal = has(&FATAL_PHRASES) || warning.contains("no node will fit");
+            // Both sources describe the faults of a blocked job.
+            if (is_fatal && !self.blockers.is_empty())
+                || (has(&SETTING_PHRASES) && !self.settings.is_empty())
+            {
+                continue;
+            }
+            let list = if is_fatal { &mut self.steps } else { &mut self.warnings };
+            list.push(warning);
+        }
+    }
+
+    fn finished(mut self) -> Self {
+        let is_new =
+            |error: &&String| !needs_real_vault(error) && !error.contains("invalid `data`");
+        self.blockers.extend(self.refusals.iter().filter(is_new).cloned());
+        for list in [&mut self.blockers, &mut self.settings, &mut self.steps, &mut self.warnings] {
+            let mut seen = BTreeSet::new();
+            list.retain(|line| !line.contains(PLACEHOLDER) && seen.insert(line.clone()));
+        }
+        self.status = if !self.blockers.is_empty() {
+            Status::Blocked
+        } else if self.settings.is_empty() && self.steps.is_empty() {
+            Status::Ready
+        } else {
+            Status::NeedsSetup
+        };
+        self
+    }
+}

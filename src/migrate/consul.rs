@@ -1,0 +1,187 @@
+//! Plans the import from Consul: keys, and the services that Nomad did not register.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use stead_model::consul::{
+    AgentService, CatalogNode, ExternalNode, ExternalRegistration, KvPair, NodeServices, check_key,
+};
+
+use crate::api::{self, ApiError, Reader, items, segment, text};
+use crate::plan::{Conflicts, Current, Object, Plan, Write};
+
+const KEY: &str = "key";
+const SERVICE: &str = "external service";
+
+/// Compares Consul with stead.
+pub async fn plan(
+    consul: Reader<'_>,
+    stead: Reader<'_>,
+    conflicts: Conflicts,
+) -> Result<Plan, ApiError> {
+    let mut plan = Plan::new(stead, "consul", conflicts).await?;
+    check_token(consul, &mut plan).await?;
+    keys(consul, stead, &mut plan).await?;
+    services(consul, stead, &mut plan).await?;
+    Ok(plan)
+}
+
+async fn check_token(consul: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
+    let token = match api::reached(consul.get("/v1/acl/token/self").await)? {
+        Err(error) if error.is_acl_disabled() => return Ok(()),
+        other => other.unwrap_or_default(),
+    };
+    let reads_all = |policy: &Value| {
+        matches!(text(&policy["Name"]), "global-management" | "builtin/global-read-only")
+    };
+    if !items(&token["Policies"]).iter().any(reads_all) {
+        let reason = "Consul hides the objects that the token cannot read; hint: repeat the import \
+                      with a management token in CONSUL_HTTP_TOKEN or -from-token-file";
+        plan.fail("hidden object", "*".to_owned(), reason.to_owned());
+    }
+    plan.notes.push(
+        "Consul's ACL tokens and policies are not copied: every task can read every key; move a \
+         secret to a variable of its job with `stead var put`"
+            .to_owned(),
+    );
+    Ok(())
+}
+
+async fn keys(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
+    let listed = consul.get("/v1/kv/?keys").await.and_then(|names| {
+        let names = api::strings(&names);
+        if names.len() > api::MAX_OBJECTS { Err(ApiError::too_many()) } else { Ok(names) }
+    });
+    let mut names = plan.listed(KEY, listed)?;
+    for prefix in vault_storage(&names) {
+        names.retain(|name| !name.starts_with(&prefix));
+        plan.notes.push(format!(
+            "the keys below {prefix:?} are Vault's encrypted storage, and are left out; run `stead \
+             import vault` for its secrets"
+        ));
+    }
+    let objects = api::concurrently(names.iter().map(|name| key(consul, stead, name))).await?;
+    for (name, object) in names.into_iter().zip(objects) {
+        plan.add(KEY, name, object);
+    }
+    Ok(())
+}
+
+/// Returns the prefixes below which a Vault stores its data.
+fn vault_storage(keys: &[String]) -> Vec<String> {
+    let all: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
+    let roots = keys.iter().filter_map(|key| key.strip_suffix("core/keyring"));
+    let roots = roots.filter(|root| all.contains(format!("{root}core/mounts").as_str()));
+    let folders = |root: &str| match root {
+        "" => ["auth/", "core/", "logical/", "sys/"].map(str::to_owned).to_vec(),
+        root => vec![root.to_owned()],
+    };
+    roots.flat_map(folders).collect()
+}
+
+async fn key(
+    consul: Reader<'_>,
+    stead: Reader<'_>,
+    name: &str,
+) -> Result<Option<Object>, ApiError> {
+    check_key(name).map_err(ApiError::Invalid)?;
+    let found = consul.get(&format!("/v1/kv/{}", api::path(name))).await?;
+    let Some(source) = found.get(0) else { return Ok(None) };
+    // The error of the decoder could quote the value.
+    let pair = KvPair::deserialize(source)
+        .map_err(|_| ApiError::Invalid("the response is not a key of Consul".to_owned()))?;
+    let target = format!("/v1/consul/kv/{}", segment(name));
+    let (current, index) = stead.get_indexed(&target).await?;
+    let is_equal = KvPair::deserialize(&current)
+        .is_ok_and(|current| current.value == pair.value && current.flags == pair.flags);
+    let target = format!("{target}?flags={}&cas={index}", pair.flags);
+    Ok(Some(Object {
+        current: Current::of(&current, is_equal),
+        writes: vec![Write { target, body: pair.value }],
+        ..Object::default()
+    }))
+}
+
+async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
+    let existing = stead.get("/v1/consul/external").await?;
+    let existing = Vec::<ExternalNode>::deserialize(&existing).unwrap_or_default();
+    let (nodes, before) = (consul.get("/v1/catalog/nodes").await, plan.changes.len());
+    let nodes = plan.listed(SERVICE, nodes)?;
+    for name in items(&nodes).iter().map(|node| text(&node["Node"])) {
+        let read = consul.get(&format!("/v1/catalog/node/{}", segment(name))).await;
+        let mut found = plan.listed(SERVICE, read)?;
+        if let Some(services) = found.get_mut("Services").and_then(Value::as_object_mut) {
+            services.retain(|_, service| is_external(service));
+        }
+        let decoded = Option::<NodeServices>::deserialize(&found)
+            .map_err(|error| ApiError::Invalid(format!("invalid node {name:?}: {error}")));
+        let Some(NodeServices { node, services }) = plan.listed(SERVICE, decoded)? else {
+            continue;
+        };
+        let current = existing.iter().find(|current| current.node.node == node.node);
+        for (id, service) in services {
+            let object = registration(&node, service, current);
+            plan.add(SERVICE, format!("{name}/{id}"), Ok(Some(object)));
+        }
+    }
+    if plan.changes.len() > before {
+        plan.notes.push(
+            "external services are copied without their checks, which stead does not run, so they \
+             count as healthy"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Returns whether a service stays when Nomad, Consul and Vault are gone.
+fn is_external(service: &Value) -> bool {
+    let id = text(&service["ID"]);
+    text(&service["Kind"]).is_empty()
+        && id != "consul"
+        && !id.starts_with("_nomad-")
+        && !id.starts_with("vault:")
+        && !matches!(text(&service["Meta"]["external-source"]), "nomad" | "vault")
+}
+
+fn registration(node: &CatalogNode, service: AgentService, found: Option<&ExternalNode>) -> Object {
+    let plain_node = |node: &CatalogNode| CatalogNode {
+        datacenter: String::new(),
+        create_index: 0,
+        modify_index: 0,
+        ..node.clone()
+    };
+    let plain =
+        |service: AgentService| AgentService { create_index: 0, modify_index: 0, ..service };
+    let (node, service) = (plain_node(node), plain(service));
+    let current = found.and_then(|found| {
+        let stored = found.services.get(&service.id)?;
+        let is_equal = plain_node(&found.node) == node && plain(stored.clone()) == service;
+        Some(Current { index: stored.modify_index.max(found.node.modify_index), is_equal })
+    });
+    let body = ExternalRegistration {
+        node,
+        // A new service does not undo a change to its node.
+        skip_node_update: current.is_none(),
+        service: Some(service),
+        ..ExternalRegistration::default()
+    };
+    let writes = vec![Write::json("/v1/consul/external/register".to_owned(), &json!(body))];
+    Object { current, writes, ..Object::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vault_storage_is_found_at_any_prefix() {
+        let found = |keys: &[&str]| {
+            vault_storage(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>())
+        };
+        assert_eq!(found(&["a/b/core/keyring", "a/b/core/mounts", "vault/url"]), ["a/b/"]);
+        assert_eq!(found(&["core/keyring", "core/mounts"]), ["auth/", "core/", "logical/", "sys/"]);
+        assert_eq!(found(&["gnome/core/keyring"]), [""; 0]);
+    }
+}
