@@ -64,14 +64,21 @@ pub(super) struct Connection {
 /// Spellings of the default agent address.
 const DEFAULT_ADDRESSES: [&str; 2] = ["http://127.0.0.1:4646", "http://localhost:4646"];
 
-/// Returns the first non-empty value of `STEAD_<name>` and `NOMAD_<name>`, without the byte order
-/// mark and the CR that a shell keeps when it reads the value from a Windows file.
+/// Returns the first non-empty value of `STEAD_<name>` and `NOMAD_<name>`.
 pub(super) fn env(name: &str) -> Option<String> {
-    let lookup = |prefix| {
-        let value = std::env::var(format!("{prefix}{name}")).ok()?;
-        Some(value.trim_start_matches(stead_sys::text::BOM).trim_end_matches('\r').to_owned())
-    };
-    ["STEAD_", "NOMAD_"].into_iter().filter_map(lookup).find(|value| !value.is_empty())
+    own_env(name).or_else(|| variable(&format!("NOMAD_{name}")))
+}
+
+fn own_env(name: &str) -> Option<String> {
+    variable(&format!("STEAD_{name}"))
+}
+
+/// Returns an environment variable unless it is empty, without the byte order mark and the CR that
+/// a shell keeps when it reads the value from a Windows file.
+pub(super) fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok()?;
+    let value = value.trim_start_matches(stead_sys::text::BOM).trim_end_matches('\r');
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 impl Connection {
@@ -110,6 +117,16 @@ impl Connection {
 
     /// Builds the API client.
     pub(super) fn client(&self) -> Client {
+        self.client_with(env)
+    }
+
+    /// Builds the client for the destination of an import. It ignores the `NOMAD_…` variables, which
+    /// select the source, and has no default namespace.
+    pub(super) fn destination(&self) -> Client {
+        self.in_namespace("").client_with(own_env)
+    }
+
+    fn client_with(&self, env: fn(&str) -> Option<String>) -> Client {
         let pick = |flag: &Option<String>, name: &str| {
             flag.clone().or_else(|| env(name)).unwrap_or_default()
         };
@@ -127,14 +144,14 @@ impl Connection {
             token: pick(&self.token, "TOKEN"),
             region: pick(&self.region, "REGION"),
             namespace: pick(&self.namespace, "NAMESPACE"),
-            tls: self.tls(),
+            tls: self.tls(env),
             when_stale: Some(warn_stale),
             when_troubled: Some(warn_unhealthy),
         })
         .with_header("Authorization", basic_auth(env("HTTP_AUTH")))
     }
 
-    fn tls(&self) -> TlsConfig {
+    fn tls(&self, env: fn(&str) -> Option<String>) -> TlsConfig {
         let file = |flag: &Option<PathBuf>, name: &str| {
             flag.clone().or_else(|| env(name).map(PathBuf::from))
         };
@@ -181,12 +198,12 @@ fn warn_stale(message: &str) {
 
 /// Returns the HTTP Basic `Authorization` value for `user:password`, for a proxy in front of the
 /// agent.
-fn basic_auth(user: Option<String>) -> String {
+pub(super) fn basic_auth(user: Option<String>) -> String {
     user.map(|user| format!("Basic {}", STANDARD.encode(user))).unwrap_or_default()
 }
 
 /// Whether traffic to `address` is encrypted or stays on this host.
-fn is_private(address: &str) -> bool {
+pub(super) fn is_private(address: &str) -> bool {
     if address.starts_with("unix://") || address.starts_with("https://") {
         return true;
     }

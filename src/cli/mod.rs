@@ -32,6 +32,7 @@ mod fmt;
 mod format;
 mod frames;
 mod image;
+mod import;
 mod input;
 mod job;
 mod login;
@@ -117,6 +118,9 @@ enum Command {
     /// Manage a node's container images
     #[command(subcommand)]
     Image(image::Command),
+    /// Copy the state of a Nomad, Consul or Vault server to stead
+    #[command(subcommand)]
+    Import(import::Command),
     /// Run, inspect and stop jobs
     #[command(subcommand)]
     Job(job::Command),
@@ -356,6 +360,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Deployment(command) => deployment::run(command, connection).await,
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,
+        Command::Import(command) => import::run(command, connection).await,
         Command::Job(command) => job::perform(command, connection).await,
         Command::Login(args) => login::run(args, connection).await,
         Command::Monitor(args) => agent_monitor::run(args, connection).await,

@@ -15,6 +15,7 @@
 //! - `consul`: missing keys, invalid queries and names that do not resolve.
 //! - `docker_socket`: mounts of Docker's socket on nodes that do not serve it.
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
+//! - `job_check`: these checks for `stead job check` and `stead import`.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
 //! The admission code of `stead_api` warns about options without effect.
@@ -25,6 +26,7 @@ mod csi;
 mod devices;
 mod docker_socket;
 pub(super) mod host;
+pub(crate) mod job_check;
 mod mounts;
 mod placement;
 mod references;

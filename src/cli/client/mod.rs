@@ -5,6 +5,7 @@
 
 mod job_path;
 pub mod tls;
+mod transport;
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! The `job` commands.
 
 mod allocs;
+mod check;
 mod deployments;
 mod dispatch;
 mod eval;
@@ -29,6 +30,7 @@ pub(super) enum Command {
     Run(run::Args),
     Plan(plan::Args),
     Validate(validate::Args),
+    Check(check::Args),
     Inspect(inspect::Args),
     Init(init::Args),
     Status(status::Args),
@@ -59,6 +61,7 @@ pub(super) async fn perform(command: Command, connection: &Connection) -> Outcom
         Command::Run(args) => run::run(args, connection).await,
         Command::Plan(args) => plan::run(args, connection).await,
         Command::Validate(args) => validate::run(args, connection).await,
+        Command::Check(args) => check::run(args, connection).await,
         Command::Inspect(args) => inspect::run(args, connection).await,
         Command::Init(args) => init::run(&args, connection).await,
         Command::Status(args) => status::run(args, connection).await,

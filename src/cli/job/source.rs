@@ -130,9 +130,7 @@ pub(in crate::cli) async fn read(
     let inputs = stead_jobspec::Inputs {
         var_files: var_files.map_err(parse_failure)?,
         vars: args.var.clone(),
-        environment: std::env::vars_os()
-            .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
-            .collect(),
+        environment: environment(),
         strict: args.hcl2_strict.unwrap_or(true),
     };
     let mut job = if args.json {
@@ -156,6 +154,13 @@ pub(in crate::cli) async fn read(
     let header = stead_api::decode::from_value(job.clone())
         .map_err(|error| Failure::with_context("Error reading the job", &error))?;
     Ok(Parsed { job, header, submission, undeclared })
+}
+
+/// Returns the environment variables that are valid Unicode.
+pub(super) fn environment() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
 }
 
 /// Builds the job submission: the source text and the variable values as given.

@@ -62,7 +62,7 @@ impl Needs {
     /// from stead's `own` nodes, or else from the nodes of the `source`.
     pub(super) fn hcl(&self, own: &[Node], source: &[Node]) -> String {
         let mut blocks = Blocks::default();
-        self.properties(&mut blocks, own.iter().chain(source));
+        self.properties(&mut blocks, own, source);
         self.lists(&mut blocks, own);
         for setting in self.settings.keys() {
             blocks.add(setting, own, source);
@@ -80,7 +80,7 @@ impl Needs {
     }
 
     /// Gives each property the value that most jobs accept.
-    fn properties<'a>(&self, blocks: &mut Blocks, nodes: impl Iterator<Item = &'a Node> + Clone) {
+    fn properties(&self, blocks: &mut Blocks, own: &[Node], source: &[Node]) {
         let mut by_target: BTreeMap<&str, Vec<(&Property, usize)>> = BTreeMap::new();
         for (setting, jobs) in &self.settings {
             if let Setting::Property(property) = setting {
@@ -90,7 +90,11 @@ impl Needs {
         let plain = default_node();
         for (target, conditions) in by_target {
             let default = resolve(target, &plain).map(str::to_owned);
-            let known = nodes.clone().filter_map(|node| resolve(target, node)).map(str::to_owned);
+            let known = own
+                .iter()
+                .chain(source)
+                .filter_map(|node| resolve(target, node))
+                .map(str::to_owned);
             let derived = conditions.iter().flat_map(|(property, _)| property.candidates());
             let values = [default.clone()].into_iter().chain(known.chain(derived).map(Some));
             let rejections = |value: &Option<String>| -> usize {
@@ -192,18 +196,16 @@ fn host_volume(name: &str, own: &[Node], source: &[Node]) -> Vec<String> {
     if volumes.any(|volume| volume.name == name && !volume.id.is_empty()) {
         return Vec::new();
     }
-    let lines = match own.iter().chain(source).find_map(|node| node.host_volumes.get(name)) {
-        Some(known) => {
-            let path = format!("path = {}", hcl_string(&known.path));
-            [path].into_iter().chain(known.read_only.then(|| "read_only = true".into())).collect()
-        }
-        None => {
-            let dir = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
-            vec![
-                "# Replace it with the directory of the data.".into(),
-                format!("path = \"/srv/{dir}\""),
-            ]
-        }
+    let known = own.iter().chain(source).find_map(|node| node.host_volumes.get(name));
+    let lines: Vec<String> = if let Some(known) = known {
+        let path = format!("path = {}", hcl_string(&known.path));
+        [path].into_iter().chain(known.read_only.then(|| "read_only = true".into())).collect()
+    } else {
+        let dir = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
+        vec![
+            "# Replace it with the directory of the data.".into(),
+            format!("path = \"/srv/{dir}\""),
+        ]
     };
     block(&format!("host_volume {}", hcl_string(name)), &lines)
 }

@@ -16,6 +16,7 @@ const MAX_RULES: usize = 1000;
 
 /// The capabilities of a rule that matter for reading.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent capabilities")]
 pub(super) struct Capabilities {
     pub(super) read: bool,
     pub(super) list: bool,
