@@ -13,12 +13,15 @@ use stead_image::{Digest, ImageConfig, Reference, Store};
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::bind_mount::items;
 use stead_model::task_network::{NetworkMode, TaskNetwork};
-use stead_model::{Allocation, Node, Timestamp};
+use stead_model::{Allocation, Node, Task, Timestamp};
 
+use crate::alloc::dir::AllocDir;
 use crate::bridge_subnet;
 use crate::context::ClientContext;
+use crate::task::env::{self, Dirs, EnvInputs};
 use crate::task::interpolate::Interpolator;
 use crate::task::prepare::{self, TaskRef, TaskSandbox};
+use crate::workload::TaskCredentials;
 
 type Config = Map<String, Value>;
 
@@ -32,7 +35,7 @@ pub(super) fn spec(
 ) -> Option<Spec> {
     let task_ref = TaskRef::find(alloc, name).ok()?;
     let (task, node) = (task_ref.task, Arc::clone(&client.node.borrow()));
-    let env = public_env(client, task_ref, sandbox.status.as_ref());
+    let env = public_env(client, task_ref, &node, sandbox.status.as_ref());
     let interpolator = Interpolator { node: &node, region: &client.settings.region, env: &env };
     let config = task.config.as_ref().map(|it| interpolator.fill_map(it)).unwrap_or_default();
     let image_name = if task.is_container() {
@@ -77,17 +80,25 @@ pub(super) fn spec(
 fn public_env(
     client: &ClientContext,
     task_ref: TaskRef<'_>,
-    status: Option<&AllocNetworkStatus>,
+    node: &Node,
+    network: Option<&AllocNetworkStatus>,
 ) -> BTreeMap<String, String> {
-    let sandbox = TaskSandbox { status: status.cloned(), ..TaskSandbox::default() };
-    let env = prepare::env_and_dirs(client, task_ref.alloc, &task_ref.task.name, &sandbox);
-    let mut env = env.map(|(env, _)| env).unwrap_or_default();
-    env.retain(|name, value| {
-        name.starts_with("NOMAD_")
-            && !task_ref.task.env.contains_key(name)
-            && client.settings.host_env.get(name) != Some(&*value)
-    });
-    env
+    let TaskRef { alloc, job, group, task } = task_ref;
+    let dir = AllocDir::new(&client.settings.alloc_dir, &alloc.id);
+    let on_host = prepare::task_dirs(client, &dir, alloc, &task.name);
+    let on_host = Dirs { alloc: &on_host.shared, local: &on_host.local, secrets: &on_host.secrets };
+    env::environment(&EnvInputs {
+        alloc,
+        job,
+        group,
+        task: &Task { env: BTreeMap::new(), ..task.clone() },
+        node,
+        region: &client.settings.region,
+        network,
+        given: &TaskCredentials::default(),
+        dirs: if task.driver == "raw_exec" { on_host } else { Dirs::isolated() },
+        host: &BTreeMap::new(),
+    })
 }
 
 fn text<'a>(config: &'a Config, key: &str) -> Option<&'a str> {

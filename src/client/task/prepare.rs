@@ -426,7 +426,7 @@ fn environment(
 }
 
 /// Returns the host paths of a task's directories.
-pub(super) fn task_dirs(
+pub(crate) fn task_dirs(
     client: &ClientContext,
     dirs: &AllocDir,
     alloc: &Allocation,
