@@ -25,6 +25,13 @@ fuzz_target!(|bytes: &[u8]| {
         stead_model::consul::check_key(&text),
         stead_model::consul::ServiceAddress::parse(&text),
     ));
+    if let Ok(path) = stead_model::vault::clean_path(&text) {
+        let query = stead_model::vault::Query::List { path: path.clone() };
+        let mount = stead_model::vault::Mount::infer(&query, &path, false);
+        assert!(mount.contains(&mount.locate(&query, &path).path));
+    }
+    let items = stead_model::Items([("stead.vault".to_owned(), text.clone())].into());
+    assert!(stead_model::vault::KvSecret::from_items(items).to_items().is_ok());
     let secrets: Vec<&str> = text.split('=').take(4).collect();
     for is_lenient in [false, true] {
         drop(environment::parse_with(&text, Options { secrets: &secrets, is_lenient }));
