@@ -206,6 +206,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Supported, "client.template.consul_retry.max_backoff"),
     (Any, Supported, "client.template.vault_retry.attempts client.template.vault_retry.backoff"),
     (Any, Supported, "client.template.vault_retry.max_backoff"),
+    (Any, Supported, "client.template.vault_default_lease_duration"),
     (Any, Supported, "client.template.nomad_retry.attempts client.template.nomad_retry.backoff"),
     (Any, Supported, "client.template.nomad_retry.max_backoff"),
     (Duration, Supported, "client.artifact.http_read_timeout"),
