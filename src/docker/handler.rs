@@ -15,14 +15,13 @@ use hyper::body::Frame;
 use serde_json::{Value, json};
 use stead_model::Timestamp;
 use stead_sys::clock;
-use stead_sys::tasks::blocking;
 
 use crate::error::ApiError;
 use crate::events::Subscription;
 use crate::query::Query;
 use crate::route::{self, Route};
 use crate::types::{Container, Spec, Usage};
-use crate::{Backend, containers, logs, resources, stats, system};
+use crate::{Backend, blocking, containers, logs, resources, stats, system};
 
 /// Time between two samples of a container's usage, as in Docker.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);

@@ -31,10 +31,28 @@ use std::io;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 pub use server::serve;
+use tokio::sync::Semaphore;
 pub use types::{
     Action, Container, Event, Health, Host, Image, Interface, LogLine, LogQuery, Mount, Network,
     Port, Spec, State, Usage,
 };
+
+/// Maximum number of blocking calls that run at once for all sockets.
+const MAX_BLOCKING_CALLS: usize = 4;
+
+/// Runs blocking work for a request. A log viewer makes many calls at once, and the blocking pool
+/// never stops a thread that it started, so they take turns.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    static TURNS: Semaphore = Semaphore::const_new(MAX_BLOCKING_CALLS);
+    let turn = TURNS.acquire().await.map_err(io::Error::other)?;
+    stead_sys::tasks::blocking(move || {
+        let _turn = turn;
+        work()
+    })
+    .await
+}
 
 /// Source of everything that one socket shows.
 pub trait Backend: Send + Sync + 'static {

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use stead_docker::{LogLine, LogQuery};
+use stead_docker::{LogLine, LogQuery, blocking};
 use stead_driver::logs::Stream;
 use stead_driver::logs::merged::{LastLine, Line, MergedLog, Selection};
 use stead_model::Timestamp;
 use stead_model::allocation::TaskPhase;
 use stead_sys::inotify::{Wanted, Watch, Watched};
-use stead_sys::tasks::blocking;
 use tokio::sync::watch;
 
 use crate::context;
