@@ -69,7 +69,14 @@ pub(super) fn instance(entry: &ServiceEntry, fuel: &mut Fuel) -> Outcome {
         ("Weights", Record::new("api.AgentWeights", weights).into()),
     ];
     let record = Record::new("*dependency.HealthService", fields);
-    Ok(record.with_nullable(&["NodeTaggedAddresses", "ServiceTaggedAddresses"]).into())
+    Ok(record
+        .with_nullable(&[
+            "NodeTaggedAddresses",
+            "NodeMeta",
+            "ServiceMeta",
+            "ServiceTaggedAddresses",
+        ])
+        .into())
 }
 
 fn check(check: &HealthCheck, fuel: &mut Fuel) -> Outcome {
@@ -108,7 +115,7 @@ pub(super) fn node(node: &CatalogNode, fuel: &mut Fuel) -> Outcome {
         ("TaggedAddresses", string_map(&node.tagged_addresses, fuel)?),
         ("Meta", string_map(&node.meta, fuel)?),
     ];
-    Ok(Record::new("*dependency.Node", fields).with_nullable(&["TaggedAddresses"]).into())
+    Ok(Record::new("*dependency.Node", fields).with_nullable(&["TaggedAddresses", "Meta"]).into())
 }
 
 /// Returns the result of `node`. For an unknown node, both its fields are nil.
@@ -137,5 +144,5 @@ fn node_service(service: &AgentService, fuel: &mut Fuel) -> Outcome {
         ("Address", Value::text(&service.address)),
         ("EnableTagOverride", Value::Bool(service.enable_tag_override)),
     ];
-    Ok(Record::new("*dependency.CatalogNodeService", fields).into())
+    Ok(Record::new("*dependency.CatalogNodeService", fields).with_nullable(&["Meta"]).into())
 }

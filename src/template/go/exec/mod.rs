@@ -218,5 +218,14 @@ impl<'t> Run<'t> {
 
 /// Formats a value as an action prints it.
 pub(super) fn printed(value: &Value) -> Result<Vec<u8>, String> {
-    if value.is_nil() { Ok(b"<no value>".to_vec()) } else { print(std::slice::from_ref(value)) }
+    if value.is_nil() {
+        return Ok(b"<no value>".to_vec());
+    }
+    let mut text = print(std::slice::from_ref(value))?;
+    // Unlike `print`, an action dereferences a pointer to a struct.
+    if matches!(value, Value::Object(object) if object.text().is_none()) && text.starts_with(b"&{")
+    {
+        text.remove(0);
+    }
+    Ok(text)
 }
