@@ -65,6 +65,8 @@ fn macvlan_container_keeps_its_lan_address_across_a_restart_and_an_update() {
         await_text(&agent, &format!("/v1/client/allocation/{alloc}/checks"), "success");
         let answer = inside(&agent, &alloc, "nslookup -type=a web.service.stead.");
         assert!(answer.contains("Address: 192.168.1.50"), "{answer}");
+        let answer = inside(&agent, &alloc, "nslookup -type=a consul.service.consul.");
+        assert!(answer.contains("Name:\tconsul.service.consul"), "{answer}");
         assert_eq!(agent.allocs("web")[0]["TaskStates"]["main"]["Restarts"], 0);
 
         submit(&agent, &web_job(&agent, "web", "two", STATIC, &service("web", "alloc")));
