@@ -85,6 +85,11 @@ fn describe(scope: &JobAcl) -> Markup {
 
 pub(super) async fn card(cx: &Context, namespace: &str, path: &str) -> Result<Markup> {
     const TITLE: &str = "Jobs that can read it";
+    if path.starts_with(stead_model::consul::KV_PREFIX) {
+        let text =
+            "All jobs, because it is a Consul key. So can the peers of the Consul-compatible API.";
+        return Ok(html::card(TITLE, &html! { p.muted { (text) } }));
+    }
     if cx.is_open() {
         return Ok(html::card(
             TITLE,
@@ -93,8 +98,12 @@ pub(super) async fn card(cx: &Context, namespace: &str, path: &str) -> Result<Ma
     }
     let implicit = implicit(cx, namespace, path).await?;
     let granted = by_policy(cx, &VariableKey::new(namespace, path)).await;
+    let is_secret = path.starts_with(stead_model::vault::SECRET_PREFIX);
     let body = html! {
-        @if implicit.is_empty() && granted.is_empty() {
+        @if is_secret {
+            p.muted { "It is a Vault secret: jobs read it through the policies that are granted to their " code { "vault" } " blocks." }
+        }
+        @if implicit.is_empty() && granted.is_empty() && !is_secret {
             p.muted {
                 @if cx.acl == Acl::Everything { "No job has access." } @else { "Your token sees no such job, but it cannot read all policies." }
                 " A job reads "
