@@ -10,6 +10,7 @@ use stead_model::consul::{
     API_PORT_ATTRIBUTE, AgentService, CatalogNode, ExternalNode, HealthCheck, NodeServices,
     ServiceAddress, ServiceEntry,
 };
+use stead_model::exposure::is_public;
 use stead_model::{Node, NodeStatus, Timestamp};
 use stead_raft::MemberStatus;
 use stead_state::State;
@@ -72,6 +73,11 @@ impl Host {
     }
 }
 
+/// Returns the port of the node's Consul-compatible listener.
+fn api_port(node: &Node) -> Option<u16> {
+    node.attributes.get(API_PORT_ATTRIBUTE)?.parse().ok()
+}
+
 impl<'a> Catalog<'a> {
     pub(super) fn new(
         state: &'a State,
@@ -99,7 +105,11 @@ impl<'a> Catalog<'a> {
     fn add_client(&mut self, node: &Node) {
         let mut host = Host::of_agent(instance::node(node), node.status);
         host.add_agent_service(self.caller, "nomad-client", "http", &node.http_addr);
-        if let Some(port) = node.attributes.get(API_PORT_ATTRIBUTE).and_then(|it| it.parse().ok()) {
+        // A listener drops what another node sends to its public address.
+        let has_own = self.state.node(self.caller.node).is_some_and(|own| api_port(own).is_some());
+        let is_unreachable =
+            node.id != *self.caller.node && host.node.address.parse().is_ok_and(is_public);
+        if let Some(port) = api_port(node).filter(|_| !(has_own && is_unreachable)) {
             host.add_consul(port);
         }
         self.hosts.insert(node.name.to_ascii_lowercase(), host);

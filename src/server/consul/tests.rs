@@ -107,3 +107,20 @@ fn only_unknown_datacenters_are_rejected() {
     }
     assert!(check_datacenter(&state, Some("elsewhere")).is_err());
 }
+
+#[test]
+fn consul_is_the_listeners_that_the_caller_can_reach() {
+    let mut state = State::new();
+    for (name, address) in [("a", "203.0.113.1"), ("b", "203.0.113.2"), ("c", "10.0.0.3")] {
+        let attributes =
+            json!({ "unique.network.ip-address": address, "stead.consul.api_port": "8500" });
+        insert(
+            &mut state,
+            Table::Nodes,
+            &json!({ "ID": name, "Name": name, "Attributes": attributes }),
+        );
+    }
+    let found = read(&state, |it| it.entries(Some("consul")));
+    let found: Vec<_> = found.iter().map(|entry| (entry.address(), entry.service.port)).collect();
+    assert_eq!(found, [("203.0.113.1", 8500), ("10.0.0.3", 8500)]);
+}
