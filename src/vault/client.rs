@@ -106,7 +106,7 @@ impl Client {
     }
 
     /// Reads `path` below `/v1`, and returns the whole body. `None` if nothing exists there.
-    pub async fn get(&self, path: &str) -> Result<Option<Value>, Error> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Option<Value>, Error> {
         self.get_with(path, &BTreeMap::new()).await
     }
 
@@ -122,7 +122,7 @@ impl Client {
     }
 
     /// Returns the sorted names below `path`. Those of folders end with `/`.
-    pub async fn list(&self, path: &str) -> Result<Vec<String>, Error> {
+    pub(crate) async fn list(&self, path: &str) -> Result<Vec<String>, Error> {
         let parameters = [("list".to_owned(), "true".to_owned())].into();
         let body = self.get_with(path, &parameters).await?.unwrap_or_default();
         let keys = body["data"]["keys"].as_array().into_iter().flatten();
@@ -132,7 +132,7 @@ impl Client {
     }
 
     /// Writes to `path` below `/v1`, and returns the whole body of the response, if it has one.
-    pub async fn put(&self, path: &str, body: &Value) -> Result<Option<Value>, Error> {
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> Result<Option<Value>, Error> {
         self.send(Method::PUT, path, &BTreeMap::new(), Some(body)).await
     }
 

@@ -1,7 +1,7 @@
 //! Client of a Vault server.
 //!
 //! [`Client`] sends each request once, and keeps no state but its connections. The node's `vault`
-//! module retries, caches and renews, and `stead import` copies secrets with it.
+//! module retries, caches and renews.
 
 mod client;
 mod config;

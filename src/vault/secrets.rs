@@ -6,15 +6,6 @@ use stead_model::vault::{Mount, Query, Response, Secret, SecretAuth, clean_path}
 use crate::{Client, Error};
 
 impl Client {
-    /// Returns the mounts of the secrets engines that the token can access, sorted by path.
-    pub async fn mounts(&self) -> Result<Vec<Mount>, Error> {
-        let body = self.get("sys/internal/ui/mounts").await?.unwrap_or_default();
-        let found = body["data"]["secret"].as_object().into_iter().flatten();
-        let mut mounts: Vec<Mount> = found.map(|(path, info)| mount(path, info)).collect();
-        mounts.sort_by(|a, b| a.path.cmp(&b.path));
-        Ok(mounts)
-    }
-
     /// Returns the mount of a clean path, or `None` if Vault does not reveal it to the token.
     async fn mount_of(&self, path: &str) -> Result<Option<Mount>, Error> {
         let body = match self.get(&format!("sys/internal/ui/mounts/{path}")).await {
