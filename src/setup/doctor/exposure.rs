@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use stead_client::journal;
 use stead_model::exposure::is_public;
 use stead_network::audit::{self, PublicPort};
-use stead_network::port_owner;
+use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 
 use super::checks::{Finding, Severity};
@@ -34,6 +34,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
             return vec![warning(found, "run `sudo stead doctor` on a kernel with nftables")];
         }
     };
+    ports.retain(|number, port| !is_private_listener(config, *number, port));
     let own = agent_ports(config, &public, &mut ports);
     let jobs = job_ports(config);
     let mut findings: Vec<Finding> = Vec::new();
@@ -87,6 +88,18 @@ fn agent_ports(
         }
     }
     own
+}
+
+/// Whether the agent has the port for one of its listeners of Consul's protocols, which drop the
+/// packets of public peers. A real Consul may have that port instead.
+fn is_private_listener(config: &Config, number: u16, port: &PublicPort) -> bool {
+    let is_stead = |(protocol, address): (&Protocol, &IpAddr)| {
+        let owner = port_owner::find(*protocol, *address, number);
+        matches!(owner, PortOwnerInfo::Process(owner) if owner.name.starts_with("stead"))
+    };
+    [config.consul.builtin_api, config.consul.builtin_dns].contains(&Some(number))
+        && !port.is_published
+        && port.protocols.first().zip(port.addresses.first()).is_some_and(is_stead)
 }
 
 /// Returns the job and label of each host port of the node's running allocations.
