@@ -9,7 +9,31 @@ fn main() -> io::Result<()> {
     // Relocation dirties every page of `.data.rel.ro`, which costs 0.7 MB in each task's shim
     // process. The executable image is therefore not randomized; heap, stack and libraries are.
     println!("cargo:rustc-link-arg-bins=-no-pie");
+    if env::var("PROFILE").is_ok_and(|profile| profile == "release") && uses_default_linker() {
+        group_hot_functions()?;
+    }
     prefer_static_libseccomp()
+}
+
+/// Whether the linker is LLD or GNU ld. Others, such as mold, lack the `INSERT` command.
+fn uses_default_linker() -> bool {
+    let flags = env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
+    env::var_os("RUSTC_LINKER").is_none() && !flags.contains("link")
+}
+
+/// Places the functions that the agent and the shims run in one section. The kernel maps code in
+/// blocks of 64 kB or more, so scattered functions keep most of the binary resident. An outdated
+/// list only costs memory.
+fn group_hot_functions() -> io::Result<()> {
+    let patterns = include_str!("hot-functions.txt").lines().filter(|line| !line.starts_with('#'));
+    let sections: Vec<_> =
+        patterns.map(|name| format!(".text.{name} .text.unlikely.{name}")).collect();
+    let script =
+        format!("SECTIONS {{ .text.hot : {{ *({}) }} }} INSERT BEFORE .text;", sections.join("\n"));
+    let path = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("layout.ld");
+    fs::write(&path, script)?;
+    println!("cargo:rustc-link-arg-bins=-T{}", path.display());
+    Ok(())
 }
 
 /// Puts `libseccomp.a` alone in a directory that the linker searches first, so that the binary

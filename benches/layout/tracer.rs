@@ -1,0 +1,79 @@
+//! Records which functions of a binary run, with one breakpoint at the start of each. x86-64 only.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use nix::sys::ptrace::{self, Event, Options};
+use nix::sys::signal::Signal;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+
+const INT3: u8 = 0xcc;
+
+/// Traces the agents and shims that descend from `root`, until `root` exits. Returns the addresses
+/// among `functions` that they executed.
+pub(crate) fn trace(root: Pid, binary: &Path, functions: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let options = Options::PTRACE_O_TRACECLONE
+        | Options::PTRACE_O_TRACEFORK
+        | Options::PTRACE_O_TRACEVFORK
+        | Options::PTRACE_O_TRACEEXEC;
+    ptrace::seize(root, options).unwrap();
+    let first = *functions.first().unwrap();
+    let offset = |address: u64| usize::try_from(address - first).unwrap();
+    let mut code = vec![0; offset(*functions.last().unwrap()) + 1];
+    let mut executed = BTreeSet::new();
+    loop {
+        let (pid, signal) = match waitpid(None, Some(WaitPidFlag::__WALL)).unwrap() {
+            WaitStatus::Exited(pid, status) if pid == root => {
+                assert_eq!(status, 0, "the workload failed");
+                return executed;
+            }
+            WaitStatus::Signaled(pid, signal, _) if pid == root => panic!("workload: {signal}"),
+            WaitStatus::PtraceEvent(pid, _, event) => {
+                if event == Event::PTRACE_EVENT_EXEC as i32 && is_agent_or_shim(pid, binary) {
+                    let memory = memory(pid);
+                    memory.read_exact_at(&mut code, first).unwrap();
+                    for address in functions.difference(&executed) {
+                        memory.write_all_at(&[INT3], *address).unwrap();
+                    }
+                }
+                (pid, None)
+            }
+            WaitStatus::Stopped(pid, Signal::SIGTRAP) => {
+                let Ok(address) = rewind(pid) else { continue };
+                executed.insert(address);
+                memory(pid).write_all_at(&[code[offset(address)]], address).unwrap();
+                (pid, None)
+            }
+            WaitStatus::Stopped(pid, signal) => (pid, Some(signal)),
+            _ => continue,
+        };
+        // The process may have been killed meanwhile.
+        let _ = ptrace::cont(pid, signal);
+    }
+}
+
+/// Moves a thread back to the breakpoint that stopped it, and returns that address.
+#[cfg(target_arch = "x86_64")]
+fn rewind(pid: Pid) -> nix::Result<u64> {
+    let mut registers = ptrace::getregs(pid)?;
+    registers.rip -= 1;
+    ptrace::setregs(pid, registers).map(|()| registers.rip)
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn rewind(_: Pid) -> nix::Result<u64> {
+    panic!("functions can be recorded only on x86-64")
+}
+
+fn is_agent_or_shim(pid: Pid, binary: &Path) -> bool {
+    let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    matches!(arguments.split('\0').nth(1), Some("agent" | "__shim"))
+        && fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program == binary)
+}
+
+fn memory(pid: Pid) -> File {
+    File::options().read(true).write(true).open(format!("/proc/{pid}/mem")).unwrap()
+}
