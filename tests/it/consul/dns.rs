@@ -130,7 +130,7 @@ fn names_resolve_in_every_network_and_between_two_agents() {
         for server in [GATEWAY, LAN, PUBLIC] {
             let script = format!("nslookup -type=srv web.service.consul {server}:8600");
             let found = node.exec(&pollers[0], "t", &script);
-            assert!(found.contains(&format!("1 7 8080 {name}.node.dc1.consul")), "{found}");
+            assert!(found.contains("1 7 8080 0a4d0001.addr.dc1.consul"), "{found}");
         }
         check_own_port(node);
 

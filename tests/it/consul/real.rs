@@ -36,9 +36,8 @@ const SERVICE: &str = r#"
         type            = "http"
         path            = "/"
         tls_server_name = "unused.example"
-        interval        = "1h"
+        interval        = "1s"
         timeout         = "1s"
-        initial_status  = "passing"
       }
       check {
         name     = "script"

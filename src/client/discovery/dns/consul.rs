@@ -111,7 +111,7 @@ impl Target {
                 Ok(ip) => {
                     let encoded = || host_name(&format!("{}.addr.{dc}.consul", question::hex(ip)));
                     let of_node = host_name(&format!("{}.node.{dc}.consul", node.node));
-                    of_node.filter(|_| address == node.address).or_else(encoded)
+                    of_node.filter(|_| service.address.is_empty()).or_else(encoded)
                 }
                 Err(_) => host_name(address),
             };
