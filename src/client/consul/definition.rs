@@ -20,6 +20,7 @@ const TTL_MARGIN_MS: u128 = 31_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Service {
     pub(super) id: String,
+    pub(super) name: String,
     /// The task that provides it, or any task for a group service.
     pub(super) task: String,
     /// `None` leaves the entry as it is, while a restarted agent has not resolved the service yet.
@@ -53,8 +54,9 @@ impl Service {
         task: &str,
         checks: &Checks<'_>,
     ) -> Self {
-        let (id, task) = (registration.id.clone(), task.to_owned());
-        let mut service = Self { id, task, definition: None, reports: BTreeMap::new() };
+        let (id, name, task) =
+            (registration.id.clone(), registration.name.clone(), task.to_owned());
+        let mut service = Self { id, name, task, definition: None, reports: BTreeMap::new() };
         let Some(details) = details else { return service };
         let mut definition = definition(registration, details);
         for listed in &details.checks {

@@ -89,6 +89,8 @@ struct Registrar<'a> {
     remote: &'a Remote,
     /// IDs that this node may have registered.
     owned: BTreeSet<String>,
+    /// The identity of each service that is or was just listed, by ID.
+    workloads: BTreeMap<String, Workload>,
     /// The last result that Consul received for each TTL check.
     reported: BTreeMap<String, Report>,
     /// The last tags that the job gave each service with `enable_tag_override`.
@@ -98,8 +100,8 @@ struct Registrar<'a> {
 pub(super) async fn run(client: &ClientContext, remote: &Remote) {
     let stored = std::fs::read(remote.state_dir.join(FILE)).unwrap_or_default();
     let owned = serde_json::from_slice(&stored).unwrap_or_default();
-    let (reported, tags) = (BTreeMap::new(), BTreeMap::new());
-    let mut registrar = Registrar { client, remote, owned, reported, tags };
+    let (workloads, reported, tags) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut registrar = Registrar { client, remote, owned, workloads, reported, tags };
     let mut failures = 0_usize;
     loop {
         let wanted = remote.services.wanted.borrow().clone();
@@ -116,6 +118,12 @@ pub(super) async fn run(client: &ClientContext, remote: &Remote) {
 impl Registrar<'_> {
     /// Runs one round. Returns `false` if a step failed that a retry may complete.
     async fn sync(&mut self, wanted: &Wanted) -> bool {
+        self.workloads.retain(|id, _| self.owned.contains(id));
+        for (alloc, services) in &wanted.allocs {
+            let workload =
+                |it: &Service| (it.id.clone(), Workload::service(alloc, &it.task, &it.name));
+            self.workloads.extend(services.iter().map(workload));
+        }
         let state = match self.remote.client.agent_state().await {
             Ok(state) => state,
             Err(error) => return self.is_final("list the services", &failed(&error)),
@@ -127,9 +135,9 @@ impl Registrar<'_> {
         let listed: BTreeSet<&String> = services().map(|service| &service.id).collect();
         for id in owned.clone().iter().filter(|id| !listed.contains(id)) {
             if state.services.contains_key(id)
-                && let Err(error) = self.remote.client.deregister(id).await
+                && let Err(error) = self.deregister(id).await
             {
-                is_complete &= self.is_final(&format!("deregister `{id}`"), &failed(&error));
+                is_complete &= self.is_final(&format!("deregister `{id}`"), &error);
             } else {
                 owned.remove(id);
             }
@@ -147,6 +155,18 @@ impl Registrar<'_> {
             }
         }
         is_complete
+    }
+
+    /// Falls back to the service's own token, which exists until its allocation ends.
+    async fn deregister(&self, id: &str) -> Result<(), UpstreamError> {
+        let result = match (self.remote.client.deregister(id).await, self.workloads.get(id)) {
+            (Err(error), Some(workload)) if error.kind() == ErrorKind::Denied => {
+                let consul = self.client.consul.service_client(self.remote, workload).await?;
+                consul.deregister(id).await
+            }
+            (result, _) => result,
+        };
+        result.map_err(|error| failed(&error))
     }
 
     async fn sync_service(
