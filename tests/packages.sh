@@ -8,7 +8,7 @@ for what in "$@"; do
     build) wanted+=(gcc libc6-dev libseccomp-dev make pkg-config) ;;
     image) wanted+=(mmdebstrap curl ca-certificates) ;;
     test) wanted+=(busybox-static containernetworking-plugins docker-registry skopeo umoci apache2-utils iproute2 iptables nftables nginx-light redis-server prometheus
-      curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish btrfs-progs postgresql e2fsprogs xfsprogs
+      curl git jq procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish btrfs-progs postgresql e2fsprogs xfsprogs
       chromium-headless-shell fonts-inter fonts-jetbrains-mono) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;

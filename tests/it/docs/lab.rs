@@ -53,12 +53,12 @@ impl Drop for Namespaces {
 }
 
 /// Runs `command` on the real host and asserts that it succeeds.
-pub(super) fn succeed(command: &mut Command) {
+pub(crate) fn succeed(command: &mut Command) {
     let out = command.output().unwrap();
     assert!(out.status.success(), "{command:?}: {}", String::from_utf8_lossy(&out.stderr));
 }
 
-pub(super) struct Lab {
+pub(crate) struct Lab {
     hosts: Vec<(String, Namespaces)>,
     switch: Namespaces,
     dir: TempDir,
@@ -67,7 +67,7 @@ pub(super) struct Lab {
 impl Lab {
     /// Creates hosts from their names and the last bytes of their addresses. Each has the binary
     /// but no service. The first runs the steps that name no host.
-    pub(super) fn new(hosts: &[(&str, u8)]) -> Self {
+    pub(crate) fn new(hosts: &[(&str, u8)]) -> Self {
         // On the binary's filesystem, so that it can be hard-linked.
         let dir = TempDir::with_prefix_in("lab-", env!("CARGO_TARGET_TMPDIR")).unwrap();
         let script = "ip link add lan type bridge; ip link set lan up; echo ready; read -r _";
@@ -112,12 +112,12 @@ impl Lab {
     }
 
     /// Returns the directory that the hosts see as `/root`, their working directory.
-    pub(super) fn home(&self) -> PathBuf {
+    pub(crate) fn home(&self) -> PathBuf {
         self.dir.path().join("home")
     }
 
     /// Runs the numbered steps under `heading` in `docs/<page>.md`, and returns their output.
-    pub(super) fn follow(&self, page: &str, heading: &str) -> String {
+    pub(crate) fn follow(&self, page: &str, heading: &str) -> String {
         let page = Page::read(&format!("docs/{page}.md"));
         let steps = &page.section(heading).steps;
         assert!(!steps.is_empty(), "{heading:?} has no steps");
@@ -132,7 +132,7 @@ impl Lab {
     }
 
     /// Runs shell blocks, and writes any other block to the file named on its first line.
-    pub(super) fn run_blocks(&self, host: &str, blocks: &[Block]) -> String {
+    pub(crate) fn run_blocks(&self, host: &str, blocks: &[Block]) -> String {
         let script = |block: &Block| {
             if block.language == "sh" {
                 return block.text.clone();
@@ -144,7 +144,7 @@ impl Lab {
     }
 
     /// Runs a script that must succeed, and returns its standard output.
-    pub(super) fn sh(&self, host: &str, script: &str) -> String {
+    pub(crate) fn sh(&self, host: &str, script: &str) -> String {
         let out = self.try_sh(host, script);
         let [stdout, stderr] = [&out.stdout, &out.stderr].map(|text| String::from_utf8_lossy(text));
         assert!(out.status.success(), "on {host}: {script}\n{}\n{stdout}{stderr}", out.status);
@@ -152,7 +152,7 @@ impl Lab {
     }
 
     /// Retries a script until it succeeds.
-    pub(super) fn wait_for(&self, host: &str, script: &str) {
+    pub(crate) fn wait_for(&self, host: &str, script: &str) {
         eventually(script, || self.try_sh(host, script).status.success().then_some(()));
     }
 

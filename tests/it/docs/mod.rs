@@ -4,6 +4,6 @@
 //! command line, and `src/agent/config/documented.rs` compares the configuration reference with
 //! the schema.
 
-mod lab;
+pub(crate) mod lab;
 mod pages;
 mod procedures;

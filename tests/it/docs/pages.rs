@@ -139,7 +139,12 @@ fn is_volume_specification(text: &str) -> bool {
 
 #[test]
 fn every_procedure_has_a_test() {
-    let tests = [include_str!("procedures.rs"), include_str!("../image/commands.rs")].concat();
+    let tests = [
+        include_str!("procedures.rs"),
+        include_str!("../migrate/guide.rs"),
+        include_str!("../image/commands.rs"),
+    ]
+    .concat();
     let has_commands = |section: &&Section| section.steps.iter().any(|s| !s.blocks.is_empty());
     for page in pages() {
         for section in page.sections.iter().filter(has_commands) {

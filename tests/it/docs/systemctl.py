@@ -1,5 +1,9 @@
 #!/usr/bin/python3
-"""Stand-in for systemctl on a simulated host. Manages only stead.service, with Type=notify and Restart=always."""
+"""Stand-in for systemctl on a simulated host.
+
+Manages stead.service, with Type=notify and Restart=always. Any other unit is a shell script in /root/units. A name also
+selects the units that start with it and a dash, so that `nomad` can stand for a server and a client.
+"""
 
 import os
 import select
@@ -16,6 +20,7 @@ ENABLED = Path("/etc/stead.enabled")
 SUPERVISOR_PID = Path("/run/supervisor.pid")
 NOTIFY_SOCKET = Path("/run/notify.sock")
 LOG = Path("/run/lab/host/agent.log")
+OTHER_UNITS = Path("/root/units")
 TIMEOUT_SECONDS = 90
 
 
@@ -55,15 +60,31 @@ def start() -> None:
             pass
 
 
-def stop() -> None:
-    if not SUPERVISOR_PID.exists():
+def stop(pid_file: Path = SUPERVISOR_PID) -> None:
+    if not pid_file.exists():
         return
-    supervisor = os.pidfd_open(int(SUPERVISOR_PID.read_text()))
-    signal.pidfd_send_signal(supervisor, signal.SIGTERM)
-    exited, _, _ = select.select([supervisor], [], [], TIMEOUT_SECONDS)
+    process = os.pidfd_open(int(pid_file.read_text()))
+    signal.pidfd_send_signal(process, signal.SIGTERM)
+    exited, _, _ = select.select([process], [], [], TIMEOUT_SECONDS)
     if not exited:
-        sys.exit("timed out stopping stead.service")
-    SUPERVISOR_PID.unlink()
+        sys.exit(f"timed out stopping the process in {pid_file}")
+    pid_file.unlink()
+
+
+def control_other(verb: str, name: str) -> None:
+    scripts = sorted([*OTHER_UNITS.glob(name), *OTHER_UNITS.glob(f"{name}-*")])
+    if not scripts:
+        sys.exit(f"unknown unit {name}")
+    for script in scripts:
+        pid_file = Path(f"/run/{script.name}.pid")
+        if verb == "disable":
+            stop(pid_file)
+        elif not pid_file.exists():
+            with Path(f"/root/{script.name}.log").open("a") as log:
+                process = subprocess.Popen(
+                    ["sh", script], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                )
+            pid_file.write_text(str(process.pid))
 
 
 def main() -> None:
@@ -85,6 +106,9 @@ def main() -> None:
             sys.exit(not ENABLED.exists())
         case ["is-active", "stead"]:
             sys.exit(not SUPERVISOR_PID.exists())
+        case [("enable" | "disable") as verb, "--now", *names]:
+            for name in names:
+                control_other(verb, name)
         case ["is-system-running"]:
             print("running")
         case ["daemon-reload"]:

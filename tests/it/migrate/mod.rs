@@ -1,1 +1,4 @@
 //! Import from real Nomad, Consul and Vault servers, and `stead job check`.
+
+mod guide;
+mod job_check;
