@@ -103,8 +103,6 @@ pub(super) static FALLBACKS: &[Fallback] = fallbacks! { |r|
     All "agent/pprof/**", To::Node => not_applicable::go_profile();
     All "agent/keyring/**", To::Node => not_applicable::gossip_keyring();
     All "agent/reload", To::Node => invalid_method();
-    All "agent/schedulers" | "agent/schedulers/config", To::Node
-        => unimplemented::feature(r.path_after("agent/"));
     All "client" | "client/**" | "agent" | "agent/**", To::Node => unmatched(r);
 
     // Cluster operations.
