@@ -68,6 +68,12 @@ fn await_lookup(from: &Namespace, query: &str, server: &str, expected: &str) {
     });
 }
 
+/// Runs the service `own`, which is not in Consul's catalog.
+pub(super) fn run_nomad_service(node: &Isolated) {
+    let service = "service {\nname = \"own\"\nprovider = \"nomad\"\n}";
+    node.service("own", &task("t", "raw_exec", "", service, "sleep 1000"));
+}
+
 fn services() -> String {
     let blocks = r#"
         network {
@@ -78,11 +84,6 @@ fn services() -> String {
           port = "http"
           tags = ["v1"]
           weights { passing = 7 }
-        }
-        service {
-          name     = "own"
-          provider = "nomad"
-          port     = "http"
         }
         service {
           name    = "alias"
@@ -109,6 +110,7 @@ fn log_of(node: &Isolated, alloc: &str) -> String {
 #[test]
 fn names_resolve_in_every_network_and_between_two_agents() {
     with_resolver("consul {\nbuiltin_dns {\nenabled = true\n}\n}", |node| {
+        run_nomad_service(node);
         node.service("web", &services());
         let name = node.agent.api("/v1/nodes")[0]["Name"].as_str().unwrap().to_owned();
         await_lookup(&node.host, "a web.service.consul", "127.0.0.1:8600", LAN);

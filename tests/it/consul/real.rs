@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::dns::{lookup, with_resolver};
+use super::dns::{lookup, run_nomad_service, with_resolver};
 use super::server::{ConsulServer, api};
 use crate::e2e::eventually;
 use crate::e2e::isolated::{Isolated, LAN, task, web_server};
@@ -48,11 +48,6 @@ const SERVICE: &str = r#"
         interval = "1s"
         timeout  = "1s"
       }
-    }
-    service {
-      name     = "own"
-      provider = "nomad"
-      port     = "http"
     }
 "#;
 
@@ -123,6 +118,7 @@ fn jobs_render_the_same_files_and_survive_an_outage() {
              {server} & wait"
         );
         let provider = task("t", "raw_exec", "", "", &script).replace("SIGKILL", "SIGTERM");
+        run_nomad_service(node);
         let web = node.service("web", &(SERVICE.to_owned() + &provider));
         node.agent.ok(&["consul", "kv", "put", "app/name", "shop"]);
         node.agent.ok(&["consul", "kv", "put", "app/size", "3"]);
