@@ -11,8 +11,9 @@ use stead_model::{Allocation, Registration};
 
 use crate::context::ClientContext;
 
-/// Traefik applies at most one change in two seconds (`providersThrottleDuration`).
-const PROXY_DELAY: Duration = Duration::from_secs(3);
+/// Traefik applies at most one change in two seconds (`providersThrottleDuration`). Without a
+/// default certificate it then generates an RSA key, which takes seconds on a busy host.
+const PROXY_DELAY: Duration = Duration::from_secs(5);
 /// A node without contact to the servers must not delay the stop of its tasks.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Port of the service `consul` in a cluster in which no node has the listener.

@@ -11,7 +11,8 @@ use super::{Daemon, ENABLED, curl, get};
 use crate::e2e::eventually;
 use crate::e2e::isolated::{Isolated, task, web_server, with_agent};
 
-const TRAEFIK: [&str; 6] = [
+const TRAEFIK: [&str; 7] = [
+    "--providers.file.filename=tls.yml",
     "--entrypoints.web.address=127.0.0.1:8080",
     "--providers.consulcatalog.endpoint.address=127.0.0.1:8500",
     "--providers.consulcatalog.exposedbydefault=false",
@@ -62,6 +63,18 @@ service {
   }
 }
 "#;
+
+/// Without one, Traefik generates an RSA key for every change, which has no time limit beside
+/// other tests.
+fn write_default_certificate(test: &Isolated) {
+    let own = rcgen::generate_simple_self_signed(["web".to_owned()]).unwrap();
+    let files = json!({
+        "certFile": test.agent.job("cert.pem", &own.cert.pem()),
+        "keyFile": test.agent.job("key.pem", &own.signing_key.serialize_pem()),
+    });
+    let config = json!({ "tls": { "stores": { "default": { "defaultCertificate": files } } } });
+    test.agent.job("tls.yml", &config.to_string());
+}
 
 /// Submits a version of the job. Its server is killed without a chance to finish requests.
 fn submit(test: &Isolated, version: &str) {
@@ -125,6 +138,7 @@ fn traefik_fails_no_request_during_an_update_and_prometheus_finds_the_targets() 
     let [Some(traefik), Some(prometheus)] = programs else { return };
     with_agent(ENABLED, move |test| {
         let dir = test.agent.dir();
+        write_default_certificate(test);
         let _traefik = Daemon::start(&traefik, dir, &TRAEFIK);
         test.agent.job("prometheus.yml", PROMETHEUS);
         let _prometheus = Daemon::start(&prometheus, dir, &["--web.listen-address=127.0.0.1:9090"]);
