@@ -283,8 +283,12 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
          so use the volume's host path)",
     );
     flag_if(!task.scaling_policies.is_empty(), "scaling");
-    let is_unsupported = |secret: &Value| secret["Provider"] != "nomad";
-    flag_if(task.secrets.iter().any(is_unsupported), "secret with a provider other than \"nomad\"");
+    let is_unsupported =
+        |secret: &Value| secret["Provider"] != "nomad" && secret["Provider"] != "vault";
+    flag_if(
+        task.secrets.iter().any(is_unsupported),
+        "secret with a provider other than \"nomad\" and \"vault\"",
+    );
     flag_if(exposes_secrets(task), "${secret.…} in config outside of auth; use it in env or auth");
     flag_if(
         mount_options(task).iter().any(|options| has_clear_password(options)),

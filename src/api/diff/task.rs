@@ -22,7 +22,7 @@ fn vault(old: &Value, new: &Value) -> Option<ObjectDiff> {
     if old["Policies"] == new["Policies"] {
         return simple_of("Vault", old, new);
     }
-    let policies = || super::field::set("Policies", &old["Policies"], &new["Policies"]);
+    let policies = || set("Policies", &old["Policies"], &new["Policies"]);
     block(
         "Vault",
         old,

@@ -124,7 +124,10 @@ fn denial(state: &State, target: &Target, found: &VaultUse, access: &TaskAccess)
     if found.is_computed && !access.policy_names().is_empty() {
         return None;
     }
-    target.authorize(state, &found.query, access).err().map(|error| error.to_string())
+    target
+        .authorize(state, &found.query, access)
+        .err()
+        .map(|error| format!("{}: {error}", found.query))
 }
 
 /// Reports a secret that does not exist, to a caller who could list it.

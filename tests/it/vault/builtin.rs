@@ -18,8 +18,7 @@ impl Cluster {
         let agent = Agent::with(
             "acl {\nenabled = true\n}\nclient {\ntemplate {\nvault_retry {\nmax_backoff = \"250ms\"\n}\n}\n}",
         );
-        let rules =
-            "namespace \"*\" {\ncapabilities = [\"submit-job\", \"read-job\", \"dispatch-job\"]\n}";
+        let rules = "namespace \"*\" {\ncapabilities = [\"submit-job\", \"list-jobs\", \"read-job\", \"dispatch-job\"]\n}";
         run(&agent, &["acl", "policy", "apply", "submit", &agent.job("submit.hcl", rules)]);
         let created = agent.as_root(&["acl", "token", "create", "-policy", "submit", "-json"]);
         let created: Value = serde_json::from_slice(&created.stdout).unwrap();
@@ -112,9 +111,12 @@ fn a_task_reads_only_through_policies_granted_to_its_job() {
         ] {
             cluster.operate(line);
         }
+        // A task reports a denial after some seconds, so all of them are submitted first.
+        submit_without_a_deny_rule(&cluster);
+        let warning = cluster.submit(&job("new", "vault {}", &template("out", READ_BANK)));
         submitters_are_denied(&cluster);
-        deny_rules_cannot_be_left_out(&cluster);
-        grants_take_effect_at_once(&cluster);
+        cluster.assert_denied("default/limited", "another policy of the job denies it");
+        grants_take_effect_at_once(&cluster, &warning);
     });
 }
 
@@ -137,7 +139,7 @@ fn submitters_are_denied(cluster: &Cluster) {
             "stead vault allow -job other-policy open kv/bank",
         ),
         ("default/no-block", "", &bank, "no `vault` block"),
-        ("default/lister", names_bank, &listing, "permission denied for vault.list"),
+        ("default/lister", names_bank, &listing, "vault.list(kv/metadata): permission denied"),
         ("default/variable", names_bank, &variable, "not authorized to read variable"),
         ("default/dots", names_open, &dots, "invalid secret path"),
         ("default/block", names_bank, block, "is not granted to the job"),
@@ -176,17 +178,18 @@ fn submitters_are_denied(cluster: &Cluster) {
     assert!(cluster.as_submitter(&["vault", "kv", "list", "kv"]).1.contains("No secrets"));
 }
 
-fn deny_rules_cannot_be_left_out(cluster: &Cluster) {
+/// Submits a job whose block leaves out an attached policy that denies the secret.
+fn submit_without_a_deny_rule(cluster: &Cluster) {
     let rules = "namespace \"default\" {\nvariables {\npath \"nomad/vault/kv/bank\" {\n\
                  capabilities = [\"deny\"]\n}\n}\n}";
     let file = cluster.agent.job("deny.hcl", rules);
     cluster.operate(&format!("acl policy apply -job limited no-bank {file}"));
     cluster.operate("vault allow -job limited all kv/*");
     cluster.submit(&job("limited", "vault {\nrole = \"all\"\n}", &template("out", READ_BANK)));
-    cluster.assert_denied("default/limited", "another policy of the job denies it");
 }
 
-fn grants_take_effect_at_once(cluster: &Cluster) {
+/// `warning` is the output of submitting the job `new`.
+fn grants_take_effect_at_once(cluster: &Cluster, warning: &str) {
     let (agent, bank) = (&cluster.agent, template("out", READ_BANK));
     // A child uses the grant of its parent.
     let (_, output) = cluster.as_submitter(&["job", "dispatch", "-detach", "batch"]);
@@ -194,8 +197,7 @@ fn grants_take_effect_at_once(cluster: &Cluster) {
     Task::of(agent, &format!("default/{child}")).await_file(agent, "local/out", "1234");
 
     // The command in the warning starts the waiting task.
-    let output = cluster.submit(&job("new", "vault {}", &bank));
-    let hint = output.split_once("can run `stead ").expect(&output).1.split_once('`').unwrap().0;
+    let hint = warning.split_once("can run `stead ").expect(warning).1.split_once('`').unwrap().0;
     assert_eq!(hint, "vault allow -job new nomad-workloads kv/bank");
     let task = cluster.assert_denied("default/new", hint);
     cluster.operate(hint);

@@ -28,7 +28,8 @@ impl Postgres {
     fn start() -> Option<Self> {
         let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let bin: Option<PathBuf> = versions.map(|entry| entry.path().join("bin")).max();
-        stead_testkit::require(bin.is_some(), "needs Debian's postgresql");
+        let bin =
+            stead_testkit::require(bin.is_some(), "needs Debian's postgresql").then_some(bin)?;
         let (bin, dir) = (bin?, tempfile::tempdir().unwrap());
         std::os::unix::fs::chown(dir.path(), Some(NOBODY), Some(NOBODY)).unwrap();
         let program = |name: &str| {

@@ -131,7 +131,7 @@ impl TaskAccess {
                 )
             }
         };
-        format!("permission denied for {query}: {cause}; hint: {hint}")
+        format!("permission denied: {cause}; hint: {hint}")
     }
 
     /// Returns the flags that select the job.
