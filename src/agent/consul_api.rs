@@ -32,6 +32,8 @@ pub(super) struct AgentBackend {
     client: Option<ClientEndpoint>,
     others: Option<Arc<dyn Forwarder>>,
     routes: Router,
+    /// Ends the blocking queries, which would otherwise delay the shutdown. Set while serving.
+    stop: Option<CancellationToken>,
 }
 
 impl AgentBackend {
@@ -41,7 +43,7 @@ impl AgentBackend {
         others: Option<Arc<dyn Forwarder>>,
         routes: Router,
     ) -> Self {
-        Self { server, client, others, routes }
+        Self { server, client, others, routes, stop: None }
     }
 
     /// Serves the API until `stop` is cancelled, if the configuration enables it.
@@ -52,7 +54,7 @@ impl AgentBackend {
         stop: &CancellationToken,
     ) {
         if let Some(port) = config.consul.builtin_api {
-            start(port, config, self, tasks, stop);
+            start(port, config, Self { stop: Some(stop.clone()), ..self }, tasks, stop);
         }
     }
 }
@@ -115,7 +117,7 @@ impl Listener for PrivateSocket {
 
 impl Backend for AgentBackend {
     fn read(&self, request: consul::Request, after: Index) -> BoxFuture<'_, ReadResult> {
-        async move {
+        let read = async move {
             let node = self.client.as_ref().map_or_else(NodeId::default, |it| it.node().id.clone());
             match (&self.server, &self.client) {
                 (Some(server), _) => consul_endpoint::read(server, &node, &request, after)
@@ -127,8 +129,10 @@ impl Backend for AgentBackend {
                 }
                 (None, None) => Err((ErrorKind::Unavailable, "this agent has no role".to_owned())),
             }
-        }
-        .boxed()
+        };
+        let Some(stop) = &self.stop else { return read.boxed() };
+        let stopping = || Err((ErrorKind::Unavailable, "the agent is shutting down".to_owned()));
+        stop.run_until_cancelled(read).map(move |result| result.unwrap_or_else(stopping)).boxed()
     }
 
     fn send(&self, request: Request<Body>) -> BoxFuture<'_, Response<Body>> {
