@@ -97,7 +97,7 @@ fn services() -> String {
 /// A task that logs the result of each lookup. The job has no `.consul` name if `name` has none.
 fn polling_task(driver: &str, config: &str, name: &str) -> String {
     let script = format!(
-        "while :; do wget -T 1 -Y off -qO- http://{name}:8080/ || echo missing; sleep 0.1; done"
+        "while :; do timeout 5 wget -Y off -qO- http://{name}:8080/ || echo missing; sleep 0.1; done"
     );
     task("t", driver, config, "", &script)
 }

@@ -164,9 +164,11 @@ fn jobs_render_the_same_files_and_survive_an_outage() {
 }
 
 fn check_registration(alloc: &str) {
-    let entry = eventually("the script's output is in Consul", || {
-        Some(passing("web")).filter(|entry| entry["Checks"].to_string().contains("fine"))
+    // The catalog gets a check's output only with a change of its status.
+    eventually("the script's output is in Consul's agent", || {
+        api("GET", "agent/checks", "")?.to_string().contains("fine").then_some(())
     });
+    let entry = passing("web");
     let service = &entry["Service"];
     assert_eq!(service["ID"], format!("_nomad-task-{alloc}-group-g-web-http"));
     assert_eq!(service["Meta"], json!({ "external-source": "nomad", "job": "web" }));
