@@ -111,8 +111,8 @@ impl Vault {
                 Err(error) => Err(error),
             }
         };
-        // The caller reports the failure of a first read, but keeps its last value after others.
-        if after > 0 {
+        // The caller reports the failure of a first read.
+        if after > 0 || result.is_ok() {
             registered.note_refresh(query, result.as_ref().err());
         }
         result

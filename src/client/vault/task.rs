@@ -74,8 +74,7 @@ impl TaskVault {
         {
             return;
         }
-        let message =
-            error.map(|error| format!("Keeping the last value of {query}: {}", error.reason));
+        let message = error.map(|error| format!("failed to read {query} again: {}", error.reason));
         self.note(Problem::Refresh(query.clone()), message);
     }
 }
