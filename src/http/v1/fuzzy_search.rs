@@ -4,6 +4,8 @@
 //! Objects that the caller may not see are skipped before any limit applies, so a truncation
 //! reveals nothing about them.
 
+use std::cmp::Reverse;
+
 use axum::body::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -96,7 +98,10 @@ fn scan(
         }
         "allocs" => {
             let allocs = state.allocs().filter(|alloc| query.includes_namespace(&alloc.namespace));
-            first(allocs, limit, |alloc| {
+            // IDs are random, so their order would let finished allocations use up the limit.
+            let mut allocs: Vec<_> = allocs.collect();
+            allocs.sort_by_key(|alloc| (alloc.is_terminal(), Reverse(alloc.create_index)));
+            first(allocs.into_iter(), limit, |alloc| {
                 matches.add(context, &alloc.name, &[alloc.namespace.as_str(), alloc.id.as_str()]);
             })
         }

@@ -26,7 +26,7 @@ pub(super) fn check(f: &Fixture<'_>) {
             1,
             "job other does not have allocation",
         ),
-        ("scaling policy info 00000000".to_owned(), 1, "No scaling policies with prefix"),
+        ("scaling policy info 00000000".to_owned(), 1, "no scaling policies with prefix"),
         ("operator gossip keyring list".to_owned(), 1, "do not gossip"),
         // The server refuses a redacted snapshot too.
         ("operator snapshot restore saved.snap".to_owned(), 1, "redacted"),
