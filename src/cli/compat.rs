@@ -57,6 +57,17 @@ const IGNORED_FLAGS: &[IgnoredFlags] = &[
             "vault-token",
         ],
     },
+    IgnoredFlags {
+        commands: &["agent"],
+        switches: &["eventlog"],
+        valued: &["acl-replication-token", "client-intro-token", "eventlog-level"],
+    },
+    IgnoredFlags {
+        commands: &["acl binding-rule update"],
+        switches: &[],
+        valued: &["auth-method"],
+    },
+    IgnoredFlags { commands: &["operator root keyring remove"], switches: &["force"], valued: &[] },
     IgnoredFlags { commands: &["job restart"], switches: &[], valued: &["on-error"] },
     IgnoredFlags {
         commands: &["var lock"],
@@ -82,11 +93,10 @@ const LEGACY_COMMANDS: [&str; 7] = [
 ];
 
 /// Docker commands and their stead equivalents.
-const DOCKER_COMMANDS: [(&str, &str); 7] = [
+const DOCKER_COMMANDS: [(&str, &str); 6] = [
     ("ps", "stead job status"),
     ("up", "stead job run FILE"),
     ("down", "stead job stop JOB"),
-    ("start", "stead job run FILE"),
     ("logs", "stead alloc logs -job JOB"),
     ("exec", "stead alloc exec -job JOB COMMAND"),
     ("images", "stead image list"),

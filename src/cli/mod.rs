@@ -180,6 +180,9 @@ enum Command {
     /// Alias of `job plan`
     #[command(hide = true)]
     Plan(job::plan::Args),
+    /// Alias of `job start`
+    #[command(hide = true)]
+    Start(job::versions::StartArgs),
     /// Alias of `job stop`
     #[command(hide = true)]
     Stop(job::stop::Args),
@@ -383,6 +386,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Run(args) => job::run::run(args, connection).await,
         Command::Action(args) => alloc::action::run(args, connection).await,
         Command::Plan(args) => job::plan::run(args, connection).await,
+        Command::Start(args) => job::versions::start(args, connection).await,
         Command::Stop(args) => job::stop::run(args, connection).await,
         Command::Validate(args) => job::validate::run(args, connection).await,
         Command::Init(args) => job::init::run(&args, connection).await,

@@ -19,7 +19,7 @@ pub(super) mod source;
 pub(super) mod status;
 pub(super) mod stop;
 pub(super) mod validate;
-mod versions;
+pub(super) mod versions;
 mod volumes;
 
 use super::connection::Connection;
