@@ -40,27 +40,31 @@ impl Subscription {
     pub(crate) fn update(&mut self, containers: Vec<Container>, now: Timestamp) -> Vec<Value> {
         let shows_history = self.known.is_some() || self.since.is_some() || self.until.is_some();
         let (is_first, mut known) = (self.known.is_none(), self.known.take().unwrap_or_default());
-        let mut found: Vec<(Event, &Spec)> = Vec::new();
+        // Each event with the time by which it is sorted.
+        let mut found: Vec<(Timestamp, Event, &Spec)> = Vec::new();
         for container in containers.iter().filter(|_| shows_history) {
             let before = known.remove(&container.spec.id);
-            let is_new =
-                |event: &&Event| before.as_ref().is_none_or(|it| !it.events.contains(event));
-            found.extend(container.events.iter().filter(is_new).map(|it| (*it, &*container.spec)));
+            // A short task can exit before its start is recorded, but its events keep their order.
+            let mut latest = Timestamp::NEVER;
+            for event in &container.events {
+                latest = latest.max(event.time);
+                if before.as_ref().is_none_or(|before| !before.events.contains(event)) {
+                    found.push((latest, *event, &container.spec));
+                }
+            }
             let has_changed = !is_first && before.and_then(|it| it.health) != container.health;
             if let Some(health) =
                 container.health.filter(|it| has_changed && *it != Health::Starting)
             {
-                found.push((
-                    Event { time: now, action: Action::HealthStatus(health) },
-                    &container.spec,
-                ));
+                let event = Event { time: now, action: Action::HealthStatus(health) };
+                found.push((now, event, &container.spec));
             }
         }
         let destroyed = Event { time: now, action: Action::Destroy };
-        found.extend(known.values().map(|removed| (destroyed, &*removed.spec)));
-        found.sort_by_key(|(event, _)| event.time);
-        let shown = found.into_iter().filter(|(event, spec)| self.passes(*event, spec));
-        let messages = shown.map(|(event, spec)| encode(event, spec)).collect();
+        found.extend(known.values().map(|removed| (now, destroyed, &*removed.spec)));
+        found.sort_by_key(|(time, ..)| *time);
+        let shown = found.into_iter().filter(|(_, event, spec)| self.passes(*event, spec));
+        let messages = shown.map(|(_, event, spec)| encode(event, spec)).collect();
         self.known = Some(containers.into_iter().map(|one| (one.spec.id.clone(), one)).collect());
         messages
     }

@@ -117,6 +117,8 @@ fn each_event_is_reported_once() {
     assert_eq!(update(&[&web]), "die start health_status: healthy");
     assert_eq!(update(&[&web]), "");
     assert_eq!(update(&[]), "destroy");
+    let events = vec![event(5, Action::Start), event(4, Action::Die(0))];
+    assert_eq!(update(&[&Container { events, health: None, ..web.clone() }]), "start die");
 
     let query = Query::parse(r#"since=0.000000002&filters={"event":["start"]}"#);
     let past = Subscription::parse(&query).unwrap().update(vec![web], Timestamp(9));
