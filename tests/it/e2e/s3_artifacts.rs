@@ -20,7 +20,8 @@ impl Rclone {
         let mut command = Command::new(program);
         command.env_clear().env("HOME", dir).stdout(Stdio::null()).stderr(Stdio::null());
         command.args(["serve", "s3", "--config", "/dev/null", "--addr", "127.0.0.1:9000"]);
-        let server = Self(command.arg(format!("--auth-key=id,{SECRET}")).arg(dir).spawn().unwrap());
+        let server =
+            Self(command.arg(format!("--auth-key=key-id,{SECRET}")).arg(dir).spawn().unwrap());
         eventually("rclone listens", || TcpStream::connect("127.0.0.1:9000").ok());
         server
     }
@@ -37,7 +38,7 @@ impl Drop for Rclone {
 fn artifact(key: &str, destination: &str, secret: &str, options: &str) -> String {
     let keys = match secret {
         "" => String::new(),
-        _ => format!("aws_access_key_id = \"id\"\naws_access_key_secret = {secret:?}"),
+        _ => format!("aws_access_key_id = \"key-id\"\naws_access_key_secret = {secret:?}"),
     };
     format!(
         "artifact {{\nsource = \"{BUCKET}/{key}\"\ndestination = \"local/{destination}\"\n\
