@@ -26,8 +26,12 @@ const SERVER_FIELDS: [&str; 11] = [
     "VersionTag",
 ];
 
+/// Fields that the servers set in a scaling policy.
+const SCALING_FIELDS: [&str; 3] = ["CreateIndex", "ID", "ModifyIndex"];
+
 /// Prefixes of the attributes on which Nomad adds constraints, with the operator that it uses.
-const IMPLIED_CONSTRAINTS: [(&str, &str); 8] = [
+const IMPLIED_CONSTRAINTS: [(&str, &str); 9] = [
+    ("${attr.consul.grpc}", ">"),
     ("${attr.consul.", "semver"),
     ("${attr.vault.", "semver"),
     ("${attr.nomad.version}", "semver"),
@@ -41,25 +45,60 @@ const IMPLIED_CONSTRAINTS: [(&str, &str); 8] = [
 /// Returns `job` as a stopped job without the servers' additions. Anything that `source`, the text
 /// of its job file, mentions is kept.
 pub(crate) fn as_submitted(mut job: Value, source: &str) -> Value {
+    remove(&mut job, &SERVER_FIELDS);
     let Some(fields) = job.as_object_mut() else { return job };
-    fields.retain(|name, _| !SERVER_FIELDS.contains(&name.as_str()));
     fields.insert("Stop".to_owned(), true.into());
+    restore_integers(&mut job);
     for group in elements(&mut job, "TaskGroups") {
         strip(group, source);
+        if group["PreventRescheduleOnLost"] == false {
+            remove(group, &["PreventRescheduleOnLost"]);
+        }
+        if let Some(policy) = group.get_mut("Scaling") {
+            remove(policy, &SCALING_FIELDS);
+        }
         retain(group, "Tasks", |task| !is_connect_task(task));
         for task in elements(group, "Tasks") {
-            strip(task, source);
-            // Nomad ignores the policies of a task that logs in with an identity.
-            let is_for_vault = |identity: &Value| text(&identity["Name"]).starts_with("vault_");
-            if items(&task["Identities"]).iter().any(is_for_vault)
-                && let Some(block) = task.get_mut("Vault").and_then(Value::as_object_mut)
-            {
-                block.remove("Policies");
-            }
-            retain(task, "Identities", |identity| !is_implied_identity(identity, source));
+            strip_task(task, source);
         }
     }
     job
+}
+
+fn strip_task(task: &mut Value, source: &str) {
+    strip(task, source);
+    for policy in elements(task, "ScalingPolicies") {
+        remove(policy, &SCALING_FIELDS);
+    }
+    let is_for_vault = |identity: &Value| text(&identity["Name"]).starts_with("vault_");
+    let logs_in = items(&task["Identities"]).iter().any(is_for_vault);
+    if let Some(block) = task.get_mut("Vault") {
+        // Nomad ignores the policies of a task that logs in with an identity.
+        if logs_in {
+            remove(block, &["Policies"]);
+        }
+        // Nomad 1.x sets this default in every mode.
+        if block["ChangeSignal"] == "SIGHUP" && block["ChangeMode"] != "signal" {
+            remove(block, &["ChangeSignal"]);
+        }
+    }
+    retain(task, "Identities", |identity| !is_implied_identity(identity, source));
+}
+
+/// Turns whole numbers such as `22.0`, which Nomad writes for those in a `config`, into integers.
+fn restore_integers(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(restore_integers),
+        Value::Object(fields) => fields.values_mut().for_each(restore_integers),
+        Value::Number(number) if number.is_f64() => {
+            // A float is displayed without an exponent, and without a fraction if it has none.
+            let whole = number.as_f64().and_then(|float| float.to_string().parse::<i64>().ok());
+            if let Some(whole) = whole {
+                *number = whole.into();
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
 }
 
 /// Removes the additions that groups and tasks share.
@@ -74,7 +113,10 @@ fn strip(block: &mut Value, source: &str) {
     });
     for service in elements(block, "Services") {
         let name = text(&service["Identity"]["Name"]);
-        if name.starts_with("consul-service") && !source.to_lowercase().contains("identity") {
+        if name.starts_with("consul-service")
+            && !is_visible(&service["Identity"])
+            && !source.to_lowercase().contains("identity")
+        {
             service["Identity"] = Value::Null;
         }
     }
@@ -82,10 +124,13 @@ fn strip(block: &mut Value, source: &str) {
 
 fn is_implied_identity(identity: &Value, source: &str) -> bool {
     let name = text(&identity["Name"]);
-    let is_visible = identity["Env"] == true || identity["File"] == true;
     (name.starts_with("vault_") || name.starts_with("consul_"))
-        && !is_visible
+        && !is_visible(identity)
         && !source.contains(name)
+}
+
+fn is_visible(identity: &Value) -> bool {
+    identity["Env"] == true || identity["File"] == true
 }
 
 fn is_connect_task(task: &Value) -> bool {
@@ -95,6 +140,12 @@ fn is_connect_task(task: &Value) -> bool {
 
 fn elements<'a>(block: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
     block.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn remove(block: &mut Value, names: &[&str]) {
+    if let Some(fields) = block.as_object_mut() {
+        fields.retain(|name, _| !names.contains(&name.as_str()));
+    }
 }
 
 fn retain(block: &mut Value, key: &str, keep: impl FnMut(&Value) -> bool) {
@@ -133,9 +184,12 @@ mod tests {
                     constraint("${attr.vault.version}", "semver"),
                     constraint("${attr.kernel.version}", "semver"),
                 ],
+                "PreventRescheduleOnLost": false,
+                "Scaling": { "ID": "of-nomad", "Min": 1, "Max": 3 },
                 "Services": [{ "Name": "web", "Identity": { "Name": "consul-service_web" } }],
                 "Tasks": [{
-                    "Name": "web", "Driver": "exec", "Config": { "command": "/bin/true" },
+                    "Name": "web", "Driver": "docker", "Config": { "image": "a", "shm_size": 64.0 },
+                    "Vault": { "ChangeMode": "restart", "ChangeSignal": "SIGHUP" },
                     "Identities": [{ "Name": "vault_default" }, { "Name": "consul_default" }],
                 }, { "Name": "connect-proxy-web", "Kind": "connect-proxy:web" }],
             }],
@@ -152,6 +206,10 @@ mod tests {
         assert_eq!(targets, ["${attr.vault.version}", "${attr.kernel.version}"]);
         assert!(group["Services"][0]["Identity"].is_null());
         assert_eq!(items(&group["Tasks"]).len(), 1);
+        assert_eq!(group.get("PreventRescheduleOnLost"), None);
+        assert_eq!(group["Scaling"], json!({ "Min": 1, "Max": 3 }));
+        assert_eq!(group["Tasks"][0]["Config"]["shm_size"].as_u64(), Some(64));
+        assert_eq!(group["Tasks"][0]["Vault"], json!({ "ChangeMode": "restart" }));
         assert_eq!(group["Tasks"][0]["Identities"], json!([{ "Name": "vault_default" }]));
     }
 
