@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use stead_model::Node;
 
 use crate::api::{self, ApiError, Method, Reader, Transport, segment, text};
@@ -48,7 +48,7 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError
         let fields = FIELDS.into_iter().filter(|field| !node[*field].is_null());
         let mut selected: Value = fields.map(|field| (field, node[field].clone())).collect();
         let drivers = selected.get_mut("Drivers").and_then(Value::as_object_mut);
-        for driver in drivers.into_iter().flat_map(serde_json::Map::values_mut) {
+        for driver in drivers.into_iter().flat_map(Map::values_mut) {
             *driver = json!({ "Detected": driver["Detected"], "Healthy": driver["Healthy"] });
         }
         nodes.extend(Node::deserialize(&selected).ok());
@@ -65,9 +65,16 @@ impl<'a> Cluster<'a> {
         Ok((!nodes.is_empty()).then_some(Self { stead, nodes, namespaces }))
     }
 
-    /// Validates `job` for any node of the cluster, in `namespace`. Changes nothing.
-    pub(super) async fn validate(&self, job: &Value, namespace: &str) -> Result<Verdict, ApiError> {
+    /// Validates `job` for any node of the cluster, in `namespace`, without the `ignored` warnings.
+    /// Changes nothing.
+    pub(super) async fn validate(
+        &self,
+        job: &Value,
+        namespace: &str,
+        ignored: &[String],
+    ) -> Result<Verdict, ApiError> {
         let mut job = job.as_object().cloned().unwrap_or_default();
+        remove_constraints(&mut job);
         job.remove("Region");
         job.insert("Namespace".to_owned(), namespace.into());
         job.insert("NodePool".to_owned(), "all".into());
@@ -75,7 +82,21 @@ impl<'a> Cluster<'a> {
         let target = format!("/v1/validate/job?namespace={}", segment(namespace));
         let body = json!({ "Job": job }).to_string().into_bytes();
         let result = api::json(&api::write(self.stead, Method::Put, &target, body).await?)?;
-        let warnings = text(&result["Warnings"]).split("\n* ").skip(1).map(str::to_owned).collect();
+        let mut warnings = text(&result["Warnings"]).to_owned();
+        for warning in ignored {
+            warnings = warnings.replacen(&format!("\n* {warning}"), "", 1);
+        }
+        let warnings = warnings.split("\n* ").skip(1).map(str::to_owned).collect();
         Ok(Verdict { errors: api::strings(&result["ValidationErrors"]), warnings })
+    }
+}
+
+/// Removes the constraints of a job, group or task. The agent reports nothing else about a group
+/// whose constraints no node meets.
+fn remove_constraints(block: &mut Map<String, Value>) {
+    block.remove("Constraints");
+    for key in ["TaskGroups", "Tasks"] {
+        let nested = block.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten();
+        nested.filter_map(Value::as_object_mut).for_each(remove_constraints);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use stead_driver::{DEFAULT_CAPS, Settings};
-use stead_model::exposure::DEFAULT_PUBLIC_PORTS;
+use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, PREDEFINED_NETWORKS};
 use stead_model::{Node, duration};
 use stead_scheduler::constraint::resolve;
 
@@ -211,7 +211,8 @@ fn host_volume(name: &str, own: &[Node], source: &[Node]) -> Vec<String> {
 }
 
 fn host_network(name: &str, own: &[Node], source: &[Node]) -> Vec<String> {
-    let lines = match own.iter().chain(source).find_map(|node| node.host_networks.get(name)) {
+    let mut known = own.iter().chain(source).filter_map(|node| node.host_networks.get(name));
+    let lines = match known.find(|it| !it.cidr.is_empty() || !it.interface.is_empty()) {
         Some(known) => {
             let fields = [
                 ("cidr", &known.cidr),
@@ -221,6 +222,7 @@ fn host_network(name: &str, own: &[Node], source: &[Node]) -> Vec<String> {
             let set = fields.into_iter().filter(|(_, value)| !value.is_empty());
             set.map(|(key, value)| format!("{key} = {}", hcl_string(value))).collect()
         }
+        None if PREDEFINED_NETWORKS.contains(&name) => Vec::new(),
         None if name.starts_with("tail") => vec!["interface = \"tailscale0\"".to_owned()],
         None => vec![
             "# Replace it with the network's range, or with its `interface`.".to_owned(),

@@ -49,6 +49,8 @@ const SETTING_PHRASES: [&str; 7] = [
     "docker.sock",
 ];
 
+const IMPORT_VAULT: &str = "it lacks secrets or grants; hint: run `stead import vault`";
+
 /// The checks of the agent's preflight, which this crate cannot depend on.
 pub trait Preflight: std::fmt::Debug {
     /// Returns the reasons why a task starts on no node.
@@ -159,8 +161,9 @@ impl<'a> Checker<'a> {
             let hint = "hint: pass -var or -var-file";
             report.steps.push(format!("variables without a value: {}; {hint}", unset.join(", ")));
             // The stand-ins may be the cause.
-            let refusals = std::mem::take(&mut report.refusals).into_iter();
-            report.warnings.extend(refusals.map(|error| format!("without their values: {error}")));
+            if !std::mem::take(&mut report.refusals).is_empty() {
+                report.warnings.push("the job could not be checked without their values".into());
+            }
         }
         self.jobs.push(JobReport { file: name, ..report }.finished());
         Ok(())
@@ -168,7 +171,14 @@ impl<'a> Checker<'a> {
 
     /// Judges a job in API JSON, and returns the errors with which its submission is refused.
     pub(crate) async fn add_job(&mut self, job: &Value) -> Result<Vec<String>, ApiError> {
-        let report = self.judge(job).await?.finished();
+        let mut report = self.judge(job).await?;
+        let is_about_secret =
+            |step: &String| step.contains("permission denied") || step.contains("for the secret");
+        if report.steps.iter().any(is_about_secret) {
+            report.steps.retain(|step| !is_about_secret(step));
+            report.steps.push(IMPORT_VAULT.to_owned());
+        }
+        let report = report.finished();
         let refusals = report.refusals.clone();
         self.jobs.push(report);
         Ok(refusals)
@@ -188,7 +198,7 @@ impl<'a> Checker<'a> {
             Ok(admitted) => admitted,
             Err(refusals) => return Ok(JobReport { refusals, ..report }),
         };
-        let verdict = self.verdict(json, namespace).await?;
+        let verdict = self.verdict(json, namespace, warnings.nomad.list()).await?;
         let mut needed = BTreeSet::new();
         for group in &job.task_groups {
             needed.extend(self.judge_group(&job, group, verdict.as_ref(), &mut report));
@@ -206,18 +216,22 @@ impl<'a> Checker<'a> {
         }
         let is_new = self.cluster.as_ref().is_some_and(|it| !it.namespaces.contains(namespace));
         if is_new && !report.reads.grants.is_empty() {
-            let step =
-                "it has no grants yet; hint: run `stead import vault` or `stead vault allow`";
-            report.steps.push(step.to_owned());
+            report.steps.push(IMPORT_VAULT.to_owned());
         }
         Ok(report)
     }
 
     /// Returns the agent's verdict, unless there is no agent or the token may not validate the job.
-    async fn verdict(&self, job: &Value, namespace: &str) -> Result<Option<Verdict>, ApiError> {
+    async fn verdict(
+        &self,
+        job: &Value,
+        namespace: &str,
+        ignored: &[String],
+    ) -> Result<Option<Verdict>, ApiError> {
         let Some(cluster) = &self.cluster else { return Ok(None) };
         let exists = cluster.namespaces.contains(namespace);
-        let verdict = cluster.validate(job, if exists { namespace } else { "default" }).await;
+        let verdict =
+            cluster.validate(job, if exists { namespace } else { "default" }, ignored).await;
         let mut verdict = api::reached(verdict)?.ok();
         if let Some(verdict) = verdict.as_mut().filter(|_| !exists) {
             // These are about another namespace.
@@ -265,7 +279,8 @@ impl<'a> Checker<'a> {
         report.settings.extend(fewest.iter().map(ToString::to_string));
         let others =
             setting::constraints(job, group).filter(|it| setting::of_constraint(it).is_none());
-        for one in others {
+        // The agent explains the constraint that is implied by signals.
+        for one in others.filter(|one| one.left != "${attr.os.signals}") {
             let text = constraint::text(one);
             if self.cluster.is_none() {
                 let warning = format!("it runs only on a node with {text}");
@@ -281,6 +296,12 @@ impl<'a> Checker<'a> {
 /// Returns whether admission has added the task for Connect.
 fn is_generated(task: &Task) -> bool {
     task.kind.starts_with("connect-") && !task.kind.starts_with("connect-native")
+}
+
+/// Returns a message on one line, without the counts of nested errors and the lists of known keys.
+fn condense(message: &str) -> String {
+    let message = message.split("; known keys: ").next().unwrap_or(message);
+    message.split_whitespace().collect::<Vec<_>>().join(" ").replace("1 error occurred: * ", "")
 }
 
 fn needs_real_vault(error: &str) -> bool {
@@ -335,6 +356,7 @@ impl JobReport {
         self.blockers.extend(self.refusals.iter().filter(is_new).cloned());
         for list in [&mut self.blockers, &mut self.settings, &mut self.steps, &mut self.warnings] {
             let mut seen = BTreeSet::new();
+            *list = list.iter().map(String::as_str).map(condense).collect();
             list.retain(|line| !line.contains(PLACEHOLDER) && seen.insert(line.clone()));
         }
         self.status = if !self.blockers.is_empty() {

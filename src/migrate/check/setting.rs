@@ -132,7 +132,10 @@ impl Setting {
             Self::HostVolume(name) => {
                 host_volume::resolve(&node.host_volumes, namespace, name).is_some()
             }
-            Self::HostNetwork(name) => node.host_networks.contains_key(name),
+            Self::HostNetwork(name) => {
+                PREDEFINED_NETWORKS.contains(&name.as_str())
+                    || node.host_networks.contains_key(name)
+            }
             Self::KillTimeout(_)
             | Self::TemplateFunction(_)
             | Self::ConsulApi
@@ -235,8 +238,9 @@ pub(super) fn of_group(job: &Job, group: &TaskGroup) -> BTreeSet<Setting> {
     }
     all.extend(constraints(job, group).filter_map(of_constraint));
     for name in ports(group).map(|port| port.host_network.as_str()) {
-        let is_given = matches!(name, "" | DEFAULT_NETWORK) || PREDEFINED_NETWORKS.contains(&name);
-        all.extend((!is_given && !name.contains("${")).then(|| Setting::HostNetwork(name.into())));
+        if !matches!(name, "" | DEFAULT_NETWORK) && !name.contains("${") {
+            all.insert(Setting::HostNetwork(name.to_owned()));
+        }
     }
     for volume in group.volumes.values().filter(|volume| host_volume::is_host(volume)) {
         let instances = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
@@ -283,7 +287,7 @@ fn of_driver(task: &Task) -> Vec<Setting> {
         match setting {
             "allow_privileged" => all.push(Setting::Privileged),
             "allow_caps" => {
-                let added = items(&config, "cap_add").iter().filter_map(|name| name.as_str());
+                let added = items(&config, "cap_add").iter().filter_map(serde_json::Value::as_str);
                 let is_default =
                     |name: &str| DEFAULT_CAPS.iter().any(|cap| capability(cap) == name);
                 let added = added.map(capability).filter(|name| !is_default(name));

@@ -226,9 +226,9 @@ mod tests {
     fn additive_policies_are_shared_and_others_merged() {
         let shared =
             of(&[json!({ "Policies": ["a", "b", "absent"] }), json!({ "Policies": ["a"] })]);
-        assert_eq!(Vec::from_iter(shared.unwrap().grants), ["vault-a", "vault-b"]);
+        assert_eq!(shared.unwrap().grants, ["vault-a", "vault-b"].map(str::to_owned).into());
         let merged = of(&[json!({ "Policies": ["a", "not-a"] })]).unwrap();
-        assert_eq!(Vec::from_iter(merged.grants), [job_acl_name("a", "", "")]);
+        assert_eq!(merged.grants, [job_acl_name("a", "", "")].into());
         assert!(merged.policies[0].translation.hcl().contains("deny"));
         assert!(of(&[json!({ "Policies": ["a", "hidden"] })]).is_err());
     }

@@ -52,11 +52,10 @@ enum Access {
 
 impl Access {
     fn new(reads: bool, lists: impl FnOnce() -> bool) -> Self {
-        match reads {
-            true => Self::Read,
-            false if lists() => Self::List,
-            false => Self::Deny,
+        if reads {
+            return Self::Read;
         }
+        if lists() { Self::List } else { Self::Deny }
     }
 
     fn capabilities(self) -> Vec<VariableCapability> {
