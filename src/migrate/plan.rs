@@ -141,6 +141,9 @@ pub struct Plan {
     ledger: Ledger,
     #[serde(skip)]
     conflicts: Conflicts,
+    /// The reason why the objects that are added from now on replace and revoke nothing.
+    #[serde(skip)]
+    pub(crate) protection: Option<&'static str>,
 }
 
 impl Plan {
@@ -161,7 +164,8 @@ impl Plan {
         object: Result<Option<Object>, ApiError>,
     ) {
         match object {
-            Ok(Some(object)) => {
+            Ok(Some(mut object)) => {
+                object.protection = object.protection.or(self.protection);
                 let (action, reason) =
                     decide(&object, self.ledger.get(kind, &name), self.conflicts);
                 self.changes.push(Change { kind, name, action, reason: reason.to_owned(), object });
@@ -173,7 +177,7 @@ impl Plan {
 
     /// Adds the deletion of `target`, if an earlier import has written it.
     pub(crate) fn revoke(&mut self, kind: &'static str, name: String, target: String) {
-        if self.ledger.get(kind, &name).is_some() {
+        if self.protection.is_none() && self.ledger.get(kind, &name).is_some() {
             let writes = vec![Write { target, body: Vec::new() }];
             let (object, reason) = (Object { writes, ..Object::default() }, String::new());
             self.changes.push(Change { kind, name, action: Action::Revoke, reason, object });
@@ -201,6 +205,13 @@ impl Plan {
             self.fail(kind, "*".to_owned(), format!("failed to list them: {error}"));
             T::default()
         }))
+    }
+
+    /// Returns whether a list of the source could not be read in full.
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.changes
+            .iter()
+            .any(|change| change.action == Action::Fail && change.name.ends_with('*'))
     }
 
     /// Returns the number of objects with one of `actions`.

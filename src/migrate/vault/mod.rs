@@ -47,7 +47,9 @@ pub async fn plan(
     let mut plan = Plan::new(stead, "vault", options.conflicts).await?;
     // Unlike `sys/mounts`, this route serves every token, with the mounts that it can use.
     let mounts = vault.get("/v1/sys/internal/ui/mounts").await?;
-    let stores = secrets::plan(vault, stead, &mounts["data"]["secret"], &mut plan).await?;
+    let all = plan.listed("mount", vault.get("/v1/sys/mounts").await)?;
+    let engines = if all["data"].is_object() { &all["data"] } else { &mounts["data"]["secret"] };
+    let stores = secrets::plan(vault, stead, engines, &mut plan).await?;
     let existing = match api::reached(stead.list("/v1/acl/policies").await)? {
         Err(error) if error.is_acl_disabled() => {
             let note = "stead has ACLs disabled, so policies and grants are not copied, and every \
@@ -61,6 +63,11 @@ pub async fn plan(
     read_policies(vault, &mut access, &mut plan).await?;
     let path = options.auth_path.trim_matches('/');
     read_roles(vault, &mounts["data"]["auth"], path, &mut access, &mut plan).await?;
+
+    // A translation lacks the rules about the mounts and secrets that were not seen.
+    plan.protection = plan.has_gaps().then_some(
+        "it differs, but the token cannot list everything; hint: repeat the import with a root token",
+    );
 
     let mut jobs = Vec::new();
     for job in read_jobs(stead, options, &mut plan).await? {

@@ -243,6 +243,16 @@ fn check_grants(lab: &Lab) {
         assert!((1..SECRETS.len()).contains(&expected.len()), "{expected:?}");
         assert_eq!(readable_in_stead(lab, job), expected, "{job:?}");
     }
+    // A token that sees the policies and no secrets must not narrow what has been granted.
+    let auditor = r#"post() { curl -fsS -H "X-Vault-Token: $VAULT_TOKEN" "$VAULT_ADDR/v1/$1" -d "$2"; }
+        rule() { printf 'path \\"%s*\\" { capabilities = [\\"read\\", \\"list\\"] } ' "$@"; }
+        post sys/policies/acl/auditor "{\"policy\": \"$(rule sys/ auth/)\"}"
+        post auth/token/create '{"policies": ["auditor"]}' | jq -r .auth.client_token >auditor"#;
+    old(lab, auditor);
+    let partial = import(lab, 2, "vault -from-token-file auditor -overwrite");
+    assert_eq!(partial["secret kv/metadata/*"], "fail");
+    assert!(partial.values().all(|action| action == "fail" || action == "keep"), "{partial:?}");
+
     // Vault's role would admit this job, but it does not come from Nomad.
     let later = ("media", "film-thief", "role = \"media\"");
     write_probe(lab, later);
