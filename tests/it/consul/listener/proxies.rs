@@ -27,6 +27,7 @@ scrape_configs:
     consul_sd_configs:
       - server: 127.0.0.1:8500
         tags: [traefik.enable=true]
+        refresh_interval: 1s
 ";
 
 const GROUP: &str = r#"
@@ -141,7 +142,9 @@ fn traefik_fails_no_request_during_an_update_and_prometheus_finds_the_targets() 
         write_default_certificate(test);
         let _traefik = Daemon::start(&traefik, dir, &TRAEFIK);
         test.agent.job("prometheus.yml", PROMETHEUS);
-        let _prometheus = Daemon::start(&prometheus, dir, &["--web.listen-address=127.0.0.1:9090"]);
+        // The default storage path is the agent's data directory.
+        let args = ["--web.listen-address=127.0.0.1:9090", "--storage.tsdb.path=tsdb"];
+        let _prometheus = Daemon::start(&prometheus, dir, &args);
         submit(test, "one");
         wait_for_deployment(test, 0);
         check_instance();
