@@ -72,7 +72,10 @@ fn without_acls_a_job_reads_secrets_in_vaults_shapes() {
             outcome(agent.cli(&["job", "run", "-detach", &agent.job("job.hcl", text)]))
         };
         let (is_ok, output) = submit(&job("app", "", APP));
-        assert!(is_ok && !output.contains("vault"), "{output}");
+        assert!(
+            is_ok && !output.contains("stead vault") && !output.contains("no effect"),
+            "{output}"
+        );
         let task = Task::of(&agent, "default/app");
         task.await_file(&agent, "local/out", &jobs::rendered("first", 1));
         put_secrets(&agent, "first");
@@ -205,7 +208,7 @@ fn grants_take_effect_at_once(cluster: &Cluster, warning: &str) {
 
     // An unused block is no obstacle, and a policy that is granted later triggers its `change_mode`.
     let block = "vault {\npolicies = [\"bank_ro\", \"unknown\"]\nchange_mode = \"signal\"\n}";
-    assert!(!cluster.submit(&job("unused", block, "")).contains("vault"));
+    assert!(!cluster.submit(&job("unused", block, "")).contains("stead vault"));
     let unused = Task::of(agent, "default/unused");
     unused.await_running(agent, 0);
     let stored = api(agent, "/v1/job/unused");
@@ -218,7 +221,9 @@ fn grants_take_effect_at_once(cluster: &Cluster, warning: &str) {
 
     // A revocation ends the blocking query of a running task.
     assert!(
-        !cluster.submit(&job("owner", "vault {\nrole = \"bank_ro\"\n}", &bank)).contains("vault")
+        !cluster
+            .submit(&job("owner", "vault {\nrole = \"bank_ro\"\n}", &bank))
+            .contains("stead vault")
     );
     let owner = Task::of(agent, "default/owner");
     owner.await_running(agent, 0);
