@@ -26,8 +26,9 @@ pub enum DriverError {
     InvalidValue { driver: &'static str, key: String, why: String },
     /// The node's plugin configuration forbids this setting.
     #[error(
-        "driver `{driver}`: `{what}` is not allowed on this node; hint: set `{setting}` in \
+        "driver `{driver}`: `{what}` is not allowed on this node; hint: {} `{setting}` in \
          the agent's `plugin \"{}\"` block",
+        remedy(.setting),
         plugin_name(.driver, .setting)
     )]
     NotAllowed { driver: &'static str, what: String, setting: &'static str },
@@ -103,6 +104,10 @@ fn plugin_name<'a>(driver: &'a str, setting: &str) -> &'a str {
         "exec" if setting == "allow_privileged" => "docker",
         _ => driver,
     }
+}
+
+fn remedy(setting: &str) -> &'static str {
+    if setting.starts_with("denied_") { "change" } else { "set" }
 }
 
 impl DriverError {

@@ -325,7 +325,9 @@ pub(super) fn has_children(path: &[String]) -> bool {
 /// Returns the most similar sibling name within an edit distance of 2.
 pub(super) fn suggest(path: &[String]) -> Option<String> {
     let (name, parent) = path.split_last()?;
-    if let Some((block, rest)) = name.split_once('.') {
+    let nested: Vec<String> =
+        parent.iter().cloned().chain(name.split('.').map(Into::into)).collect();
+    if let Some((block, rest)) = name.split_once('.').filter(|_| find(&nested).is_some()) {
         return Some(format!("{block} {{ {rest} = … }}"));
     }
     let siblings = entries().filter_map(|(pattern, _, _)| {
