@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -24,6 +25,9 @@ const MAX_NODE_CONNECTIONS: usize = 2048;
 const MAX_HEAD_BYTES: usize = 32 << 10;
 /// Time after which a connection without a request is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+/// Size and time after which the body of a request is no longer read.
+const MAX_BODY_BYTES: usize = 1 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed accept, which usually means that the agent is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -60,8 +64,11 @@ async fn connection(stream: UnixStream, backend: Arc<dyn Backend>) {
         return;
     };
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (backend, head) = (Arc::clone(&backend), request.into_parts().0);
-        async move { Ok::<_, Infallible>(handler::respond(backend, &head.method, &head.uri).await) }
+        let (backend, (head, body)) = (Arc::clone(&backend), request.into_parts());
+        async move {
+            tokio::time::timeout(BODY_TIMEOUT, discard(body)).await.unwrap_or_default();
+            Ok::<_, Infallible>(handler::respond(backend, &head.method, &head.uri).await)
+        }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -72,4 +79,11 @@ async fn connection(stream: UnixStream, backend: Arc<dyn Backend>) {
     if let Err(error) = connection.await {
         tracing::debug!(%error, "Docker API connection failed");
     }
+}
+
+/// Reads and drops a body. A client that is still sending would report a broken pipe instead of the
+/// refusal.
+async fn discard(body: Incoming) {
+    let mut body = Limited::new(body, MAX_BODY_BYTES);
+    while body.frame().await.is_some_and(|frame| frame.is_ok()) {}
 }

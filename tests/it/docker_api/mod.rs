@@ -108,7 +108,9 @@ fn check_descriptions(cli: &Cli<'_>, web: &str, name: &str) {
     let stats = cli.json(&format!("stats --no-stream {name}"));
     assert!(stats["MemUsage"].as_str().unwrap().ends_with("iB / 32MiB"), "{stats}");
     assert_eq!((&stats["CPUPerc"], &stats["PIDs"]), (&json!("0.00%"), &json!("1")));
-    for write in ["run web:1".to_owned(), format!("stop {name}"), format!("exec {name} true")] {
+    // The long argument makes the body larger than the socket's buffer.
+    let run = "run web:1 $(seq 60000)".to_owned();
+    for write in [run, format!("stop {name}"), format!("exec {name} true")] {
         let refusal = cli.docker(&write);
         assert!(refusal.contains("from daemon: stead's Docker API is read-only"), "{refusal}");
     }
