@@ -22,7 +22,7 @@ use pattern::Params;
 use route::Route;
 
 use crate::middleware::forward_target::ForwardRule;
-use crate::middleware::permissions::RouteAuth;
+use crate::middleware::permissions::{Requirement, RouteAuth};
 
 /// Everything that the router needs to process one request.
 #[derive(Debug)]
@@ -45,7 +45,12 @@ pub(crate) fn resolve<'a>(method: &Method, path: &'a str) -> Resolved<'a> {
     let rule = |forwarding, params: Params<'a>| ForwardRule { forwarding, path, id: params[0] };
     let mut known = None;
     if let Some((routes, params)) = routes_of(path) {
-        if let Some(route) = routes.iter().find(|route| route.methods.contains(method)) {
+        // Another agent forwards the WebSocket of an action as an extended CONNECT.
+        let accepts = |route: &&Route| {
+            route.methods.contains(method)
+                || (*method == Method::CONNECT && route.requirement == Requirement::Action)
+        };
+        if let Some(route) = routes.iter().find(accepts) {
             return Resolved {
                 path,
                 pattern: route.path,

@@ -142,6 +142,8 @@ fn namespace_comes_from_the_target_not_the_query() {
     assert!(!get(&here, exec) && !get(&there, exec) && get(&node, exec));
     let action = "job/j/action?namespace=default&allocID=a&task=t&action=x";
     assert!(!get(&here, action) && !get(&there, action) && get(&node, action));
+    let forwarded = |access| allowed(access, &state, &Method::CONNECT, action, "");
+    assert!(!forwarded(&there) && forwarded(&node));
     for (method, target, body) in [
         (Method::PUT, "jobs", r#"{"Job": {"ID": "x", "Namespace": "team"}}"#),
         (Method::PUT, "jobs", r#"{"Namespace": "team", "Job": {"Namespace": "default"}}"#),

@@ -81,8 +81,11 @@ pub(super) fn assert_response_contains(agent: &Agent, path: &str, word: &str) {
 
 /// Runs the common job commands against `agent`.
 fn assert_serves_api(agent: &Agent, name: &str) {
-    agent.run_job(&format!("{name}.hcl"), &SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")));
+    let action = "action \"greet\" {\ncommand = \"/bin/echo\"\nargs = [\"hi\"]\n}\nresources {";
+    let job = SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")).replace("resources {", action);
+    agent.run_job(&format!("{name}.hcl"), &job);
     let alloc = agent.alloc_with(name, "running")["ID"].as_str().unwrap().to_owned();
+    assert_eq!(agent.ok(&["action", "-i=false", "-job", name, "greet"]), "hi\n");
     assert!(agent.ok(&["job", "status", name]).contains("running"));
     assert!(agent.ok(&["node", "status"]).contains("ready"));
     assert_eq!(agent.ok(&["server", "members"]).lines().count(), 4);
