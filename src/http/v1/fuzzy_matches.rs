@@ -50,7 +50,7 @@ impl Matches {
     pub(super) fn add_job(&mut self, job: &Job) {
         let (namespace, id) = (job.namespace.as_str(), job.id.as_str());
         self.add("jobs", &job.name, &[namespace, id]);
-        for group in job.task_groups.iter() {
+        for group in &job.task_groups {
             self.add("groups", &group.name, &[namespace, id]);
             let in_group = [namespace, id, group.name.as_str()];
             for service in &group.services {

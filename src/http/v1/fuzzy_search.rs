@@ -123,7 +123,7 @@ fn scan(
                     && query.allows(Permission::Variable(key, VariableCapability::List))
             });
             first(keys, limit, |key| {
-                matches.add(context, &key.path, &[&*key.namespace, &*key.path])
+                matches.add(context, &key.path, &[&*key.namespace, &*key.path]);
             })
         }
         _ => false,

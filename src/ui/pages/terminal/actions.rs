@@ -108,7 +108,7 @@ impl Row<'_> {
         };
         let words = std::iter::once(&self.action.command).chain(&self.action.args);
         let line = words.map(quoted).collect::<Vec<_>>().join(" ");
-        format::truncate(&line, MAX_COMMAND_CHARS).to_string()
+        format::truncate(&line, MAX_COMMAND_CHARS)
     }
 
     fn form(&self, id: &str) -> Markup {
