@@ -38,6 +38,7 @@ pub(super) fn spawn(config: &Config, tasks: &TaskSet, stop: &CancellationToken) 
     });
 }
 
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 async fn maintain(client: &Client, services: &[ServiceDefinition]) {
     let (mut after, mut failures) = (0, 0_u32);
     loop {

@@ -21,6 +21,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Time to wait for the first result of a query.
 const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A blocking query in progress.
+pub(crate) type Fetch<'a, V> = BoxFuture<'a, Result<(Index, V), UpstreamError>>;
+
 /// Answers blocking queries.
 pub(crate) trait Source: Debug + Clone + Send + Sync + 'static {
     type Query: Debug + Clone + Eq + Hash + Send + Sync;
@@ -31,11 +34,7 @@ pub(crate) trait Source: Debug + Clone + Send + Sync + 'static {
         1024
     }
 
-    fn fetch<'a>(
-        &'a self,
-        query: &'a Self::Query,
-        after: Index,
-    ) -> BoxFuture<'a, Result<(Index, Self::Value), UpstreamError>>;
+    fn fetch<'a>(&'a self, query: &'a Self::Query, after: Index) -> Fetch<'a, Self::Value>;
 
     /// Returns the value that readers get instead of waiting, for a query that has only failed.
     fn placeholder(_error: &UpstreamError, _failures: usize) -> Option<Self::Value> {
@@ -54,11 +53,7 @@ impl Source for Servers {
     type Query = WatchQuery;
     type Value = Arc<WatchResult>;
 
-    fn fetch<'a>(
-        &'a self,
-        query: &'a WatchQuery,
-        after: Index,
-    ) -> BoxFuture<'a, Result<(Index, Self::Value), UpstreamError>> {
+    fn fetch<'a>(&'a self, query: &'a WatchQuery, after: Index) -> Fetch<'a, Self::Value> {
         Box::pin(async move {
             let (index, result) = self.upstream.learn(&self.node, query.clone(), after).await?;
             Ok((index, Arc::new(result)))

@@ -15,6 +15,7 @@ use crate::context::ClientContext;
 /// Number of consecutive failures that make an outage. One may be a closed idle connection.
 const OUTAGE_THRESHOLD: usize = 2;
 
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 pub(super) async fn run(client: &ClientContext, remote: &Remote) {
     let (mut after, mut failures) = (0, 0_usize);
     loop {

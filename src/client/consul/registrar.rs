@@ -97,6 +97,7 @@ struct Registrar<'a> {
     tags: BTreeMap<String, Vec<String>>,
 }
 
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 pub(super) async fn run(client: &ClientContext, remote: &Remote) {
     let stored = std::fs::read(remote.state_dir.join(FILE)).unwrap_or_default();
     let owned = serde_json::from_slice(&stored).unwrap_or_default();

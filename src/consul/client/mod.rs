@@ -25,6 +25,7 @@ const MAX_MESSAGE_CHARS: usize = 300;
 
 /// Failure of a request to Consul.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::error_impl_error, reason = "the only error of the crate's client")]
 pub enum Error {
     /// The configured address cannot be parsed. It is not quoted, because it may hold a password.
     #[error("invalid Consul address: expected host:port, an http(s):// URL or unix:///path")]

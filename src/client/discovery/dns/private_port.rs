@@ -41,6 +41,7 @@ async fn bind(address: IpAddr, port: u16) -> io::Result<Listener> {
     Ok(listener)
 }
 
+#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 async fn follow_addresses(port: u16, lookup: &Arc<dyn ServiceLookup>, tasks: &TaskSet) {
     let watch = AddressWatch::new().ok();
     let (mut bound, mut failures) = (BTreeMap::new(), 0_u32);
