@@ -158,7 +158,7 @@ async fn events(backend: Shared, subscription: Subscription) -> Result<Response<
             match subscription.until.map(|until| until.since(now())) {
                 Some(left) if left.0 <= 0 => return io::Result::Ok(None),
                 Some(left) => {
-                    tokio::time::timeout(left.to_std(), changed).await.unwrap_or_default()
+                    tokio::time::timeout(left.to_std(), changed).await.unwrap_or_default();
                 }
                 None => changed.await,
             }
