@@ -5,6 +5,7 @@ use stead_sys::http_client::ClientBuildError;
 
 /// Failure of a request to Vault.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::error_impl_error, reason = "the only error type of the crate")]
 pub enum Error {
     /// The configured address cannot be parsed. It is not quoted, because it may hold a password.
     #[error("invalid Vault address: expected an http://, https:// or unix:// URL")]

@@ -33,6 +33,9 @@ use crate::config::ClientConfig;
 use crate::template::paths::ConfinedPath;
 use crate::upstream::{TaskIdentity, Upstream, UpstreamError};
 
+/// Allocation and name of a task.
+type TaskKey = (AllocId, String);
+
 /// The Vault server of a node.
 #[derive(Debug)]
 pub(crate) struct Remote {
@@ -49,7 +52,7 @@ pub(crate) struct Vault {
     node: NodeId,
     remote: Option<Arc<Remote>>,
     /// The tasks that have a `vault` block. Never held across an await.
-    tasks: Mutex<BTreeMap<(AllocId, String), Weak<TaskVault>>>,
+    tasks: Mutex<BTreeMap<TaskKey, Weak<TaskVault>>>,
 }
 
 impl Vault {

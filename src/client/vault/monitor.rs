@@ -41,6 +41,7 @@ pub(crate) fn spawn(client: &Arc<ClientContext>, tasks: &TaskSet) {
     });
 }
 
+#[expect(clippy::infinite_loop, reason = "cancelled when the agent stops")]
 async fn monitor(client: &ClientContext, remote: &Remote) {
     let (address, mut was_available) = (remote.client.address(), true);
     loop {

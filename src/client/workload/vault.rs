@@ -207,6 +207,7 @@ impl CredentialsHandle {
         }
     }
 
+    #[expect(clippy::infinite_loop, reason = "cancelled when the task is dead")]
     async fn renew_vault(&self, vault: &TaskVault, session: &Session) {
         let mut failures = FIRST_RETRY;
         loop {

@@ -23,6 +23,7 @@ pub fn is_external(node: &Node) -> bool {
 /// A task's `vault` block. The parser copies the block of a job or group to its tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's fields")]
 pub struct Block {
     /// Role to log in with, or empty for the default.
     pub role: String,

@@ -14,11 +14,11 @@ use super::jobs::{self, APP, Task, api, in_namespace, job, outcome, run, templat
 use super::server::{ADDRESS, Vault};
 use crate::e2e::{Agent, eventually};
 
-/// User and group that run PostgreSQL, which refuses to run as root.
+/// User and group that run `postgres`, which refuses to run as root.
 const NOBODY: u32 = 65534;
 const READ_USER: &str = r#"{{ with secret "database/creds/app" }}{{ .Data.username }}{{ end }}"#;
 
-/// A PostgreSQL server in the current network namespace.
+/// A `postgres` server in the current network namespace.
 struct Postgres {
     child: Child,
     _dir: TempDir,
