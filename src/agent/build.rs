@@ -148,10 +148,8 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         Some(node) => start_client(node, server.as_ref(), cluster.as_ref(), stop).await?,
         None => (None, None),
     };
-    let membership = match (&cluster, &server) {
-        (Some(cluster), Some(server)) => Some(cluster.membership(&config, server)?),
-        _ => None,
-    };
+    let member = cluster.as_ref().zip(server.as_ref());
+    let membership = member.map(|(it, server)| it.membership(&config, server)).transpose()?;
     let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let routes = stead_http::router(Context {

@@ -262,7 +262,7 @@ impl ClientEndpoint {
         stop: &CancellationToken,
     ) -> Result<(Self, ClientHandle), StartError> {
         let InitializedClient { config, deps, identity, meta, journal, node } = prepared;
-        let (journal, writer, recovered) = journal;
+        let ((journal, writer, recovered), meta) = (journal, Arc::new(Mutex::new(meta)));
         let consul = consul::Consul::new(&config, &upstream, &identity.id);
         let resolver = Resolver::start(&config, &upstream, &identity, &consul).await;
         let (networks, plans) =
@@ -328,8 +328,7 @@ impl ClientEndpoint {
             sockets: Some(task_sockets),
             resolver,
         };
-        let (handles, node, meta) = (allocs, node_out, Arc::new(Mutex::new(meta)));
-        Ok((Self { client, handles, registered, node, meta, history }, running))
+        Ok((Self { client, handles: allocs, registered, node: node_out, meta, history }, running))
     }
 }
 

@@ -108,7 +108,7 @@ fn each_event_is_reported_once() {
     web.events = vec![event(1, Action::Start)];
     let mut live = Subscription::parse(&Query::parse("")).unwrap();
     let mut update = |all: &[&Container]| {
-        let all = all.iter().map(|one| Container::clone(one)).collect();
+        let all = all.iter().copied().cloned().collect();
         strings(&live.update(all, Timestamp(9)), "Action")
     };
     assert_eq!(update(&[&web]), "");

@@ -33,7 +33,7 @@ pub(in crate::cli) struct Args {
     /// Print the plan as JSON
     #[arg(long)]
     json_output: bool,
-    /// Format the plan with a Go template, such as '{{.JobModifyIndex}}'
+    /// Format the plan with a Go template, such as `{{.JobModifyIndex}}`
     #[arg(short, value_name = "template", conflicts_with = "json_output")]
     t: Option<String>,
 }

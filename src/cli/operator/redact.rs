@@ -63,9 +63,9 @@ fn redact_options(config: &mut Value) {
         Value::Object(options) => {
             for (name, value) in options {
                 if SECRET_OPTIONS.contains(&name.as_str()) {
-                    mask(value)
+                    mask(value);
                 } else {
-                    redact_options(value)
+                    redact_options(value);
                 }
             }
         }

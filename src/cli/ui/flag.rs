@@ -64,7 +64,7 @@ impl Request {
             (command, matches) = (command.find_subcommand(name)?, inner);
         }
         let is_set = |id: &str| matches!(matches.try_get_one::<bool>(id), Ok(Some(true)));
-        if !COMMANDS.iter().any(|known| *known == path.as_slice()) || !is_set("ui") {
+        if !COMMANDS.contains(&path.as_slice()) || !is_set("ui") {
             return None;
         }
         let argument = command.get_positionals().next().and_then(|arg| {

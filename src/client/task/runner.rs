@@ -108,9 +108,8 @@ impl Runner {
         mailbox: mpsc::WeakSender<TaskCommand>,
     ) -> Self {
         let TaskRunnerConfig { client, alloc, task, row, changed, .. } = start;
-        let lifecycle_config = lifecycle_config(&client, &alloc, &task);
-        let is_new = row.is_none();
-        let row = row.unwrap_or_default();
+        let config = lifecycle_config(&client, &alloc, &task);
+        let (is_new, row) = (row.is_none(), row.unwrap_or_default());
         let mut background = FuturesUnordered::<BoxFuture<'static, Completion>>::new();
         let recovered = if is_new { None } else { reattach(&client, &alloc, &task, &row).await };
         let image = row.image.as_ref().and_then(|id| {
@@ -123,22 +122,20 @@ impl Runner {
                 background.extend(recovered.map(|recovered| -> BoxFuture<'static, Completion> {
                     Box::pin(clean_up(recovered))
                 }));
-                (Lifecycle::ended(lifecycle_config, tracker, row.state.failed), None)
+                (Lifecycle::ended(config, tracker, row.state.failed), None)
             }
             // The handle is kept so that its remains are destroyed before the next start.
             (TaskPhase::Pending | TaskPhase::Running, recovered) if row.is_over => {
-                (Lifecycle::new(lifecycle_config, tracker), recovered)
+                (Lifecycle::new(config, tracker), recovered)
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(recovered)) => {
                 let (client, handle) = (Arc::clone(&client), recovered.clone());
                 background.push(Box::pin(wait_for_recovered_exit(client, handle, mailbox.clone())));
                 let signaled = context::past_to_monotonic(row.asked_at);
-                let adopted =
-                    Lifecycle::taken_over(lifecycle_config, tracker, row.purpose, signaled);
-                (adopted, Some(recovered))
+                (Lifecycle::taken_over(config, tracker, row.purpose, signaled), Some(recovered))
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
-                (Lifecycle::new(lifecycle_config, tracker), None)
+                (Lifecycle::new(config, tracker), None)
             }
         };
         let snapshot = TaskSnapshot {

@@ -299,8 +299,9 @@ mod tests {
         std::iter::from_fn(|| log.read(last_line).unwrap()).flatten().collect()
     }
 
-    fn open(logs: &Path, selection: Selection) -> MergedLog {
-        MergedLog::open(logs, "t", Selection { streams: BOTH.to_vec(), ..selection }).unwrap()
+    fn open(logs: &Path, mut selection: Selection) -> MergedLog {
+        selection.streams = BOTH.to_vec();
+        MergedLog::open(logs, "t", selection).unwrap()
     }
 
     #[test]

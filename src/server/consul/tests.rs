@@ -1,5 +1,10 @@
 //! Checks the catalog that is derived from a state.
 
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a method of `Catalog` is not generic over its lifetime"
+)]
+
 use serde_json::{Value, json};
 use stead_model::consul::{HealthStatus, ServiceEntry};
 use stead_raft::{Member, MemberStatus, Role};

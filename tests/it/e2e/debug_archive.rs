@@ -174,5 +174,5 @@ fn archive_has_nomads_layout_and_no_secrets() {
     }
     let host = Namespace::new();
     host.sh("ip link set lo up");
-    host.clone().run(check_archive);
+    host.run(check_archive);
 }

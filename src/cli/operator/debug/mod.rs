@@ -34,6 +34,7 @@ const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 /// Leaves out tokens, variables, job specifications, metadata and environment values. Ctrl-C ends
 /// the capture early. Needs read access to agents, nodes, jobs and the operator API.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "command-line switches")]
 pub(in crate::cli) struct Args {
     /// Duration of the capture
     #[arg(long, default_value = "5m", value_parser = parse_duration)]
@@ -228,7 +229,7 @@ async fn agent(
         let mut query = vec![selector, ("plain", "true")];
         match &since {
             Some(since) => {
-                query.extend([("service_name", "stead"), ("logs_since", since.as_str())])
+                query.extend([("service_name", "stead"), ("logs_since", since.as_str())]);
             }
             None if args.log_file_export => query.push(("on_disk", "true")),
             None => return Ok(()),
