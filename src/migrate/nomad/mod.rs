@@ -4,6 +4,7 @@ mod job;
 mod remainder;
 
 use serde_json::{Value, json};
+use stead_model::acl::ANONYMOUS;
 use stead_model::acl::rules::{NamespaceRule, VariableCapability};
 use stead_model::glob;
 use stead_model::vault::{SECRET_PREFIX, acl_name};
@@ -92,6 +93,13 @@ pub(crate) async fn copy_policy(
 async fn policies(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError> {
     for stub in plan.listed(POLICY, servers.nomad.list("/v1/acl/policies").await)? {
         let name = text(&stub["Name"]);
+        if name == ANONYMOUS {
+            plan.notes.push(format!(
+                "ACL policy {name:?} is not copied, because it applies to every caller without a \
+                 token; if stead needs it, write it with `stead acl policy apply`"
+            ));
+            continue;
+        }
         let read = servers.nomad.get(&format!("/v1/acl/policy/{}", segment(name))).await;
         let policy = match api::reached(read)? {
             Ok(policy) if policy.is_object() => policy,
