@@ -113,7 +113,7 @@ impl ClientRole {
             apparmor: node.safe_defaults,
             allow_runtimes: super::devices::allow_runtimes(s)?,
             safe_defaults: node.safe_defaults,
-            ..plugins.drivers()
+            ..plugins.drivers(node.safe_defaults)
         };
         let registry_sources = super::registries::sources(s, &plugins)?;
         Ok(Self { node, drivers, registry, registry_sources, servers: servers(s, o)? })

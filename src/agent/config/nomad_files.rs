@@ -38,6 +38,17 @@ plugin "raw_exec" { config { enabled = "true" } volumes { enabled = true } }
 }
 
 #[test]
+fn quoted_flags_give_no_privileges_after_an_upgrade() {
+    let text = r#"
+safe_defaults = false
+plugin "raw_exec" { config { enabled = "true" } }
+plugin "docker" { config { allow_privileged = "true" } }
+"#;
+    let drivers = resolved(text).unwrap().client.unwrap().drivers;
+    assert!(!drivers.raw_exec && !drivers.allow_privileged);
+}
+
+#[test]
 fn errors_have_a_location() {
     for (text, expected) in [
         ("client { meta { a.b = 1 } }\n\nname = x", "agent.hcl:3:8: "),

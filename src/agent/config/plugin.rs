@@ -53,18 +53,20 @@ impl<'a> Plugins<'a> {
     }
 
     /// Returns the driver settings.
-    pub(super) fn drivers(&self) -> stead_driver::Settings {
+    pub(super) fn drivers(&self, safe_defaults: bool) -> stead_driver::Settings {
+        // 0.1.0 ignored a quoted `"true"`, and an upgrade must not give jobs more privileges.
+        let flag =
+            |value: &Value| if safe_defaults { lenient::flag(value) } else { value.as_bool() };
         let legacy = self.settings.flag("client.options.driver.raw_exec.enable") == Some(true);
-        let raw_exec = self.get("raw_exec", "enabled").and_then(lenient::flag);
+        let raw_exec = self.get("raw_exec", "enabled").and_then(flag);
         let volumes = self.container("volumes").and_then(|volumes| volumes.get("enabled"));
         let caps = self.container("allow_caps").and_then(Value::as_array);
         let caps = caps.into_iter().flatten().filter_map(Value::as_str);
         stead_driver::Settings {
             raw_exec: raw_exec.unwrap_or(self.dev) || legacy,
             mock: self.get("mock_driver", "enabled") == Some(&Value::Bool(true)),
-            allow_privileged: self.container("allow_privileged").and_then(lenient::flag)
-                == Some(true),
-            volumes: volumes.and_then(lenient::flag).unwrap_or(self.dev),
+            allow_privileged: self.container("allow_privileged").and_then(flag) == Some(true),
+            volumes: volumes.and_then(flag).unwrap_or(self.dev),
             // Unlike in Nomad, the block alone does not enable host paths.
             podman_volumes: self.podman("volumes").and_then(|block| block["enabled"].as_bool()),
             denied_users: self.denied_users(),
