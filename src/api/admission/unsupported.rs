@@ -254,7 +254,8 @@ fn uninterpolated_env(task: &Task) -> impl Iterator<Item = (&String, &String)> {
         let name = value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
         name.is_some_and(|name| {
             let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-            name.chars().all(is_name) && !name.starts_with("NOMAD_")
+            let is_token = name == "VAULT_TOKEN" && task.vault.is_some();
+            name.chars().all(is_name) && !name.starts_with("NOMAD_") && !is_token
         })
     })
 }
