@@ -28,6 +28,7 @@ impl clap::Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
         command.args(names().map(|name| {
             let flag = Arg::new(name).long(name).value_name("VALUE");
+            let flag = flag.help("Value of the agent setting of the same name");
             match name {
                 "consul-address" => flag.value_name("ADDR").help(
                     "Address of a Consul agent; Nomad's other -consul-* flags are accepted too",
