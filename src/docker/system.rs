@@ -1,4 +1,4 @@
-//! The version and information routes. Pure: no I/O, clock or randomness.
+//! The version and information routes.
 
 use serde_json::{Value, json};
 use stead_model::Timestamp;

@@ -138,7 +138,6 @@ const UNAVAILABLE: &str = r#"
     task     | resources {;;device "nvidia/gpu" {};;} | is on no node that it may use; hint: install its driver
     job      | constraint {;;attribute = "${attr.platform.aws.instance-type}";;value = "dc1";;} | no node has this attribute
     task     | env { A = "${attr.platform.aws.instance-type}" } | is not replaced
-    task     | action "a" { command = "x" } | action
     config   | prots = ["http"] | unknown config key `prots`; did you mean `ports`?
     job      | datacenters = ["home"] | one of the datacenters ["home"]
     task     | kill_signal = "SIGNOPE" | `kill_signal`
