@@ -164,15 +164,15 @@ async fn cors_headers_are_limited_to_ui_routes() {
 }
 
 #[tokio::test]
-async fn unimplemented_routes_return_501() {
+async fn inapplicable_routes_return_501() {
     for (method, path) in [
-        ("PUT", "/v1/agent/reload"),
-        ("PUT", "/v1/agent/schedulers"),
+        ("GET", "/v1/agent/keyring/list"),
+        ("PUT", "/v1/agent/schedulers/config"),
         ("GET", "/v1/client/identity"),
     ] {
         let reply = send(method, path, &[], "").await;
         assert_eq!(reply.status, 501, "{path}");
-        assert!(reply.text.ends_with("not supported in this version"), "{path}: {}", reply.text);
+        assert!(reply.text.contains("; hint: "), "{path}: {}", reply.text);
     }
 }
 
