@@ -12,7 +12,7 @@ use stead_state::State;
 
 use super::*;
 use crate::middleware::forward_target::RequestTarget;
-use crate::middleware::permissions::{RequestParts, Requirement, check};
+use crate::middleware::permissions::{RequestParts, check};
 use crate::query::Query;
 
 const METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::POST, Method::DELETE];
