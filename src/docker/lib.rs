@@ -6,7 +6,7 @@
 //! ```
 //!
 //! This crate only speaks the protocol. The client creates the sockets, and its [`Backend`] decides
-//! which containers a socket shows and what is known about them. No request changes anything.
+//! which containers a socket shows and supplies their state. No request changes anything.
 //!
 //! See <https://docs.docker.com/reference/api/engine/version/v1.47/>.
 

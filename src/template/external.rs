@@ -51,7 +51,7 @@ pub struct ExternalCall {
     pub query: Option<ExternalQuery>,
     /// The first argument if it is literal, or else the literal start of its `printf` or `print`.
     pub path_prefix: String,
-    /// Why the literal arguments are invalid.
+    /// Validation error of the literal arguments.
     pub error: Option<String>,
     /// Whether the call is in an `if` or `else` branch, or depends on `and` or `or`.
     pub is_conditional: bool,

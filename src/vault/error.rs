@@ -27,7 +27,7 @@ pub enum Error {
         /// Start of Vault's messages.
         message: String,
     },
-    /// The body is too long, or is not what Vault sends.
+    /// The body is too long, or is not a Vault response.
     #[error("invalid response from Vault: {0}")]
     Response(String),
 }

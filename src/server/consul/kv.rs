@@ -42,7 +42,7 @@ impl Server {
     }
 
     /// Writes the value and flags of `pair`, and returns the key without its value. As in Consul,
-    /// writing what is already stored does not change the index.
+    /// writing an unchanged value does not change the index.
     pub async fn put_key(
         &self,
         pair: &KvPair,

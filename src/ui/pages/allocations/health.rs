@@ -104,7 +104,7 @@ pub(super) fn is_out_of_memory(event: &TaskEvent) -> bool {
     event.details.get("oom_killed").is_some_and(|value| value == "true")
 }
 
-/// Returns what to check after an image error.
+/// Returns a hint for an image error.
 pub(crate) fn image_advice(error: &str) -> &'static str {
     if error.contains("is not reachable") {
         "Check the registry's name, and the node's DNS and internet connection."
