@@ -11,6 +11,7 @@
 
 mod agent;
 mod client;
+mod compose;
 mod consul;
 mod docker_api;
 mod docs;
@@ -19,6 +20,7 @@ mod e2e;
 mod golden;
 mod http;
 mod image;
+mod ingress;
 mod migrate;
 mod network;
 mod raft;

@@ -14,7 +14,8 @@ const FORBIDDEN_IMPORTS: &[(&str, &[&str])] = &[
 /// Libraries that only a part of their crate may use, with the allowed path prefixes.
 const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("clap", &["src/cli/"]),
-    ("hickory_proto", &["src/client/discovery/dns/"]),
+    ("hickory_proto", &["src/client/discovery/dns/", "src/acme/"]),
+    ("instant_acme", &["src/acme/"]),
     ("indicatif", &["src/cli/"]),
     ("libcontainer", &["src/driver/container/"]),
     ("libseccomp", &["src/driver/container/"]),
@@ -25,6 +26,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
             "src/image/registry/",
             "src/client/artifact/",
             "src/login/fetch.rs",
+            "src/acme/",
             "src/consul/",
             "src/vault/",
             "src/migrate/",
@@ -32,7 +34,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     ("ring", &["src/server/secrets/", "src/login/", "src/ui/session/"]),
     ("rusqlite", &["src/raft/", "src/state/disk", "src/client/journal"]),
-    ("x509_parser", &["src/cluster/", "src/cli/tls_info.rs"]),
+    ("x509_parser", &["src/acme/", "src/cluster/", "src/cli/tls_info.rs"]),
 ];
 
 #[test]

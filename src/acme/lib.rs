@@ -1,0 +1,1 @@
+//! Certificates of the built-in ingress, from ACME or a local CA.

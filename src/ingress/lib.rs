@@ -1,0 +1,13 @@
+//! The routes of the built-in ingress.
+//!
+//! ```text
+//! services and their tags ──┐
+//! agent settings ───────────┴─▶ routes ──▶ Table ──control socket──▶ `stead-proxy`
+//! certificates, from `stead-acme` ───────────▲
+//! ```
+//!
+//! Pure: no I/O, clock or randomness.
+
+pub mod middleware;
+pub mod rule;
+pub mod table;

@@ -1,0 +1,1 @@
+//! The reverse proxy process of the built-in ingress.

@@ -1,0 +1,1 @@
+//! Compose files, with `docker-compose` as the oracle.

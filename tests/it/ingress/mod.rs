@@ -1,0 +1,1 @@
+//! The built-in ingress, with real clients, Pebble, Knot and Traefik.
