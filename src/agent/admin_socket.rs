@@ -1,4 +1,4 @@
-//! Locates the root-only API socket of the agent on this host.
+//! Locates the API socket of the agent on this host, which only root and the admin user can open.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 
-use super::config::{DATA_DIR, HTTP_PORT};
+use super::config::{Config, DATA_DIR, HTTP_PORT};
 
 /// Name of the socket in the data directory.
 pub(crate) const SOCKET: &str = "api.sock";
@@ -19,8 +19,7 @@ pub(crate) const LOCK: &str = "lock";
 /// default data directory first, then the agent on the default port.
 pub fn admin_address() -> Option<String> {
     let default_socket = Path::new(DATA_DIR).join(SOCKET);
-    let is_root = nix::unistd::geteuid().is_root();
-    if is_root && is_listening(&default_socket) {
+    if is_listening(&default_socket) {
         Some(address(&default_socket))
     } else {
         default_port_admin_address()
@@ -30,6 +29,21 @@ pub fn admin_address() -> Option<String> {
 /// Returns the admin socket address of the agent that listens on the default HTTP port.
 pub fn default_port_admin_address() -> Option<String> {
     default_port_socket().map(|path| address(&path))
+}
+
+/// Makes `acl.admin_user` the owner of the socket, and returns that user's ID. Returns root's ID
+/// without such a user, so that a deleted account does not stop the agent from starting.
+pub(super) fn share(config: &Config) -> u32 {
+    let Some(name) = &config.process.admin_user else { return 0 };
+    let shared = || {
+        let user = nix::unistd::User::from_name(name)?;
+        let uid = user.ok_or_else(|| std::io::Error::other("no such user"))?.uid.as_raw();
+        std::os::unix::fs::lchown(config.data_dir.join(SOCKET), Some(uid), None).map(|()| uid)
+    };
+    shared().unwrap_or_else(|error| {
+        tracing::warn!(user = name, %error, "failed to give acl.admin_user the admin socket");
+        0
+    })
 }
 
 fn address(socket: &Path) -> String {

@@ -181,7 +181,9 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let public = stead_http::with_headers(public, &config.process.response_headers);
     serve(&public, listeners, https.as_ref(), &tasks, &listener);
     let socket = admin_listener(&config.data_dir)?;
-    let serving = stead_http::serve_admin_socket(routes, socket, server.clone(), listener.clone());
+    let uid = super::admin_socket::share(&config);
+    let serving =
+        stead_http::serve_admin_socket_for(uid, routes, socket, server.clone(), listener.clone());
     tasks.spawn("admin http", serving);
     Ok(Agent {
         http_address: config.http_url(),

@@ -2,13 +2,20 @@
 
 use std::io::IsTerminal as _;
 
+use nix::unistd::User;
 use stead_client::volume::host::teardown::deletion_warning;
 
 use super::exit::{Failure, Outcome};
 use super::output::{confirm, line};
 use crate::agent;
 use crate::setup::install;
-use crate::setup::plan::{self, Goal, Join};
+use crate::setup::plan::{self, Goal, InstalledState, Join};
+
+const NEXT_STEPS: &str = "stead is running. Next:
+  stead compose up -domain web=app.example.com  Serve the compose file in this directory on HTTPS
+  stead job init                                Write an example job
+  stead ui                                      Open the web UI
+  stead doctor                                  Check the host";
 
 /// Install, upgrade or remove stead as a systemd service
 ///
@@ -30,6 +37,10 @@ pub(super) struct Args {
     /// With -join, enable the client role [default: on, unless -server is given]
     #[arg(long, requires = "join")]
     client: bool,
+    /// User who may run stead commands without sudo, and so can gain root access; `root` for none
+    /// [default: in a new installation, the user who ran sudo]
+    #[arg(long, value_name = "NAME", conflicts_with = "remove")]
+    admin_user: Option<String>,
     /// Print the steps without executing them
     #[arg(long)]
     dry_run: bool,
@@ -45,6 +56,18 @@ pub(super) struct Args {
 }
 
 impl Args {
+    /// Returns the admin user to configure. An upgrade never grants access unless it is asked to.
+    fn admin_user(&self, installed: &InstalledState) -> anyhow::Result<Option<String>> {
+        let exists = |name: &String| matches!(User::from_name(name), Ok(Some(_)));
+        if let Some(name) = self.admin_user.as_ref().filter(|name| !exists(name)) {
+            anyhow::bail!("invalid -admin-user `{name}`: this host has no such user");
+        }
+        let is_server = self.join.is_none() || self.server;
+        let is_new = installed.config.is_none() && is_server && !self.remove;
+        let invoking = is_new.then(super::desktop::user_name).filter(exists);
+        Ok(self.admin_user.clone().or(invoking))
+    }
+
     fn goal(&self) -> anyhow::Result<Goal> {
         match (self.remove, self.purge) {
             (true, true) => return Ok(Goal::Purged),
@@ -77,7 +100,11 @@ pub(super) fn run(args: &Args) -> Outcome {
     let failed = |error: anyhow::Error| Failure::new(format!("{error:#}"));
     let goal = args.goal().map_err(failed)?;
     let installed = install::inspect(&goal).map_err(failed)?;
-    let steps = plan::steps(&installed, &goal).map_err(Failure::new)?;
+    let user = args.admin_user(&installed).map_err(failed)?;
+    let current = std::fs::read_to_string(plan::ADMIN_USER_CONFIG).ok();
+    let settings = user.iter().filter_map(|user| plan::admin_user_step(user, current.as_deref()));
+    let steps =
+        plan::steps_with_settings(&installed, &goal, settings.collect()).map_err(Failure::new)?;
     if steps.is_empty() {
         line(if args.remove {
             "stead is not installed"
@@ -89,6 +116,12 @@ pub(super) fn run(args: &Args) -> Outcome {
     install::check_writable(&steps).map_err(failed)?;
     for step in &steps {
         line(format!("- {step}"));
+    }
+    if let Some(user) = user.filter(|user| user != "root") {
+        line(format!(
+            "The user {user} can then run stead commands without sudo, which amounts to root \
+             access. To allow only root, pass `-admin-user root`."
+        ));
     }
     let deletes_data = steps.contains(&plan::Step::Delete(plan::DATA));
     if let Some(warning) = deletes_data.then(|| deletion_warning(plan::DATA.as_ref())).flatten() {
@@ -111,11 +144,6 @@ pub(super) fn run(args: &Args) -> Outcome {
     for step in &steps {
         install::execute(step).map_err(failed)?;
     }
-    line(if args.remove {
-        "stead has been removed"
-    } else {
-        "stead is running. Open the web UI with `stead ui`, check the host with `stead doctor`, \
-         and create an example job with `stead job init`."
-    });
+    line(if args.remove { "stead has been removed" } else { NEXT_STEPS });
     Ok(0)
 }

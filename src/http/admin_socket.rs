@@ -23,8 +23,8 @@ use super::middleware::auth::token;
 use super::router::answer;
 use super::serve::{Listener, serve};
 
-/// Accepts only root and the agent's own user, who already have full control of the agent.
-struct AdminListener(UnixListener);
+/// Accepts only root, the agent's own user, and the user with the given ID.
+struct AdminListener(UnixListener, u32);
 
 impl Listener for AdminListener {
     type Stream = UnixStream;
@@ -33,7 +33,7 @@ impl Listener for AdminListener {
         let own = nix::unistd::geteuid().as_raw();
         loop {
             let (stream, _) = self.0.accept().await?;
-            if stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid())) {
+            if stream.peer_cred().is_ok_and(|peer| [0, own, self.1].contains(&peer.uid())) {
                 return Ok(stream);
             }
         }
@@ -47,8 +47,19 @@ pub async fn serve_admin_socket(
     server: Option<Server>,
     stop: CancellationToken,
 ) {
+    serve_admin_socket_for(0, routes, listener, server, stop).await;
+}
+
+/// Like [`serve_admin_socket`], and also accepts the user with the ID `uid`.
+pub async fn serve_admin_socket_for(
+    uid: u32,
+    routes: Router,
+    listener: UnixListener,
+    server: Option<Server>,
+    stop: CancellationToken,
+) {
     let router = Router::new().fallback(handle).with_state((routes, server));
-    serve(AdminListener(listener), router, stop).await;
+    serve(AdminListener(listener, uid), router, stop).await;
 }
 
 const TOKEN: HeaderName = HeaderName::from_static("x-nomad-token");

@@ -40,7 +40,7 @@ mod task_api;
 mod telemetry;
 mod v1;
 
-pub use admin_socket::serve_admin_socket;
+pub use admin_socket::{serve_admin_socket, serve_admin_socket_for};
 pub use axum::Router;
 pub use axum::body::Body;
 pub use context::{Acl, AgentInfoSource, Context, LeaderContact, LogSource, ReloadReport};

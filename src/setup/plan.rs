@@ -21,6 +21,8 @@ pub const UNIT: &str = "/etc/systemd/system/stead.service";
 pub const CONFIG_DIR: &str = "/etc/stead";
 /// Main configuration file.
 pub const CONFIG: &str = "/etc/stead/stead.hcl";
+/// Configuration file with `acl.admin_user`.
+pub(crate) const ADMIN_USER_CONFIG: &str = "/etc/stead/admin-user.hcl";
 /// The agent's data directory.
 pub const DATA: &str = "/var/lib/stead";
 /// File that holds the join token. The agent deletes it after joining.
@@ -187,6 +189,29 @@ impl fmt::Display for Step {
 /// Returns the steps that reach `goal`, which are empty if it is already met, or the reason why it
 /// cannot be reached.
 pub fn steps(found: &InstalledState, goal: &Goal) -> Result<Vec<Step>, String> {
+    steps_with_settings(found, goal, Vec::new())
+}
+
+/// Returns the step that makes `user` the admin user, if `current`, the content of
+/// [`ADMIN_USER_CONFIG`], does not already.
+pub(crate) fn admin_user_step(user: &str, current: Option<&str>) -> Option<Step> {
+    if user == "root" {
+        return current.map(|_| Step::Delete(ADMIN_USER_CONFIG));
+    }
+    let text = format!(
+        "# This user runs stead commands without a token, and so can gain root access.\n\
+         acl {{\n  admin_user = {user:?}\n}}\n"
+    );
+    let is_set = current.is_some_and(|current| same_settings(current, &text));
+    (!is_set).then(|| Step::Write { path: ADMIN_USER_CONFIG, text: text.into(), mode: CONFIG_MODE })
+}
+
+/// Like [`steps`]. An installation also performs `settings`, which change configuration files.
+pub(crate) fn steps_with_settings(
+    found: &InstalledState,
+    goal: &Goal,
+    settings: Vec<Step>,
+) -> Result<Vec<Step>, String> {
     // If both are installed, the unit from `setup` shadows the package's unit, so removing it is
     // allowed.
     if found.is_packaged && (matches!(goal, Goal::Installed(_)) || found.unit.is_none()) {
@@ -219,6 +244,7 @@ pub fn steps(found: &InstalledState, goal: &Goal) -> Result<Vec<Step>, String> {
         (None, Some(join)) => steps.extend(join.write_steps(config)),
         (None, None) => steps.push(Step::Write { path: CONFIG, text: config, mode: CONFIG_MODE }),
     }
+    steps.extend(settings);
     install(found, &mut steps);
     match &found.flaw {
         Some(flaw) if !steps.is_empty() => {
@@ -395,6 +421,17 @@ mod tests {
                 "systemctl start stead",
             ]
         );
+    }
+
+    #[test]
+    fn a_change_of_the_admin_user_restarts_the_agent() {
+        let write = admin_user_step("ada", None).unwrap();
+        let Step::Write { text, .. } = write.clone() else { panic!("{write}") };
+        assert_eq!(admin_user_step("ada", Some(&text)), None);
+        assert_eq!(admin_user_step("root", None), None);
+        assert_eq!(admin_user_step("root", Some(&text)), Some(Step::Delete(ADMIN_USER_CONFIG)));
+        let steps = steps_with_settings(&installed(), &Goal::Installed(None), vec![write.clone()]);
+        assert_eq!(steps.unwrap(), [write, Step::Systemctl(&["restart", "stead"])]);
     }
 
     #[test]

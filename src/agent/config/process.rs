@@ -42,6 +42,8 @@ pub struct ProcessConfig {
     /// Whether `/v1/agent/host` is served without ACLs.
     pub(crate) enable_debug: bool,
     pub(crate) drain: Option<ShutdownDrain>,
+    /// Name of the user who may use the admin socket besides root.
+    pub(crate) admin_user: Option<String>,
 }
 
 /// Path and rotation of the log file.
@@ -74,6 +76,7 @@ impl ProcessConfig {
             requires_tls13: requires_tls13(s),
             enable_debug: s.settings.flag("enable_debug").unwrap_or(options.dev),
             drain: drain(s),
+            admin_user: s.read("acl.admin_user", "a user name", lenient::text),
         }
     }
 }

@@ -232,6 +232,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Any, Ignored, "client.fingerprint.*.** client.fingerprint.*.retry_interval"),
     // Other blocks
     (Bool, Supported, "acl.enabled"),
+    (Text, Supported, "acl.admin_user"),
     (Duration, Supported, "acl.token_min_expiration_ttl acl.token_max_expiration_ttl"),
     (
         Bool,
