@@ -9,5 +9,10 @@
 //! Pure: no I/O, clock or randomness.
 
 pub mod middleware;
+pub mod routes;
 pub mod rule;
+pub mod settings;
 pub mod table;
+
+pub use self::routes::routes;
+pub use self::settings::Settings;
