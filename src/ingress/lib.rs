@@ -12,6 +12,7 @@ pub mod middleware;
 pub mod routes;
 pub mod rule;
 pub mod settings;
+pub mod statistics;
 pub mod table;
 
 pub use self::routes::routes;
