@@ -18,12 +18,19 @@ job "slow" {
   type = "batch"
   group "app" {
     count = 20
+    ephemeral_disk {
+      size = 10
+    }
     network {
       mode = "bridge"
       port "http" {}
     }
     task "main" {
       driver = "raw_exec"
+      logs {
+        max_files     = 1
+        max_file_size = 1
+      }
       config {
         command = "/bin/sh"
         args    = ["-c", "trap 'sleep 0.5; exit 0' INT; while :; do sleep 0.1; done"]

@@ -99,8 +99,15 @@ fn fifty_tasks_outlive_fifty_restarts() {
 job "many" {
   group "app" {
     count = 50
+    ephemeral_disk {
+      size = 10
+    }
     task "main" {
       driver = "raw_exec"
+      logs {
+        max_files     = 1
+        max_file_size = 1
+      }
       config {
         command = "/bin/sh"
         args    = ["-c", "echo $$ >> ${NOMAD_ALLOC_DIR}/pids; trap 'exit 0' INT; while :; do sleep 1; done"]
@@ -186,11 +193,18 @@ const BRIDGED: &str = r#"
 job "bridged" {
   group "app" {
     count = 12
+    ephemeral_disk {
+      size = 10
+    }
     network {
       mode = "bridge"
     }
     task "main" {
       driver = "raw_exec"
+      logs {
+        max_files     = 1
+        max_file_size = 1
+      }
       config {
         command = "/bin/sh"
         args    = ["-c", "readlink /proc/self/ns/net >> ${NOMAD_ALLOC_DIR}/networks; exec sleep 1000"]
