@@ -72,19 +72,24 @@ const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Polls `check` until it returns a value. Panics with `condition` after the deadline.
 pub(crate) fn eventually<T>(condition: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let start = Instant::now();
     loop {
         if let Some(value) = check() {
             return value;
         }
         assert!(
-            Instant::now() < deadline,
+            start.elapsed() < WAIT_TIMEOUT,
             "timed out after {WAIT_TIMEOUT:?} waiting until {condition}"
         );
-        std::thread::yield_now();
-        // The condition depends on another process, so it has to be polled.
-        std::thread::park_timeout(Duration::from_millis(10));
+        pause_between_polls(start);
     }
+}
+
+/// Pauses a wait for another process. Most polls run the CLI, so a long wait polls less often and
+/// leaves the CPU to the agents.
+fn pause_between_polls(start: Instant) {
+    let pause = (start.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(200));
+    std::thread::park_timeout(pause);
 }
 
 /// An agent process. Dropping it stops its jobs and the agent.
@@ -379,8 +384,8 @@ impl Drop for Agent {
                 job["ID"].as_str().unwrap_or_default(),
             ]);
         }
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while Instant::now() < deadline {
+        let start = Instant::now();
+        while start.elapsed() < WAIT_TIMEOUT {
             let out = self.as_root(&["operator", "api", "/v1/allocations?namespace=*"]);
             let text = String::from_utf8_lossy(&out.stdout);
             if !text.contains("\"ClientStatus\":\"running\"")
@@ -388,7 +393,7 @@ impl Drop for Agent {
             {
                 break;
             }
-            std::thread::park_timeout(Duration::from_millis(10));
+            pause_between_polls(start);
         }
         self.as_root(&["system", "gc"]);
         self.terminate();
