@@ -8,6 +8,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod acme_settings;
 pub mod middleware;
 pub mod routes;
 pub mod rule;

@@ -1,0 +1,124 @@
+//! The state of a name's certificate, for the CLI and the web UI.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use crate::names;
+use crate::stored::{Certificate, Failure, Source, Stored};
+
+/// Longest time before its expiry at which the operator's certificate gets a warning.
+const OWN_WARNING: i64 = 30 * crate::DAY;
+
+/// The condition of a name's certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// There is no certificate yet, and no failure.
+    Pending,
+    /// There is no certificate, and [`Status::problem`] has the reason.
+    Failed,
+    /// The certificate is valid.
+    Valid,
+    /// The certificate is valid, but its renewal failed or is up to the operator.
+    Expiring,
+    /// The certificate has expired.
+    Expired,
+}
+
+impl State {
+    /// Returns the name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Failed => "failed",
+            Self::Valid => "valid",
+            Self::Expiring => "expiring",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+/// The certificate that is served for a name. It holds no secret. Times are Unix seconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Status {
+    /// The condition.
+    pub state: State,
+    /// The origin, if there is a certificate.
+    pub source: Option<Source>,
+    /// The issuer's common name, or empty.
+    pub issuer: String,
+    /// The serial number in hexadecimal, or empty.
+    pub serial: String,
+    /// The expiry.
+    pub not_after: Option<i64>,
+    /// The planned renewal.
+    pub renew_at: Option<i64>,
+    /// The last failure, or a warning about the expiry.
+    pub problem: Option<Failure>,
+    /// The next order after a failure.
+    pub retry_at: Option<i64>,
+}
+
+impl Stored {
+    /// Returns the status of the certificate that a client gets for `name`.
+    pub fn status(&self, name: &str, now: i64) -> Status {
+        let served = self.served(now);
+        let exact = served.iter().find(|it| it.pair.names.iter().any(|covered| covered == name));
+        let certificate = exact.or_else(|| served.iter().find(|it| it.covers(name))).copied();
+        self.status_with(name, certificate, now)
+    }
+
+    /// Returns the status of `certificate`, which is for `name`.
+    pub fn status_with(&self, name: &str, certificate: Option<&Certificate>, now: i64) -> Status {
+        let wildcard = names::parent(name).map(|parent| format!("*.{parent}"));
+        let candidates = [certificate.map(|it| it.name.as_str()), Some(name), wildcard.as_deref()];
+        let mut progress = candidates.into_iter().flatten().filter_map(|it| self.progress.get(it));
+        let progress = progress.find(|progress| progress.unused_since.is_none());
+        let own = certificate.filter(|certificate| certificate.source == Source::Own);
+        let failure = progress.and_then(|progress| progress.failure.clone());
+        let retry_at = progress.map(|progress| progress.retry_at.max(progress.blocked_until));
+        let retry_at = retry_at.filter(|at| *at > now && failure.is_some());
+        let problem = failure.or_else(|| expiry_warning(own?, now));
+        let state = match (certificate, &problem) {
+            (None, None) => State::Pending,
+            (None, Some(_)) => State::Failed,
+            (Some(certificate), _) if certificate.not_after <= now => State::Expired,
+            (Some(_), Some(_)) => State::Expiring,
+            (Some(_), None) => State::Valid,
+        };
+        Status {
+            state,
+            source: certificate.map(|it| it.source),
+            issuer: certificate.map(|it| it.issuer.clone()).unwrap_or_default(),
+            serial: certificate.map(|it| it.serial.clone()).unwrap_or_default(),
+            not_after: certificate.map(|it| it.not_after),
+            renew_at: certificate.filter(|_| own.is_none()).map(|it| self.renewal_time(it)),
+            problem,
+            retry_at,
+        }
+    }
+}
+
+/// Returns the time from which the operator's certificate gets a warning.
+pub(crate) fn warning_time(certificate: &Certificate) -> i64 {
+    certificate.default_renewal().max(certificate.not_after - OWN_WARNING)
+}
+
+pub(crate) fn expiry_warning(certificate: &Certificate, now: i64) -> Option<Failure> {
+    let verb = if certificate.not_after <= now { "expired" } else { "expires" };
+    (now >= warning_time(certificate)).then(|| Failure {
+        message: format!(
+            "the certificate {verb} at {}, and stead cannot renew it",
+            format_time(certificate.not_after)
+        ),
+        hint: "add a new certificate with `stead ingress cert add`, or delete this one to get an \
+               automatic certificate"
+            .to_owned(),
+    })
+}
+
+/// Formats Unix seconds as `2027-01-31 14:05 UTC`.
+pub fn format_time(seconds: i64) -> String {
+    time::OffsetDateTime::from_unix_timestamp(seconds).map_or_else(
+        |_| seconds.to_string(),
+        |at| format!("{} {:02}:{:02} UTC", at.date(), at.hour(), at.minute()),
+    )
+}
