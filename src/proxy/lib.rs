@@ -1,1 +1,18 @@
-//! The reverse proxy process of the built-in ingress.
+//! The reverse proxy process of the built-in ingress, and the agent's handle to it.
+//!
+//! ```text
+//! agent ──control socket: table, listeners──▶ main thread: accepts, assigns to a worker
+//!                                                  │
+//!         worker, one per CPU: TLS ─▶ HTTP ─▶ route ─▶ middlewares ─▶ pool ─▶ instance
+//! ```
+//!
+//! A connection stays on its worker, which has a single-threaded runtime and its own connections
+//! to the instances. Futures and bodies are therefore not `Send`.
+
+pub mod body;
+pub mod context;
+mod control;
+pub mod middleware;
+pub mod observe;
+
+pub use control::{Error, FailedBackend, Port, Proxy, Status, VERB};

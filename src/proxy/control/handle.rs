@@ -1,0 +1,312 @@
+//! The handle through which an agent or a benchmark runs the proxy.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::value::{RawValue, to_raw_value};
+use stead_ingress::table::{EntryPoint, Table};
+use stead_sys::clock;
+use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::time::{sleep, timeout};
+
+use super::wire::{self, MAX_LISTENERS, Reply, Request};
+use super::{Error, Port, Status, launch, listen};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay of a restart. It doubles while processes exit sooner than `MAX_RESTART_DELAY`.
+const MIN_RESTART_DELAY: Duration = Duration::from_millis(20);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(5);
+
+/// Handle to the proxy of one directory. Cheap to clone; clones share state. Dropping it leaves the
+/// proxy running for the next handle to adopt.
+#[derive(Debug, Clone)]
+pub struct Proxy(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    dir: PathBuf,
+    program: PathBuf,
+    state: Mutex<State>,
+    /// Signalled when the serving process may have changed.
+    changed: watch::Sender<()>,
+}
+
+/// Processes are named by their sockets.
+#[derive(Debug, Default)]
+struct State {
+    is_adopted: bool,
+    serving: Option<String>,
+    /// Whether `serving` runs another binary than `program`.
+    is_outdated: bool,
+    draining: Vec<String>,
+    /// Listeners by the address that their entry point names.
+    listeners: Vec<(SocketAddr, TcpListener)>,
+    table: Option<Secret>,
+}
+
+/// A table as JSON, which contains private keys.
+struct Secret(Box<RawValue>);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Table")
+    }
+}
+
+impl Proxy {
+    /// Returns a handle without any I/O. `dir` is created with the first process, and `program` is
+    /// the stead binary: `/proc/self/exe` for an agent.
+    pub fn new(dir: impl Into<PathBuf>, program: impl Into<PathBuf>) -> Self {
+        let (dir, program) = (dir.into(), program.into());
+        let changed = watch::Sender::new(());
+        Self(Arc::new(Shared { dir, program, state: Mutex::default(), changed }))
+    }
+
+    /// Returns whether an earlier agent may have left a process.
+    pub fn exists(&self) -> bool {
+        !launch::sockets(&self.0.dir).is_empty()
+    }
+
+    /// Returns the directory of the access log. The proxy's user can write it, so its contents are
+    /// untrusted.
+    pub fn log_dir(&self) -> PathBuf {
+        self.0.dir.join(launch::LOG_DIR)
+    }
+
+    /// Serves `table`, and returns the result for each entry point. Starts, adopts or replaces the
+    /// process as needed, and tries again to bind ports that failed before.
+    ///
+    /// On return, ports that the table lacks are free, and no new request reaches an instance that
+    /// it lacks. Without any bound port, the process exits after its last request.
+    pub async fn apply(&self, table: &Table) -> Result<Vec<Port>, Error> {
+        let json = to_raw_value(table).map_err(|error| Error::Configure(error.into()))?;
+        let mut state = self.state().await;
+        state.table = Some(Secret(json));
+        let before = state.listeners.len();
+        let entry_points = &table.entry_points;
+        state.listeners.retain(|(bound, _)| entry_points.iter().any(|one| one.address == *bound));
+        let has_released = state.listeners.len() < before;
+        let mut ports = state.bind(entry_points);
+        let mut applied = self.converge(&mut state).await;
+        // A new address may overlap one that the process has only now closed.
+        if has_released && ports.iter().any(|port| port.error.is_some()) {
+            ports = state.bind(entry_points);
+            applied = self.converge(&mut state).await;
+        }
+        self.0.changed.send_replace(());
+        applied.map(|()| ports)
+    }
+
+    /// Returns the state of all processes. One that does not respond is left out.
+    pub async fn status(&self) -> Status {
+        let sockets: Vec<String> = {
+            let state = self.state().await;
+            state.serving.iter().chain(&state.draining).cloned().collect()
+        };
+        let mut total = Status::default();
+        for socket in sockets {
+            let Ok((reply, _)) = self.call(&socket, &Request::Status, &[]).await else { continue };
+            let status = reply.status;
+            total.connections = total.connections.saturating_add(status.connections);
+            for (alloc, count) in status.in_flight {
+                let sum = total.in_flight.entry(alloc).or_default();
+                *sum = sum.saturating_add(count);
+            }
+            total.statistics.merge(status.statistics);
+            if reply.is_draining {
+                total.draining.extend(status.pid);
+            } else {
+                total.pid = status.pid;
+                total.failed_backends = status.failed_backends;
+                total.problems = status.problems;
+            }
+        }
+        total
+    }
+
+    /// Restarts the process with the last table whenever it exits. Never returns, and uses no timer
+    /// while all is well. Drop the future to stop.
+    pub async fn supervise(&self) {
+        let mut changed = self.0.changed.subscribe();
+        let mut delay = MIN_RESTART_DELAY;
+        loop {
+            changed.mark_unchanged();
+            let (serving, is_needed) = {
+                let state = self.0.state.lock().await;
+                (state.serving.clone(), state.table.is_some() && !state.listeners.is_empty())
+            };
+            let started = clock::monotonic();
+            let exited = async {
+                match &serving {
+                    _ if !is_needed => std::future::pending().await,
+                    Some(socket) => self.wait_for_exit(socket, &Request::Watch).await,
+                    None => {}
+                }
+            };
+            tokio::select! {
+                () = exited => {}
+                result = changed.changed() => if result.is_ok() { continue } else { return },
+            }
+            let was_stable = started.elapsed() > MAX_RESTART_DELAY;
+            delay = if was_stable { MIN_RESTART_DELAY } else { MAX_RESTART_DELAY.min(delay * 2) };
+            sleep(delay).await;
+            if let Err(error) = self.converge(&mut *self.state().await).await {
+                tracing::warn!(%error, "ingress: failed to restart the proxy");
+            }
+        }
+    }
+
+    /// Frees all ports and waits for all processes to exit. Requests get one second to finish.
+    pub async fn stop(&self) {
+        let mut state = self.0.state.lock().await;
+        *state = State { is_adopted: true, ..State::default() };
+        for socket in launch::sockets(&self.0.dir) {
+            let exited = self.wait_for_exit(&socket, &Request::Stop);
+            timeout(CALL_TIMEOUT, exited).await.unwrap_or_default();
+            self.discard(&socket);
+        }
+        self.0.changed.send_replace(());
+    }
+
+    /// Locks the state, and on first use fills it from the processes of an earlier agent.
+    async fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.0.state.lock().await;
+        if state.is_adopted {
+            return state;
+        }
+        let mut found = State { is_adopted: true, ..State::default() };
+        let build = launch::build_id(&self.0.program).ok();
+        for socket in launch::sockets(&self.0.dir) {
+            match self.call(&socket, &Request::Adopt, &[]).await {
+                Err(_) => self.discard(&socket),
+                Ok((reply, _)) if reply.is_draining => found.draining.push(socket),
+                Ok((reply, fds)) => {
+                    found.draining.extend(found.serving.replace(socket));
+                    found.is_outdated = build.as_ref() != Some(&reply.build);
+                    let listeners = fds.into_iter().map(TcpListener::from);
+                    for (address, listener) in reply.listeners.into_iter().zip(listeners) {
+                        if found.listener(address).is_none() {
+                            found.listeners.push((address, listener));
+                        }
+                    }
+                }
+            }
+        }
+        *state = found;
+        state
+    }
+
+    /// Sends the table to every process, and leaves one of them with the listeners.
+    async fn converge(&self, state: &mut State) -> Result<(), Error> {
+        let Some(table) = state.table.as_ref().map(|table| table.0.clone()) else { return Ok(()) };
+        let served = if state.listeners.is_empty() {
+            state.draining.extend(state.serving.take());
+            Ok(())
+        } else {
+            self.serve(state, table.clone()).await
+        };
+        let drain = Request::Apply { table, listeners: Vec::new() };
+        for socket in state.draining.clone() {
+            // A process that cannot read the table must not keep serving by an older one.
+            if self.call(&socket, &drain, &[]).await.is_err() {
+                self.discard(&socket);
+                state.draining.retain(|other| *other != socket);
+            }
+        }
+        served
+    }
+
+    async fn serve(&self, state: &mut State, table: Box<RawValue>) -> Result<(), Error> {
+        let (listeners, fds): (Vec<SocketAddr>, Vec<RawFd>) =
+            state.listeners.iter().map(|(address, socket)| (*address, socket.as_raw_fd())).unzip();
+        let request = Request::Apply { table, listeners };
+        if let Some(socket) = state.serving.clone().filter(|_| !state.is_outdated) {
+            let Err(error) = self.call(&socket, &request, &fds).await else { return Ok(()) };
+            tracing::warn!(%error, "ingress: the proxy exited or does not respond; starting another");
+            self.discard(&socket);
+            state.serving = None;
+        }
+        let started = self.start(&request, &fds).await;
+        if let (Err(_), Some(outdated)) = (&started, &state.serving) {
+            // The caller reports the first error.
+            drop(self.call(outdated, &request, &fds).await);
+        }
+        state.draining.extend(state.serving.replace(started?));
+        state.is_outdated = false;
+        Ok(())
+    }
+
+    async fn start(&self, request: &Request, fds: &[RawFd]) -> Result<String, Error> {
+        let socket = launch::start(&self.0.dir, &self.0.program).await.map_err(Error::Start)?;
+        let replied = self.call(&socket, request, fds).await;
+        let (reply, _) =
+            replied.inspect_err(|_| self.discard(&socket)).map_err(Error::Configure)?;
+        tracing::info!(pid = reply.status.pid, "ingress: started the proxy");
+        Ok(socket)
+    }
+
+    async fn call(
+        &self,
+        socket: &str,
+        request: &Request,
+        fds: &[RawFd],
+    ) -> io::Result<(Reply, Vec<OwnedFd>)> {
+        let exchange = async {
+            let mut stream = launch::connect(&self.0.dir, socket).await?;
+            wire::send(&mut stream, request, fds).await?;
+            wire::receive::<Reply>(&mut stream).await
+        };
+        match timeout(CALL_TIMEOUT, exchange).await?? {
+            (Reply { error: Some(error), .. }, _) => Err(io::Error::other(error)),
+            replied => Ok(replied),
+        }
+    }
+
+    async fn wait_for_exit(&self, socket: &str, request: &Request) {
+        if let Ok(mut stream) = launch::connect(&self.0.dir, socket).await
+            && wire::send(&mut stream, request, &[]).await.is_ok()
+        {
+            wire::closed(&mut stream).await;
+        }
+    }
+
+    /// Deletes a socket, which makes its process exit if it still runs.
+    fn discard(&self, socket: &str) {
+        std::fs::remove_file(self.0.dir.join(socket)).unwrap_or_default();
+    }
+}
+
+impl State {
+    fn listener(&self, address: SocketAddr) -> Option<&TcpListener> {
+        self.listeners.iter().find(|(bound, _)| *bound == address).map(|(_, listener)| listener)
+    }
+
+    fn bind(&mut self, entry_points: &[EntryPoint]) -> Vec<Port> {
+        let bind = |entry_point: &EntryPoint| {
+            let bound = self.bind_once(entry_point.address);
+            Port {
+                entry_point: entry_point.name.clone(),
+                address: *bound.as_ref().unwrap_or(&entry_point.address),
+                error: bound.err().map(|error| error.kind()),
+            }
+        };
+        entry_points.iter().map(bind).collect()
+    }
+
+    fn bind_once(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
+        if let Some(listener) = self.listener(address) {
+            return listener.local_addr();
+        }
+        if self.listeners.len() >= MAX_LISTENERS {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        let listener = listen::bind(address)?;
+        let bound = listener.local_addr();
+        self.listeners.push((address, listener));
+        bound
+    }
+}
