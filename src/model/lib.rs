@@ -55,6 +55,7 @@ pub mod network;
 pub mod node;
 pub mod plan;
 pub mod policy;
+pub mod project;
 pub mod regexp;
 pub mod resources;
 pub mod root_key;

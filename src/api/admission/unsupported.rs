@@ -11,6 +11,7 @@ use stead_model::group::ScalingPolicy;
 use stead_model::named_volume::{mount_options, mount_options_mut};
 use stead_model::network::NetworkResource;
 use stead_model::policy::PeriodicConfig;
+use stead_model::project;
 use stead_model::task::secret_references;
 use stead_model::task_network::TaskNetwork;
 use stead_model::{Job, Service, Task, TaskGroup, Timestamp};
@@ -105,14 +106,17 @@ pub(super) fn warnings(job: &Job, dropped: &[String], ignored_fields: Vec<String
             ));
         }
         for task in &group.tasks {
-            task_warnings(group, task, &mut warnings);
+            task_warnings(job, group, task, &mut warnings);
         }
+    }
+    for problem in project::invalid_settings(job) {
+        warnings.push(problem);
     }
     super::no_effect::warnings(job, &mut warnings);
     warnings
 }
 
-fn task_warnings(group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
+fn task_warnings(job: &Job, group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
     for label in unknown_ports(group, task) {
         // The label looks like a Docker or Compose port mapping.
         let hint = if label.contains(':') || label.parse::<u16>().is_ok() {
@@ -147,7 +151,7 @@ fn task_warnings(group: &TaskGroup, task: &Task, warnings: &mut MultiError) {
             task.name
         ));
     }
-    let used = unsupported_in_task(task);
+    let used = unsupported_in_task(job, task);
     if !used.is_empty() {
         warnings.push(format!(
             "task \"{}\": no effect in this version: {}",
@@ -269,7 +273,7 @@ fn has_duplicate_target_port(group: &TaskGroup) -> bool {
     ports.windows(2).any(|two| two[0] == two[1])
 }
 
-fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
+fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
     let mut used = unsupported_in_services(&task.services);
     let mut flag_if = |is_used: bool, name| {
         if is_used {
@@ -290,7 +294,10 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
         task.secrets.iter().any(is_unsupported),
         "secret with a provider other than \"nomad\" and \"vault\"",
     );
-    flag_if(exposes_secrets(task), "${secret.…} in config outside of auth; use it in env or auth");
+    flag_if(
+        exposes_secrets(job, task),
+        "${secret.…} in config outside of auth; use it in env or auth",
+    );
     flag_if(
         mount_options(task).iter().any(|options| has_clear_password(options)),
         "password in volume_options (every reader of the job can see it; use a `secret` block \
@@ -320,9 +327,12 @@ fn unsupported_in_task(task: &Task) -> Vec<&'static str> {
 }
 
 /// Returns whether `config` references a secret outside `auth` and mount options, where process
-/// listings could expose it.
-fn exposes_secrets(task: &Task) -> bool {
+/// listings could expose it. A project may also reference one in its command.
+fn exposes_secrets(job: &Job, task: &Task) -> bool {
     let mut config = task.config.clone().unwrap_or_default();
+    if project::is_project(job) {
+        config.retain(|key, _| !project::COMMAND_KEYS.contains(&key.as_str()));
+    }
     for options in mount_options_mut(&mut config) {
         *options = Value::Null;
     }

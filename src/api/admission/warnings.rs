@@ -169,7 +169,8 @@ fn shutdown_delay(group: &TaskGroup, warnings: &mut MultiError) {
 }
 
 fn oversubscription(job: &Job, warnings: &mut MultiError) {
-    for group in &job.task_groups {
+    let is_limited = |group: &&TaskGroup| !stead_model::project::allows_memory_max(job, group);
+    for group in job.task_groups.iter().filter(is_limited) {
         for task in group.tasks.iter().filter(|task| task.resources.memory_max_mb != 0) {
             warnings.push(format!(
                 "Memory oversubscription is not enabled; Task \"{}.{}\" memory_max value will be \
