@@ -3,10 +3,12 @@
 //! [`load()`] reads the files of a project into a [`Project`]. It reaches files only through
 //! [`Files`], so the web UI can load pasted text without exposing the agent's disk.
 
+pub mod convert;
 mod diagnostic;
 mod load;
 pub mod project;
 
+pub use convert::convert;
 pub use diagnostic::{Diagnostic, Location, Severity};
 pub use load::{Files, LoadOptions, Loaded, MAX_FILE_BYTES, MemoryFiles, load};
 pub use project::{Project, Text};
