@@ -30,9 +30,13 @@ use super::{Index, Timestamp, go_json, time};
 /// Name of the policy that applies to requests without a token.
 pub const ANONYMOUS: &str = "anonymous";
 
+/// The reserved namespace of the variables in which the ingress stores its keys and certificates.
+pub const INGRESS_NAMESPACE: &str = "_ingress";
+
 /// Whether the variables of `namespace` are the servers' own secrets, which no caller can access.
 pub fn is_reserved_namespace(namespace: &str) -> bool {
-    [crate::csi::SECRETS_NAMESPACE, login::SECRETS_NAMESPACE].contains(&namespace)
+    [crate::csi::SECRETS_NAMESPACE, login::SECRETS_NAMESPACE, INGRESS_NAMESPACE]
+        .contains(&namespace)
 }
 
 /// A token's secret. Hidden from `Debug` output and compared in constant time.

@@ -13,6 +13,7 @@ pub(crate) mod dispatch;
 mod ephemeral_disk;
 pub(crate) mod host_volumes;
 pub(crate) mod identity;
+mod ingress;
 pub(crate) mod jobs;
 mod login;
 pub(crate) mod nodes;
