@@ -116,6 +116,10 @@ pub trait AgentInfoSource: Send + Sync {
     fn doctor(&self) -> Option<BoxFuture<'static, NodeApiResult<Value>>> {
         None
     }
+    /// Returns the built-in ingress, if the agent has one.
+    fn ingress(&self) -> Option<&dyn crate::ingress_api::IngressApi> {
+        None
+    }
     /// Streams new log lines at the given level or more severe. Empty if the agent has no log.
     fn log(&self, _min_level: tracing::Level) -> BoxStream<'static, Bytes> {
         futures::stream::empty().boxed()

@@ -23,6 +23,7 @@ mod error;
 mod extra_headers;
 mod forwarder;
 pub mod image_api;
+pub mod ingress_api;
 mod list;
 pub mod middleware;
 pub mod node_api;

@@ -15,10 +15,10 @@ use crate::middleware::permissions::Requirement::{
 use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, agent_debug, allocations, autopilot,
     client, client_fs, consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations,
-    events, exec, fuzzy_search, host_volumes, images, job_actions, job_dispatch, job_health,
-    job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics, namespaces,
-    node_pools, nodes, not_applicable, operator, raft, schedulers, search, services, snapshot,
-    unimplemented, usage_history, variables, vault, volume_claims,
+    events, exec, fuzzy_search, host_volumes, images, ingress, job_actions, job_dispatch,
+    job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
+    namespaces, node_pools, nodes, not_applicable, operator, raft, schedulers, search, services,
+    snapshot, unimplemented, usage_history, variables, vault, volume_claims,
 };
 use stead_model::acl::Capability::{
     AllocLifecycle, CancelDeployment, DeleteServiceRegistration, DispatchJob, EvaluateJob,
@@ -152,6 +152,11 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => job_scale::policies(r.cx, r.query).await;
     Get "scaling/policy/*", Any(ScalingPolicy, &[ReadScalingPolicy, ReadJob]), To::State
         => job_scale::policy(r.cx, r.query, r.id()).await;
+
+    // The built-in ingress.
+    Get "ingress/status", Services, To::State => ingress::call(r.cx, r.query, r.request).await;
+    Put "ingress/drain", Management, To::Agent => ingress::call(r.cx, r.query, r.request).await;
+    Get "client/ingress", Management, To::Node => ingress::call(r.cx, r.query, r.request).await;
 
     // Variables.
     Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;

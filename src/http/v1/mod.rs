@@ -23,6 +23,7 @@ mod fuzzy_matches;
 pub(crate) mod fuzzy_search;
 pub(crate) mod host_volumes;
 pub(crate) mod images;
+pub(crate) mod ingress;
 pub(crate) mod job_actions;
 pub(crate) mod job_dispatch;
 pub(crate) mod job_health;

@@ -1,0 +1,71 @@
+//! The interface behind the routes of the built-in ingress. `agent` implements it, so that this
+//! crate does not depend on the ingress.
+
+use std::fmt;
+
+use axum::http::Method;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use serde_json::Value;
+use stead_model::acl::Permission;
+
+use crate::node_api::NodeApiResult;
+use crate::query::Query;
+
+/// A request that meets its route's requirement, on the agent that the route table selects.
+#[derive(Debug, Clone, Copy)]
+pub struct IngressRequest<'a> {
+    /// The method. POST is given as PUT.
+    pub method: &'a Method,
+    /// The path after `/v1/`, not percent-decoded.
+    pub path: &'a str,
+    /// The complete body.
+    pub body: &'a Bytes,
+    pub(crate) query: &'a Query,
+}
+
+impl<'a> IngressRequest<'a> {
+    /// Returns a query parameter, or an empty string if it is absent.
+    pub fn param(&self, key: &str) -> &'a str {
+        self.query.text(key)
+    }
+
+    /// Returns whether the caller has a permission.
+    pub fn allows(&self, permission: Permission<'_>) -> bool {
+        self.query.allows(permission)
+    }
+
+    /// Returns whether the caller may see rows in `namespace`.
+    pub fn can_see(&self, namespace: &str) -> bool {
+        self.query.can_see(namespace)
+    }
+
+    /// Returns whether the request selects `namespace` and the caller may see its rows.
+    pub fn includes_namespace(&self, namespace: &str) -> bool {
+        self.query.includes_namespace(namespace)
+    }
+}
+
+/// The body of a successful response.
+pub enum IngressResponse {
+    /// A JSON document.
+    Json(Value),
+    /// A streamed body with its content type.
+    Stream(&'static str, BoxStream<'static, NodeApiResult<Bytes>>),
+}
+
+impl fmt::Debug for IngressResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IngressResponse").finish_non_exhaustive()
+    }
+}
+
+/// The ingress of an agent.
+pub trait IngressApi: Send + Sync {
+    /// Serves a request. The kind of an error selects the conventional status.
+    fn call<'a>(
+        &'a self,
+        request: IngressRequest<'a>,
+    ) -> BoxFuture<'a, NodeApiResult<IngressResponse>>;
+}
