@@ -33,6 +33,7 @@ mod format;
 mod frames;
 mod image;
 mod import;
+mod ingress;
 mod input;
 mod job;
 mod login;
@@ -121,6 +122,9 @@ enum Command {
     /// Copy the state of a Nomad, Consul or Vault server to stead
     #[command(subcommand)]
     Import(import::Command),
+    /// Inspect the built-in reverse proxy: routes, certificates and logs
+    #[command(subcommand)]
+    Ingress(ingress::Command),
     /// Run, inspect and stop jobs
     #[command(subcommand)]
     Job(job::Command),
@@ -364,6 +368,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,
         Command::Import(command) => import::run(command, connection).await,
+        Command::Ingress(command) => ingress::run(command, connection).await,
         Command::Job(command) => job::perform(command, connection).await,
         Command::Login(args) => login::run(args, connection).await,
         Command::Monitor(args) => agent_monitor::run(args, connection).await,
