@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use stead_client::ClientEndpoint;
 use stead_http::ReloadReport;
 use stead_sys::tasks::blocking;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::cluster::Cluster;
@@ -18,10 +19,11 @@ use crate::cluster::pki::reload::Reloading;
 use crate::cluster::pki::tls::Tls;
 
 /// Settings and blocks that every reload applies.
-const RELOADED: [&str; 11] = [
+const RELOADED: [&str; 12] = [
     "client.drain_on_shutdown",
     "client.meta",
     "enable_syslog",
+    "ingress",
     "leave_on_interrupt",
     "leave_on_terminate",
     "log_file",
@@ -47,6 +49,8 @@ type Files = Vec<(String, String)>;
 #[derive(Debug)]
 pub(crate) struct Reloader {
     pub(super) node: Option<ClientEndpoint>,
+    /// The `ingress` block. Every reload notifies the receivers.
+    pub(super) ingress: watch::Sender<Arc<stead_ingress::Settings>>,
     https: Option<Arc<Reloading<TlsAcceptor>>>,
     /// RPC's TLS, and whether the built-in CA issues its certificate.
     rpc: Option<(Tls, bool)>,
@@ -91,7 +95,8 @@ impl Reloader {
     ) -> Arc<Self> {
         let rpc = cluster.map(Cluster::tls).zip(config.tls.as_ref().map(|files| files.is_own));
         let current = Mutex::new(Current::of(config));
-        Arc::new(Self { node, https, rpc, source: Mutex::new(None), current })
+        let ingress = watch::Sender::new(Arc::new(config.ingress.clone()));
+        Arc::new(Self { node, ingress, https, rpc, source: Mutex::new(None), current })
     }
 
     /// Enables reloads of an agent that has started with `options` and `files`.
@@ -146,6 +151,7 @@ impl Reloader {
             node.set_configured_meta(role.node.meta.clone());
         }
         *lock(&self.current) = Current::of(&config);
+        self.ingress.send_replace(Arc::new(config.ingress));
         source.last_loaded = files;
         let is_reloaded = |name: &String| {
             let has = |path: &&str| {

@@ -9,12 +9,16 @@
 //! Pure: no I/O, clock or randomness.
 
 pub mod acme_settings;
+pub mod host;
 pub mod middleware;
+pub mod options;
 pub mod routes;
 pub mod rule;
 pub mod settings;
 pub mod statistics;
 pub mod table;
+
+pub use ipnet::IpNet;
 
 pub use self::routes::routes;
 pub use self::settings::Settings;

@@ -3,12 +3,13 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 
+use crate::acme_settings::AcmeSettings;
 use crate::middleware::Middleware;
-use crate::table::EntryPoint;
+use crate::table::{AccessLog, EntryPoint};
 
 /// Name of the entry point for plain HTTP.
 pub const WEB: &str = "web";
@@ -24,6 +25,17 @@ pub fn private_ranges() -> Vec<IpNet> {
         .collect()
 }
 
+/// Whether `address` is in [`private_ranges`].
+pub fn is_private(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(ip) => {
+            let is_shared = matches!(ip.octets(), [100, 64..=127, ..]);
+            ip.is_loopback() || ip.is_private() || ip.is_link_local() || is_shared
+        }
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+    }
+}
+
 /// Settings of the ingress on one agent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings {
@@ -33,14 +45,31 @@ pub struct Settings {
     pub traefik: Option<Traefik>,
     /// All entry points, including [`WEB`] and [`WEBSECURE`].
     pub entry_points: Vec<EntryPoint>,
+    /// The use of each configured entry point, by name. See [`Settings::kind`].
+    pub kinds: BTreeMap<String, EntryKind>,
     /// Middlewares by lower-case name. A chain has several steps.
     pub middlewares: BTreeMap<String, Vec<Middleware>>,
     /// The clients of private routes.
     pub private_ranges: Vec<IpNet>,
     /// The route to the web UI.
     pub ui: Option<UiHost>,
-    /// Whether requests are logged.
-    pub access_log: bool,
+    /// The access log, if it is enabled.
+    pub access_log: Option<AccessLog>,
+    /// Automatic HTTPS.
+    pub acme: AcmeSettings,
+}
+
+/// The use of an entry point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EntryKind {
+    /// Routes use TLS only if they ask for it.
+    Http,
+    /// Like `Http`, but all plain requests are redirected to HTTPS.
+    Redirect,
+    /// All routes use TLS.
+    Https,
+    /// Only TCP routes, which need no TLS.
+    Tcp,
 }
 
 /// Settings for Traefik's tags.
@@ -48,6 +77,29 @@ pub struct Settings {
 pub struct Traefik {
     /// The rule of a router without one, in which `{{ .Name }}` is the service's name.
     pub default_rule: Option<String>,
+}
+
+impl Traefik {
+    /// Returns the rule of a router without one.
+    pub fn rule_for(&self, service: &str) -> String {
+        let rule = self.default_rule.as_deref().unwrap_or("Host(`{{ normalize .Name }}`)");
+        let mut parts = rule.split("{{");
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            match part.split_once("}}").map(|(action, rest)| (action.trim(), rest)) {
+                Some((".Name", rest)) => text.extend([service, rest]),
+                Some(("normalize .Name", rest)) => text.extend([normalize(service).as_str(), rest]),
+                _ => text.extend(["{{", part]),
+            }
+        }
+        text
+    }
+}
+
+/// Joins the runs of letters and digits with `-`, as Traefik does for default names.
+pub(crate) fn normalize(name: &str) -> String {
+    let words = name.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().join("-").to_lowercase()
 }
 
 /// The host name of the web UI.
@@ -74,10 +126,12 @@ impl Default for Settings {
             enabled: true,
             traefik: None,
             entry_points: vec![entry_point(WEB, 80), entry_point(WEBSECURE, 443)],
+            kinds: BTreeMap::new(),
             middlewares: BTreeMap::new(),
             private_ranges: private_ranges(),
             ui: None,
-            access_log: false,
+            access_log: None,
+            acme: AcmeSettings::default(),
         }
     }
 }
@@ -93,6 +147,12 @@ impl Settings {
             "https" | "web-secure" => find(WEBSECURE),
             _ => None,
         })
+    }
+
+    /// Returns the use of the entry point with exactly this name.
+    pub fn kind(&self, name: &str) -> EntryKind {
+        let default = if name == WEBSECURE { EntryKind::Https } else { EntryKind::Http };
+        self.kinds.get(name).copied().unwrap_or(default)
     }
 
     /// Whether a service with these tags asks for a route or defines a middleware.

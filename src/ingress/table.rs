@@ -28,6 +28,15 @@ pub struct Table {
     pub certificates: Vec<KeyPair>,
     /// Pending ACME challenges, which are answered before any route or redirect.
     pub challenges: Vec<Challenge>,
+    /// The access log, if it is enabled.
+    pub access_log: Option<AccessLog>,
+}
+
+/// Settings of the access log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessLog {
+    /// The size at which the file is rotated.
+    pub max_bytes: u64,
 }
 
 /// A listening address. It accepts both TLS and plain connections, told apart by the first byte.

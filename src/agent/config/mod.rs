@@ -18,6 +18,7 @@ mod devices;
 pub mod error;
 mod hcl1_compat;
 pub mod host_volumes;
+mod ingress;
 mod legacy;
 mod lenient;
 mod options;
@@ -116,6 +117,8 @@ pub struct Config {
     pub join_token: Option<String>,
     /// Settings of the web UI.
     pub ui: UiConfig,
+    /// The `ingress` block.
+    pub ingress: stead_ingress::Settings,
     /// The `consul` block.
     pub consul: stead_consul::ConsulConfig,
     /// The `vault` block.
@@ -277,6 +280,7 @@ impl ConfigResolver<'_> {
             https: self.https()?,
             join_token: o.join_token.clone(),
             ui: UiConfig::resolve(s, &mut warnings),
+            ingress: ingress::resolve(s)?,
             consul: consul::resolve(s, &self.host_facts.environment, &mut warnings),
             search: search::resolve(s, &mut warnings),
             vault: vault::resolve(s, &mut warnings),
@@ -286,6 +290,7 @@ impl ConfigResolver<'_> {
             data_dir,
             warnings,
         };
+        config.ingress.enabled = s.flag("ingress.enabled").unwrap_or(config.safe_defaults);
         self.resolve_public_metrics(&mut config);
         if config.safe_defaults {
             legacy::translate(&mut self.settings);

@@ -230,6 +230,15 @@ const TABLE: &[(Kind, Support, &str)] = &[
     ),
     (Any, Ignored, "client.client_max_port client.bridge_network_hairpin_mode"),
     (Any, Ignored, "client.fingerprint.*.** client.fingerprint.*.retry_interval"),
+    // Ingress
+    (Bool, Supported, "ingress.enabled ingress.traefik_tags ingress.ui_private ingress.access_log"),
+    (Text, Supported, "ingress.traefik_default_rule ingress.ui_host"),
+    (List, Supported, "ingress.trusted_proxies ingress.private_ranges ingress.ui_middlewares"),
+    (Int, Supported, "ingress.access_log_max_mb"),
+    (Text, Supported, "ingress.entry_point.*.address ingress.entry_point.*.protocol"),
+    (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),
+    (List, Supported, "ingress.entry_point.*.trusted_proxies"),
+    (Any, Supported, "ingress.middleware.*.**"),
     // Other blocks
     (Bool, Supported, "acl.enabled"),
     (Text, Supported, "acl.admin_user"),

@@ -3,7 +3,9 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-mod login;
+mod headers;
+pub mod login;
+pub mod parse;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -64,6 +66,8 @@ pub enum Middleware {
     RateLimit(RateLimit),
     /// Requires stead's own login.
     Login(Login),
+    /// Passes the request to the agent's web UI, in place of a service.
+    WebUi,
 }
 
 /// Settings of [`Middleware::Headers`].

@@ -11,8 +11,8 @@ use crate::table::{EntryPoint, HttpRoute, TcpRoute};
 /// Name of the route to the web UI. The caller fills in its backend.
 pub const UI_ROUTE: &str = "_ui";
 
-/// A service registration, or a `service` block of a job that is not stopped. Services without
-/// tags matter only as servers for forward auth.
+/// A service registration, or a `service` block of a job. Services without tags
+/// matter only as servers for forward auth.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Source {
@@ -27,6 +27,8 @@ pub struct Source {
     /// Raft index at which these tags appeared: the registration's create index, or the job's
     /// modify index. The newest definition of a route wins, and the oldest claim of a new name.
     pub index: u64,
+    /// Whether this is a block of a stopped job, which has no routes but keeps its names.
+    pub is_stopped: bool,
     /// The registered instance, or `None` for a `service` block.
     pub instance: Option<Instance>,
 }

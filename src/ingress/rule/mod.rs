@@ -5,7 +5,9 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod matchers;
 mod matching;
+mod parse;
 mod pattern;
 
 use std::collections::BTreeSet;
@@ -15,6 +17,8 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 pub use self::matching::{Request, covers};
+pub(crate) use self::parse::join;
+pub use self::parse::{parse_http, parse_tcp};
 pub use self::pattern::Pattern;
 
 /// A parsed rule.

@@ -143,7 +143,9 @@ impl Reader<'_> {
 
     /// Records an empty block that is unknown, so that it is rejected, or that enables a feature.
     fn empty_block(&mut self, path: Vec<String>, span: Option<std::ops::Range<usize>>) {
-        let value = if path == ["client", "drain_on_shutdown"] {
+        let is_middleware =
+            matches!(&path[..], [a, b, _, ..] if a == "ingress" && b == "middleware");
+        let value = if is_middleware || path == ["client", "drain_on_shutdown"] {
             Value::Object(serde_json::Map::new())
         } else if !schema::has_children(&path) && schema::find(&path).is_none() {
             Value::Null
