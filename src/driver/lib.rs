@@ -425,7 +425,16 @@ impl Driver {
 
     /// Validates the task's `config`: key names, value types and this node's restrictions.
     pub fn plan(&self, config: &TaskConfig) -> Result<Plan, DriverError> {
-        let mut plan = self.kind.plan(&config.config, &self.shared.settings)?;
+        self.plan_with(config, &self.shared.settings)
+    }
+
+    /// Like [`Self::plan`], for a task that the servers have authorized to mount host paths.
+    pub fn plan_with_host_paths(&self, config: &TaskConfig) -> Result<Plan, DriverError> {
+        self.plan_with(config, &Settings { volumes: true, ..self.shared.settings.clone() })
+    }
+
+    fn plan_with(&self, config: &TaskConfig, settings: &Settings) -> Result<Plan, DriverError> {
+        let mut plan = self.kind.plan(&config.config, settings)?;
         if let Some(image) = &mut plan.image {
             image.pull_timeout = image.pull_timeout.or(self.shared.settings.pull_timeout);
         }

@@ -22,6 +22,8 @@ pub const DEPENDS_ON_META: &str = "stead_depends_on";
 pub const COMPLETION_META: &str = "stead_completion";
 /// Task key: the hard CPU limit of a container, in cores.
 pub const CPU_LIMIT_META: &str = "stead_cpu_limit";
+/// Task key that only the servers set: a management token submitted the task's host paths.
+pub const HOST_PATHS_META: &str = "stead_host_paths";
 
 /// Maximum number of entries in [`DEPENDS_ON_META`] and in [`NETWORKS_META`].
 pub const MAX_ENTRIES: usize = 64;
@@ -94,6 +96,11 @@ pub fn is_project(job: &Job) -> bool {
 /// new, because any container can set `memory_hard_limit`.
 pub fn allows_memory_max(job: &Job, group: &TaskGroup) -> bool {
     is_project(job) && group.tasks.iter().all(Task::is_container)
+}
+
+/// Whether the task may mount host paths on a node without `volumes { enabled = true }`.
+pub fn may_mount_host_paths(task: &Task) -> bool {
+    task.meta.contains_key(HOST_PATHS_META)
 }
 
 /// Returns the name of the network that a project's groups are in by default.

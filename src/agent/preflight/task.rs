@@ -78,7 +78,9 @@ fn config(subject: Subject<'_>) -> Vec<String> {
     };
     let mut anywhere = errors(&Settings::permissive());
     let forbidden = |node: &Node| {
-        let mut errors = errors(&Settings::from_attributes(&node.attributes)?);
+        let mut settings = Settings::from_attributes(&node.attributes)?;
+        settings.volumes |= stead_model::project::may_mount_host_paths(subject.task);
+        let mut errors = errors(&settings);
         errors.retain(|error| !anywhere.contains(error));
         (!errors.is_empty()).then_some(errors)
     };

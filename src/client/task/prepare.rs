@@ -246,7 +246,7 @@ pub(super) async fn prepare(
     let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
     let sockets = docker_api::take_mounts(client, task_ref, &mut config);
-    let mut plan = driver.plan(&TaskConfig { config })?;
+    let mut plan = driver_plan(client, &driver, task_ref.task, &TaskConfig { config })?;
     let known = &alloc.allocated_resources.shared.ports;
     if let Some(label) = plan.ports.iter().find(|label| known.iter().all(|p| p.label != **label)) {
         return Err(PrepareError::NoSuchPort(label.clone()));
@@ -316,7 +316,7 @@ pub(super) async fn pull(
     let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
     docker_api::take_mounts(client, task_ref, &mut config);
-    let plan = driver.plan(&TaskConfig { config })?;
+    let plan = driver_plan(client, &driver, task_ref.task, &TaskConfig { config })?;
     let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {
         store.note_task(image);
@@ -479,5 +479,19 @@ fn resources(task_ref: TaskRef<'_>, node: &Node) -> Resources {
         memory_mb: positive(allocated.memory.memory_mb),
         memory_max_mb,
         pids_limit: None,
+    }
+}
+
+fn driver_plan(
+    client: &ClientContext,
+    driver: &stead_driver::Driver,
+    task: &Task,
+    config: &TaskConfig,
+) -> Result<Plan, DriverError> {
+    // The servers of 0.1.0 stored the key for any submitter.
+    if client.safe_defaults && stead_model::project::may_mount_host_paths(task) {
+        driver.plan_with_host_paths(config)
+    } else {
+        driver.plan(config)
     }
 }

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use stead_api::admission::MultiError;
-use stead_model::{Job, JobKey, host_image};
+use stead_model::bind_mount::bind_mounts;
+use stead_model::{Job, JobKey, Task, host_image, named_volume, project};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 
@@ -87,6 +88,7 @@ pub(crate) fn restrict(
     submitter: Submitter,
     warnings: &mut MultiError,
 ) -> Vec<String> {
+    authorize_host_paths(job, submitter);
     if submitter.is_operator {
         return Vec::new();
     }
@@ -109,6 +111,28 @@ pub(crate) fn restrict(
         }
     }
     problems
+}
+
+/// Lets a project that an operator submits mount the host paths that it names, as under Compose.
+/// An operator can already mount any directory by registering it as a volume.
+fn authorize_host_paths(job: &mut Job, submitter: Submitter) {
+    let is_trusted = submitter.is_operator && submitter.safe_defaults && project::is_project(job);
+    for task in job.task_groups.iter_mut().flat_map(|group| &mut group.tasks) {
+        task.meta.remove(project::HOST_PATHS_META);
+        if is_trusted && names_host_paths(task) {
+            task.meta.insert(project::HOST_PATHS_META.to_owned(), "true".to_owned());
+        }
+    }
+}
+
+/// Whether the task mounts something of the host, and no mount depends on interpolation, which
+/// other users could influence.
+fn names_host_paths(task: &Task) -> bool {
+    let Some(config) = task.config.as_ref().filter(|_| task.is_container()) else { return false };
+    let mut mounts = ["volumes", "mount", "mounts"].into_iter().filter_map(|key| config.get(key));
+    let has_bind = bind_mounts(config).iter().any(|mount| mount.source.starts_with('/'));
+    (has_bind || !named_volume::mount_options(task).is_empty())
+        && mounts.all(|mounts| !["${", "%{"].iter().any(|it| mounts.to_string().contains(it)))
 }
 
 fn constrain_host_images(job: &mut Job) {
