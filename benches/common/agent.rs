@@ -34,12 +34,17 @@ impl Agent {
 
     /// Like [`Self::start`], for any program that reads Nomad's configuration.
     pub(crate) fn start_program(program: &OsStr, parent: &Path) -> Self {
+        Self::start_with(program, parent, &[])
+    }
+
+    /// Like [`Self::start_program`], with further top-level `blocks` in the configuration.
+    pub(crate) fn start_with(program: &OsStr, parent: &Path, blocks: &[(&str, Value)]) -> Self {
         let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(parent).unwrap();
         let path = dir.path().canonicalize().unwrap();
         let free = || TcpListener::bind("127.0.0.1:0").unwrap();
         let (http, rpc) = (free(), free());
         let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
-        let config = serde_json::json!({
+        let mut config = serde_json::json!({
             "name": "bench",
             "data_dir": path.join("data"),
             "ports": { "http": port(&http), "rpc": port(&rpc) },
@@ -51,6 +56,9 @@ impl Agent {
             "client": { "enabled": true },
             "plugin": { "raw_exec": { "config": { "enabled": true } } },
         });
+        for (name, block) in blocks {
+            config[*name] = block.clone();
+        }
         let address = format!("127.0.0.1:{}", port(&http));
         drop((http, rpc));
         std::fs::write(path.join("agent.json"), config.to_string()).unwrap();
