@@ -8,8 +8,10 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+pub mod access_log;
 pub mod acme_settings;
 pub mod host;
+pub mod login_message;
 pub mod middleware;
 pub mod options;
 pub mod routes;

@@ -41,7 +41,34 @@ pub struct RouteStatistics {
     pub connections: u64,
 }
 
+impl Statistics {
+    /// Adds the counters of another process.
+    pub fn merge(&mut self, other: Self) {
+        self.dropped_log_lines = self.dropped_log_lines.saturating_add(other.dropped_log_lines);
+        for (name, route) in other.routes {
+            self.routes.entry(name).or_default().add(&route);
+        }
+    }
+}
+
 impl RouteStatistics {
+    /// Adds each counter of `other`.
+    pub fn add(&mut self, other: &Self) {
+        self.latency_buckets.resize(LATENCY_BOUNDS_MS.len() + 1, 0);
+        let totals = [
+            (&mut self.latency_sum_us, &other.latency_sum_us),
+            (&mut self.received_bytes, &other.received_bytes),
+            (&mut self.sent_bytes, &other.sent_bytes),
+            (&mut self.open, &other.open),
+            (&mut self.connections, &other.connections),
+        ];
+        let responses = self.responses.iter_mut().zip(&other.responses);
+        let buckets = self.latency_buckets.iter_mut().zip(&other.latency_buckets);
+        for (own, other) in responses.chain(buckets).chain(totals) {
+            *own = own.saturating_add(*other);
+        }
+    }
+
     /// Returns the number of responses.
     pub fn requests(&self) -> u64 {
         self.responses.iter().sum()
