@@ -21,6 +21,7 @@ mod context;
 mod error;
 mod graph;
 mod html;
+mod ingress_socket;
 mod limits;
 mod link;
 mod live;
@@ -32,7 +33,9 @@ mod router;
 mod session;
 mod settings;
 
+pub use ingress_socket::ingress_routes;
 pub use router::mount;
+pub use session::SiteKey;
 pub use settings::Settings;
 
 /// Entry points of the fuzzer.

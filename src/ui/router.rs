@@ -27,7 +27,7 @@ use crate::params::Params;
 use crate::route::{ActionHandler, Handler, Route};
 use crate::session::{Sessions, csrf, origin_key};
 use crate::settings::Settings;
-use crate::{assets, link, live, pages, response};
+use crate::{assets, ingress_socket, link, live, pages, response};
 
 /// Maximum size of a form: a job file of 4 MiB, with every byte percent-encoded.
 const MAX_FORM_BYTES: usize = 16 * 1024 * 1024;
@@ -143,6 +143,11 @@ fn no_permissions() -> Acl {
 /// Sets the caller's permissions. Fails with a 401 if the route needs a login and there is none.
 pub(crate) async fn authenticate(cx: &mut Context, route: &Route) -> Result<()> {
     let is_logged_in = match cx.api.acl().await {
+        // The anonymous policy is not meant for the internet.
+        Ok(_) if cx.session.token.is_none() && cx.headers.contains_key(ingress_socket::HEADER) => {
+            cx.acl = no_permissions();
+            false
+        }
         Ok(acl) => {
             cx.acl = acl;
             // The anonymous policy, or a cluster without ACLs, needs no login.

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
+use crate::session::SiteKey;
+
 /// Settings of the UI. Create them with [`Settings::new`], then set the optional fields.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -18,11 +20,14 @@ pub struct Settings {
     pub is_https: bool,
     /// Text next to the logo, which tells clusters apart. Empty for none.
     pub label: String,
+    /// The key for logins to routes of the ingress.
+    pub site_key: SiteKey,
 }
 
 impl Settings {
     /// Returns the settings for plain HTTP, without a label.
     pub fn new(session_file: PathBuf, tasks: TaskSet, stop: CancellationToken) -> Self {
-        Self { session_file, tasks, stop, is_https: false, label: String::new() }
+        let site_key = SiteKey::default();
+        Self { session_file, tasks, stop, is_https: false, label: String::new(), site_key }
     }
 }

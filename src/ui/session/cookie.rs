@@ -6,8 +6,13 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 
 use crate::context::Context;
+use crate::ingress_socket;
 
 fn full_name(headers: &HeaderMap, name: &str) -> String {
+    // Browsers let no other host set a cookie with this prefix, such as an app on a sibling name.
+    if headers.contains_key(ingress_socket::HEADER) {
+        return format!("__Host-stead_{name}");
+    }
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     match host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()) {
         Some(port) => format!("stead_{name}_{port}"),
@@ -40,9 +45,10 @@ pub(crate) fn is_https(cx: &Context) -> bool {
 /// Returns a `Set-Cookie` value. `value` must be URL-safe. A lifetime of 0 deletes the cookie.
 pub(crate) fn set(cx: &Context, name: &str, value: &str, lifetime_secs: i64) -> HeaderValue {
     let (name, secure) = (full_name(&cx.headers, name), if is_https(cx) { "; Secure" } else { "" });
+    let path = if name.starts_with("__Host-") { "/" } else { "/ui" };
     // `Strict` would drop the cookie on the way back from an identity provider.
     let text = format!(
-        "{name}={value}; Path=/ui; Max-Age={lifetime_secs}; HttpOnly; SameSite=Lax{secure}"
+        "{name}={value}; Path={path}; Max-Age={lifetime_secs}; HttpOnly; SameSite=Lax{secure}"
     );
     HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }

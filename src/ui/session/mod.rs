@@ -7,6 +7,7 @@ pub(crate) mod cookie;
 pub(crate) mod csrf;
 mod id;
 pub(crate) mod origin_key;
+mod site_key;
 mod store;
 
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use stead_model::acl::Secret;
 use stead_sys::clock;
 
 use self::id::SessionId;
+pub use self::site_key::SiteKey;
 use self::store::Store;
 use crate::context::Context;
 use crate::error::Result;

@@ -5,6 +5,7 @@
 
 mod form;
 mod oidc;
+mod site;
 
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub(super) const ROUTES: &[Route] = &[
     action!("login/oidc", oidc::start).public(),
     action!("login/oidc/complete", oidc::complete).public(),
     raw!("settings/tokens", oidc::callback).public(),
+    raw!("login/site", site::page),
+    action!("login/site", site::authorize),
     action!("logout", log_out).public(),
 ];
 

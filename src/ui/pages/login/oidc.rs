@@ -34,7 +34,7 @@ const PENDING_SECS: i64 = 600;
 /// Nomad's callback path, which existing providers already allow.
 const CALLBACK_PATH: &str = "/ui/settings/tokens";
 /// A longer `next` is dropped, because browsers limit a cookie to 4 KiB.
-const MAX_NEXT_BYTES: usize = 1_024;
+const MAX_NEXT_BYTES: usize = 2_048;
 const NOT_PENDING: &str = "This login was not started in this browser, or took too long.";
 
 /// A login that waits for the provider.
