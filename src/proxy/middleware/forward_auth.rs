@@ -1,0 +1,261 @@
+//! The middleware `forwardAuth`: a 2xx from another server admits the request, and any other
+//! response goes to the client.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_COOKIE};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use hyper::client::conn::http1::SendRequest;
+use rustls::ClientConfig;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::ServerName;
+use stead_ingress::middleware as config;
+use stead_sys::insecure_tls::NoCertVerifier;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::request::{
+    Original, is_alias, parse_value, remove_hop_by_hop, remove_where, set, split_port, target, text,
+};
+use super::{Edit, Flow, client, refuse};
+use crate::body::{Body, BoxError, Request};
+use crate::context::Context;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for connecting to one instance of a service, before the next is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Idle connections of one worker, to all servers.
+const MAX_IDLE: usize = 32;
+
+static NEXT_ID: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// Idle connections with the ID of their middleware, oldest first.
+    static IDLE: RefCell<Vec<(usize, SendRequest<Body>)>> = const { RefCell::new(Vec::new()) };
+}
+
+#[derive(Debug)]
+pub(super) struct ForwardAuth {
+    id: usize,
+    config: config::ForwardAuth,
+    /// The scheme and authority of the address.
+    origin: String,
+    authority: HeaderValue,
+    host: String,
+    port: u16,
+    target: Uri,
+    tls: Option<Arc<ClientConfig>>,
+    next_backend: AtomicUsize,
+}
+
+fn tls_config(skips_verification: bool) -> Result<Arc<ClientConfig>, rustls::Error> {
+    static SYSTEM: OnceLock<Arc<dyn ServerCertVerifier>> = OnceLock::new();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier: Arc<dyn ServerCertVerifier> = match SYSTEM.get() {
+        _ if skips_verification => Arc::new(NoCertVerifier(Arc::clone(&provider))),
+        Some(verifier) => Arc::clone(verifier),
+        None => {
+            let verifier = rustls_platform_verifier::Verifier::new(Arc::clone(&provider))?;
+            Arc::clone(SYSTEM.get_or_init(|| Arc::new(verifier)))
+        }
+    };
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder?.dangerous().with_custom_certificate_verifier(verifier);
+    Ok(Arc::new(builder.with_no_client_auth()))
+}
+
+fn is_forwarding(name: &str) -> bool {
+    name.starts_with("x-forwarded-") || name == "x-real-ip"
+}
+
+fn cookie_name(cookie: &HeaderValue) -> &[u8] {
+    cookie.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii()
+}
+
+/// Adds `Set-Cookie` values in place of the instance's cookies of the same names.
+pub(super) fn add_cookies(headers: &mut HeaderMap, cookies: Vec<HeaderValue>) {
+    let is_kept = |own: &&HeaderValue| cookies.iter().all(|it| cookie_name(it) != cookie_name(own));
+    let kept: Vec<_> = headers.get_all(SET_COOKIE).iter().filter(is_kept).cloned().collect();
+    headers.remove(SET_COOKIE);
+    for cookie in kept.into_iter().chain(cookies) {
+        headers.append(SET_COOKIE, cookie);
+    }
+}
+
+impl ForwardAuth {
+    pub(super) fn new(config: &config::ForwardAuth) -> Result<Self, String> {
+        let invalid =
+            || "invalid address of forward auth: expected an HTTP or HTTPS URL".to_owned();
+        let url: Uri = config.address.parse().map_err(|_| invalid())?;
+        let (scheme, authority) = url.scheme_str().zip(url.authority()).ok_or_else(invalid)?;
+        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let authority = authority.as_str().rsplit('@').next().unwrap_or_default();
+        let tls = (scheme == "https").then(|| tls_config(config.insecure_skip_verify)).transpose();
+        let tls = tls.map_err(|error| format!("failed to set up TLS for forward auth: {error}"))?;
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        Ok(Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            config: config.clone(),
+            origin: format!("{scheme}://{authority}"),
+            authority: parse_value(authority)?,
+            host,
+            port: url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 }),
+            target: format!("{}{query}", url.path()).parse().map_err(|_| invalid())?,
+            tls,
+            next_backend: AtomicUsize::new(0),
+        })
+    }
+
+    pub(super) async fn run(
+        &self,
+        request: &mut Request,
+        original: &Original,
+        context: &Context<'_>,
+    ) -> Flow<'static> {
+        let headers = self.query_headers(request, original, context);
+        let Ok(Ok(mut response)) = timeout(TIMEOUT, self.query(headers)).await else {
+            let cause = "the forward auth server failed";
+            return refuse(StatusCode::INTERNAL_SERVER_ERROR, cause, context);
+        };
+        remove_hop_by_hop(response.headers_mut());
+        response.headers_mut().remove(CONTENT_LENGTH);
+        if response.status().is_success() {
+            return self.admit(request.headers_mut(), response.headers());
+        }
+        context.failure.set(Some("refused by the forward auth server"));
+        let location = text(response.headers(), "location");
+        if location.starts_with('/') && !location.starts_with("//") {
+            let location = HeaderValue::try_from(format!("{}{location}", self.origin));
+            response.headers_mut().extend(location.ok().map(|location| (LOCATION, location)));
+        }
+        Flow::Respond(response.map(Body::full))
+    }
+
+    fn query_headers(
+        &self,
+        request: &Request,
+        original: &Original,
+        context: &Context<'_>,
+    ) -> HeaderMap {
+        let (mut headers, config) = (request.headers().clone(), &self.config);
+        remove_hop_by_hop(&mut headers);
+        headers.remove(CONTENT_LENGTH);
+        headers.remove(EXPECT);
+        let is_listed = |name: &str| {
+            let listed = &config.request_headers;
+            listed.is_empty() || listed.iter().any(|it| it.eq_ignore_ascii_case(name))
+        };
+        remove_where(&mut headers, |name| {
+            if is_forwarding(name) { !config.trust_forward_header } else { !is_listed(name) }
+        });
+        let host = text(request.headers(), "host");
+        let port = split_port(host).1.unwrap_or(if original.is_https { 443 } else { 80 });
+        let (port, client) = (port.to_string(), context.client.to_string());
+        let own = [
+            ("x-forwarded-for", client.as_str()),
+            ("x-real-ip", client.as_str()),
+            ("x-forwarded-method", request.method().as_str()),
+            ("x-forwarded-proto", original.scheme()),
+            ("x-forwarded-host", host),
+            ("x-forwarded-port", port.as_str()),
+            ("x-forwarded-uri", target(request.uri())),
+        ];
+        for (name, value) in own {
+            if !context.is_trusted || !headers.contains_key(name) {
+                set(&mut headers, name, value);
+            }
+        }
+        headers.insert(HOST, self.authority.clone());
+        headers
+    }
+
+    /// Replaces the request's headers that the server is responsible for.
+    fn admit(&self, request: &mut HeaderMap, response: &HeaderMap) -> Flow<'static> {
+        let config = &self.config;
+        let is_owned = |name: &str| {
+            let is_named = |owned: &String| is_alias(name, &owned.to_ascii_lowercase());
+            let matches = config.response_headers_regex.as_ref().is_some_and(|pattern| {
+                pattern.is_match(name) || pattern.is_match(&name.replace(['_', '.'], "-"))
+            });
+            let is_framing = matches!(name, "host" | "content-length" | "connection" | "upgrade");
+            !is_framing && (matches || config.response_headers.iter().any(is_named))
+        };
+        remove_where(request, is_owned);
+        for (name, value) in response.iter().filter(|(name, _)| is_owned(name.as_str())) {
+            request.append(name, value.clone());
+        }
+        let is_passed = |cookie: &&HeaderValue| {
+            config.response_cookies.iter().any(|name| name.as_bytes() == cookie_name(cookie))
+        };
+        let cookies: Vec<_> =
+            response.get_all(SET_COOKIE).iter().filter(is_passed).cloned().collect();
+        if cookies.is_empty() { Flow::Next } else { Flow::Then(Edit::Cookies(cookies)) }
+    }
+
+    async fn query(&self, headers: HeaderMap) -> Result<http::Response<Bytes>, BoxError> {
+        let idle = IDLE.with_borrow_mut(|idle| {
+            idle.retain(|(_, sender)| !sender.is_closed());
+            let position = idle.iter().rposition(|(id, _)| *id == self.id)?;
+            Some(idle.remove(position).1)
+        });
+        // The server may have closed an idle connection just now.
+        if let Some(sender) = idle
+            && let Ok(response) = self.send(sender, headers.clone()).await
+        {
+            return Ok(response);
+        }
+        self.send(self.connect().await?, headers).await
+    }
+
+    async fn send(
+        &self,
+        mut sender: SendRequest<Body>,
+        headers: HeaderMap,
+    ) -> Result<http::Response<Bytes>, BoxError> {
+        let mut request = Request::default();
+        (*request.uri_mut(), *request.headers_mut()) = (self.target.clone(), headers);
+        sender.ready().await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        if head.status.is_informational() {
+            return Err("unexpected upgrade".into());
+        }
+        let mut response = http::Response::new(client::read(body, MAX_RESPONSE_BYTES).await?);
+        (*response.status_mut(), *response.headers_mut()) = (head.status, head.headers);
+        IDLE.with_borrow_mut(|idle| {
+            if idle.len() >= MAX_IDLE {
+                idle.remove(0);
+            }
+            idle.push((self.id, sender));
+        });
+        Ok(response)
+    }
+
+    async fn connect(&self) -> Result<SendRequest<Body>, BoxError> {
+        let stream = match &self.config.backends {
+            Some(backends) => self.connect_instance(backends).await?,
+            None => TcpStream::connect((self.host.as_str(), self.port)).await?,
+        };
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return client::handshake(stream).await };
+        let name = ServerName::try_from(self.host.clone())?;
+        client::handshake(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?).await
+    }
+
+    async fn connect_instance(&self, backends: &[SocketAddr]) -> Result<TcpStream, BoxError> {
+        let first = self.next_backend.fetch_add(1, Ordering::Relaxed) % backends.len().max(1);
+        for address in backends[first..].iter().chain(&backends[..first]) {
+            if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+                return Ok(stream);
+            }
+        }
+        Err("no instance accepts connections".into())
+    }
+}

@@ -1,0 +1,86 @@
+//! The middlewares that change the path. They work on its percent-encoded form, and keep the query.
+
+use std::borrow::Cow;
+
+use http::{HeaderValue, StatusCode, Uri};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use stead_ingress::rule::Pattern;
+
+use super::Flow;
+use crate::body::{self, Request};
+
+/// The characters of a setting that a client would have encoded.
+const ENCODED: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
+
+fn encode(text: &str) -> Cow<'_, str> {
+    utf8_percent_encode(text, ENCODED).into()
+}
+
+pub(super) fn strip_prefix(request: &mut Request, prefixes: &[String]) -> Flow<'static> {
+    let path = request.uri().path();
+    let prefix = prefixes.iter().map(|prefix| encode(prefix)).find(|it| path.starts_with(&**it));
+    prefix.map_or(Flow::Next, |prefix| strip(request, prefix.len()))
+}
+
+pub(super) fn strip_prefix_regex(request: &mut Request, patterns: &[Pattern]) -> Flow<'static> {
+    let matches = patterns.iter().filter_map(|pattern| pattern.regex().find(request.uri().path()));
+    let prefix = matches.map(|found| found.range()).find(|it| it.start == 0 && it.end > 0);
+    prefix.map_or(Flow::Next, |prefix| strip(request, prefix.end))
+}
+
+fn strip(request: &mut Request, length: usize) -> Flow<'static> {
+    let uri = request.uri().clone();
+    let (prefix, rest) = uri.path().split_at(length);
+    append(request, "x-forwarded-prefix", prefix);
+    set(request, rest)
+}
+
+pub(super) fn add_prefix(request: &mut Request, prefix: &str) -> Flow<'static> {
+    let path = format!("{}{}", encode(prefix), request.uri().path());
+    set(request, &path)
+}
+
+pub(super) fn replace(request: &mut Request, path: &str) -> Flow<'static> {
+    let old = request.uri().clone();
+    // Unlike `X-Forwarded-Prefix`, a client's value has survived until here.
+    request.headers_mut().remove("x-replaced-path");
+    append(request, "x-replaced-path", old.path());
+    set(request, &encode(path))
+}
+
+pub(super) fn replace_regex(
+    request: &mut Request,
+    pattern: &Pattern,
+    replacement: &str,
+) -> Flow<'static> {
+    if replacement.is_empty() || !pattern.is_match(request.uri().path()) {
+        return Flow::Next;
+    }
+    let path = pattern.regex().replace_all(request.uri().path(), replacement).into_owned();
+    replace(request, &path)
+}
+
+fn append(request: &mut Request, name: &'static str, value: &str) {
+    if let Ok(value) = HeaderValue::from_str(value) {
+        request.headers_mut().append(name, value);
+    }
+}
+
+/// Answers 400 if the change created a dot segment, as `/app../admin` without `/app` would. The
+/// instance would resolve it to a path that another route protects.
+fn set(request: &mut Request, path: &str) -> Flow<'static> {
+    let has_dots = path.split('/').any(|segment| matches!(segment, "." | ".."));
+    let slash = if path.starts_with('/') { "" } else { "/" };
+    let target = match request.uri().query() {
+        Some(query) => format!("{slash}{path}?{query}"),
+        None => format!("{slash}{path}"),
+    };
+    match Uri::try_from(target) {
+        Ok(uri) if !has_dots => {
+            *request.uri_mut() = uri;
+            Flow::Next
+        }
+        _ => Flow::Respond(body::status(StatusCode::BAD_REQUEST)),
+    }
+}
