@@ -1,19 +1,41 @@
 //! Converts a Compose project to a job file and variables.
 //!
+//! A project is one job, and each service is a group with one task. Services with
+//! `network_mode: service:NAME` are further tasks in the group of `NAME`. Nothing that belongs to
+//! one service is at the job's level, so a change replaces only that service. The `meta` keys of
+//! [`stead_model::project`] provide the behaviour that a Nomad job lacks.
+//!
 //! Pure: no I/O, clock or randomness.
 
+mod container;
+mod files;
+mod group;
+mod hcl;
+mod mounts;
+mod network;
 mod options;
 mod output;
+mod ports;
+mod routes;
+mod services;
+mod task;
+mod values;
+
+use std::time::Duration;
 
 pub use options::{Domain, Options, PublicPort};
 pub use output::{Access, Conversion, PublishedPort};
+use stead_model::Nanos;
+use stead_model::project::PROJECT_META;
 
+use self::hcl::{Block, Template};
+use crate::project::Service;
 use crate::{Diagnostic, Location, Project};
 
 /// Returns the name of a service's task, and of its group unless it shares the network of another
-/// service. A variable's path cannot contain a dot.
+/// service.
 pub fn task_name(service: &str) -> String {
-    service.replace('.', "-")
+    service.to_owned()
 }
 
 /// Returns the start of the paths of a project's variables.
@@ -21,7 +43,111 @@ pub fn variable_prefix(project: &str) -> String {
     format!("nomad/jobs/{project}/")
 }
 
-/// Converts a project.
-pub fn convert(_project: &Project, _options: &Options) -> Result<Conversion, Vec<Diagnostic>> {
-    Err(vec![Diagnostic::error(&Location::default(), "conversion is not implemented")])
+/// Converts a project. If it cannot run, fails with the errors and the warnings.
+pub fn convert(project: &Project, options: &Options) -> Result<Conversion, Vec<Diagnostic>> {
+    let out = Conversion { job_id: project.name.clone(), ..Conversion::default() };
+    let mut cx = Context { project, options, out };
+    cx.check_options();
+    network::report(&mut cx);
+    let mut job = job_block(project, options);
+    for block in group::convert_all(&mut cx) {
+        job.push(block);
+    }
+    ports::report(&mut cx);
+    let mut out = cx.out;
+    out.diagnostics.sort();
+    out.diagnostics.dedup();
+    if out.diagnostics.iter().any(Diagnostic::is_error) {
+        return Err(out.diagnostics);
+    }
+    out.text = header(project, &out) + &job.render();
+    Ok(out)
+}
+
+/// The input, and the output so far.
+struct Context<'a> {
+    project: &'a Project,
+    options: &'a Options,
+    out: Conversion,
+}
+
+impl Context<'_> {
+    fn warn(&mut self, location: &Location, message: impl Into<String>, hint: &str) {
+        self.out.diagnostics.push(Diagnostic::warning(location, message).with_hint(hint));
+    }
+
+    fn error(&mut self, location: &Location, message: impl Into<String>, hint: &str) {
+        self.out.diagnostics.push(Diagnostic::error(location, message).with_hint(hint));
+    }
+
+    /// Records that `service` needs an agent setting.
+    fn need(&mut self, service: &Service, setting: &str) {
+        self.out.settings.entry(setting.to_owned()).or_default().insert(service.name.clone());
+    }
+
+    /// Like [`Self::need`], for a setting of the container driver.
+    fn need_of_driver(&mut self, service: &Service, setting: &str) {
+        self.need(service, &format!("plugin \"docker\" {{ config {{ {setting} }} }}"));
+    }
+
+    fn check_options(&mut self) {
+        let (project, options) = (self.project, self.options);
+        let names: Vec<&str> = project.services.iter().map(|one| one.name.as_str()).collect();
+        if names.is_empty() {
+            let hint = "add a service, or enable a profile with `-profile`";
+            self.error(&Location::default(), "the project has no service to run", hint);
+        }
+        let domains = options.domains.iter().map(|domain| ("-domain", &domain.service));
+        let public =
+            options.public.iter().filter_map(|one| Some(("-public", one.service.as_ref()?)));
+        for (flag, name) in
+            domains.chain(public).filter(|(_, name)| project.service(name).is_none())
+        {
+            let message = format!("`{flag}` names `{name}`, which is not an enabled service");
+            self.error(&Location::default(), message, &format!("use one of {}", names.join(", ")));
+        }
+    }
+}
+
+fn job_block(project: &Project, options: &Options) -> Block {
+    let mut job = Block::labelled("job", &project.name);
+    job.set_some("namespace", options.namespace.as_deref());
+    job.comment("Keeps the names of the services within the project, and applies `memory_max`.");
+    job.push(Block::map("meta", vec![(PROJECT_META.to_owned(), project.name.as_str().into())]));
+    if let Some(node) = &options.node {
+        job.comment("The services reach each other over the bridge of one node.");
+        job.nest("constraint", |pin| {
+            pin.set("attribute", Template::default().reference("node.unique.id"));
+            pin.set("value", node.as_str());
+        });
+    }
+    job.comment("As in Compose, a service is restarted in place and never moved.");
+    job.nest("reschedule", |policy| {
+        policy.set("attempts", 0_u64).set("unlimited", false);
+    });
+    job
+}
+
+fn header(project: &Project, out: &Conversion) -> String {
+    let mut lines = vec![
+        format!("Converted from {} by `stead compose`.", project.files.join(", ")),
+        "The services must run on one node. In a cluster, that needs a `constraint`.".to_owned(),
+    ];
+    if !out.variables.is_empty() {
+        lines.extend([String::new(), "The job reads these variables:".to_owned()]);
+        lines.extend(out.variables.keys().map(|path| format!("  {path}")));
+    }
+    for (setting, services) in &out.settings {
+        let services: Vec<&str> = services.iter().map(String::as_str).collect();
+        let intro = format!("For {}, the agent's configuration needs:", services.join(", "));
+        lines.extend([String::new(), intro, format!("  {setting}")]);
+    }
+    lines.iter().map(|line| hcl::comment("", line)).chain(["\n".to_owned()]).collect()
+}
+
+/// Formats a duration without the units that are zero, such as `5m`.
+fn duration(time: Duration) -> String {
+    const MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+    let nanos = i64::try_from(time.min(MAX).as_nanos()).unwrap_or_default();
+    stead_model::duration::format(Nanos(nanos)).replace("m0s", "m").replace("h0m", "h")
 }

@@ -1,0 +1,181 @@
+//! Converts the services that share a network to a group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use stead_model::handover::OVERLAP_META;
+use stead_model::project::NETWORKS_META;
+
+use super::container::given;
+use super::hcl::Block;
+use super::network::{self, Mode};
+use super::ports::Ports;
+use super::services::{self, GroupShape};
+use super::task::{self, Task};
+use super::values::{Values, digest};
+use super::{Context, duration, mounts, routes, variable_prefix};
+use crate::project::Service;
+
+/// Maximum number of replicas of a service.
+pub(super) const MAX_REPLICAS: u32 = 1000;
+/// The shortest time that a started service gets to become healthy.
+const HEALTHY_DEADLINE: Duration = Duration::from_secs(5 * 60);
+/// The time that a one-shot service gets to finish.
+const ONE_SHOT_DEADLINE: Duration = Duration::from_secs(3600);
+const MAX_DEADLINE: Duration = Duration::from_secs(24 * 3600);
+/// The time for pulling an image, in addition to the deadline of health.
+const PULL_TIME: Duration = Duration::from_secs(30 * 60);
+
+/// A group, whose tasks are still open.
+struct Group<'a> {
+    block: Block,
+    tasks: Vec<(&'a Service, Task)>,
+}
+
+/// Returns the groups of the project.
+pub(super) fn convert_all(cx: &mut Context<'_>) -> Vec<Block> {
+    let project = cx.project;
+    let mut guests: BTreeMap<&str, Vec<&Service>> = BTreeMap::new();
+    let mut owners = Vec::new();
+    for service in &project.services {
+        match network::owner(project, service) {
+            Some(owner) if owner.name == service.name => owners.push(service),
+            Some(owner) => guests.entry(&owner.name).or_default().push(service),
+            None => {
+                let message = "`network_mode` must name an enabled service of this project";
+                let hint = "move that service here, or connect both to an external network";
+                cx.error(service.location_of("network_mode"), message, hint);
+            }
+        }
+    }
+    let mut groups = Vec::new();
+    for owner in owners {
+        let mut members = vec![owner];
+        members.extend(guests.remove(owner.name.as_str()).unwrap_or_default());
+        groups.push(convert(cx, owner, &members));
+    }
+    let tasks = groups.iter().flat_map(|group| &group.tasks);
+    let text = |task: &Task| task.block.render() + &Block::map("meta", task.meta.clone()).render();
+    let texts: BTreeMap<String, String> =
+        tasks.map(|(service, task)| (service.name.clone(), text(task))).collect();
+    groups.into_iter().map(|group| finish(group, &texts)).collect()
+}
+
+/// Closes the tasks. A task with `restart: true` in `depends_on` changes when that service does.
+fn finish(Group { mut block, tasks }: Group<'_>, texts: &BTreeMap<String, String>) -> Block {
+    for (service, mut task) in tasks {
+        let followed = service.depends_on.iter().filter(|one| one.restart);
+        let followed: Vec<&str> =
+            followed.filter_map(|one| texts.get(&one.service)).map(String::as_str).collect();
+        if !followed.is_empty() {
+            task.meta.push(("stead_dependencies_digest".to_owned(), digest(followed).into()));
+        }
+        task.block.push(Block::map("meta", task.meta));
+        block.push(task.block);
+    }
+    block
+}
+
+fn convert<'a>(cx: &mut Context<'_>, owner: &Service, members: &[&'a Service]) -> Group<'a> {
+    let count = replicas(cx, owner, members);
+    let shape = GroupShape { mode: Mode::of(owner), is_shared: members.len() > 1 };
+    let mut ports = Ports::new(shape.mode, count);
+    for service in members {
+        ports.publish(cx, service);
+    }
+    let (mut tasks, mut registered, mut has_checks) = (Vec::new(), Vec::new(), false);
+    for service in members {
+        let mut path = variable_prefix(&cx.project.name) + &owner.name;
+        if service.name != owner.name {
+            path.extend(["/", &service.name]);
+        }
+        let mut values = Values::new(path);
+        let routes = routes::convert(cx, service, &mut ports);
+        let blocks = services::convert(cx, service, routes, &mut values, shape);
+        let mut task = task::convert(cx, service, owner, &ports, values);
+        has_checks |= blocks.of_task.is_some() || !blocks.of_group.is_empty();
+        if let Some(block) = blocks.of_task {
+            task.block.set("shutdown_delay", "1s").push(block);
+        }
+        registered.extend(blocks.of_group);
+        tasks.push((*service, task));
+    }
+    let overlaps = shape.mode == Mode::Bridge && members.iter().all(|one| may_overlap(cx, one));
+    let mut block = Block::labelled("group", &owner.name);
+    block.set_some("count", (count != 1).then_some(u64::from(count)));
+    block.set_some("shutdown_delay", (overlaps || !registered.is_empty()).then_some("1s"));
+    block.comment(if overlaps {
+        "An update starts the new version before it stops the old one."
+    } else {
+        "An update stops the old version first, so two versions never run at once."
+    });
+    let mut meta = vec![(OVERLAP_META.to_owned(), overlaps.to_string().into())];
+    meta.extend(network::networks(cx, owner).map(|list| (NETWORKS_META.to_owned(), list.into())));
+    block.push(Block::map("meta", meta)).push(update(cx, owner, members, has_checks));
+    block.push(ports.finish(cx));
+    let logs = tasks.iter().fold(1, |sum: u64, (_, task)| sum.saturating_add(task.log_mib));
+    block.nest("ephemeral_disk", |disk| {
+        disk.set("size", logs);
+    });
+    for service in registered {
+        block.push(service);
+    }
+    Group { block, tasks }
+}
+
+fn replicas(cx: &mut Context<'_>, owner: &Service, members: &[&Service]) -> u32 {
+    let count = owner.deploy.replicas.unwrap_or(1);
+    if count > MAX_REPLICAS {
+        let message = format!("a service can have at most {MAX_REPLICAS} replicas");
+        cx.error(owner.location_of("deploy.replicas"), message, "lower the number");
+    }
+    for service in members {
+        if service.deploy.replicas.unwrap_or(1) != count {
+            let message = format!("`{}` has as many replicas as `{}`", service.name, owner.name);
+            let hint = "services that share a network are started and replaced together";
+            cx.warn(service.location_of("network_mode"), message, hint);
+        }
+        if given(service.deploy.mode.as_ref()).is_some_and(|mode| mode.starts_with("global")) {
+            let message = "a global service runs only on the project's node";
+            cx.warn(service.location_of("deploy.mode"), message, "write a `system` job");
+        }
+    }
+    count
+}
+
+fn may_overlap(cx: &Context<'_>, service: &Service) -> bool {
+    let order = service.deploy.update_config.as_ref().and_then(|update| update.order.as_deref());
+    order != Some("stop-first")
+        && !task::is_one_shot(cx.project, service)
+        && !mounts::writes_data(service)
+        && service.devices.is_empty()
+        && service.device_requests.is_empty()
+}
+
+fn update(cx: &mut Context<'_>, owner: &Service, members: &[&Service], has_checks: bool) -> Block {
+    let config = owner.deploy.update_config.clone().unwrap_or_default();
+    if config.failure_action.as_deref().is_some_and(|action| action != "pause") {
+        let message = "`failure_action` is ignored: a failed update stops, and leaves the other \
+                       instances running";
+        cx.warn(&config.location, message, "fix the file and run `stead compose up` again");
+    }
+    let needed = |service: &&Service| {
+        let is_one_shot = task::is_one_shot(cx.project, service);
+        let least = if is_one_shot { ONE_SHOT_DEADLINE } else { HEALTHY_DEADLINE };
+        services::time_to_health(service).clamp(least, MAX_DEADLINE)
+    };
+    let healthy = members.iter().map(needed).max().unwrap_or(HEALTHY_DEADLINE);
+    let grace = members.iter().map(|service| task::grace_period(service)).max().unwrap_or_default();
+    let default = Duration::from_secs(if has_checks { 1 } else { 3 });
+    let observed = config.monitor.max(config.delay).map(|time| time.min(MAX_DEADLINE));
+    let healthy = healthy + observed.unwrap_or_default();
+    let extra = if grace > PULL_TIME { grace.min(MAX_DEADLINE) } else { PULL_TIME };
+    let count = owner.deploy.replicas.unwrap_or(1).max(1);
+    let parallel = config.parallelism.map(|it| if it == 0 { count } else { it.min(count) });
+    let mut block = Block::new("update");
+    block.set_some("max_parallel", parallel.map(u64::from));
+    block.set("min_healthy_time", duration(observed.unwrap_or(default)));
+    block.set("healthy_deadline", duration(healthy));
+    block.set("progress_deadline", duration(healthy + extra));
+    block
+}

@@ -1,0 +1,207 @@
+//! Converts published ports, and decides who can reach them.
+
+use std::collections::BTreeMap;
+
+use super::hcl::Block;
+use super::network::Mode;
+use super::{Access, Context, PublishedPort};
+use crate::Location;
+use crate::project::{Port, Protocol, Service};
+
+/// The ports of the ingress. They are public by default.
+const WEB_PORTS: [u16; 2] = [80, 443];
+/// Key in the long form of a port that makes it public.
+const PUBLIC_KEY: &str = "x-stead-public";
+/// Maximum number of ports of a group.
+const MAX_PORTS: usize = 4096;
+
+#[derive(Debug)]
+struct Entry {
+    label: String,
+    host: Option<u16>,
+    target: u16,
+    access: Access,
+    service: String,
+}
+
+/// The ports of one group.
+#[derive(Debug)]
+pub(super) struct Ports {
+    pub(super) mode: Mode,
+    count: u32,
+    entries: Vec<Entry>,
+}
+
+fn access(cx: &Context<'_>, service: &Service, port: &Port, host: Option<u16>) -> Access {
+    let number = host.unwrap_or(port.target);
+    let is_marked = port.extensions.get(PUBLIC_KEY).is_some_and(|flag| flag.value == true)
+        || cx.options.public.iter().any(|public| public.matches(&service.name, number));
+    let address = port.host_ip.filter(|address| !address.is_unspecified());
+    let is_private = address.is_some_and(stead_model::exposure::is_private);
+    match address {
+        _ if is_marked => Access::Public,
+        Some(address) if address.is_loopback() => Access::Loopback,
+        _ if !is_private && host.is_some_and(|host| WEB_PORTS.contains(&host)) => Access::Public,
+        _ => Access::Private,
+    }
+}
+
+impl Ports {
+    pub(super) fn new(mode: Mode, count: u32) -> Self {
+        Self { mode, count, entries: Vec::new() }
+    }
+
+    /// Adds the `ports` of a service.
+    pub(super) fn publish(&mut self, cx: &mut Context<'_>, service: &Service) {
+        let has_domain = cx.options.domains.iter().any(|domain| domain.service == service.name);
+        for port in service.ports.iter().take(MAX_PORTS + 1) {
+            let host = match self.mode {
+                Mode::Host => Some(port.target),
+                Mode::Bridge | Mode::None => self.host_port(cx, port),
+            };
+            let is_web = host.is_some_and(|host| WEB_PORTS.contains(&host));
+            if self.mode == Mode::None || port.protocol == Protocol::Sctp {
+                let message = "this port is not published";
+                cx.warn(&port.location, message, "a port needs a network, and TCP or UDP");
+            } else if !(has_domain && is_web && self.mode == Mode::Bridge) {
+                self.add(cx, service, port, host);
+            }
+        }
+        if self.entries.len() >= MAX_PORTS || service.ports.len() >= MAX_PORTS {
+            let message = format!("a service must publish fewer than {MAX_PORTS} ports");
+            cx.error(service.location_of("ports"), message, "use `network_mode: host`");
+        }
+    }
+
+    /// Returns the static port, or `None` for a dynamic one.
+    fn host_port(&self, cx: &mut Context<'_>, port: &Port) -> Option<u16> {
+        let range = port.published.filter(|range| range.first > 0)?;
+        if range.last > range.first && self.count > 1 {
+            let message = "each replica gets a dynamic port instead of one from this range";
+            cx.warn(&port.location, message, "`stead compose ps` shows the ports");
+            return None;
+        }
+        Some(range.first)
+    }
+
+    fn add(&mut self, cx: &mut Context<'_>, service: &Service, port: &Port, host: Option<u16>) {
+        let (access, target) = (access(cx, service, port, host), port.target);
+        if access == Access::Private && port.host_ip.is_some_and(|ip| !ip.is_unspecified()) {
+            let message = "this port answers on all private addresses of the host, not on one";
+            cx.warn(&port.location, message, "for a public address, add `-public PORT`");
+        }
+        if host.is_some() && self.count > 1 {
+            let hint = "remove the host port, and reach the replicas with `-domain` or by name";
+            cx.error(&port.location, "several replicas cannot share a port of the host", hint);
+        }
+        // A port is published for both protocols and address families.
+        let is_same =
+            |one: &&mut Entry| one.host == host && (host.is_some() || one.target == target);
+        match self.entries.iter_mut().find(is_same) {
+            Some(same) if same.target == target => same.access = same.access.max(access),
+            Some(_) => {
+                let message = "this host port already leads to another port of the container";
+                cx.error(&port.location, message, "TCP and UDP of a host port have one target");
+            }
+            None => {
+                let label = self.unique(format!("port_{}", host.unwrap_or(target)));
+                let service = service.name.clone();
+                self.entries.push(Entry { label, host, target, access, service });
+            }
+        }
+    }
+
+    fn unique(&self, mut label: String) -> String {
+        while self.entries.iter().any(|entry| entry.label == label) {
+            label.push('_');
+        }
+        label
+    }
+
+    /// Returns the label of a port at which the proxy of any node reaches `target`. On the bridge
+    /// it is dynamic, so that two versions of the service have different ones.
+    pub(super) fn for_route(&mut self, service: &Service, target: u16) -> String {
+        let host = (self.mode == Mode::Host).then_some(target);
+        let is_usable = |entry: &&Entry| {
+            (entry.host, entry.target) == (host, target)
+                && (host.is_some() || entry.access == Access::Private)
+        };
+        if let Some(entry) = self.entries.iter().find(is_usable) {
+            return entry.label.clone();
+        }
+        let label = self.unique(format!("route_{target}"));
+        let (access, service) = (Access::Private, service.name.clone());
+        self.entries.push(Entry { label: label.clone(), host, target, access, service });
+        label
+    }
+
+    /// Returns the labels of a service's ports.
+    pub(super) fn labels<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a str> {
+        let own = self.entries.iter().filter(|entry| entry.service == service.name);
+        own.map(|entry| entry.label.as_str())
+    }
+
+    /// Returns the `-public` options that apply to a service, separated by spaces.
+    pub(super) fn public_options(&self, cx: &Context<'_>, service: &Service) -> String {
+        let own = || self.entries.iter().filter(|entry| entry.service == service.name);
+        let used = cx.options.public.iter().filter(|public| {
+            own().any(|entry| public.matches(&service.name, entry.host.unwrap_or(entry.target)))
+        });
+        let named = |public: &super::PublicPort| {
+            super::PublicPort { service: Some(service.name.clone()), ..*public }.to_string()
+        };
+        let words: std::collections::BTreeSet<String> = used.map(named).collect();
+        Vec::from_iter(words).join(" ")
+    }
+
+    /// Returns the group's `network` block, and records the published ports.
+    pub(super) fn finish(self, cx: &mut Context<'_>) -> Block {
+        let mut network = Block::new("network");
+        network.set("mode", self.mode.as_str());
+        for Entry { label, host, target, access, service } in self.entries {
+            let mut block = Block::labelled("port", &label);
+            block.set_some("static", host.map(u64::from));
+            block.set_some("to", (self.mode == Mode::Bridge).then_some(u64::from(target)));
+            let is_web = host.is_some_and(|host| WEB_PORTS.contains(&host));
+            let host_network = match access {
+                Access::Loopback => Some("loopback"),
+                Access::Private => is_web.then_some("private"),
+                Access::Public => (!is_web).then_some("public"),
+            };
+            block.set_some("host_network", host_network);
+            network.comment(&format!("Reachable from {}.", access.describe())).push(block);
+            if !label.starts_with("route_") {
+                cx.out.ports.push(PublishedPort { service, label, host, target, access });
+            }
+        }
+        network
+    }
+}
+
+/// Reports the conflicts between the ports of all services, and the options that match none.
+pub(super) fn report(cx: &mut Context<'_>) {
+    let (project, options, ports) = (cx.project, cx.options, cx.out.ports.clone());
+    let mut owners = BTreeMap::new();
+    for port in &ports {
+        let (Some(host), Some(service)) = (port.host, project.service(&port.service)) else {
+            continue;
+        };
+        let location = service.location_of("ports");
+        if let Some(other) = owners.insert(host, &port.service) {
+            let message = format!("`{other}` also publishes port {host}");
+            cx.error(location, message, "choose another host port; a port covers TCP and UDP");
+        }
+        if WEB_PORTS.contains(&host) && !options.domains.is_empty() {
+            let message = format!("the ingress needs port {host} for `-domain`");
+            cx.error(location, message, "remove the port, or give this service the domain");
+        }
+    }
+    for public in &options.public {
+        let matches =
+            |port: &PublishedPort| public.matches(&port.service, port.host.unwrap_or(port.target));
+        if !ports.iter().any(matches) {
+            let message = format!("`-public {public}` matches no published port");
+            cx.error(&Location::default(), message, "add the port to the service's `ports`");
+        }
+    }
+}

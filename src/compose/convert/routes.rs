@@ -1,0 +1,191 @@
+//! Converts `-domain` options and Traefik's labels to the tags of a service, by container port.
+
+use std::collections::BTreeMap;
+
+use super::hcl::{Template, Value};
+use super::network::Mode;
+use super::ports::Ports;
+use super::{Context, Domain};
+use crate::project::{Protocol, Service, Text};
+
+/// Common HTTP ports, in order of preference.
+const HTTP_PORTS: [u16; 7] = [80, 8080, 3000, 8000, 5000, 9000, 8081];
+const HTTPS_PORTS: [u16; 3] = [443, 8443, 9443];
+const PORT_SUFFIX: &str = ".loadbalancer.server.port";
+
+/// The routes to one port of a container.
+#[derive(Debug, Default)]
+pub(super) struct Route {
+    /// Label of the group's port.
+    pub(super) label: String,
+    pub(super) tags: Vec<Value>,
+    /// The `-domain` options.
+    pub(super) domains: Vec<String>,
+    /// Whether requests reach the port. A router may instead lead to a service inside Traefik.
+    pub(super) is_used: bool,
+}
+
+/// Whether a label is one of Traefik's.
+pub(super) fn is_traefik_label(key: &str) -> bool {
+    key.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("traefik."))
+}
+
+/// A label of Traefik, such as `traefik.http.routers.web.rule`.
+struct Label<'a> {
+    key: &'a str,
+    lower: String,
+    value: &'a Text,
+}
+
+impl Label<'_> {
+    /// Returns the protocol, the kind and the name, such as `http`, `routers` and `web`.
+    fn subject(&self) -> [&str; 3] {
+        let mut parts = self.lower.split('.').skip(1);
+        std::array::from_fn(|_| parts.next().unwrap_or_default())
+    }
+
+    fn port(&self) -> Option<u16> {
+        let port = self.value.as_str().trim().parse().ok();
+        port.filter(|port| *port > 0 && self.lower.ends_with(PORT_SUFFIX))
+    }
+}
+
+/// Returns the labels that define routes, or none if the service is disabled for Traefik.
+fn traefik_labels(service: &Service) -> Vec<Label<'_>> {
+    let all = service.labels.iter().chain(&service.deploy.labels);
+    let mut labels: Vec<Label<'_>> = all
+        .filter(|(key, _)| is_traefik_label(key))
+        .map(|(key, value)| Label { key, lower: key.to_ascii_lowercase(), value })
+        .collect();
+    let disables = |label: &Label<'_>| {
+        label.lower == "traefik.enable" && !label.value.as_str().eq_ignore_ascii_case("true")
+    };
+    let is_enabled = !labels.iter().any(disables);
+    labels.retain(|label| is_enabled && matches!(label.subject()[0], "http" | "tcp" | "udp"));
+    labels
+}
+
+/// Returns the port that serves HTTP, and warns if it is a guess.
+fn default_port(cx: &mut Context<'_>, service: &Service, hint: &str) -> u16 {
+    let published = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+    let on_80 = published.clone().find(|port| port.published.is_some_and(|it| it.first == 80));
+    let exposed = service.expose.iter().filter(|(_, protocol)| *protocol == Protocol::Tcp);
+    let known: Vec<u16> =
+        published.map(|port| port.target).chain(exposed.map(|(range, _)| range.first)).collect();
+    let common = HTTP_PORTS.into_iter().find(|port| known.contains(port));
+    let port = on_80.map(|port| port.target).or(common).or_else(|| known.first().copied());
+    let port = port.unwrap_or(80);
+    if on_80.is_none() && (known.is_empty() || known.iter().any(|other| *other != port)) {
+        let amount = if known.is_empty() { "no port" } else { "several ports" };
+        let message = format!("`{}` has {amount}; requests go to port {port}", service.name);
+        cx.warn(&service.location, message, hint);
+    }
+    port
+}
+
+/// Returns the routes of a service, by container port.
+pub(super) fn convert(
+    cx: &mut Context<'_>,
+    service: &Service,
+    ports: &mut Ports,
+) -> BTreeMap<u16, Route> {
+    let labels = traefik_labels(service);
+    let mut domains: Vec<&Domain> =
+        cx.options.domains.iter().filter(|domain| domain.service == service.name).collect();
+    domains.sort();
+    domains.dedup();
+    let mut routes = BTreeMap::new();
+    if ports.mode == Mode::None && !(labels.is_empty() && domains.is_empty()) {
+        let message = "a service without a network cannot have a route";
+        cx.error(service.location_of("network_mode"), message, "remove `network_mode`");
+        return routes;
+    }
+    let mut default = labels.iter().filter(|it| it.subject()[0] == "http").find_map(Label::port);
+    for domain in domains {
+        let hint = format!("name the port: `-domain {}:PORT={}`", service.name, domain.host);
+        let port = domain
+            .port
+            .unwrap_or_else(|| *default.get_or_insert_with(|| default_port(cx, service, &hint)));
+        if ports.mode == Mode::Host && matches!(port, 80 | 443) {
+            let message = format!("the ingress needs port {port} of the host for `-domain`");
+            cx.error(service.location_of("network_mode"), message, "remove `network_mode`");
+        }
+        let scheme = if HTTPS_PORTS.contains(&port) { " scheme=https" } else { "" };
+        let route = entry(&mut routes, ports, service, port);
+        route.tags.push(format!("ingress={}{scheme}", domain.host).into());
+        route.domains.push(domain.to_string());
+        route.is_used = true;
+        cx.out.urls.push((service.name.clone(), format!("https://{}", domain.host)));
+    }
+    if !labels.is_empty() {
+        add_labels(cx, service, &labels, ports, &mut routes);
+    }
+    routes
+}
+
+fn entry<'a>(
+    routes: &'a mut BTreeMap<u16, Route>,
+    ports: &mut Ports,
+    service: &Service,
+    port: u16,
+) -> &'a mut Route {
+    let new = || Route { label: ports.for_route(service, port), ..Route::default() };
+    routes.entry(port).or_insert_with(new)
+}
+
+/// Gives each router the port of its Traefik service. The other labels go to the first port.
+fn add_labels(
+    cx: &mut Context<'_>,
+    service: &Service,
+    labels: &[Label<'_>],
+    ports: &mut Ports,
+    routes: &mut BTreeMap<u16, Route>,
+) {
+    cx.need(service, "ingress { traefik_tags = true }");
+    let mut numbers: BTreeMap<(&str, &str), u16> = BTreeMap::new();
+    let mut targets: BTreeMap<(&str, &str), String> = BTreeMap::new();
+    for label in labels {
+        let [protocol, kind, name] = label.subject();
+        numbers.extend(label.port().map(|port| ((protocol, name), port)));
+        if kind == "routers" && label.lower == format!("traefik.{protocol}.routers.{name}.service")
+        {
+            let target = label.value.as_str().to_ascii_lowercase();
+            targets.insert((protocol, name), target.trim_end_matches("@docker").to_owned());
+        }
+    }
+    let hint = "add the label `traefik.http.services.NAME.loadbalancer.server.port`";
+    let first = numbers.values().next().copied().or_else(|| routes.keys().next().copied());
+    let first = first.unwrap_or_else(|| default_port(cx, service, hint));
+    let mut enabled = std::collections::BTreeSet::new();
+    for label in labels {
+        let [protocol, kind, name] = label.subject();
+        let target = targets.get(&(protocol, name)).filter(|_| kind == "routers");
+        let named = numbers.get(&(protocol, target.map_or(name, String::as_str)));
+        let of_protocol = numbers.iter().find(|((own, _), _)| *own == protocol);
+        let port = named.or_else(|| of_protocol.map(|(_, port)| port));
+        let port = port.copied().filter(|_| kind != "middlewares").unwrap_or(first);
+        let route = entry(routes, ports, service, port);
+        if enabled.insert(port) {
+            route.tags.push("traefik.enable=true".into());
+        }
+        route.is_used |=
+            kind == "routers" && protocol != "udp" && !target.is_some_and(|it| it.contains('@'));
+        route.tags.push(tag(cx, label, &route.label));
+    }
+}
+
+fn tag(cx: &mut Context<'_>, label: &Label<'_>, port_label: &str) -> Value {
+    let start = Template::default().text(label.key).text("=");
+    if label.port().is_some() {
+        return start.reference(&format!("NOMAD_HOST_PORT_{port_label}")).into();
+    }
+    if label.value.has_variables() && label.subject()[1] == "middlewares" {
+        let message = format!("the value of `{}` is visible in the job's tags", label.key);
+        let hint = "if it is secret, define the middleware in the agent's `ingress` block";
+        cx.warn(&label.value.location, message, hint);
+    }
+    // The tags of one provider refer to each other without a suffix.
+    let is_reference = label.lower.ends_with(".middlewares") || label.lower.ends_with(".service");
+    let value = label.value.as_str();
+    start.text(&if is_reference { value.replace("@docker", "") } else { value.to_owned() }).into()
+}

@@ -1,0 +1,132 @@
+//! Moves the values that came from variables out of a task's text, into its stored variable.
+//!
+//! The node substitutes `${secret.env.KEY}` once and never expands the result, so a value arrives
+//! byte for byte. Text that the node would take for a reference is stored in the same way.
+
+use std::collections::BTreeMap;
+
+use sha2::{Digest as _, Sha256};
+use stead_model::Items;
+
+use super::Options;
+use super::hcl::{Template, Value};
+use crate::Text;
+use crate::project::Part;
+
+/// Label of the task's `secret` block.
+pub(super) const SECRET_LABEL: &str = "env";
+/// The item that salts the digest of the others.
+const SALT_ITEM: &str = "stead_salt";
+/// Starts of the names that a node interpolates.
+const RUNTIME_NAMES: [&str; 7] = ["NOMAD_", "node.", "attr.", "meta.", "env.", "env[", "secret."];
+
+/// The interpolation that a node applies to a string.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Field {
+    /// An `env` value, or a check of a group's service. Unknown names stay.
+    Env,
+    /// A check of a task's service, which also expands the task's environment.
+    TaskCheck,
+    /// A string in `config`, where references can be escaped.
+    Config,
+}
+
+/// The items of one task's variable.
+#[derive(Debug, Default)]
+pub(super) struct Values {
+    /// Path of the variable.
+    pub(super) path: String,
+    items: BTreeMap<String, String>,
+    /// Whether a `${secret.…}` refers to an item.
+    pub(super) is_referenced: bool,
+}
+
+/// Escapes `text` for the node's interpolation of `config`.
+fn escape_config(text: &str) -> String {
+    text.replace("${", "$${").replace("%%{", "%%%{")
+}
+
+/// Returns a string of `config` that the driver receives as `text`.
+pub(super) fn config_text(text: &str) -> Value {
+    escape_config(text).into()
+}
+
+/// Returns a short hash of `parts`.
+pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update(format!("{}:", part.len()));
+        hash.update(part);
+    }
+    format!("{:.32x}", hash.finalize())
+}
+
+impl Values {
+    pub(super) fn new(path: String) -> Self {
+        Self { path, ..Self::default() }
+    }
+
+    /// Stores `value` under a key like `name`, and returns the key.
+    pub(super) fn store(&mut self, name: &str, value: &str) -> String {
+        let mut base = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        if !base.starts_with(|c: char| c.is_ascii_alphabetic()) || base == SALT_ITEM {
+            base.insert_str(0, "v_");
+        }
+        let (mut key, mut number) = (base.clone(), 1);
+        while self.items.get(&key).is_some_and(|stored| stored != value) {
+            number += 1;
+            key = format!("{base}_{number}");
+        }
+        self.items.insert(key.clone(), value.to_owned());
+        key
+    }
+
+    fn refer(&mut self, template: Template, name: &str, value: &str) -> Template {
+        self.is_referenced = true;
+        template.reference(&format!("secret.{SECRET_LABEL}.{}", self.store(name, value)))
+    }
+
+    /// Returns a string that the task receives as `text`. `name` is the key if it is stored whole.
+    pub(super) fn text(&mut self, name: &str, text: &Text, field: Field) -> Value {
+        let parts = text.parts();
+        let is_ambiguous = |(at, part): (usize, &Part<'_>)| match part {
+            Part::Variable(..) => false,
+            Part::Literal(literal) => {
+                (literal.ends_with('$') && at + 1 < parts.len()) || has_reference(literal, field)
+            }
+        };
+        if parts.iter().enumerate().any(is_ambiguous) {
+            return self.refer(Template::default(), name, text.as_str()).into();
+        }
+        let append = |template: Template, part| match part {
+            Part::Literal(literal) if field == Field::Config => {
+                template.text(&escape_config(literal))
+            }
+            Part::Literal(literal) => template.text(literal),
+            Part::Variable(variable, value) => self.refer(template, &variable.name, value),
+        };
+        parts.into_iter().fold(Template::default(), append).into()
+    }
+
+    /// Returns the items to store, and their salted digest if `options` has a salt.
+    pub(super) fn finish(&self, options: &Options) -> (Items, Option<String>) {
+        let mut items = self.items.clone();
+        if items.is_empty() || options.salt.is_empty() {
+            return (Items(items), None);
+        }
+        let stored = options.stored.get(&self.path).and_then(|stored| stored.0.get(SALT_ITEM));
+        let salt = stored.cloned().unwrap_or_else(|| digest([&*options.salt, &*self.path]));
+        items.insert(SALT_ITEM.to_owned(), salt);
+        let revision = digest(items.iter().flat_map(|(key, value)| [key.as_str(), value]));
+        (Items(items), Some(revision))
+    }
+}
+
+/// Whether the node would substitute a part of `literal`, even after escaping.
+fn has_reference(literal: &str, field: Field) -> bool {
+    literal.split("${").skip(1).map(str::trim_start).any(|name| match field {
+        Field::Env => RUNTIME_NAMES.iter().any(|start| name.starts_with(start)),
+        Field::TaskCheck => true,
+        Field::Config => name.starts_with("secret."),
+    })
+}
