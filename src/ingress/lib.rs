@@ -19,6 +19,7 @@ pub mod rule;
 pub mod settings;
 pub mod statistics;
 pub mod table;
+mod tags;
 
 pub use ipnet::IpNet;
 

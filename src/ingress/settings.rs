@@ -41,7 +41,7 @@ pub fn is_private(address: IpAddr) -> bool {
 pub struct Settings {
     /// Whether any route is served.
     pub enabled: bool,
-    /// How Traefik's tags are read, or `None` if they are ignored.
+    /// Settings for Traefik's tags, or `None` if they are ignored.
     pub traefik: Option<Traefik>,
     /// All entry points, including [`WEB`] and [`WEBSECURE`].
     pub entry_points: Vec<EntryPoint>,

@@ -90,7 +90,7 @@ pub struct TcpRoute {
     pub backends: Vec<Backend>,
 }
 
-/// What a TCP route does with TLS.
+/// The TLS mode of a TCP route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TcpTls {
     /// The route matches connections that no TLS route takes, and reads nothing.

@@ -1,14 +1,87 @@
 //! Builds the routes from the settings and the services' tags.
 //!
+//! 1. `variant` groups the sources by their tags, which the `tags` module parses.
+//! 2. `candidate` resolves the names in each router, with `steps` and `auth_server`.
+//! 3. `claims` assigns the host names to namespaces.
+//! 4. `select` merges the definitions of each route, and orders the routes.
+//! 5. `output` writes them for the proxy.
+//!
+//! A route with an error keeps its place but loses its backends, so that its requests get a 503
+//! and do not reach a broader route.
+//!
 //! Pure: no I/O, clock or randomness.
 
+mod auth_server;
+mod candidate;
+mod claims;
+mod output;
+mod select;
+mod steps;
 mod types;
+mod variant;
 
+use self::candidate::Candidate;
+use self::claims::Claims;
+use self::output::Output;
 pub use self::types::{Claim, Instance, Problem, RouteInfo, Routes, Source, UI_ROUTE, WantedName};
+use self::variant::Variant;
 use crate::settings::Settings;
 
 /// Builds the routes. `claims` is [`Routes::claims`] of an earlier call, or empty. The order of
 /// `sources` does not matter.
-pub fn routes(_settings: &Settings, _sources: &[Source], claims: &[Claim]) -> Routes {
-    Routes { claims: claims.to_vec(), ..Routes::default() }
+pub fn routes(settings: &Settings, sources: &[Source], claims: &[Claim]) -> Routes {
+    if !settings.enabled {
+        return Routes { claims: claims.to_vec(), ..Routes::default() };
+    }
+    let mut variants = variant::group(settings, sources);
+    variants.sort_by_key(|variant| variant.source.is_stopped);
+    let running = &variants[..variants.partition_point(|variant| !variant.source.is_stopped)];
+    let mut candidates = Vec::new();
+    for variant in &variants {
+        let routers = variant.tags.routers.iter().filter(|router| {
+            ![&router.name, &router.text].iter().any(|text| variant.is_unresolved(text))
+        });
+        candidates.extend(routers.map(|it| Candidate::new(settings, running, variant, it)));
+    }
+    let claims = Claims::settle(settings, claims, &candidates, &variants);
+    candidates.retain(|candidate| !candidate.variant.source.is_stopped);
+    for candidate in &mut candidates {
+        claims.restrict(candidate);
+    }
+    let mut problems = problems(running, &candidates);
+    let mut output = Output::new(settings, &claims);
+    if let Some(ui) = &settings.ui {
+        output.add_ui(ui, running);
+    }
+    for route in select::select(candidates, &claims, &mut problems) {
+        output.add(&route);
+    }
+    problems.sort();
+    problems.dedup();
+    let routes = output.finish();
+    Routes { problems, claims: claims.into_list(), ..routes }
+}
+
+fn problems(variants: &[Variant<'_>], candidates: &[Candidate<'_>]) -> Vec<Problem> {
+    let mut found = Vec::new();
+    let mut add = |variant: &Variant<'_>, route: &str, message: String| {
+        if !variant.is_unresolved(&message) {
+            found.push(variant.problem(route, message));
+        }
+    };
+    for variant in variants {
+        for warning in &variant.tags.warnings {
+            add(variant, "", warning.clone());
+        }
+    }
+    for candidate in candidates {
+        let (route, name) = (candidate.name(), &candidate.router.name);
+        if let Some(error) = &candidate.error {
+            add(candidate.variant, &route, format!("route {name:?} is not served: {error}"));
+        }
+        for warning in &candidate.warnings {
+            add(candidate.variant, &route, format!("route {name:?}: {warning}"));
+        }
+    }
+    found
 }

@@ -1,0 +1,216 @@
+//! Resolves the names in a router: its entry points, its middlewares and its service.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use super::steps;
+use super::variant::{Variant, is_dialable};
+use crate::middleware::Middleware;
+use crate::rule::Rule;
+use crate::settings::{EntryKind, Settings, WEB, WEBSECURE};
+use crate::table::Service;
+use crate::tags::{Kind, Priority, Router, Target, Tls, Upstream};
+
+/// One variant's definition of a route.
+#[derive(Debug, Clone)]
+pub(super) struct Candidate<'a> {
+    pub variant: &'a Variant<'a>,
+    pub router: &'a Router,
+    /// The router's rule, without the names of other namespaces.
+    pub rule: Option<Rule>,
+    pub priority: Priority,
+    /// Whether the route yields to the live routes of its service.
+    pub is_standby: bool,
+    pub entry: Entry,
+    /// Empty with an error, as is `service`.
+    pub steps: Vec<Middleware>,
+    pub service: Service,
+    pub error: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+/// The names of a route's entry points, by what they do with it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub secure: Vec<String>,
+    pub plain: Vec<String>,
+    pub redirect: Vec<String>,
+}
+
+impl<'a> Candidate<'a> {
+    pub(super) fn new(
+        settings: &Settings,
+        all: &[Variant<'_>],
+        variant: &'a Variant<'a>,
+        router: &'a Router,
+    ) -> Self {
+        let mut warnings = Vec::new();
+        let entry = entry(settings, router, &mut warnings);
+        let mut candidate = Self {
+            variant,
+            router,
+            rule: router.rule.clone(),
+            priority: router.priority,
+            is_standby: false,
+            entry,
+            steps: Vec::new(),
+            service: Service::default(),
+            error: router.error.clone(),
+            warnings,
+        };
+        if let Err(reason) = candidate.resolve(settings, all) {
+            candidate.refuse(reason);
+        }
+        candidate
+    }
+
+    fn resolve(&mut self, settings: &Settings, all: &[Variant<'_>]) -> Result<(), String> {
+        if self.error.is_some() {
+            return Ok(());
+        }
+        if self.entry == Entry::default() {
+            self.rule = None;
+            let default = "a TCP router without TLS needs an entry point with `protocol = \"tcp\"`";
+            return Err(self.warnings.pop().unwrap_or_else(|| default.to_owned()));
+        }
+        let has_names = self.rule.as_ref().is_some_and(|rule| !rule.named_hosts().is_empty());
+        if self.router.kind == Kind::Tcp && self.entry.secure.is_empty() && has_names {
+            self.rule = None;
+            return Err("a host name needs TLS; hint: add `tls=true`, or use HostSNI(`*`)".into());
+        }
+        self.steps = steps::of_router(settings, all, self.variant, self.router)?;
+        self.service = service(all, self.variant, &self.router.target)?;
+        Ok(())
+    }
+
+    /// Turns the route into one that answers 503.
+    pub(super) fn refuse(&mut self, reason: String) {
+        self.error.get_or_insert(reason);
+        self.steps.clear();
+        self.service = Service::default();
+    }
+
+    pub(super) fn namespace(&self) -> &'a str {
+        &self.variant.source.namespace
+    }
+
+    pub(super) fn job(&self) -> &'a str {
+        &self.variant.source.job
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{}/{}", self.namespace(), self.router.name)
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.variant.is_live() || !self.service.backends.is_empty()
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.error.is_none() && self.is_live()
+    }
+}
+
+fn entry(settings: &Settings, router: &Router, warnings: &mut Vec<String>) -> Entry {
+    let mut names: Vec<&str> = Vec::new();
+    for name in &router.entry_points {
+        match settings.entry_point(name) {
+            Some(found) if names.contains(&found.name.as_str()) => {}
+            Some(found) => names.push(&found.name),
+            None => warnings.push(format!(
+                "unknown entry point {name:?}; hint: use `web` or `websecure`, or define it in the \
+                 agent's `ingress` block"
+            )),
+        }
+    }
+    let (is_default, has_tls) = (router.entry_points.is_empty(), router.tls != Tls::Unset);
+    if is_default {
+        names = match router.kind {
+            Kind::Http => settings.entry_points.iter().map(|it| it.name.as_str()).collect(),
+            Kind::Tcp if !has_tls => Vec::new(),
+            Kind::Own | Kind::Tcp => vec![WEBSECURE],
+        };
+    }
+    let mut entry = Entry::default();
+    for name in names {
+        let list = match (router.kind, settings.kind(name)) {
+            (Kind::Tcp, _) if has_tls => &mut entry.secure,
+            (Kind::Tcp, EntryKind::Tcp) => &mut entry.plain,
+            (Kind::Own | Kind::Http, EntryKind::Tcp) => {
+                let text = format!("the entry point {name:?} serves only TCP routes");
+                warnings.extend((!is_default).then_some(text));
+                continue;
+            }
+            (_, EntryKind::Https) => &mut entry.secure,
+            (Kind::Tcp, _) => {
+                let needed = "a TCP router without TLS needs `protocol = \"tcp\"`";
+                warnings.push(format!("the entry point {name:?} serves HTTP, and {needed}"));
+                continue;
+            }
+            _ if has_tls => &mut entry.secure,
+            (_, EntryKind::Redirect) => &mut entry.redirect,
+            (_, EntryKind::Http) => &mut entry.plain,
+        };
+        list.push(name.to_owned());
+    }
+    let has = |list: &[String], name: &str| list.iter().any(|it| it == name);
+    if router.kind != Kind::Tcp && has(&entry.secure, WEBSECURE) {
+        if router.guard.login.is_some() {
+            entry.redirect.append(&mut entry.plain);
+        }
+        if !has(&entry.plain, WEB) && !has(&entry.redirect, WEB) {
+            entry.redirect.push(WEB.to_owned());
+        }
+    }
+    entry
+}
+
+fn service(all: &[Variant<'_>], variant: &Variant<'_>, target: &Target) -> Result<Service, String> {
+    let providers = match target {
+        Target::Nothing => return Ok(Service::default()),
+        Target::Own(upstream) => vec![(variant, upstream)],
+        Target::Named(key) => providers(all, variant, key)?,
+    };
+    let Some(&(first, upstream)) = providers.first() else { return Ok(Service::default()) };
+    let alike = providers.iter().filter(|(_, other)| other.protocol == upstream.protocol);
+    let backends: Vec<_> = alike.flat_map(|(variant, its)| variant.backends(its.port)).collect();
+    if let Some(instance) = first.instances.iter().find(|it| it.healthy && backends.is_empty()) {
+        let address = instance.address.ip();
+        return Err(if is_dialable(address) {
+            "the service has no port; hint: set `port` in the `service` block".to_owned()
+        } else {
+            format!("the ingress does not connect to the service's address {address}")
+        });
+    }
+    Ok(Service {
+        backends,
+        protocol: upstream.protocol,
+        rewrite_host: upstream.rewrite_host,
+        sticky_cookie: upstream.sticky_cookie.clone(),
+    })
+}
+
+/// Returns the variants behind one of Traefik's services. The first decides its options.
+fn providers<'a>(
+    all: &'a [Variant<'a>],
+    user: &'a Variant<'a>,
+    key: &str,
+) -> Result<Vec<(&'a Variant<'a>, &'a Upstream)>, String> {
+    let own = user.tags.services.get(key);
+    let invalid = |reason: &String| format!("invalid service {key:?}: {reason}");
+    let own = own.map(Result::as_ref).transpose().map_err(invalid)?;
+    let mut found: Vec<_> = all
+        .iter()
+        .filter(|it| it.source.namespace == user.source.namespace)
+        .filter_map(|it| Some((it, it.tags.services.get(key)?.as_ref().ok()?)))
+        .collect();
+    found.sort_by_key(|(it, _)| std::cmp::Reverse((it.is_live(), it.newest)));
+    if let Some(own) = own {
+        // A canary or an older version gets traffic only through the routers in its own tags.
+        found.retain(|(it, its)| own.is_declared && its.is_declared && !it.is_same_service(user));
+        found.insert(0, (user, own));
+    }
+    if found.is_empty() {
+        return Err(format!("no tags in the namespace define a valid service {key:?}"));
+    }
+    Ok(found)
+}

@@ -1,0 +1,119 @@
+//! Merges the definitions of a route, which differ while a job is updated.
+//!
+//! The newest valid definition with a healthy instance applies. The instances of the other valid
+//! definitions stay behind it, if they expect the same protocol and paths.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::Problem;
+use super::candidate::Candidate;
+use super::claims::Claims;
+use crate::middleware::Middleware;
+use crate::rule::Rule;
+
+/// Returns one candidate for each route, highest priority first.
+pub(super) fn select<'a>(
+    candidates: Vec<Candidate<'a>>,
+    claims: &Claims,
+    problems: &mut Vec<Problem>,
+) -> Vec<Candidate<'a>> {
+    let mut groups: BTreeMap<_, BTreeMap<&str, Vec<Candidate<'a>>>> = BTreeMap::new();
+    for candidate in candidates {
+        let router = candidate.router;
+        let key = (candidate.namespace(), router.kind, &router.name, &router.text);
+        groups.entry(key).or_default().entry(candidate.job()).or_default().push(candidate);
+    }
+    let merge = |jobs: BTreeMap<_, _>| {
+        of_namespace(jobs.into_values().filter_map(of_job).collect(), claims, problems)
+    };
+    let mut routes: Vec<Candidate<'a>> = groups.into_values().filter_map(merge).collect();
+    demote_standby(&mut routes);
+    // Among equals, a refusal or a restriction must not be bypassed.
+    routes.sort_by_key(|it| {
+        (Reverse(it.priority), it.is_standby, it.error.is_none(), Reverse(it.steps.len()))
+    });
+    for route in &mut routes {
+        let backends = &mut route.service.backends;
+        backends.sort_by(|a, b| (a.address, &a.alloc).cmp(&(b.address, &b.alloc)));
+        backends.dedup();
+    }
+    routes
+}
+
+fn of_job(mut versions: Vec<Candidate<'_>>) -> Option<Candidate<'_>> {
+    versions.sort_by_key(|it| (it.is_serving(), it.is_live(), it.variant.newest));
+    let mut best = versions.pop()?;
+    for other in versions {
+        let is_alike = other.service.protocol == best.service.protocol
+            && other.steps.iter().filter(changes_path).eq(best.steps.iter().filter(changes_path));
+        if is_alike && best.error.is_none() {
+            best.service.backends.extend(other.service.backends);
+        }
+    }
+    Some(best)
+}
+
+fn changes_path(step: &&Middleware) -> bool {
+    matches!(
+        step,
+        Middleware::StripPrefix(_)
+            | Middleware::StripPrefixRegex(_)
+            | Middleware::AddPrefix(_)
+            | Middleware::ReplacePath(_)
+            | Middleware::ReplacePathRegex { .. }
+    )
+}
+
+/// Several jobs share a route only if they define it alike. Otherwise the name's first job has it.
+fn of_namespace<'a>(
+    mut jobs: Vec<Candidate<'a>>,
+    claims: &Claims,
+    problems: &mut Vec<Problem>,
+) -> Option<Candidate<'a>> {
+    jobs.sort_by_key(|it| {
+        let mut hosts = it.rule.iter().flat_map(Rule::named_hosts);
+        let is_first = hosts.any(|host| claims.owner(host).is_some_and(|own| own.job == it.job()));
+        (is_first, Reverse(it.job()))
+    });
+    let mut best = jobs.pop()?;
+    for other in jobs.into_iter().filter(|other| other.error.is_none()) {
+        let is_alike = best.error.is_none()
+            && (&other.steps, &other.entry) == (&best.steps, &best.entry)
+            && other.service.protocol == best.service.protocol;
+        if is_alike {
+            best.service.backends.extend(other.service.backends);
+            continue;
+        }
+        let message = format!(
+            "route {:?} is not served: job {:?} defines it differently; hint: stop that job, or \
+             give both the same options",
+            other.router.name,
+            best.job()
+        );
+        problems.push(other.variant.problem(&other.name(), message));
+    }
+    Some(best)
+}
+
+/// A route whose instances are starting or gone must not hide the routes that their predecessors
+/// or successors serve.
+fn demote_standby(routes: &mut [Candidate<'_>]) {
+    let key = |it: &Candidate<'_>| {
+        let source = it.variant.source;
+        (source.namespace.clone(), source.job.clone(), source.name.clone())
+    };
+    let mut lowest = BTreeMap::new();
+    for route in routes.iter().filter(|it| it.variant.is_live()) {
+        let priority = lowest.entry(key(route)).or_insert(route.priority);
+        *priority = route.priority.min(*priority);
+    }
+    for route in routes.iter_mut().filter(|it| !it.is_live()) {
+        if let Some(priority) = lowest.get(&key(route)) {
+            route.priority = route.priority.min(*priority);
+            route.is_standby = true;
+        }
+    }
+}

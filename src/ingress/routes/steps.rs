@@ -1,0 +1,149 @@
+//! Resolves the names of a route's middlewares.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use super::auth_server;
+use super::variant::Variant;
+use crate::middleware::Middleware;
+use crate::middleware::login::{Access, Login};
+use crate::middleware::parse::{Definition, MAX_CHAIN_DEPTH, MAX_STEPS};
+use crate::settings::Settings;
+use crate::tags::{Kind, Router};
+
+/// Returns the middlewares of `router`, which belongs to `variant`.
+pub(super) fn of_router(
+    settings: &Settings,
+    all: &[Variant<'_>],
+    variant: &Variant<'_>,
+    router: &Router,
+) -> Result<Vec<Middleware>, String> {
+    let mut resolver = Resolver { settings, all, kind: router.kind, steps: Vec::new(), count: 0 };
+    if router.guard.private {
+        resolver.steps.push(Middleware::IpAllowList(settings.private_ranges.clone()));
+    }
+    for name in &router.middlewares {
+        resolver.add(name, variant, 0)?;
+    }
+    let mut steps = resolver.steps;
+    if let Some(names) = &router.guard.login {
+        let is_first = |step: &&Middleware| {
+            matches!(step, Middleware::IpAllowList(_) | Middleware::RedirectScheme { .. })
+        };
+        let position = steps.iter().take_while(is_first).count();
+        steps.insert(position, login(variant, names));
+    }
+    steps.extend(router.strip.clone().map(|prefix| Middleware::StripPrefix(vec![prefix])));
+    if router.kind == Kind::Tcp && !steps.iter().all(|it| matches!(it, Middleware::IpAllowList(_)))
+    {
+        return Err("a TCP route can have only IP allow-lists, and no login".to_owned());
+    }
+    Ok(steps)
+}
+
+/// Returns the steps of a middleware in the agent's configuration.
+pub(super) fn of_agent(
+    settings: &Settings,
+    all: &[Variant<'_>],
+    name: &str,
+) -> Option<Vec<Middleware>> {
+    let mut steps = settings.middlewares.get(name)?.clone();
+    for step in &mut steps {
+        if let Middleware::ForwardAuth(auth) = step {
+            auth_server::of_agent(auth, all);
+        }
+    }
+    Some(steps)
+}
+
+fn login(variant: &Variant<'_>, names: &[String]) -> Middleware {
+    let roles = names.iter().filter_map(|name| name.strip_prefix("role:"));
+    Middleware::Login(Login::new(Access {
+        namespace: variant.source.namespace.clone(),
+        job: variant.source.job.clone(),
+        policies: names.iter().filter(|name| !name.starts_with("role:")).cloned().collect(),
+        roles: roles.map(str::to_owned).collect(),
+    }))
+}
+
+struct Resolver<'a> {
+    settings: &'a Settings,
+    all: &'a [Variant<'a>],
+    kind: Kind,
+    steps: Vec<Middleware>,
+    /// The number of middlewares so far, without chains.
+    count: usize,
+}
+
+impl<'a> Resolver<'a> {
+    /// Appends the middleware that the tags of `user` refer to as `reference`.
+    fn add(&mut self, reference: &str, user: &'a Variant<'a>, depth: usize) -> Result<(), String> {
+        if depth > MAX_CHAIN_DEPTH || self.count >= MAX_STEPS {
+            return Err(format!(
+                "a chain contains itself, or there are more than {MAX_CHAIN_DEPTH} levels of chains \
+                 or {MAX_STEPS} middlewares"
+            ));
+        }
+        let lower = reference.to_ascii_lowercase();
+        let (name, provider) = lower.split_once('@').unwrap_or((lower.as_str(), ""));
+        let of_agent =
+            of_agent(self.settings, self.all, name).filter(|_| matches!(provider, "" | "file"));
+        let prefers_agent = provider == "file" || self.kind == Kind::Own && of_agent.is_some();
+        let key = self.kind.key(name);
+        let owner = if prefers_agent { None } else { self.owner(&key, user)? };
+        let Some((owner, definition)) =
+            owner.and_then(|it| Some((it, it.tags.middlewares.get(&key)?)))
+        else {
+            self.count += 1;
+            self.steps.extend(of_agent.ok_or_else(|| {
+                format!(
+                    "unknown middleware {reference:?}; hint: define `middleware {name:?} {{ … }}` \
+                     in the agent's `ingress` block"
+                )
+            })?);
+            return Ok(());
+        };
+        let invalid = |reason: &str| format!("invalid middleware {reference:?}: {reason}");
+        match definition.as_ref().map_err(|reason| invalid(reason))? {
+            Definition::Chain(names) => {
+                return names.iter().try_for_each(|name| self.add(name, owner, depth + 1));
+            }
+            Definition::Steps(steps) => {
+                self.count += 1;
+                for mut step in steps.iter().cloned() {
+                    if let Middleware::ForwardAuth(auth) = &mut step {
+                        auth_server::of_job(auth, owner, self.all).map_err(|why| invalid(&why))?;
+                    }
+                    self.steps.push(step);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the tags that define a middleware: the user's own, its job's, or its namespace's.
+    fn owner(&self, key: &str, user: &'a Variant<'a>) -> Result<Option<&'a Variant<'a>>, String> {
+        if user.tags.middlewares.contains_key(key) {
+            return Ok(Some(user));
+        }
+        let mut found: Vec<&Variant<'_>> = self.all.iter().collect();
+        found.retain(|it| {
+            it.source.namespace == user.source.namespace && it.tags.middlewares.contains_key(key)
+        });
+        // The current definition of each job comes first.
+        found.sort_by_key(|&it| (&it.source.job, std::cmp::Reverse((it.is_live(), it.newest))));
+        found.dedup_by(|a, b| a.source.job == b.source.job);
+        if let Some(own) = found.iter().find(|it| it.source.job == user.source.job) {
+            return Ok(Some(*own));
+        }
+        let differs = |pair: &&[&Variant<'_>]| {
+            pair[0].tags.middlewares.get(key) != pair[1].tags.middlewares.get(key)
+        };
+        match found.windows(2).find(differs) {
+            Some([a, b]) => Err(format!(
+                "the jobs {:?} and {:?} define the middleware {key:?} differently; hint: rename one",
+                a.source.job, b.source.job
+            )),
+            _ => Ok(found.first().copied()),
+        }
+    }
+}

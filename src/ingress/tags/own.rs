@@ -1,0 +1,165 @@
+//! Our own tags: `ingress=HOST[,HOST…][/PATH] [OPTION…]`, `ingress.private` and `ingress.login`.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use super::{Guard, Router, Tags, Target, Upstream, default_cookie, priority_of, protocol};
+use crate::host;
+use crate::options::flag;
+use crate::rule::Rule;
+
+/// Below every rule with a default priority, and above the usual catch-all with priority 1.
+const WILDCARD_PRIORITY: i64 = 2;
+
+/// Adds one route for each host in the value of an `ingress=` tag.
+pub(super) fn add_routes(value: &str, tags: &mut Tags) {
+    let mut words = value.split_whitespace();
+    let address = words.next().unwrap_or_default();
+    let (names, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+    let mut path = path.trim_end_matches('/');
+    let (mut shared, mut upstream) = (Router::default(), Upstream::default());
+    let mut hosts = Vec::new();
+    for name in names.split(',') {
+        match host::parse(name) {
+            Ok(host) => hosts.push(host),
+            Err(reason) if name.is_empty() => {
+                shared.refuse(format!("{reason}; hint: put no space after a comma"));
+            }
+            Err(reason) => shared.refuse(reason),
+        }
+    }
+    if !is_plain_path(path) {
+        shared.refuse(format!("invalid path {path:?}: expected a prefix such as /app"));
+        path = "";
+    }
+    for word in words {
+        if let Err(reason) = option(word, path, &mut shared, &mut upstream) {
+            shared.refuse(reason);
+        }
+    }
+    if hosts.is_empty() {
+        let reason = shared.error.unwrap_or_default();
+        tags.warnings.push(format!(
+            "the tag \"ingress={}\" publishes nothing: {reason}",
+            value.escape_debug()
+        ));
+        return;
+    }
+    shared.target = Target::Own(upstream);
+    for host in hosts {
+        let router = route(&shared, host, path);
+        match tags.routers.iter_mut().find(|other| other.name == router.name) {
+            Some(other) => other.refuse("it is defined twice; hint: put all options in one tag"),
+            None => tags.routers.push(router),
+        }
+        if tags.routers.len() > super::MAX_DEFINITIONS {
+            return;
+        }
+    }
+}
+
+fn is_plain_path(path: &str) -> bool {
+    let is_plain = |segment: &str| {
+        !matches!(segment, "" | "." | "..")
+            && segment.chars().all(|c| c.is_ascii_alphanumeric() || "-._~@:+".contains(c))
+    };
+    path.split('/').skip(1).all(is_plain)
+}
+
+fn route(shared: &Router, host: String, path: &str) -> Router {
+    let mut name = format!("{host}{path}");
+    if !shared.entry_points.is_empty() {
+        name = format!("{name}@{}", shared.entry_points.join(","));
+    }
+    let mut priority = priority_of(&format!("Host(`{host}`)"));
+    let is_wildcard = host.starts_with('*');
+    let mut rule = Rule::Host(host);
+    if !path.is_empty() {
+        priority = priority_of(&format!("{rule} && PathPrefix(`{path}`)"));
+        let below = vec![Rule::Path(path.to_owned()), Rule::PathPrefix(format!("{path}/"))];
+        rule = Rule::And(vec![rule, Rule::Or(below)]);
+    }
+    if is_wildcard {
+        priority = (WILDCARD_PRIORITY, path.len());
+    }
+    Router { name, text: rule.to_string(), rule: Some(rule), priority, ..shared.clone() }
+}
+
+fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> Result<(), String> {
+    let (key, value) = word.split_once('=').map_or((word, None), |(key, value)| (key, Some(value)));
+    match (key.to_ascii_lowercase().as_str(), value) {
+        ("private", _) => to.guard.private |= switch(key, value)?,
+        ("login", _) => to.guard.login = login(value)?,
+        ("strip", _) => {
+            to.strip = (switch(key, value)? && !path.is_empty()).then(|| path.to_owned());
+        }
+        ("sticky", _) => {
+            upstream.sticky_cookie = switch(key, value)?.then(|| default_cookie(path));
+        }
+        ("middlewares" | "middleware", Some(names)) => to.middlewares.extend(list(key, names)?),
+        ("entrypoints" | "entrypoint", Some(names)) => to.entry_points.extend(list(key, names)?),
+        ("scheme", Some(scheme)) => upstream.protocol = protocol(scheme)?,
+        _ => {
+            return Err(format!(
+                "unknown option {word:?}: expected private, login, strip, sticky, middlewares=…, \
+                 entrypoints=… or scheme=…"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn switch(key: &str, value: Option<&str>) -> Result<bool, String> {
+    value.map_or(Some(true), flag).ok_or_else(|| format!("the option {key:?} takes no value"))
+}
+
+fn list(key: &str, text: &str) -> Result<Vec<String>, String> {
+    let items: Vec<String> = text.split(',').map(|item| item.trim().to_owned()).collect();
+    if items.iter().any(String::is_empty) {
+        return Err(format!("the option {key:?} has an empty name; hint: write `{key}=a,b`"));
+    }
+    Ok(items)
+}
+
+fn login(value: Option<&str>) -> Result<Option<Vec<String>>, String> {
+    match value {
+        None | Some("true") => Ok(Some(Vec::new())),
+        Some("false") => Ok(None),
+        Some(names) => list("login", names).map(Some),
+    }
+}
+
+/// Applies `ingress.private` and `ingress.login` to all routes of the service.
+pub(super) fn guard_all(all: &[String], tags: &mut Tags) {
+    let (mut guard, mut error) = (Guard::default(), None);
+    for tag in all {
+        let pair = tag.split_once('=').map(|(key, value)| (key, Some(value.trim())));
+        let (key, value) = pair.unwrap_or((tag.as_str(), None));
+        let result = match key.trim().to_ascii_lowercase().as_str() {
+            "ingress.private" => switch(key, value).map(|is_on| guard.private |= is_on),
+            "ingress.login" => login(value).map(|names| guard.login = names),
+            "ingress" if matches!(value, Some("private" | "login")) => {
+                Err(format!("invalid tag {tag:?}; hint: write a dot in place of `=`"))
+            }
+            other if other.starts_with("ingress.") => {
+                Err(format!("unknown tag {key:?}: expected ingress.private or ingress.login"))
+            }
+            bare @ ("private" | "login") if value.is_none() => {
+                let hint = format!("write \"ingress.{bare}\" to restrict them");
+                tags.warnings
+                    .push(format!("the tag {tag:?} has no effect on routes; hint: {hint}"));
+                Ok(())
+            }
+            _ => Ok(()),
+        };
+        error = error.or_else(|| result.err());
+    }
+    for router in &mut tags.routers {
+        router.guard.private |= guard.private;
+        if router.guard.login.as_ref().is_none_or(Vec::is_empty) && guard.login.is_some() {
+            router.guard.login.clone_from(&guard.login);
+        }
+        if let Some(reason) = &error {
+            router.refuse(reason.as_str());
+        }
+    }
+}

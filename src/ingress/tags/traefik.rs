@@ -1,0 +1,245 @@
+//! Traefik's tags: `traefik.{http,tcp}.{routers,services,middlewares}.NAME.OPTION=VALUE`.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Kind, MAX_DEFINITIONS, Router, Tags, Target, Tls, Upstream, default_cookie, priority_of,
+    protocol,
+};
+use crate::host;
+use crate::middleware::parse;
+use crate::options::{OptionError, Options, Result, flag};
+use crate::rule::{self, Rule};
+use crate::settings::{Traefik, normalize};
+
+type Section = BTreeMap<(Kind, String), Options>;
+
+/// The tags, grouped by the thing that they describe.
+#[derive(Default)]
+struct Sections {
+    routers: Section,
+    services: Section,
+    middlewares: Section,
+    has_udp: bool,
+    /// A tag that may have been meant to protect the routes.
+    unknown: Option<String>,
+}
+
+/// Adds the definitions in `all` to `tags`. Returns `false` if there are too many.
+pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut Tags) -> bool {
+    let mut found = sections(all, &mut tags.warnings);
+    let parts = [&found.routers, &found.services, &found.middlewares];
+    if parts.iter().any(|section| section.len() > MAX_DEFINITIONS) {
+        return false;
+    }
+    let has = |kind| parts.iter().any(|section| section.keys().any(|key| key.0 == kind));
+    let has_http = has(Kind::Http) || !(has(Kind::Tcp) || found.has_udp);
+    let has_http_router = found.routers.keys().any(|key| key.0 == Kind::Http);
+    // The default router would publish the service without the restrictions of our own tag.
+    if has_http && !has_http_router && tags.routers.is_empty() {
+        found.routers.insert((Kind::Http, normalize(service)), Options::default());
+    }
+    for ((kind, name), options) in found.middlewares {
+        let definition = parse::parse(options).map_err(|error| error.to_string());
+        tags.middlewares.insert(kind.key(&name), definition);
+    }
+    let mut own: BTreeMap<Kind, Vec<String>> = BTreeMap::new();
+    for ((kind, name), mut options) in found.services {
+        let upstream = upstream(&name, &mut options, &mut tags.warnings);
+        tags.services.insert(kind.key(&name), upstream.map_err(|error| error.to_string()));
+        own.entry(kind).or_default().push(name);
+    }
+    for kind in [Kind::Http, Kind::Tcp] {
+        own.entry(kind).or_insert_with(|| {
+            tags.services.insert(kind.key(&normalize(service)), Ok(Upstream::default()));
+            vec![normalize(service)]
+        });
+    }
+    for ((kind, name), mut options) in found.routers {
+        let text = options.text("rule").filter(|text| !text.is_empty());
+        let default = || if kind == Kind::Http { traefik.rule_for(service) } else { String::new() };
+        let text = text.unwrap_or_else(default);
+        let (name, priority) = (kind.key(&name), priority_of(&text));
+        let mut router = Router { name, kind, text, priority, ..Router::default() };
+        if let Err(error) = read_router(&mut router, &mut options, &own[&kind]) {
+            router.refuse(error.to_string());
+        }
+        if let Some(key) = &found.unknown {
+            router.refuse(format!("unknown tag {key:?}"));
+        }
+        read_rule(&mut router);
+        tags.routers.push(router);
+    }
+    true
+}
+
+fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
+    let mut found = Sections::default();
+    for tag in all {
+        let (key, value) = tag.split_once('=').unwrap_or((tag.as_str(), ""));
+        let (key, value) = (key.trim(), value.trim());
+        let lower = key.to_ascii_lowercase();
+        match lower.splitn(5, '.').collect::<Vec<_>>()[..] {
+            ["traefik", protocol @ ("http" | "tcp"), section, name, option] => {
+                let kind = if protocol == "tcp" { Kind::Tcp } else { Kind::Http };
+                let section = match section {
+                    "routers" => &mut found.routers,
+                    "services" => &mut found.services,
+                    "middlewares" => &mut found.middlewares,
+                    "serverstransports" => continue,
+                    _ => {
+                        found.unknown = Some(key.to_owned());
+                        continue;
+                    }
+                };
+                section.entry((kind, name.to_owned())).or_default().insert(option, value);
+            }
+            ["traefik", "udp", ..] => {
+                found.has_udp = true;
+                let text = "UDP routers are not supported; hint: publish the port in `network`";
+                warnings.push(text.to_owned());
+            }
+            ["traefik", "enable" | "tags" | "nomad" | "consulcatalog" | "docker" | "swarm", ..] => {
+            }
+            ["traefik", "http" | "tcp" | "frontend", ..] => found.unknown = Some(key.to_owned()),
+            ["traefik", _, ..] if lower.contains("middleware") || lower.contains("router") => {
+                found.unknown = Some(key.to_owned());
+            }
+            ["traefik", _, ..] => warnings.push(format!("the tag {key:?} has no effect")),
+            _ => {}
+        }
+    }
+    found
+}
+
+/// Reads the options that place the route first, so that a refused route keeps its place.
+fn read_router(router: &mut Router, o: &mut Options, own_services: &[String]) -> Result<()> {
+    o.skip(&["rulesyntax", "observability"]);
+    router.entry_points = o.list("entrypoints");
+    router.middlewares = o.list("middlewares");
+    let priority = o.number::<i64>("priority");
+    if let Ok(Some(priority @ (..0 | 1..))) = priority {
+        router.priority = (priority, 0);
+    } else if router.kind == Kind::Tcp && router.text == "HostSNI(`*`)" {
+        router.priority = (-1, 0);
+    }
+    read_tls(router, o)?;
+    priority?;
+    let name = match (o.text("service"), own_services) {
+        (Some(name), _) => name,
+        (None, [only]) => only.clone(),
+        (None, _) => {
+            return Err(OptionError::new(
+                "service",
+                "required, as the tags define several services",
+            ));
+        }
+    };
+    router.target = match name.split_once('@') {
+        Some(("noop", "internal")) => Target::Nothing,
+        Some((_, "internal" | "file")) => {
+            return Err(OptionError::new("service", format!("{name:?} exists only in Traefik")));
+        }
+        Some((name, _)) => Target::Named(router.kind.key(name)),
+        None => Target::Named(router.kind.key(&name)),
+    };
+    o.finish()
+}
+
+fn read_tls(router: &mut Router, o: &mut Options) -> Result<()> {
+    let switch = o.text("tls").map(|text| flag(&text));
+    if switch == Some(Some(false)) {
+        o.skip(&["tls"]);
+        return Ok(());
+    }
+    if switch.is_some() || o.paths().any(|path| path.starts_with("tls.")) {
+        router.tls = Tls::Terminate;
+    }
+    if switch == Some(None) {
+        return Err(OptionError::new("tls", "expected true or false"));
+    }
+    o.skip(&["tls.certresolver"]);
+    if router.kind == Kind::Tcp && o.flag("tls.passthrough")? {
+        router.tls = Tls::Passthrough;
+    }
+    for (_, names) in o.take("tls.domains") {
+        for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+            let name = host::parse(name).map_err(|why| OptionError::new("tls.domains", why))?;
+            router.domains.push(name);
+        }
+    }
+    if router.domains.len() > MAX_DEFINITIONS {
+        router.domains.clear();
+        return Err(OptionError::new("tls.domains", format!("more than {MAX_DEFINITIONS} names")));
+    }
+    match o.text("tls.options").as_deref() {
+        None | Some("default" | "default@file") => Ok(()),
+        Some(_) => Err(OptionError::new(
+            "tls.options",
+            "not supported, and it may require client certificates; hint: remove it",
+        )),
+    }
+}
+
+fn read_rule(router: &mut Router) {
+    let parse = if router.kind == Kind::Tcp { rule::parse_tcp } else { rule::parse_http };
+    match parse(&router.text) {
+        Ok(rule) => router.rule = Some(rule),
+        Err(reason) => {
+            // The requests that it was meant to protect must not reach a broader route.
+            let is_guarded = !router.middlewares.is_empty() || router.error.is_some();
+            router.rule = hosts_in(&router.text).filter(|_| is_guarded);
+            router.error = Some(reason);
+        }
+    }
+}
+
+/// Returns a rule for everything in the text of an invalid rule that looks like a host name.
+fn hosts_in(text: &str) -> Option<Rule> {
+    let words = text.split(|c: char| c.is_whitespace() || "`'\"(),".contains(c));
+    let hosts = words.filter_map(|word| host::parse(word).ok()).take(MAX_DEFINITIONS);
+    let rules: Vec<Rule> = hosts.map(Rule::Host).collect();
+    (!rules.is_empty()).then(|| rule::join(rules, Rule::Or))
+}
+
+fn upstream(name: &str, o: &mut Options, warnings: &mut Vec<String>) -> Result<Upstream> {
+    for (option, hint) in [
+        ("loadbalancer.healthcheck", "add a `check` block to the service"),
+        ("loadbalancer.server.weight", "all instances get an equal share"),
+        ("loadbalancer.serverstransport", "the certificates of instances are never verified"),
+    ] {
+        if o.skip(&[option]) {
+            warnings.push(format!("the option {option:?} of {name:?} has no effect; hint: {hint}"));
+        }
+    }
+    o.skip(&["loadbalancer.responseforwarding", "loadbalancer.strategy"]);
+    o.skip(&["loadbalancer.terminationdelay", "loadbalancer.passivehealthcheck"]);
+    let scheme = "loadbalancer.server.scheme";
+    let protocol = o.text(scheme).map(|text| protocol(&text)).transpose();
+    let upstream = Upstream {
+        port: o.number("loadbalancer.server.port")?,
+        protocol: protocol.map_err(|why| OptionError::new(scheme, why))?.unwrap_or_default(),
+        rewrite_host: o.optional_flag("loadbalancer.passhostheader")? == Some(false),
+        sticky_cookie: sticky_cookie(name, o)?,
+        is_declared: true,
+    };
+    o.finish().map(|()| upstream)
+}
+
+fn sticky_cookie(service: &str, o: &mut Options) -> Result<Option<String>> {
+    let option = "loadbalancer.sticky.cookie.name";
+    let switches =
+        [o.optional_flag("loadbalancer.sticky")?, o.optional_flag("loadbalancer.sticky.cookie")?];
+    let name = o.text(option);
+    // The proxy chooses the cookie's attributes.
+    let has_attributes = o.skip(&["loadbalancer.sticky.cookie"]);
+    let is_on = switches.contains(&Some(true)) || name.is_some() || has_attributes;
+    let name = name.unwrap_or_else(|| default_cookie(service));
+    // Cookie names and header names have the same syntax.
+    if http::HeaderName::from_bytes(name.as_bytes()).is_err() {
+        return Err(OptionError::new(option, format!("invalid cookie name {name:?}")));
+    }
+    Ok((is_on && !switches.contains(&Some(false))).then_some(name))
+}
