@@ -8,8 +8,9 @@ pub const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// A source of files.
 pub trait Files {
-    /// Returns the content of the absolute `path`, `None` if it does not exist, or the cause of a
-    /// failure. The loader rejects more than [`MAX_FILE_BYTES`], so one more byte is enough.
+    /// Returns the content of the absolute `path`, `None` if it does not exist or is a directory,
+    /// or the cause of a failure. The loader rejects more than [`MAX_FILE_BYTES`], so one more
+    /// byte is enough.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String>;
 }
 

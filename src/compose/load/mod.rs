@@ -1,10 +1,42 @@
 //! Reads the files of a Compose project.
+//!
+//! ```text
+//! discover ─▶ yaml ─▶ interpolate ─▶ normalize ─▶ merge ─▶ resolve ─▶ support, typed, output
+//!             └─────── assemble, for each document ───┘
+//! ```
+//!
+//! Every step up to `resolve` works on one tree of located nodes. The behaviour is that of Docker
+//! Compose 5, which the tests use as an oracle.
+//!
+//! Pure: no I/O, clock or randomness.
 
+mod assemble;
+mod context;
+mod discover;
+mod dotenv;
+mod expand;
 mod files;
+mod interpolate;
+mod merge;
+mod mounts;
+mod node;
+mod normalize;
+mod number;
+mod output;
+mod ports;
+mod resolve;
+mod runtime;
+mod schema;
+mod support;
+mod typed;
+mod words;
+mod yaml;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 
+use context::Context;
 pub use files::{Files, MAX_FILE_BYTES, MemoryFiles};
 
 use crate::{Diagnostic, Location, Project};
@@ -29,13 +61,24 @@ pub struct LoadOptions {
 }
 
 /// A valid Compose project.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Loaded {
     /// The project.
     pub project: Project,
     /// Warnings, and errors for what stead cannot run, such as `build`. With an error, the project
     /// can be shown and stopped, but must not be converted.
     pub diagnostics: Vec<Diagnostic>,
+    /// The long form, which contains secret values.
+    document: serde_json::Value,
+}
+
+impl fmt::Debug for Loaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Loaded")
+            .field("project", &self.project)
+            .field("diagnostics", &self.diagnostics)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Loaded {
@@ -46,16 +89,51 @@ impl Loaded {
 
     /// Formats the project as `docker compose config` does, including secret values.
     pub fn to_yaml(&self) -> String {
-        format!("name: {}\n", self.project.name)
+        output::yaml(&self.document)
     }
 
     /// Formats the project as `docker compose config --format json` does.
     pub fn to_json(&self) -> String {
-        format!("{:#}\n", serde_json::json!({ "name": self.project.name }))
+        format!("{:#}\n", self.document)
     }
 }
 
 /// Loads a project. Fails with all diagnostics if the files are not valid Compose files.
-pub fn load(_files: &dyn Files, _options: &LoadOptions) -> Result<Loaded, Vec<Diagnostic>> {
-    Err(vec![Diagnostic::error(&Location::default(), "reading Compose files is not implemented")])
+pub fn load(files: &dyn Files, options: &LoadOptions) -> Result<Loaded, Vec<Diagnostic>> {
+    let mut cx = Context::new(files, options);
+    let loaded = read(&mut cx).unwrap_or_else(|error| {
+        cx.fail(error);
+        None
+    });
+    let loaded = loaded.filter(|_| !cx.is_invalid);
+    let diagnostics = cx.into_diagnostics();
+    match loaded {
+        Some(loaded) => Ok(Loaded { diagnostics, ..loaded }),
+        None => Err(diagnostics),
+    }
+}
+
+/// Returns `None` if invalid values were dropped, because later checks would report their absence.
+fn read(cx: &mut Context<'_>) -> Result<Option<Loaded>, Diagnostic> {
+    let mut paths = discover::discover(cx)?;
+    let files: Vec<_> = paths.iter().map(|path| cx.file(path)).collect();
+    let documents = assemble::parse(cx, &paths, &Location::default())?;
+    let name = discover::name(cx, &documents)?;
+    let mut root = assemble::assemble(cx, documents, &mut paths)?;
+    if cx.is_invalid {
+        return Ok(None);
+    }
+    let disabled_services = resolve::resolve(cx, &mut root, &name)?;
+    support::report(cx, &root);
+    let project = Project {
+        files: files.iter().map(Location::to_string).collect(),
+        disabled_services,
+        ..typed::project(cx, &root)
+    };
+    if let Some(file) = files.first().filter(|_| project.services.is_empty()) {
+        let has_profiles = !project.disabled_services.is_empty();
+        let hint = if has_profiles { "enable a profile" } else { "add one under `services`" };
+        cx.report(Diagnostic::error(file, "the project has no service to run").with_hint(hint));
+    }
+    Ok(Some(Loaded { project, diagnostics: Vec::new(), document: output::document(root) }))
 }

@@ -1,0 +1,213 @@
+//! Checks a document against the schema, expands its short forms and gives its scalars their types.
+
+use std::path::Path;
+
+use super::context::{Context, absolute, suggest};
+use super::node::{Map, Node, Tag, Value};
+use super::number::{self, Plain};
+use super::schema::{Field, Shape};
+use crate::{Diagnostic, Text};
+
+/// Normalizes the value of the key `name`. An invalid value is reported and becomes null.
+pub(super) fn normalize(cx: &mut Context<'_>, node: &mut Node, name: &str, shape: &Shape) {
+    if node.tag != Tag::Reset
+        && !node.is_null()
+        && let Err(error) = apply(cx, node, name, shape)
+    {
+        cx.fail(error);
+        node.value = Value::Null;
+    }
+}
+
+fn apply(
+    cx: &mut Context<'_>,
+    node: &mut Node,
+    name: &str,
+    shape: &Shape,
+) -> Result<(), Diagnostic> {
+    match shape {
+        Shape::Any => {}
+        Shape::Short(expand, shape) => {
+            expand(cx, node)?;
+            apply(cx, node, name, shape)?;
+        }
+        Shape::Checked(shape, check) => {
+            apply(cx, node, name, shape)?;
+            check(cx, node)?;
+        }
+        Shape::Whole(shape) => apply(cx, node, name, shape)?,
+        Shape::Object(fields) => object(cx, node, name, fields)?,
+        Shape::Named(shape) => named(cx, node, name, shape)?,
+        Shape::Pairs => pairs(cx, node, name)?,
+        Shape::List(shape) => {
+            let Value::List(items) = &mut node.value else {
+                return Err(node.invalid(name, "a list").with_hint("start each item with `- `"));
+            };
+            // An item is also null after an interpolation error.
+            if let Some(item) = items.iter().find(|item| item.is_null() && item.tag != Tag::Reset)
+                && !cx.is_invalid
+            {
+                return Err(item.invalid(name, "a value after `-`"));
+            }
+            for item in &mut *items {
+                normalize(cx, item, name, shape);
+            }
+            items.retain(|item| !item.is_null());
+        }
+        _ => {
+            node.value =
+                scalar(cx, node, shape).map_err(|expected| node.invalid(name, &expected))?
+        }
+    }
+    Ok(())
+}
+
+/// Returns the typed value, or a description of the expected one.
+fn scalar(cx: &Context<'_>, node: &Node, shape: &Shape) -> Result<Value, String> {
+    let text = node.as_str();
+    let plain = if let Value::Plain(text) = &node.value { number::resolve(text) } else { None };
+    let resolved = plain.map(Plain::format);
+    let numeric = resolved.as_deref().or(text);
+    let integer = numeric.and_then(|text| text.parse::<i64>().ok());
+    let (value, expected) = match shape {
+        Shape::Bool => (text.and_then(number::boolean).map(Value::Bool), "`true` or `false`"),
+        Shape::Int => (integer.map(Value::Int), "an integer"),
+        Shape::Count => {
+            let count = integer.filter(|count| u32::try_from(*count).is_ok());
+            (count.map(Value::Int), "an integer that is not negative")
+        }
+        Shape::Float => {
+            let value = numeric.and_then(|text| text.parse::<f64>().ok());
+            (value.filter(|n| n.is_finite() && *n >= 0.0).map(Value::Float), "a number such as 0.5")
+        }
+        Shape::Bytes => {
+            (numeric.and_then(number::bytes).map(Value::Bytes), "a size such as `512m`")
+        }
+        Shape::Duration => {
+            (text.and_then(number::duration).map(Value::Duration), "a duration such as `1m30s`")
+        }
+        Shape::Mode => {
+            let radix = if plain.is_some() { 10 } else { 8 };
+            let digits = numeric.map(|text| text.trim_start_matches("0o"));
+            let mode = digits.and_then(|digits| u32::from_str_radix(digits, radix).ok());
+            (mode.filter(|mode| *mode <= 0o7777).map(Value::Mode), "a file mode such as `0440`")
+        }
+        Shape::Path => return path(cx, text.unwrap_or_default()),
+        Shape::OneOf(names) if !text.is_some_and(|text| names.contains(&text)) => {
+            return Err(format!("one of `{}`", names.join("`, `")));
+        }
+        _ => (node.scalar().map(Value::Text), "a string"),
+    };
+    value.ok_or_else(|| expected.to_owned())
+}
+
+/// Resolves a path on the host, which may start with `~`.
+pub(super) fn path(cx: &Context<'_>, text: &str) -> Result<Value, String> {
+    if text.is_empty() {
+        return Err("a path".to_owned());
+    }
+    let Some(rest) = text.strip_prefix('~') else {
+        let is_relative = !text.starts_with('/');
+        return Ok(Value::Path { path: absolute(&cx.scope.directory, text), is_relative });
+    };
+    let home = cx.options.environment.get("HOME").filter(|home| home.starts_with('/'));
+    let home = home.ok_or("an absolute path, because `HOME` is not set")?;
+    Ok(Value::Path {
+        path: absolute(Path::new(home), rest.trim_start_matches('/')),
+        is_relative: false,
+    })
+}
+
+fn object(
+    cx: &mut Context<'_>,
+    node: &mut Node,
+    name: &str,
+    fields: &[Field],
+) -> Result<(), Diagnostic> {
+    let Value::Map(map) = &mut node.value else { return Err(node.invalid(name, "a mapping")) };
+    map.retain(|key, child| {
+        let Some(field) = fields.iter().find(|field| field.name == key) else {
+            if !key.starts_with("x-") {
+                let shown = stead_sys::text::excerpt(key);
+                let error =
+                    Diagnostic::error(&child.key, format!("unknown key `{shown}` in {name}"));
+                let otherwise = "check its indentation, or start a key of your own with `x-`";
+                cx.fail(suggest(error, key, fields.iter().map(|field| field.name), otherwise));
+            }
+            return key.starts_with("x-");
+        };
+        normalize(cx, child, key, &field.shape);
+        // `command: null` restores the image's command in an override file.
+        !child.is_null()
+            || child.tag != Tag::Merge
+            || ["command", "entrypoint"].contains(&field.name)
+    });
+    Ok(())
+}
+
+fn named(
+    cx: &mut Context<'_>,
+    node: &mut Node,
+    name: &str,
+    shape: &Shape,
+) -> Result<(), Diagnostic> {
+    let Value::Map(map) = &mut node.value else { return Err(node.invalid(name, "a mapping")) };
+    for (key, child) in map {
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        let shown = stead_sys::text::excerpt(key);
+        if !(1..=255).contains(&key.len()) || !key.chars().all(is_valid) {
+            let expected = "up to 255 letters, digits, `.`, `_` and `-`";
+            let message = format!("invalid name `{shown}` in {name}: expected {expected}");
+            cx.fail(Diagnostic::error(&child.key, message));
+        }
+        normalize(cx, child, &format!("{name}.{shown}"), shape);
+    }
+    Ok(())
+}
+
+/// Normalizes a mapping, or a list of `NAME=value`, to a mapping of strings and nulls.
+fn pairs(cx: &mut Context<'_>, node: &mut Node, name: &str) -> Result<(), Diagnostic> {
+    if let Value::List(items) = &node.value {
+        let mut map = Map::new();
+        for item in items.iter().filter(|item| !item.is_null() && item.tag != Tag::Reset) {
+            let Some(text) = item.scalar() else {
+                let hint = "write `- NAME=value`, and quote the item if it contains `: `";
+                return Err(item.invalid(name, "`NAME=value`").with_hint(hint));
+            };
+            let (key, value) = match text.split_once('=') {
+                Some((key, value)) => (key, Value::Text(value)),
+                None => (text, Value::Null),
+            };
+            if key.as_str().is_empty() {
+                cx.report(Diagnostic::warning(
+                    &item.location,
+                    format!("an item of {name} has no name and is ignored"),
+                ));
+            } else {
+                map.insert(key.as_str().to_owned(), item.derive(value));
+            }
+        }
+        node.value = Value::Map(map);
+    }
+    let Value::Map(map) = &mut node.value else {
+        return Err(node.invalid(name, "a mapping or a list of `NAME=value`"));
+    };
+    for (key, child) in map.iter_mut().filter(|(_, child)| child.tag != Tag::Reset) {
+        match &child.value {
+            Value::Plain(written) => {
+                let value = number::resolve(written).map(Plain::format).unwrap_or_default();
+                if !value.eq_ignore_ascii_case(written) {
+                    let message =
+                        format!("`{key}` is `{value}`, because YAML reads `{written}` as a number");
+                    cx.report(
+                        Diagnostic::warning(&child.location, message).with_hint("quote the value"),
+                    );
+                }
+                child.value = Value::Text(Text::literal(value, &child.location));
+            }
+            Value::Text(_) | Value::Null => {}
+            _ => return Err(child.invalid(key, "a string").with_hint("quote the value")),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,389 @@
+//! Every key of a Compose file, with its type and whether stead supports it.
+//!
+//! The tables drive normalization, merging and the report of unsupported keys.
+
+use super::context::Context;
+use super::node::Node;
+use super::{expand, mounts, ports};
+use crate::Diagnostic;
+use Shape::{
+    Any, Bool, Bytes, Checked, Count, Duration, Float, Int, List, Mode, Named, Object, OneOf,
+    Pairs, Path, Short, Text, Whole,
+};
+
+type Rewrite = fn(&mut Context<'_>, &mut Node) -> Result<(), Diagnostic>;
+
+/// The type of a value.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Shape {
+    /// Not checked.
+    Any,
+    Text,
+    OneOf(&'static [&'static str]),
+    Bool,
+    Int,
+    Count,
+    Float,
+    Bytes,
+    Duration,
+    Mode,
+    /// A path on the host.
+    Path,
+    /// A mapping of strings, or a list of `NAME=value`.
+    Pairs,
+    /// An override appends to a list.
+    List(&'static Shape),
+    /// A mapping with fixed keys, and any `x-` keys.
+    Object(&'static [Field]),
+    /// A mapping of the user's names.
+    Named(&'static Shape),
+    /// A value that an override replaces.
+    Whole(&'static Shape),
+    /// A shape with a function that first expands its short form.
+    Short(Rewrite, &'static Shape),
+    /// A shape with a function that then checks or completes the value.
+    Checked(&'static Shape, Rewrite),
+}
+
+impl Shape {
+    pub(super) fn long_form(&self) -> &Self {
+        match self {
+            Short(_, shape) | Checked(shape, _) => shape.long_form(),
+            _ => self,
+        }
+    }
+
+    /// Returns the shape of a mapping's value.
+    pub(super) fn child(&self, key: &str) -> &Self {
+        match self {
+            Object(fields) => fields.iter().find(|f| f.name == key).map_or(&Any, |f| &f.shape),
+            Named(shape) => shape,
+            Any => &Any,
+            _ => &Text,
+        }
+    }
+}
+
+/// The treatment of a key by stead. The strings are the alternative.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Support {
+    /// The key is in the `Project`, is used while loading, or has no effect in Compose either.
+    Full,
+    Ignored(&'static str),
+    Refused(&'static str),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Field {
+    pub name: &'static str,
+    pub shape: Shape,
+    pub support: Support,
+}
+
+const fn key(name: &'static str, shape: Shape) -> Field {
+    Field { name, shape, support: Support::Full }
+}
+
+const fn ignored(name: &'static str, shape: Shape, hint: &'static str) -> Field {
+    Field { name, shape, support: Support::Ignored(hint) }
+}
+
+const fn refused(name: &'static str, shape: Shape, hint: &'static str) -> Field {
+    Field { name, shape, support: Support::Refused(hint) }
+}
+
+const REMOVE: &str = "remove it";
+const CPU: &str = "limit the CPU with `cpus`";
+const MEMORY: &str = "limit the memory with `mem_limit`";
+const ADDRESS: &str = "reach the service by its name, or set the address in the job file that \
+                       `stead compose convert` writes";
+const BRIDGE: &str = "all services use the node's bridge; for another network, use CNI in the job \
+                      file that `stead compose convert` writes";
+const HOOK: &str = "run the command in the service's entrypoint, or in a service of its own with \
+                    `depends_on`";
+const MODEL: &str = "run the model server as a service, and pass its URL in `environment`";
+const SOURCE: &str = "give the final content with `file` or `environment`";
+
+const TEXTS: Shape = List(&Text);
+const TEXT_OR_LIST: Shape = Short(expand::list, &TEXTS);
+const PATHS: Shape = Short(expand::list, &List(&Path));
+const LABELS: Shape = Checked(&Pairs, expand::labels);
+const COMMAND: Shape = Whole(&Short(expand::command, &TEXTS));
+
+pub(super) const PROJECT: Shape = Object(&[
+    key("name", Text),
+    ignored("version", Text, "remove it; it is obsolete in Docker Compose too"),
+    key("include", List(&Short(expand::include, &INCLUDE))),
+    key("services", Named(&SERVICE)),
+    key("networks", Named(&Short(expand::resource, &NETWORK))),
+    key("volumes", Named(&Checked(&Short(expand::resource, &VOLUME), expand::volume))),
+    key("secrets", Named(&Short(expand::resource, &FILE_OBJECT))),
+    key("configs", Named(&Short(expand::resource, &FILE_OBJECT))),
+    refused("models", Any, MODEL),
+]);
+
+const INCLUDE: Shape =
+    Object(&[key("path", PATHS), key("env_file", PATHS), key("project_directory", Path)]);
+
+pub(super) const SERVICE: Shape = Object(&[
+    ignored("annotations", LABELS, "use `labels`"),
+    ignored("attach", Bool, "name the services in `stead compose logs`"),
+    ignored("blkio_config", Any, "remove it; block I/O is not limited"),
+    key("build", Short(expand::build, &Any)),
+    key("cap_add", TEXTS),
+    key("cap_drop", TEXTS),
+    key("cgroup", OneOf(&["host", "private"])),
+    ignored("cgroup_parent", Text, "set limits with `cpus` and `mem_limit`"),
+    key("command", COMMAND),
+    key("configs", List(&Short(expand::config, &FILE_REFERENCE))),
+    key("container_name", Text),
+    ignored("cpu_count", Count, CPU),
+    ignored("cpu_percent", Count, CPU),
+    key("cpu_period", Int),
+    key("cpu_quota", Int),
+    ignored("cpu_rt_period", Text, CPU),
+    ignored("cpu_rt_runtime", Text, CPU),
+    key("cpu_shares", Count),
+    key("cpus", Float),
+    key("cpuset", Text),
+    refused("credential_spec", Any, "remove it; it applies only to Windows containers"),
+    key("depends_on", Short(expand::depends_on, &Named(&DEPENDENCY))),
+    key("deploy", DEPLOY),
+    ignored("develop", Any, "mount the source directory with `volumes`"),
+    ignored("device_cgroup_rules", TEXTS, "list each device in `devices`"),
+    key("devices", List(&Short(expand::device, &DEVICE))),
+    key("dns", TEXT_OR_LIST),
+    key("dns_opt", TEXTS),
+    key("dns_search", TEXT_OR_LIST),
+    key("domainname", Text),
+    key("entrypoint", COMMAND),
+    key("env_file", Short(expand::list, &List(&Short(expand::env_file, &ENV_FILE)))),
+    key("environment", Checked(&Pairs, expand::environment)),
+    key("expose", TEXTS),
+    key("extends", Short(expand::extends, &EXTENDS)),
+    ignored("external_links", TEXTS, "reach another job by its service name in stead's DNS"),
+    key("extra_hosts", Short(expand::extra_hosts, &TEXTS)),
+    key("gpus", Short(expand::gpus, &DEVICE_REQUESTS)),
+    key("group_add", TEXTS),
+    key("healthcheck", HEALTHCHECK),
+    key("hostname", Text),
+    key("image", Text),
+    key("init", Bool),
+    key("ipc", Text),
+    ignored("isolation", Text, "remove it; it applies only to Windows containers"),
+    key("label_file", PATHS),
+    key("labels", LABELS),
+    key("links", TEXTS),
+    key("logging", LOGGING),
+    ignored("mac_address", Text, ADDRESS),
+    key("mem_limit", Bytes),
+    key("mem_reservation", Bytes),
+    ignored("mem_swappiness", Int, MEMORY),
+    ignored("memswap_limit", Bytes, MEMORY),
+    refused("models", Any, MODEL),
+    key("network_mode", Text),
+    key("networks", Short(expand::names, &Named(&SERVICE_NETWORK))),
+    ignored("oom_kill_disable", Bool, "raise `mem_limit`"),
+    key("oom_score_adj", Int),
+    key("pid", Text),
+    key("pids_limit", Int),
+    key("platform", Text),
+    key("ports", Short(ports::expand, &List(&Checked(&PORT, ports::check)))),
+    refused("post_start", Any, HOOK),
+    refused("pre_start", Any, HOOK),
+    refused("pre_stop", Any, "handle `stop_signal` in the service's entrypoint"),
+    key("privileged", Bool),
+    key("profiles", TEXTS),
+    refused("provider", Any, "run the dependency as a service with an `image`"),
+    key("pull_policy", Text),
+    ignored("pull_refresh_after", Text, "use `pull_policy: always`"),
+    key("read_only", Bool),
+    key("restart", Text),
+    key("runtime", Text),
+    key("scale", Count),
+    key("secrets", List(&Short(expand::secret, &FILE_REFERENCE))),
+    key("security_opt", TEXTS),
+    key("shm_size", Bytes),
+    key("stdin_open", Bool),
+    key("stop_grace_period", Duration),
+    key("stop_signal", Text),
+    ignored("storage_opt", Pairs, "keep large data in a volume"),
+    key("sysctls", LABELS),
+    key("tmpfs", TEXT_OR_LIST),
+    key("tty", Bool),
+    key("ulimits", Named(&Whole(&Short(expand::ulimit, &Any)))),
+    refused("use_api_socket", Bool, "mount `/var/run/docker.sock` with `volumes`"),
+    key("user", Text),
+    key("userns_mode", Text),
+    key("uts", Text),
+    key("volumes", List(&Checked(&Short(mounts::expand, &MOUNT), mounts::check))),
+    key("volumes_from", TEXTS),
+    key("working_dir", Text),
+]);
+
+const EXTENDS: Shape = Object(&[key("service", Text), key("file", Path)]);
+
+const LOGGING: Shape = Object(&[key("driver", Text), key("options", LABELS)]);
+
+const ENV_FILE: Shape =
+    Object(&[key("path", Path), key("required", Bool), key("format", OneOf(&["", "raw"]))]);
+
+const DEPENDENCY: Shape = Object(&[
+    key(
+        "condition",
+        OneOf(&["service_started", "service_healthy", "service_completed_successfully"]),
+    ),
+    key("restart", Bool),
+    key("required", Bool),
+]);
+
+const DEVICE: Shape = Object(&[key("source", Text), key("target", Text), key("permissions", Text)]);
+
+const DEVICE_REQUESTS: Shape = List(&Short(expand::device_request, &DEVICE_REQUEST));
+
+const DEVICE_REQUEST: Shape = Object(&[
+    key("driver", Text),
+    key("count", Int),
+    key("device_ids", TEXTS),
+    key("capabilities", TEXTS),
+    ignored("options", LABELS, REMOVE),
+]);
+
+const FILE_REFERENCE: Shape = Object(&[
+    key("source", Text),
+    key("target", Text),
+    key("uid", Text),
+    key("gid", Text),
+    key("mode", Mode),
+]);
+
+const HEALTHCHECK: Shape = Object(&[
+    key("test", Whole(&Short(expand::health_test, &TEXTS))),
+    key("disable", Bool),
+    key("interval", Duration),
+    key("timeout", Duration),
+    key("start_period", Duration),
+    key("start_interval", Duration),
+    key("retries", Count),
+]);
+
+const PORT: Shape = Object(&[
+    key("name", Text),
+    key("mode", OneOf(&["ingress", "host"])),
+    key("host_ip", Text),
+    key("target", Count),
+    key("published", Text),
+    key("protocol", Text),
+    key("app_protocol", Text),
+]);
+
+const MOUNT: Shape = Object(&[
+    key("type", OneOf(&["bind", "volume", "tmpfs", "cluster", "npipe", "image"])),
+    key("source", Text),
+    key("target", Text),
+    key("read_only", Bool),
+    key("consistency", Text),
+    key("bind", BIND_OPTIONS),
+    key("volume", VOLUME_OPTIONS),
+    key("tmpfs", TMPFS_OPTIONS),
+    key("image", Any),
+]);
+
+const BIND_OPTIONS: Shape = Object(&[
+    key("propagation", OneOf(mounts::PROPAGATIONS)),
+    key("create_host_path", Bool),
+    key("selinux", OneOf(&["z", "Z"])),
+    ignored("recursive", Text, "mount each file system that the service needs"),
+]);
+
+const VOLUME_OPTIONS: Shape = Object(&[
+    key("nocopy", Bool),
+    key("subpath", Text),
+    ignored("labels", LABELS, "set the labels on a top-level volume"),
+]);
+
+const TMPFS_OPTIONS: Shape = Object(&[key("size", Bytes), key("mode", Mode)]);
+
+const SERVICE_NETWORK: Shape = Object(&[
+    key("aliases", TEXTS),
+    ignored("ipv4_address", Text, ADDRESS),
+    ignored("ipv6_address", Text, ADDRESS),
+    ignored("link_local_ips", TEXTS, ADDRESS),
+    ignored("mac_address", Text, ADDRESS),
+    ignored("interface_name", Text, BRIDGE),
+    ignored("driver_opts", LABELS, BRIDGE),
+    ignored("priority", Int, BRIDGE),
+    ignored("gw_priority", Int, BRIDGE),
+]);
+
+const DEPLOY: Shape = Object(&[
+    key("mode", OneOf(&["replicated", "global", "replicated-job", "global-job"])),
+    key("replicas", Count),
+    key("labels", LABELS),
+    key("resources", RESOURCES),
+    key("restart_policy", RESTART_POLICY),
+    key("update_config", UPDATE_CONFIG),
+    ignored("rollback_config", UPDATE_CONFIG, "a rollback uses `update_config`"),
+    ignored("endpoint_mode", Text, "remove it; a service's name resolves to its instances"),
+    ignored("placement", Any, "remove it; all services of a project run on one node"),
+]);
+
+const RESOURCES: Shape = Object(&[key("limits", LIMITS), key("reservations", RESERVATIONS)]);
+
+const LIMITS: Shape = Object(&[key("cpus", Float), key("memory", Bytes), key("pids", Int)]);
+
+const RESERVATIONS: Shape = Object(&[
+    key("cpus", Float),
+    key("memory", Bytes),
+    key("devices", DEVICE_REQUESTS),
+    ignored("generic_resources", Any, "request GPUs with `gpus`"),
+]);
+
+const RESTART_POLICY: Shape = Object(&[
+    key("condition", Text),
+    key("delay", Duration),
+    key("max_attempts", Count),
+    key("window", Duration),
+]);
+
+const UPDATE_CONFIG: Shape = Object(&[
+    key("parallelism", Count),
+    key("delay", Duration),
+    key("monitor", Duration),
+    key("failure_action", OneOf(&["continue", "rollback", "pause"])),
+    key("order", OneOf(&["start-first", "stop-first"])),
+    ignored("max_failure_ratio", Float, "remove it; one failed instance fails the update"),
+]);
+
+const NETWORK: Shape = Object(&[
+    key("name", Text),
+    key("external", Bool),
+    key("internal", Bool),
+    key("driver", Text),
+    key("attachable", Bool),
+    ignored("driver_opts", LABELS, BRIDGE),
+    ignored("ipam", Any, BRIDGE),
+    ignored("enable_ipv4", Bool, BRIDGE),
+    ignored("enable_ipv6", Bool, BRIDGE),
+    ignored("labels", LABELS, REMOVE),
+]);
+
+const VOLUME: Shape = Object(&[
+    key("name", Text),
+    key("external", Bool),
+    key("driver", Text),
+    key("driver_opts", LABELS),
+    key("labels", LABELS),
+]);
+
+const FILE_OBJECT: Shape = Object(&[
+    key("name", Text),
+    key("external", Bool),
+    key("file", Path),
+    key("environment", Text),
+    key("content", Text),
+    ignored("labels", LABELS, REMOVE),
+    refused("driver", Text, SOURCE),
+    refused("driver_opts", LABELS, SOURCE),
+    refused("template_driver", Text, SOURCE),
+]);

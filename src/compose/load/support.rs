@@ -1,0 +1,84 @@
+//! Reports the valid keys that stead cannot honour.
+
+use super::context::Context;
+use super::node::{Node, Value};
+use super::schema::{PROJECT, Shape, Support};
+use crate::Diagnostic;
+
+/// Checks the enabled services and the resources that they use.
+pub(super) fn report(cx: &mut Context<'_>, root: &Node) {
+    keys(cx, root, &PROJECT);
+    for (name, service) in root.entries_of("services") {
+        build(cx, name, service);
+    }
+    for (_, network) in root.entries_of("networks") {
+        let Some(driver) = network.get("driver") else { continue };
+        let hint = "remove `driver` to use the node's bridge, or use CNI in the job file that \
+                    `stead compose convert` writes";
+        let diagnostic = match driver.as_str().unwrap_or_default() {
+            "" | "bridge" | "default" => continue,
+            "overlay" => {
+                Diagnostic::warning(&driver.key, "the network driver `overlay` is ignored")
+            }
+            _ => Diagnostic::error(&driver.key, "only the network driver `bridge` is supported"),
+        };
+        cx.report(diagnostic.with_hint(hint));
+    }
+}
+
+fn keys(cx: &mut Context<'_>, node: &Node, shape: &Shape) {
+    match shape.long_form() {
+        Shape::List(shape) => node.items().iter().for_each(|item| keys(cx, item, shape)),
+        Shape::Named(shape) => node.entries().for_each(|(_, child)| keys(cx, child, shape)),
+        Shape::Object(fields) => {
+            for field in *fields {
+                let name = field.name;
+                let Some(child) = node.get(name).filter(|child| has_effect(name, child)) else {
+                    continue;
+                };
+                match field.support {
+                    Support::Full => keys(cx, child, &field.shape),
+                    Support::Ignored(hint) => cx.report(
+                        Diagnostic::warning(&child.key, format!("`{name}` is ignored"))
+                            .with_hint(hint),
+                    ),
+                    Support::Refused(hint) => cx.report(
+                        Diagnostic::error(&child.key, format!("`{name}` is not supported"))
+                            .with_hint(hint),
+                    ),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Whether a value differs from leaving its key out.
+fn has_effect(name: &str, node: &Node) -> bool {
+    match &node.value {
+        Value::Null => false,
+        Value::Bool(value) => *value != matches!(name, "attach" | "enable_ipv4"),
+        Value::List(items) => !items.is_empty(),
+        Value::Map(map) => !map.is_empty(),
+        _ => true,
+    }
+}
+
+fn build(cx: &mut Context<'_>, name: &str, service: &Node) {
+    let Some(build) = service.get("build") else { return };
+    let must_build = service.str("image").is_none()
+        || matches!(service.str("pull_policy"), Some("build" | "never"));
+    cx.report(if must_build {
+        let message = format!("service `{name}` needs `build`, and stead does not build images");
+        Diagnostic::error(&build.key, message).with_hint(format!(
+            "set `image: REGISTRY/{name}:TAG` without a `pull_policy`, and run \
+             `docker compose build --push {name}` on a machine with Docker"
+        ))
+    } else {
+        let message = format!("`build` is ignored: service `{name}` pulls its `image`");
+        Diagnostic::warning(&build.key, message).with_hint(format!(
+            "if no registry has the image, run `docker compose build --push {name}` on a machine \
+             with Docker"
+        ))
+    });
+}

@@ -1,0 +1,239 @@
+//! Parses YAML into nodes with locations, and resolves aliases and merge keys.
+//!
+//! `stead_yaml` keeps neither positions nor tags, and Compose reads `yes` and `no` as strings.
+
+use std::collections::BTreeMap;
+
+use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput};
+
+use super::context::Context;
+use super::node::{MAP_BYTES, Map, NODE_BYTES, Node, Tag, Value};
+use super::number;
+use crate::{Diagnostic, Location, Text};
+
+/// Maximum nesting, with aliases expanded.
+const MAX_DEPTH: usize = 60;
+/// Spaces that are added to a continuation line that is not indented enough.
+const PADDING: usize = 128;
+
+/// Returns the documents that are not empty. `file` is the location of the whole file.
+pub(super) fn parse(
+    cx: &mut Context<'_>,
+    text: &str,
+    file: &Location,
+) -> Result<Vec<Node>, Diagnostic> {
+    let mut source = Source { text: text.to_owned(), file: file.clone(), padding: BTreeMap::new() };
+    source.repair(cx)?;
+    let parser = Parser::new_from_str(&source.text);
+    let mut reader = Reader { cx, source: &source, parser, anchors: BTreeMap::new() };
+    let mut documents = Vec::new();
+    loop {
+        match reader.next()? {
+            (Event::StreamEnd, _) => return Ok(documents),
+            (Event::DocumentStart(_), _) => {
+                let (event, location) = reader.next()?;
+                documents.extend(Some(reader.node(event, &location, 0)?).filter(|n| !n.is_null()));
+            }
+            _ => {}
+        }
+    }
+}
+
+struct Source {
+    text: String,
+    file: Location,
+    /// Spaces added, by line.
+    padding: BTreeMap<usize, usize>,
+}
+
+impl Source {
+    fn locate(&self, marker: &Marker) -> Location {
+        let added = self.padding.get(&marker.line()).copied().unwrap_or(0);
+        let column = marker.col().saturating_sub(added) + 1;
+        Location { file: self.file.file.clone(), line: marker.line(), column }
+    }
+
+    fn error(&self, error: &ScanError) -> Diagnostic {
+        let location = self.locate(error.marker());
+        let diagnostic = Diagnostic::error(&location, format!("invalid YAML: {}", error.info()));
+        let line = self.text.lines().nth(location.line.saturating_sub(1)).unwrap_or_default();
+        match self.padding.keys().next() {
+            Some(line) => diagnostic.with_hint(format!(
+                "check that the quotes and brackets before line {line} are closed"
+            )),
+            None if line.trim_start_matches(' ').starts_with('\t') => {
+                diagnostic.with_hint("indent with spaces, not tabs")
+            }
+            None => diagnostic.with_hint(
+                "check the indentation, and quote values that contain `: ` or start with a symbol",
+            ),
+        }
+    }
+
+    /// Indents the continuation lines of brackets and quotes as far as YAML requires. Compose
+    /// accepts them at any indentation, which has no effect on the value.
+    fn repair(&mut self, cx: &mut Context<'_>) -> Result<(), Diagnostic> {
+        loop {
+            let Some(error) = Parser::new_from_str(&self.text).find_map(Result::err) else {
+                return Ok(());
+            };
+            let (line, column) = (error.marker().line(), error.marker().col());
+            let is_shallow = |text: &str| text.find(|c| c != ' ').is_some_and(|at| at <= column);
+            let line = match error.info() {
+                "invalid indentation" | "invalid indentation in flow construct" => Some(line),
+                "invalid indentation in quoted scalar" => {
+                    self.text.lines().skip(line).position(is_shallow).map(|n| line + n + 1)
+                }
+                _ => None,
+            };
+            // Each attempt parses the text again, so the limit on memory also bounds the time.
+            let Some(line) = line.filter(|_| cx.spend(self.text.len() * 4, &self.file).is_ok())
+            else {
+                return Err(self.error(&error));
+            };
+            let before = self.text.split_inclusive('\n').take(line.saturating_sub(1));
+            let start: usize = before.map(str::len).sum();
+            self.text.insert_str(start, &" ".repeat(PADDING));
+            *self.padding.entry(line).or_default() += PADDING;
+        }
+    }
+}
+
+struct Reader<'a, 'b> {
+    cx: &'a mut Context<'b>,
+    source: &'a Source,
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: BTreeMap<usize, Node>,
+}
+
+impl<'a> Reader<'a, '_> {
+    fn next(&mut self) -> Result<(Event<'a>, Location), Diagnostic> {
+        match self.parser.next_event() {
+            Some(Ok((event, span))) => Ok((event, self.source.locate(&span.start))),
+            Some(Err(error)) => Err(self.source.error(&error)),
+            None => Ok((Event::StreamEnd, self.source.file.clone())),
+        }
+    }
+
+    fn node(&mut self, event: Event<'a>, at: &Location, depth: usize) -> Result<Node, Diagnostic> {
+        let too_deep =
+            || Diagnostic::error(at, format!("nested more than {MAX_DEPTH} levels deep"));
+        if depth > MAX_DEPTH {
+            return Err(too_deep());
+        }
+        self.cx.spend(NODE_BYTES, at)?;
+        let (value, anchor, tag) = match event {
+            Event::Alias(anchor) => {
+                let Some(node) = self.anchors.get(&anchor) else {
+                    return Err(Diagnostic::error(
+                        at,
+                        "an alias refers to a value that contains it",
+                    ));
+                };
+                self.cx.spend(node.bytes(), at)?;
+                return if depth + height(node) > MAX_DEPTH {
+                    Err(too_deep())
+                } else {
+                    Ok(node.clone())
+                };
+            }
+            Event::Scalar(text, style, anchor, tag) => {
+                let is_plain = style == ScalarStyle::Plain
+                    && tag.as_ref().is_none_or(|tag| tag.suffix != "str");
+                let value = match text.as_ref() {
+                    "" | "~" | "null" | "Null" | "NULL" if is_plain => Value::Null,
+                    text if is_plain && number::resolve(text).is_some() => {
+                        Value::Plain(text.into())
+                    }
+                    text => Value::Text(Text::literal(text, at)),
+                };
+                (value, anchor, tag)
+            }
+            Event::SequenceStart(anchor, tag) => (self.list(depth)?, anchor, tag),
+            Event::MappingStart(anchor, tag) => (self.map(at, depth)?, anchor, tag),
+            _ => return Err(Diagnostic::error(at, "invalid YAML: unexpected end of the file")),
+        };
+        let mut node = Node::new(at, value);
+        node.tag = match tag.as_ref().map(|tag| tag.suffix.as_str()) {
+            Some("reset") => Tag::Reset,
+            Some("override") => Tag::Override,
+            None | Some("str" | "int" | "float" | "bool" | "null" | "seq" | "map" | "merge") => {
+                Tag::Merge
+            }
+            Some(_) => {
+                return Err(Diagnostic::error(at, "unknown YAML tag").with_hint(
+                    "Compose has `!reset` and `!override`; quote a value that starts with `!`",
+                ));
+            }
+        };
+        if anchor > 0 {
+            self.cx.spend(node.bytes(), at)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(node)
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Value, Diagnostic> {
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::SequenceEnd, _) => return Ok(Value::List(items)),
+                (event, at) => items.push(self.node(event, &at, depth + 1)?),
+            }
+        }
+    }
+
+    fn map(&mut self, start: &Location, depth: usize) -> Result<Value, Diagnostic> {
+        self.cx.spend(MAP_BYTES, start)?;
+        let (mut map, mut sources) = (Map::new(), Vec::new());
+        loop {
+            let (event, at) = self.next()?;
+            let is_merge =
+                matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text == "<<");
+            if event == Event::MappingEnd {
+                break;
+            }
+            let Some(key) = self.node(event, &at, depth + 1)?.as_str().map(str::to_owned) else {
+                return Err(Diagnostic::error(&at, "invalid key: expected a string")
+                    .with_hint("quote a value that starts with `{` or `[`"));
+            };
+            let order = self.cx.next_order();
+            let (event, value_at) = self.next()?;
+            let mut node = self.node(event, &value_at, depth + 1)?;
+            if is_merge {
+                match node.value {
+                    Value::List(items) => sources.extend(items),
+                    _ => sources.push(node),
+                }
+                continue;
+            }
+            if let Some(first) = map.get(&key) {
+                let message =
+                    format!("duplicate key `{key}`: first set on line {}", first.key.line);
+                self.cx.fail(Diagnostic::error(&at, message).with_hint("remove one of the two"));
+            }
+            if node.is_null() {
+                node.location = at.clone();
+            }
+            map.insert(key, Node { key: at, order, ..node });
+        }
+        // Explicit keys override merged ones, and earlier sources override later ones.
+        for source in sources {
+            let Value::Map(entries) = source.value else {
+                return Err(Diagnostic::error(
+                    start,
+                    "invalid `<<`: expected one or more mappings",
+                ));
+            };
+            for (key, node) in entries {
+                map.entry(key).or_insert(node);
+            }
+        }
+        Ok(Value::Map(map))
+    }
+}
+
+fn height(node: &Node) -> usize {
+    let children = node.items().iter().chain(node.entries().map(|(_, child)| child));
+    children.map(|child| height(child) + 1).max().unwrap_or(0)
+}
