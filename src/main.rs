@@ -1,5 +1,5 @@
-//! Entry point. Dispatches to the task shim, the DNS standby or the agent's host checks before any
-//! thread or async runtime exists, and otherwise runs the CLI.
+//! Entry point. Dispatches to the task shim, the DNS standby, the ingress proxy or the agent's host
+//! checks before any thread or async runtime exists, and otherwise runs the CLI.
 
 use std::process::ExitCode;
 
@@ -14,6 +14,7 @@ fn main() -> ExitCode {
     match words.nth(1) {
         Some(word) if word == "__shim" => return stead_driver::shim::main(words),
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
+        Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),
         Some(word) if word == doctor::VERB => return doctor::main(),
         Some(_) | None => {}
     }

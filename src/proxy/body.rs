@@ -2,12 +2,16 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
-use hyper::body::{Frame, SizeHint};
+use hyper::body::{Frame, Incoming, SizeHint};
+
+use crate::activity::{Activity, Upload};
+use crate::upstream::pool::Lease;
 
 /// Error of a body.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -25,6 +29,15 @@ enum Kind {
     #[default]
     Empty,
     Full(Bytes),
+    Upload {
+        incoming: Incoming,
+        activity: Rc<Activity>,
+        may_pause: bool,
+    },
+    Download {
+        incoming: Incoming,
+        _lease: Lease,
+    },
     Boxed(Pin<Box<dyn hyper::body::Body<Data = Bytes, Error = BoxError>>>),
 }
 
@@ -38,6 +51,19 @@ impl Body {
     pub fn full(data: impl Into<Bytes>) -> Self {
         let data = data.into();
         Self(if data.is_empty() { Kind::Empty } else { Kind::Full(data) })
+    }
+
+    /// Returns a client's body. Unless it `may_pause`, a silent client times out.
+    pub(crate) fn upload(incoming: Incoming, activity: &Rc<Activity>, may_pause: bool) -> Self {
+        if hyper::body::Body::is_end_stream(&incoming) {
+            return Self::empty();
+        }
+        Self(Kind::Upload { incoming, activity: Rc::clone(activity), may_pause })
+    }
+
+    /// Returns an instance's body. The request is in flight until it is dropped.
+    pub(crate) fn download(incoming: Incoming, lease: Lease) -> Self {
+        Self(Kind::Download { incoming, _lease: lease })
     }
 
     /// Wraps any other body.
@@ -67,6 +93,22 @@ impl hyper::body::Body for Body {
                 self.0 = Kind::Empty;
                 Poll::Ready(Some(Ok(frame)))
             }
+            Kind::Upload { incoming, activity, may_pause } => {
+                let polled = Pin::new(incoming).poll_frame(cx);
+                let state = match &polled {
+                    Poll::Pending if !*may_pause => Upload::Pending,
+                    Poll::Ready(Some(Err(_))) => Upload::Failed,
+                    Poll::Pending | Poll::Ready(_) => Upload::Ready,
+                };
+                if polled.is_ready() || state != activity.upload() {
+                    activity.set_upload(state);
+                    activity.touch();
+                }
+                polled.map_err(Into::into)
+            }
+            Kind::Download { incoming, .. } => {
+                Pin::new(incoming).poll_frame(cx).map_err(Into::into)
+            }
             Kind::Boxed(body) => body.as_mut().poll_frame(cx),
         }
     }
@@ -75,6 +117,9 @@ impl hyper::body::Body for Body {
         match &self.0 {
             Kind::Empty => true,
             Kind::Full(_) => false,
+            Kind::Upload { incoming, .. } | Kind::Download { incoming, .. } => {
+                incoming.is_end_stream()
+            }
             Kind::Boxed(body) => body.is_end_stream(),
         }
     }
@@ -83,6 +128,7 @@ impl hyper::body::Body for Body {
         match &self.0 {
             Kind::Empty => SizeHint::with_exact(0),
             Kind::Full(data) => SizeHint::with_exact(data.len() as u64),
+            Kind::Upload { incoming, .. } | Kind::Download { incoming, .. } => incoming.size_hint(),
             Kind::Boxed(body) => body.size_hint(),
         }
     }

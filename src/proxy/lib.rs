@@ -9,10 +9,20 @@
 //! A connection stays on its worker, which has a single-threaded runtime and its own connections
 //! to the instances. Futures and bodies are therefore not `Send`.
 
+mod activity;
 pub mod body;
+mod connection;
 pub mod context;
 mod control;
+mod limits;
 pub mod middleware;
 pub mod observe;
+mod protocol;
+mod routing;
+mod server;
+mod stream;
+mod tunnel;
+mod upstream;
 
 pub use control::{Error, FailedBackend, Port, Proxy, Status, VERB};
+pub use server::process::{USER_ID, main};

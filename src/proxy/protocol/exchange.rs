@@ -1,0 +1,223 @@
+//! The way of one request: validation, challenge, route, middlewares, instance.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{self, Poll};
+
+use bytes::Bytes;
+use http::header::CONNECTION;
+use http::{HeaderValue, StatusCode, Version};
+use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::upgrade::OnUpgrade;
+use stead_ingress::rule;
+
+use super::headers::{self, INVALID_PATH, Peer, Prepared, Rejection};
+use crate::activity::{Activity, Phase, Upload};
+use crate::body::{self, Body, BoxError, Request, Response};
+use crate::context::Context;
+use crate::observe::Exchange;
+use crate::routing::{Entry, Route, Router};
+use crate::server::worker::Worker;
+use crate::{middleware, upstream};
+
+/// The state that the requests of a connection share.
+pub(super) struct Connection {
+    pub(super) worker: Rc<Worker>,
+    pub(super) listener: SocketAddr,
+    pub(super) peer: Peer,
+    /// Set by a 101 response.
+    pub(super) upgrade: Cell<Option<Box<Upgrade>>>,
+}
+
+/// The instance's side of an upgraded connection.
+pub(super) struct Upgrade {
+    pub(super) instance: OnUpgrade,
+    pub(super) exchange: Exchange,
+    /// Keeps the request in flight.
+    pub(super) body: Body,
+}
+
+/// Answers one request.
+pub(super) async fn handle(
+    connection: Rc<Connection>,
+    activity: Rc<Activity>,
+    mut request: Request,
+) -> Result<http::Response<Outgoing>, Infallible> {
+    let (worker, peer) = (&*connection.worker, &connection.peer);
+    let view = worker.view();
+    let (router, is_http2) = (&*view.router, request.version() == Version::HTTP_2);
+    let entry = router.entry(connection.listener);
+    let prepared = match entry {
+        Some(entry) => headers::prepare(&mut request, peer, &entry.trusted_proxies),
+        None => Err(Rejection(StatusCode::SERVICE_UNAVAILABLE, "the entry point is closed")),
+    };
+    middleware::take_credentials(&mut request);
+    let valid = prepared.as_ref().ok();
+    let host = valid.map(Prepared::host).unwrap_or_default();
+    let context = Context {
+        peer: peer.address,
+        client: valid.map_or_else(|| peer.address.ip(), |prepared| prepared.client),
+        is_trusted: valid.is_some_and(|prepared| prepared.is_trusted),
+        tls: peer.tls,
+        entry_point: entry.map_or("", |entry| &entry.name),
+        host: &host,
+        backend: Cell::new(None),
+        failure: Cell::new(None),
+    };
+    let found = match (entry, &prepared) {
+        (Some(entry), Ok(prepared)) => find(router, entry, prepared, &request, &context),
+        (_, Err(rejection)) => Err(Local::Rejected(*rejection)),
+        (None, Ok(_)) => Err(NO_ROUTE),
+    };
+    let recorder = found.as_ref().map_or(&router.unmatched, |route| &route.recorder);
+    let mut exchange = recorder.request(&request, &context);
+    exchange.count_body(&mut request);
+    let mut response = match found {
+        Err(Local::Challenge(response)) => body::text(StatusCode::OK, response.to_owned()),
+        Err(Local::Rejected(rejection)) => reject(rejection, &context),
+        Ok(route) => match &route.chain {
+            None => reject(BROKEN_MIDDLEWARE, &context),
+            Some(chain) if chain.is_empty() => {
+                upstream::forward(worker, &view, route, request, &context).await
+            }
+            Some(chain) => {
+                let next = async |request| {
+                    upstream::forward(worker, &view, route, request, &context).await
+                };
+                Box::pin(chain.run(request, &context, next)).await
+            }
+        },
+    };
+    let is_switch = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let switches = is_switch && valid.is_some_and(|prepared| prepared.is_upgrade);
+    if is_switch && !switches {
+        response = reject(UNREQUESTED_UPGRADE, &context);
+    } else if activity.upload() == Upload::Failed && context.failure.get().is_some() {
+        response = reject(INVALID_BODY, &context);
+    }
+    exchange.respond(&response, &context);
+    activity.enter(Phase::Receiving);
+    if switches {
+        let instance = hyper::upgrade::on(&mut response);
+        let body = std::mem::take(response.body_mut());
+        connection.upgrade.set(Some(Box::new(Upgrade { instance, exchange, body })));
+        return Ok(response.map(|body| Outgoing { body, exchange: None, activity }));
+    }
+    // Unlike closing an idle connection, this cannot race with the client's next request.
+    if !is_http2 && (worker.is_draining() || prepared.is_err()) {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response.map(|body| Outgoing { body, exchange: Some(exchange), activity }))
+}
+
+/// Starts the timeouts of a request.
+pub(super) fn receive(request: http::Request<Incoming>, activity: &Rc<Activity>) -> Request {
+    activity.enter(Phase::Forwarding);
+    activity.set_upload(Upload::Ready);
+    // A streaming call may be silent for long.
+    let may_pause = headers::is_grpc(&request);
+    request.map(|incoming| Body::upload(incoming, activity, may_pause))
+}
+
+/// A response that involves no route.
+enum Local<'a> {
+    Challenge(&'a str),
+    Rejected(Rejection),
+}
+
+const NO_ROUTE: Local<'_> = Local::Rejected(Rejection(StatusCode::NOT_FOUND, "no route matches"));
+const INVALID_BODY: Rejection = Rejection(StatusCode::BAD_REQUEST, "invalid or incomplete body");
+const BROKEN_MIDDLEWARE: Rejection =
+    Rejection(StatusCode::INTERNAL_SERVER_ERROR, "a middleware of the route is invalid");
+const UNREQUESTED_UPGRADE: Rejection =
+    Rejection(StatusCode::BAD_GATEWAY, "the instance switched protocols without a request");
+
+fn reject(Rejection(status, cause): Rejection, context: &Context<'_>) -> Response {
+    context.failure.set(Some(cause));
+    body::text(status, format!("{status}: {cause}\n"))
+}
+
+fn find<'a>(
+    router: &'a Router,
+    entry: &'a Entry,
+    prepared: &Prepared,
+    request: &Request,
+    context: &Context<'_>,
+) -> Result<&'a Route, Local<'a>> {
+    let rejected = |status, cause| Err(Local::Rejected(Rejection(status, cause)));
+    let path = request.uri().path();
+    if let Some(response) = router.challenge(path) {
+        return Err(Local::Challenge(response));
+    }
+    if !router.admits(entry, context.client) {
+        return rejected(StatusCode::FORBIDDEN, "the entry point is private");
+    }
+    let facts = rule::Request {
+        host: context.host,
+        path,
+        query: request.uri().query().unwrap_or_default(),
+        method: request.method().as_str(),
+        headers: request.headers(),
+        client: context.client,
+    };
+    let Some(route) = entry.http_route(context.tls, &facts) else {
+        // A browser reuses a connection for every name of its certificate.
+        if context.tls && entry.tls_route(context.host, context.client).is_some() {
+            return rejected(StatusCode::MISDIRECTED_REQUEST, "the host needs its own connection");
+        }
+        return Err(NO_ROUTE);
+    };
+    if let Some(path) = &prepared.loose_path {
+        let other = entry.http_route(context.tls, &rule::Request { path, ..facts });
+        if other.is_some_and(|other| other.rank != route.rank) {
+            return Err(Local::Rejected(INVALID_PATH));
+        }
+    }
+    Ok(route)
+}
+
+/// The body of a response, which reports its progress.
+pub(super) struct Outgoing {
+    body: Body,
+    exchange: Option<Exchange>,
+    activity: Rc<Activity>,
+}
+
+impl hyper::body::Body for Outgoing {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            // hyper polls again as soon as the client has accepted enough.
+            self.activity.enter(Phase::Sending);
+            if let (Some(exchange), Some(data)) = (&mut self.exchange, frame.data_ref()) {
+                exchange.sent(data.len() as u64);
+            }
+        } else if self.activity.phase() == Phase::Sending {
+            self.activity.enter(Phase::Receiving);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Outgoing {
+    fn drop(&mut self) {
+        self.activity.enter(Phase::Idle);
+    }
+}

@@ -1,0 +1,8 @@
+//! HTTP towards clients.
+
+mod exchange;
+pub(crate) mod headers;
+mod path;
+mod serve;
+
+pub(crate) use serve::{http1, http2};

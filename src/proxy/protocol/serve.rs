@@ -1,0 +1,185 @@
+//! Runs an HTTP/1 or HTTP/2 connection, with its timeouts and its graceful shutdown.
+
+use std::cell::Cell;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::StatusCode;
+use hyper::server::conn;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+
+use super::exchange::{Connection, Upgrade, handle, receive};
+use super::headers::Peer;
+use crate::activity::{Activity, Phase, Upload};
+use crate::connection::Origin;
+use crate::limits::{MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_STREAMS};
+use crate::server::worker::Worker;
+use crate::stream::{Stream, Watched};
+use crate::tunnel;
+
+/// Closing with unread data resets the connection, which can destroy the last response. So the
+/// proxy discards input for this long, or up to this size.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_LINGER_BYTES: u64 = 16 << 20;
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
+
+fn connection(worker: Rc<Worker>, stream: &Stream, origin: Origin) -> Rc<Connection> {
+    let peer = Peer::new(origin.peer, matches!(stream, Stream::Tls(_)));
+    Rc::new(Connection { worker, listener: origin.listener, peer, upgrade: Cell::new(None) })
+}
+
+/// Serves HTTP/1.0 and HTTP/1.1.
+pub(crate) async fn http1(worker: Rc<Worker>, stream: Stream, origin: Origin) {
+    let connection = connection(worker, &stream, origin);
+    let (worker, activity) = (&connection.worker, Rc::new(Activity::new(Phase::Head)));
+    let service = service_fn(|request| {
+        handle(Rc::clone(&connection), Rc::clone(&activity), receive(request, &activity))
+    });
+    let io = TokioIo::new(Watched { stream, activity: Rc::clone(&activity) });
+    let mut served = conn::http1::Builder::new()
+        .header_read_timeout(None)
+        .max_header_size(MAX_HEAD_BYTES as usize)
+        .max_buf_size(MAX_BUFFER_BYTES)
+        .serve_connection(io, service);
+    let mut stalled = pin!(activity.stalled(&worker.limits));
+    let (mut closed, mut is_closing) = (pin!(worker.closed(origin.listener)), false);
+    let last_response = loop {
+        tokio::select! {
+            biased;
+            // hyper has already answered a malformed request.
+            _ = &mut served => break None,
+            () = &mut stalled => break timeout_status(&activity),
+            () = &mut closed, if !is_closing => {
+                is_closing = true;
+                Pin::new(&mut served).graceful_shutdown();
+            }
+        }
+    };
+    let conn::http1::Parts { io, read_buf, .. } = served.into_parts();
+    let stream = io.into_inner().stream;
+    match connection.upgrade.take() {
+        Some(upgrade) => Box::pin(switch(stream, read_buf.to_vec(), *upgrade)).await,
+        None => drop(timeout(LINGER_TIMEOUT, Box::pin(close(stream, last_response))).await),
+    }
+}
+
+/// Returns the response to a timeout, if the client is waiting for one.
+fn timeout_status(activity: &Activity) -> Option<StatusCode> {
+    match activity.phase() {
+        Phase::Forwarding if activity.upload() == Upload::Ready => {
+            Some(StatusCode::GATEWAY_TIMEOUT)
+        }
+        Phase::Head | Phase::Forwarding => Some(StatusCode::REQUEST_TIMEOUT),
+        Phase::Idle | Phase::Receiving | Phase::Sending | Phase::Multiplexing => None,
+    }
+}
+
+async fn close(mut stream: Stream, status: Option<StatusCode>) -> std::io::Result<u64> {
+    if let Some(status) = status {
+        let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+        stream.write_all(head.as_bytes()).await?;
+    }
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream.take(MAX_LINGER_BYTES), &mut tokio::io::sink()).await
+}
+
+async fn switch(client: Stream, early: Vec<u8>, upgrade: Upgrade) {
+    let Upgrade { instance, mut exchange, body } = upgrade;
+    if let Ok(instance) = instance.await {
+        tunnel::run(client, &early, TokioIo::new(instance), &mut exchange).await;
+    }
+    drop(body);
+}
+
+/// Runs each stream of an HTTP/2 connection as a task with its own timeout.
+#[derive(Clone)]
+struct Streams(Rc<StreamState>);
+
+struct StreamState {
+    worker: Rc<Worker>,
+    connection: Activity,
+    open: Cell<u32>,
+    /// hyper calls the service and then the executor, and this joins the two.
+    newest: Cell<Option<Rc<Activity>>>,
+}
+
+/// Counts a stream as open.
+struct OpenStream(Rc<StreamState>);
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        self.0.open.update(|open| open - 1);
+        if self.0.open.get() == 0 {
+            self.0.connection.enter(Phase::Idle);
+        }
+    }
+}
+
+impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
+    fn execute(&self, future: F) {
+        let state = &self.0;
+        if state.open.replace(state.open.get() + 1) == 0 {
+            state.connection.enter(Phase::Multiplexing);
+        }
+        let open = OpenStream(Rc::clone(state));
+        let activity = state.newest.take();
+        let activity = activity.unwrap_or_else(|| Rc::new(Activity::new(Phase::Multiplexing)));
+        // The future is large, and would otherwise be copied several times.
+        let future = Box::pin(future);
+        tokio::task::spawn_local(async move {
+            // Dropping the future resets the stream.
+            tokio::select! {
+                biased;
+                () = future => {}
+                () = activity.stalled(&open.0.worker.limits) => {}
+            }
+            drop(open);
+        });
+    }
+}
+
+/// Serves HTTP/2.
+pub(crate) async fn http2(worker: Rc<Worker>, stream: Stream, origin: Origin) {
+    let connection = connection(Rc::clone(&worker), &stream, origin);
+    let state = Rc::new(StreamState {
+        worker,
+        connection: Activity::new(Phase::Idle),
+        open: Cell::new(0),
+        newest: Cell::new(None),
+    });
+    let service = service_fn(|request| {
+        let activity = Rc::new(Activity::new(Phase::Forwarding));
+        state.newest.set(Some(Rc::clone(&activity)));
+        let request = receive(request, &activity);
+        handle(Rc::clone(&connection), activity, request)
+    });
+    let served = conn::http2::Builder::new(Streams(Rc::clone(&state)))
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_HEAD_BYTES)
+        .max_send_buf_size(MAX_BUFFER_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .serve_connection(TokioIo::new(stream), service);
+    let (mut served, worker) = (Box::pin(served), &state.worker);
+    let is_idle = tokio::select! {
+        biased;
+        _ = &mut served => return,
+        () = state.connection.stalled(&worker.limits) => true,
+        () = worker.closed_or_draining(origin.listener) => false,
+    };
+    // GOAWAY lets the requests that are already on their way complete.
+    served.as_mut().graceful_shutdown();
+    if is_idle && timeout(LINGER_TIMEOUT, &mut served).await.is_ok() {
+        return;
+    }
+    tokio::select! {
+        biased;
+        _ = served => {}
+        () = state.connection.stalled(&worker.limits) => {}
+    }
+}

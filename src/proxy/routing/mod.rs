@@ -1,0 +1,290 @@
+//! A table in the form that requests are matched against. All workers share it.
+
+pub(crate) mod certificates;
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use certificates::Certificates;
+use ipnet::IpNet;
+use stead_ingress::rule::{self, Rule};
+use stead_ingress::settings::private_ranges;
+use stead_ingress::table::{self, Challenge, Table, TcpTls};
+
+use crate::middleware::Chain;
+use crate::observe::{Observer, Recorder};
+use crate::upstream::instance::{Instance, Registry, Service};
+
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// One compiled table.
+#[derive(Debug)]
+pub(crate) struct Router {
+    entries: Vec<Entry>,
+    /// HTTP routes by name.
+    routes: HashMap<String, Arc<Route>>,
+    /// Services refer to these by position.
+    pub(crate) instances: Vec<Arc<Instance>>,
+    pub(crate) certificates: Certificates,
+    /// Responses by token.
+    http_challenges: HashMap<String, String>,
+    has_challenges: bool,
+    private_ranges: Vec<IpNet>,
+    /// Records the requests that no route matches.
+    pub(crate) unmatched: Recorder,
+    pub(crate) problems: BTreeMap<String, String>,
+}
+
+/// An HTTP route.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) name: String,
+    /// Position in the table. The lowest that matches wins.
+    pub(crate) rank: usize,
+    rule: Rule,
+    /// `None` if the middlewares cannot be used.
+    pub(crate) chain: Option<Chain>,
+    pub(crate) service: Service,
+    pub(crate) recorder: Recorder,
+}
+
+/// A TCP route.
+#[derive(Debug)]
+pub(crate) struct TcpRoute {
+    pub(crate) name: String,
+    pub(crate) tls: TcpTls,
+    rule: Rule,
+    /// Whether the rule matches only the server names that it lists.
+    names_hosts: bool,
+    allow_lists: Vec<Vec<IpNet>>,
+    pub(crate) service: Service,
+    pub(crate) recorder: Recorder,
+}
+
+/// An entry point with its routes.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    address: SocketAddr,
+    is_private: bool,
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    plain: Index,
+    tls: Index,
+    pub(crate) tcp: Vec<Arc<TcpRoute>>,
+}
+
+/// HTTP routes by the hosts that they can match, each list in the table's order.
+#[derive(Debug, Default)]
+struct Index {
+    exact: HashMap<String, Vec<Arc<Route>>>,
+    /// By the parent of the name.
+    wildcard: HashMap<String, Vec<Arc<Route>>>,
+    other: Vec<Arc<Route>>,
+}
+
+/// Returns whether one of `ranges` contains `address`.
+pub(crate) fn contains(ranges: &[IpNet], address: IpAddr) -> bool {
+    ranges.iter().any(|range| range.contains(&address))
+}
+
+impl Router {
+    /// Returns a router that serves nothing.
+    pub(crate) fn empty(observer: &mut Observer) -> Result<Self, rustls::Error> {
+        Ok(Self::with_certificates(Certificates::empty()?, observer))
+    }
+
+    fn with_certificates(certificates: Certificates, observer: &mut Observer) -> Self {
+        Self {
+            entries: Vec::new(),
+            routes: HashMap::new(),
+            instances: Vec::new(),
+            certificates,
+            http_challenges: HashMap::new(),
+            has_challenges: false,
+            private_ranges: private_ranges(),
+            unmatched: observer.route(""),
+            problems: BTreeMap::new(),
+        }
+    }
+
+    /// Compiles the table that follows this one.
+    pub(crate) fn next(
+        &self,
+        table: Table,
+        registry: &mut Registry,
+        observer: &mut Observer,
+    ) -> Self {
+        let mut problems = BTreeMap::new();
+        let certificates = self.certificates.next(&table, &mut problems);
+        let mut next = Self { problems, ..Self::with_certificates(certificates, observer) };
+        next.entries = table.entry_points.into_iter().map(Entry::new).collect();
+        next.has_challenges = !table.challenges.is_empty();
+        for challenge in table.challenges {
+            if let Challenge::Http { token, response } = challenge {
+                next.http_challenges.insert(token, response);
+            }
+        }
+        for (rank, route) in table.http.into_iter().enumerate() {
+            let previous = self.route(&route.name);
+            let chain = Chain::new(&route, previous.and_then(|route| route.chain.as_ref()));
+            next.problems.extend(chain.as_ref().err().map(|it| (route.name.clone(), it.clone())));
+            let compiled = Arc::new(Route {
+                rank,
+                chain: chain.ok(),
+                service: registry.service(route.service, previous.map(|route| &route.service)),
+                recorder: observer.route(&route.name),
+                rule: route.rule,
+                name: route.name,
+            });
+            for entry in next.entries.iter_mut().filter(|it| route.entry_points.contains(&it.name))
+            {
+                let index = if route.tls { &mut entry.tls } else { &mut entry.plain };
+                index.add(&compiled);
+            }
+            next.routes.insert(compiled.name.clone(), compiled);
+        }
+        for route in table.tcp {
+            let service = table::Service { backends: route.backends, ..Default::default() };
+            let names_hosts = route.rule.hosts().is_some();
+            let compiled = Arc::new(TcpRoute {
+                tls: route.tls,
+                names_hosts,
+                allow_lists: route.allow_lists,
+                service: registry.service(service, None),
+                recorder: observer.route(&route.name),
+                rule: route.rule,
+                name: route.name,
+            });
+            for entry in next.entries.iter_mut().filter(|it| route.entry_points.contains(&it.name))
+            {
+                entry.tcp.push(Arc::clone(&compiled));
+            }
+        }
+        next.instances = registry.finish();
+        next
+    }
+
+    pub(crate) fn entry(&self, address: SocketAddr) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.address == address)
+    }
+
+    pub(crate) fn route(&self, name: &str) -> Option<&Route> {
+        self.routes.get(name).map(Arc::as_ref)
+    }
+
+    pub(crate) fn is_private(&self, address: IpAddr) -> bool {
+        contains(&self.private_ranges, address)
+    }
+
+    /// Returns whether `client` may use the routes of `entry`.
+    pub(crate) fn admits(&self, entry: &Entry, client: IpAddr) -> bool {
+        !entry.is_private || self.is_private(client)
+    }
+
+    /// Returns whether a connection from `peer` can be of any use.
+    pub(crate) fn accepts(&self, entry: &Entry, peer: IpAddr) -> bool {
+        self.admits(entry, peer) || self.has_challenges || contains(&entry.trusted_proxies, peer)
+    }
+
+    /// Returns the response to a pending HTTP-01 challenge.
+    pub(crate) fn challenge(&self, path: &str) -> Option<&String> {
+        self.http_challenges.get(path.strip_prefix(CHALLENGE_PATH)?)
+    }
+}
+
+impl Entry {
+    fn new(entry_point: table::EntryPoint) -> Self {
+        Self {
+            name: entry_point.name,
+            address: entry_point.address,
+            is_private: entry_point.private,
+            trusted_proxies: entry_point.trusted_proxies,
+            plain: Index::default(),
+            tls: Index::default(),
+            tcp: Vec::new(),
+        }
+    }
+
+    pub(crate) fn http_route(&self, tls: bool, request: &rule::Request<'_>) -> Option<&Route> {
+        let index = if tls { &self.tls } else { &self.plain };
+        let lists = [index.exact(request.host), index.wildcard(request.host), &index.other[..]];
+        let mut best: Option<&Route> = None;
+        for list in lists {
+            let limit = best.map_or(usize::MAX, |route| route.rank);
+            let mut better = list.iter().take_while(|route| route.rank < limit);
+            best = better.find(|route| route.rule.matches(request)).map(Arc::as_ref).or(best);
+        }
+        best
+    }
+
+    /// Returns the TCP route of a TLS connection. A route that names the host beats one that does
+    /// not, and among equals HTTP wins.
+    pub(crate) fn tls_route(&self, name: &str, client: IpAddr) -> Option<&TcpRoute> {
+        if !self.tls.exact(name).is_empty() {
+            return None;
+        }
+        let routes = self.tcp.iter().map(Arc::as_ref).filter(|route| route.tls != TcpTls::None);
+        let mut matching = routes.filter(|route| route.rule.matches_connection(name, client));
+        match matching.clone().find(|route| route.names_hosts) {
+            Some(route) => Some(route),
+            None if !self.tls.wildcard(name).is_empty() => None,
+            None => {
+                matching.next().or_else(|| self.plain_route(client).filter(|_| self.tls.is_empty()))
+            }
+        }
+    }
+
+    /// Returns the TCP route of a connection without TLS.
+    pub(crate) fn plain_route(&self, client: IpAddr) -> Option<&TcpRoute> {
+        let mut routes = self.tcp.iter().map(Arc::as_ref);
+        routes.find(|route| route.tls == TcpTls::None && route.rule.matches_connection("", client))
+    }
+
+    pub(crate) fn has_plain_http(&self) -> bool {
+        !self.plain.is_empty()
+    }
+
+    pub(crate) fn has_tls_tcp(&self) -> bool {
+        self.tcp.iter().any(|route| route.tls != TcpTls::None)
+    }
+
+    pub(crate) fn has_only_plain_tcp(&self) -> bool {
+        self.plain.is_empty() && self.tls.is_empty() && !self.has_tls_tcp()
+    }
+}
+
+impl TcpRoute {
+    pub(crate) fn allows(&self, client: IpAddr) -> bool {
+        self.allow_lists.iter().all(|ranges| contains(ranges, client))
+    }
+}
+
+impl Index {
+    fn add(&mut self, route: &Arc<Route>) {
+        let Some(hosts) = route.rule.hosts() else { return self.other.push(Arc::clone(route)) };
+        for host in hosts {
+            let list = match host.strip_prefix("*.") {
+                Some(parent) => self.wildcard.entry(parent.to_owned()),
+                None => self.exact.entry(host.to_owned()),
+            };
+            list.or_default().push(Arc::clone(route));
+        }
+    }
+
+    fn exact(&self, host: &str) -> &[Arc<Route>] {
+        self.exact.get(host).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn wildcard(&self, host: &str) -> &[Arc<Route>] {
+        if self.wildcard.is_empty() {
+            return &[];
+        }
+        let routes = host.split_once('.').and_then(|(_, parent)| self.wildcard.get(parent));
+        routes.map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.exact.is_empty() && self.wildcard.is_empty() && self.other.is_empty()
+    }
+}

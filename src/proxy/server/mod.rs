@@ -1,0 +1,238 @@
+//! The main thread of the proxy: the control socket, the listeners, and the decision to exit.
+
+mod accept;
+pub(crate) mod process;
+pub(crate) mod worker;
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use accept::{Connections, Listener};
+use stead_ingress::table::Table;
+use tokio::io::unix::AsyncFd;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+use worker::Message;
+
+use crate::control::Status;
+use crate::control::wire::{self, Reply, Request};
+use crate::limits::Limits;
+use crate::observe::Observer;
+use crate::routing::Router;
+use crate::upstream::instance::Registry;
+
+const MAX_WORKERS: usize = 8;
+/// Time for the agent to send the first table.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// A replaced process closes its last connections after this time.
+const MAX_DRAIN_TIME: Duration = Duration::from_hours(24);
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// Interval of the check for a deleted socket, which runs only while no agent watches.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The inputs of a process.
+pub(crate) struct Options {
+    pub(crate) control: std::os::unix::net::UnixListener,
+    /// The control socket's file, opened with `O_PATH`.
+    pub(crate) socket_file: File,
+    pub(crate) build: String,
+    pub(crate) log_dir: PathBuf,
+    pub(crate) limits: Limits,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Started,
+    Serving,
+    Draining,
+}
+
+struct Server {
+    build: String,
+    workers: Vec<mpsc::Sender<Message>>,
+    connections: Arc<Connections>,
+    state: Mutex<State>,
+    stage: watch::Sender<Stage>,
+    /// Number of agents that wait for the exit.
+    watchers: watch::Sender<usize>,
+    stop: Notify,
+}
+
+struct State {
+    router: Arc<Router>,
+    registry: Registry,
+    observer: Observer,
+    listeners: Vec<(Rc<Listener>, JoinHandle<()>)>,
+}
+
+/// Runs the proxy until it has drained, is stopped or `terminated` completes. Needs a local runtime.
+pub(crate) async fn run(options: Options, terminated: impl Future) -> io::Result<()> {
+    options.control.set_nonblocking(true)?;
+    let control = UnixListener::from_std(options.control)?;
+    let mut observer = Observer::new(&options.log_dir);
+    let router = Arc::new(Router::empty(&mut observer).map_err(io::Error::other)?);
+    let count = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKERS);
+    let spawned = (0..count).map(|_| worker::spawn(Arc::clone(&router), options.limits));
+    let (workers, threads): (Vec<_>, Vec<_>) = spawned.collect::<io::Result<_>>()?;
+    let state = State { router, registry: Registry::default(), observer, listeners: Vec::new() };
+    let server = Rc::new(Server {
+        build: options.build,
+        workers,
+        connections: Arc::new(Connections::new(count, options.limits.connections)),
+        state: Mutex::new(state),
+        stage: watch::Sender::new(Stage::Started),
+        watchers: watch::Sender::new(0),
+        stop: Notify::new(),
+    });
+    tokio::select! {
+        () = server.control(&control) => {}
+        () = server.drained() => {}
+        () = server.deleted(&options.socket_file) => {}
+        () = server.stop.notified() => {}
+        _ = terminated => {}
+    }
+    drop(control);
+    server.install(&mut *server.state.lock().await, Table::default(), Vec::new()).await?;
+    timeout(STOP_GRACE, server.connections.emptied()).await.unwrap_or_default();
+    for worker in &server.workers {
+        // Joining reports a worker that has already failed.
+        worker.send(Message::Exit).await.unwrap_or_default();
+    }
+    for thread in threads {
+        thread.join().map_err(|_| io::Error::other("a worker panicked"))??;
+    }
+    Ok(())
+}
+
+impl Server {
+    async fn control(self: &Rc<Self>, listener: &UnixListener) {
+        while !self.workers.iter().any(mpsc::Sender::is_closed) {
+            match listener.accept().await {
+                // The agent handles a connection that closes without a reply.
+                Ok((stream, _)) => drop(spawn_local(Rc::clone(self).respond(stream))),
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn respond(self: Rc<Self>, mut stream: UnixStream) -> io::Result<()> {
+        let (request, fds) = wire::receive::<Request>(&mut stream).await?;
+        if matches!(request, Request::Watch | Request::Stop) {
+            if matches!(request, Request::Stop) {
+                self.stop.notify_one();
+            }
+            self.watchers.send_modify(|count| *count += 1);
+            wire::closed(&mut stream).await;
+            self.watchers.send_modify(|count| *count -= 1);
+            return Ok(());
+        }
+        let mut state = self.state.lock().await;
+        let mut reply = Reply { build: self.build.clone(), ..Reply::default() };
+        let mut attached = Vec::new();
+        match request {
+            Request::Apply { table, listeners } => {
+                let listeners = listeners.into_iter().zip(fds).collect();
+                let applied = self.apply(&mut state, table.get(), listeners).await;
+                reply.error = applied.err().map(|error| error.to_string());
+            }
+            Request::Adopt => {
+                let listeners = state.listeners.iter().map(|(listener, _)| listener);
+                (reply.listeners, attached) =
+                    listeners.map(|it| (it.address, it.socket.as_raw_fd())).unzip();
+            }
+            Request::Status => reply.status = self.status(&state),
+            Request::Watch | Request::Stop => {}
+        }
+        reply.status.pid = Some(std::process::id());
+        reply.is_draining = *self.stage.borrow() == Stage::Draining;
+        // The lock keeps the descriptors open, and the process running, until the reply is sent.
+        timeout(START_TIMEOUT, wire::send(&mut stream, &reply, &attached)).await?
+    }
+
+    fn status(&self, state: &State) -> Status {
+        Status {
+            connections: self.connections.count() as u64,
+            in_flight: state.registry.in_flight(),
+            failed_backends: state.router.instances.iter().filter_map(|it| it.failure()).collect(),
+            problems: state.router.problems.clone(),
+            statistics: state.observer.statistics(),
+            ..Status::default()
+        }
+    }
+
+    async fn apply(
+        &self,
+        state: &mut State,
+        json: &str,
+        listeners: Vec<(SocketAddr, OwnedFd)>,
+    ) -> io::Result<()> {
+        let table: Table = serde_json::from_str(json)?;
+        state.observer.configure(&table);
+        self.install(state, table, listeners).await
+    }
+
+    /// Switches the workers to `table`, and then replaces the listeners.
+    async fn install(
+        &self,
+        state: &mut State,
+        table: Table,
+        listeners: Vec<(SocketAddr, OwnedFd)>,
+    ) -> io::Result<()> {
+        let is_draining = listeners.is_empty();
+        if !is_draining && *self.stage.borrow() == Stage::Draining {
+            return Err(io::Error::other("the process is draining"));
+        }
+        state.router = Arc::new(state.router.next(table, &mut state.registry, &mut state.observer));
+        for worker in &self.workers {
+            let (done, finished) = oneshot::channel();
+            let update = Message::Update { router: Arc::clone(&state.router), is_draining, done };
+            worker.send(update).await.unwrap_or_default();
+            finished.await.map_err(|_| io::Error::other("a worker has exited"))?;
+        }
+        for (_, task) in state.listeners.drain(..) {
+            task.abort();
+            // The result is the abort. The task's share of the socket is dropped by then.
+            task.await.unwrap_or_default();
+        }
+        for (address, fd) in listeners {
+            let listener = Rc::new(Listener {
+                address,
+                socket: AsyncFd::new(fd.into())?,
+                router: Arc::clone(&state.router),
+                connections: Arc::clone(&self.connections),
+                workers: self.workers.clone(),
+            });
+            state.listeners.push((Rc::clone(&listener), spawn_local(listener.run())));
+        }
+        self.stage.send_replace(if is_draining { Stage::Draining } else { Stage::Serving });
+        Ok(())
+    }
+
+    /// Returns once the process has nothing left to do.
+    async fn drained(&self) {
+        let mut stage = self.stage.subscribe();
+        if timeout(START_TIMEOUT, stage.wait_for(|it| *it != Stage::Started)).await.is_err() {
+            return;
+        }
+        drop(stage.wait_for(|it| *it == Stage::Draining).await);
+        timeout(MAX_DRAIN_TIME, self.connections.emptied()).await.unwrap_or_default();
+    }
+
+    /// Returns once the control socket is deleted, which leaves no way to reach this process.
+    async fn deleted(&self, socket_file: &File) {
+        let mut watchers = self.watchers.subscribe();
+        while socket_file.metadata().map_or(true, |file| file.nlink() > 0) {
+            sleep(POLL_INTERVAL).await;
+            drop(watchers.wait_for(|count| *count == 0).await);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! One worker's connections to one instance.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use socket2::{SockRef, TcpKeepalive};
+use stead_sys::clock;
+use stead_sys::insecure_tls::NoCertVerifier;
+use stead_sys::open_files::lacks_descriptors;
+use tokio::net::TcpStream;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+use super::instance::Instance;
+use crate::body::Body;
+use crate::limits::{MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_IN_FLIGHT};
+use crate::stream::Stream;
+
+const MAX_IDLE_CONNS: usize = 1024;
+/// An idle connection is closed after one to two times this.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A request that cannot be repeated avoids older connections, which the instance may be closing.
+/// Common servers do so after two seconds or more.
+const MAX_SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
+const KEEPALIVE_TIME: Duration = Duration::from_mins(1);
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Large enough that slow clients cannot stall the other streams of a shared connection.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+
+/// The cause of a failed connection attempt.
+pub(crate) type Cause = &'static str;
+pub(crate) const TIMED_OUT: Cause = "connection timed out";
+const HANDSHAKE_FAILED: Cause = "HTTP handshake failed";
+
+/// The idle HTTP/1 connections, and the shared HTTP/2 connection.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    pub(crate) instance: Arc<Instance>,
+    /// The most recently used is last.
+    idle: RefCell<Vec<(http1::SendRequest<Body>, Instant)>>,
+    shared: RefCell<Option<http2::SendRequest<Body>>>,
+    is_retired: Cell<bool>,
+    has_sweeper: Cell<bool>,
+}
+
+/// Counts one request or tunnel as in flight, and returns its connection to the pool on drop.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    pub(crate) pool: Rc<Pool>,
+    pub(crate) sender: Option<http1::SendRequest<Body>>,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.pool.instance.in_flight.fetch_sub(1, Relaxed);
+        let Some(mut sender) = self.sender.take() else { return };
+        if sender.is_ready() {
+            self.pool.put(sender);
+        } else if !sender.is_closed() {
+            let pool = Rc::clone(&self.pool);
+            spawn_local(async move {
+                if sender.ready().await.is_ok() {
+                    pool.put(sender);
+                }
+            });
+        }
+    }
+}
+
+/// Runs the tasks of HTTP/2 connections on the current worker.
+#[derive(Debug, Clone, Copy)]
+struct LocalExecutor;
+
+impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for LocalExecutor {
+    fn execute(&self, future: F) {
+        spawn_local(future);
+    }
+}
+
+impl Pool {
+    pub(crate) fn new(instance: Arc<Instance>) -> Self {
+        Self {
+            instance,
+            idle: RefCell::default(),
+            shared: RefCell::default(),
+            is_retired: Cell::new(false),
+            has_sweeper: Cell::new(false),
+        }
+    }
+
+    /// Closes the idle connections now, and the others after their requests.
+    pub(crate) fn retire(&self) {
+        self.is_retired.set(true);
+        self.idle.take();
+        self.shared.take();
+    }
+
+    /// Returns `None` if the instance has too many requests.
+    pub(crate) fn lease(self: &Rc<Self>) -> Option<Lease> {
+        let before = self.instance.in_flight.fetch_add(1, Relaxed);
+        Some(Lease { pool: Rc::clone(self), sender: None }).filter(|_| before < MAX_IN_FLIGHT)
+    }
+
+    /// Takes an idle HTTP/1 connection.
+    pub(crate) fn take(&self, is_repeatable: bool) -> Option<http1::SendRequest<Body>> {
+        let mut idle = self.idle.borrow_mut();
+        loop {
+            let (sender, _) =
+                idle.pop_if(|(_, since)| is_repeatable || since.elapsed() < MAX_SAFE_IDLE_TIME)?;
+            if sender.is_ready() {
+                return Some(sender);
+            }
+        }
+    }
+
+    /// Returns the HTTP/2 connection.
+    pub(crate) fn shared(&self) -> Option<http2::SendRequest<Body>> {
+        self.shared.borrow().clone().filter(|sender| !sender.is_closed())
+    }
+
+    fn put(self: &Rc<Self>, sender: http1::SendRequest<Body>) {
+        let mut idle = self.idle.borrow_mut();
+        if self.is_retired.get() || idle.len() >= MAX_IDLE_CONNS {
+            return;
+        }
+        idle.push((sender, clock::monotonic()));
+        if !self.has_sweeper.replace(true) {
+            let pool = Rc::downgrade(self);
+            spawn_local(async move {
+                sleep(IDLE_TIMEOUT).await;
+                while pool.upgrade().is_some_and(|pool| pool.sweep()) {
+                    sleep(IDLE_TIMEOUT).await;
+                }
+            });
+        }
+    }
+
+    /// Closes expired connections, and returns whether any is left.
+    fn sweep(&self) -> bool {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
+        self.has_sweeper.set(!idle.is_empty());
+        !idle.is_empty()
+    }
+
+    pub(crate) async fn connect_http1(
+        &self,
+        limit: Duration,
+    ) -> Result<http1::SendRequest<Body>, Cause> {
+        let io = TokioIo::new(self.connect(b"http/1.1", limit).await?);
+        let mut builder = http1::Builder::new();
+        // Some embedded servers recognize only the usual capitalization.
+        builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
+        let (sender, connection) = builder.handshake(io).await.or(Err(HANDSHAKE_FAILED))?;
+        // The request that an error affects receives it.
+        spawn_local(connection.with_upgrades());
+        Ok(sender)
+    }
+
+    pub(crate) async fn connect_http2(
+        &self,
+        limit: Duration,
+    ) -> Result<http2::SendRequest<Body>, Cause> {
+        let io = TokioIo::new(self.connect(b"h2", limit).await?);
+        let mut builder = http2::Builder::new(LocalExecutor);
+        builder
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_header_list_size(MAX_HEAD_BYTES)
+            .max_send_buf_size(MAX_BUFFER_BYTES);
+        let (sender, connection) = builder.handshake(io).await.or(Err(HANDSHAKE_FAILED))?;
+        spawn_local(connection);
+        if !self.is_retired.get() {
+            self.shared.replace(Some(sender.clone()));
+        }
+        Ok(sender)
+    }
+
+    /// Opens a connection, and ejects the instance if that fails.
+    pub(crate) async fn connect(&self, alpn: &[u8], limit: Duration) -> Result<Stream, Cause> {
+        let error = match timeout(limit, self.dial(alpn)).await {
+            Ok(Ok(stream)) => {
+                self.instance.restore();
+                return Ok(stream);
+            }
+            Ok(Err(error)) => error,
+            Err(elapsed) => elapsed.into(),
+        };
+        let cause = match error.kind() {
+            _ if lacks_descriptors(&error) => return Err("the proxy has too many open files"),
+            io::ErrorKind::ConnectionRefused => "connection refused",
+            io::ErrorKind::TimedOut => TIMED_OUT,
+            io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => {
+                "no route to host"
+            }
+            io::ErrorKind::InvalidData => "TLS handshake failed",
+            _ => "connection failed",
+        };
+        self.instance.eject(cause);
+        Err(cause)
+    }
+
+    async fn dial(&self, alpn: &[u8]) -> io::Result<Stream> {
+        let socket = TcpStream::connect(self.instance.address).await?;
+        socket.set_nodelay(true)?;
+        SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
+        if !self.instance.uses_tls {
+            return Ok(Stream::Plain(socket));
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider)))
+            .with_no_client_auth();
+        config.alpn_protocols = vec![alpn.to_vec()];
+        config.resumption = rustls::client::Resumption::disabled();
+        let connector = TlsConnector::from(Arc::new(config));
+        let tls = Box::pin(connector.connect(self.instance.address.ip().into(), socket)).await?;
+        Ok(Stream::Tls(Box::new(tls.into())))
+    }
+}
