@@ -1,8 +1,31 @@
 //! Certificates of the built-in ingress, from ACME or a local CA.
+//!
+//! ```text
+//! wanted names ─▶ needs ─▶ plan ──actions──▶ manager ─▶ order ─▶ client ─▶ the CA
+//! stored records ───────────▲  ◀──outcomes──    │         └────▶ dns ────▶ a DNS provider
+//!        ▲──────────────────────────────────────┘
+//! ```
+//!
+//! The [`manager`] runs on the leader only, so the cluster places one order per name. Every node
+//! reads the certificates and challenges from the [`stored`] records. Times are Unix seconds.
 
+mod budget;
+mod challenges;
+mod client;
+mod dns;
+mod explain;
+pub mod local_ca;
+pub mod manager;
 pub mod names;
+mod needs;
+mod order;
+mod plan;
 pub mod status;
 pub mod stored;
+pub mod x509;
+
+pub use challenges::Listeners;
+pub use needs::Inputs;
 
 /// Seconds per minute.
 const MINUTE: i64 = 60;
@@ -10,3 +33,8 @@ const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 /// Seconds per day.
 const DAY: i64 = 24 * HOUR;
+
+/// Returns the time in Unix seconds.
+pub fn now() -> i64 {
+    stead_sys::clock::unix_nanos() / 1_000_000_000
+}

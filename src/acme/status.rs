@@ -68,10 +68,12 @@ impl Stored {
 
     /// Returns the status of `certificate`, which is for `name`.
     pub fn status_with(&self, name: &str, certificate: Option<&Certificate>, now: i64) -> Status {
-        let wildcard = names::parent(name).map(|parent| format!("*.{parent}"));
-        let candidates = [certificate.map(|it| it.name.as_str()), Some(name), wildcard.as_deref()];
-        let mut progress = candidates.into_iter().flatten().filter_map(|it| self.progress.get(it));
-        let progress = progress.find(|progress| progress.unused_since.is_none());
+        let in_use = |name: &str| self.progress.get(name).filter(|it| it.unused_since.is_none());
+        let progress = match certificate {
+            Some(certificate) if certificate.source != Source::Own => in_use(&certificate.name),
+            Some(_) => None,
+            None => in_use(name).or_else(|| in_use(&format!("*.{}", names::parent(name)?))),
+        };
         let own = certificate.filter(|certificate| certificate.source == Source::Own);
         let failure = progress.and_then(|progress| progress.failure.clone());
         let retry_at = progress.map(|progress| progress.retry_at.max(progress.blocked_until));

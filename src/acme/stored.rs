@@ -7,7 +7,7 @@
 //! | `certs/progress/<id>` | [`Progress`] | the manager |
 //! | `certs/challenge/<id>` | [`Pending`] | the manager |
 //! | `certs/request/<id>` | [`Request`] | the API; the manager deletes it |
-//! | `issuer/…` | Accounts, the local CA and the order log, which nodes do not need | the manager |
+//! | `leader/…` | Accounts and the local CA, which nodes do not need | the manager |
 //!
 //! A path cannot hold a dot, so `<id>` is a hash of the name. Each variable has one item, in JSON.
 //! Times are Unix seconds.
@@ -29,9 +29,8 @@ pub type Items = BTreeMap<String, String>;
 
 /// Prefix of the variables that nodes need.
 pub const NODE_PREFIX: &str = "certs/";
-/// Prefix of the variables that only servers need.
-pub const SERVER_PREFIX: &str = "issuer/";
 const ITEM: &str = "json";
+const MAX_MESSAGE_CHARS: usize = 800;
 
 /// A value that is stored as one variable.
 pub trait Record: Serialize + DeserializeOwned {
@@ -75,9 +74,8 @@ record!(Certificate, "certs/issued/", name);
 record!(Progress, "certs/progress/", name);
 record!(Pending, "certs/challenge/", name);
 record!(Request, "certs/request/", name);
-record!(Account, "issuer/account/", directory);
-record!(LocalCa, "issuer/local-ca/", name);
-record!(OrderLog, "issuer/orders/", directory);
+record!(Account, "leader/account/", directory);
+record!(LocalCa, "leader/local-ca/", name);
 
 /// The origin of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,13 +157,33 @@ pub struct Failure {
     pub hint: String,
 }
 
+impl Failure {
+    /// Builds a failure. The message may quote another server, so it is escaped and shortened.
+    pub(crate) fn new(message: impl AsRef<str>, hint: impl Into<String>) -> Self {
+        let message = stead_sys::text::escape_controls(message.as_ref(), &[]);
+        Self { message: message.chars().take(MAX_MESSAGE_CHARS).collect(), hint: hint.into() }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; hint: {}", self.message, self.hint)
+    }
+}
+
 /// The state of the orders for one name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
     /// The name.
     pub name: String,
-    /// Orders since the last success. Each is counted before it is placed.
+    /// URL of the CA's directory, to which the other fields refer.
+    pub directory: String,
+    /// Namespace of the job that the orders count against.
+    pub namespace: String,
+    /// ID of that job.
+    pub job: String,
+    /// Attempts since the last success. Each is counted before its first order is placed.
     pub attempts: u32,
     /// Earliest time of the next order.
     pub retry_at: i64,
@@ -177,8 +195,10 @@ pub struct Progress {
     pub challenge: Option<ChallengeKind>,
     /// Hash of the settings, ports and addresses at the last order. A change ends the backoff.
     pub conditions: String,
-    /// Time of the last order.
-    pub ordered_at: i64,
+    /// Times of the recent orders.
+    pub orders: Vec<i64>,
+    /// Time at which the name got its first certificate.
+    pub first_issued_at: Option<i64>,
     /// The CA's suggestion for the current certificate.
     pub renewal: Option<Renewal>,
     /// Whether the operator asked for a new certificate.
@@ -254,17 +274,6 @@ pub struct LocalCa {
     pub pair: KeyPair,
 }
 
-/// The recent orders at one CA.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OrderLog {
-    /// URL of the CA's directory.
-    pub directory: String,
-    /// Times of the orders for new names, by a hash of the job.
-    pub orders: BTreeMap<String, Vec<i64>>,
-    /// Times at which a new name got its certificate, by a hash of the job.
-    pub issued: BTreeMap<String, Vec<i64>>,
-}
-
 /// All records, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stored {
@@ -282,8 +291,6 @@ pub struct Stored {
     pub accounts: BTreeMap<String, Account>,
     /// The local CA, once it exists.
     pub local_ca: BTreeMap<String, LocalCa>,
-    /// Recent orders, by directory.
-    pub order_logs: BTreeMap<String, OrderLog>,
 }
 
 impl Stored {
@@ -306,7 +313,6 @@ impl Stored {
             add(&mut stored.requests, path, json);
             add(&mut stored.accounts, path, json);
             add(&mut stored.local_ca, path, json);
-            add(&mut stored.order_logs, path, json);
         }
         stored
     }
@@ -332,15 +338,15 @@ impl Stored {
     }
 
     pub(crate) fn served(&self, now: i64) -> Vec<&Certificate> {
+        let valid: Vec<_> = self.certificates().filter(|it| it.not_after > now).collect();
+        let own = &valid[..valid.partition_point(|it| it.source == Source::Own)];
         let is_replaced = |certificate: &Certificate| {
-            let is_expired = certificate.not_after <= now;
-            let replaces = |other: &&Certificate| {
-                let is_preferred = other.source == Source::Own && certificate.source != Source::Own;
-                other.not_after > now && (is_expired || is_preferred)
+            let others = match certificate.source {
+                _ if certificate.not_after <= now => &valid[..],
+                Source::Acme | Source::Local => own,
+                Source::Own => &[],
             };
-            let is_covered =
-                |name: &String| self.certificates().filter(replaces).any(|it| it.covers(name));
-            certificate.pair.names.iter().all(is_covered)
+            certificate.pair.names.iter().all(|name| others.iter().any(|it| it.covers(name)))
         };
         let mut served: Vec<_> = self.certificates().filter(|it| !is_replaced(it)).collect();
         served.sort_by_key(|certificate| certificate.not_after <= now);

@@ -1,0 +1,117 @@
+//! The DNS APIs of Cloudflare and Hetzner Cloud.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use reqwest::header::CONTENT_TYPE;
+use serde_json::{Value, json};
+use stead_ingress::acme_settings::Api;
+
+use super::{Change, TTL, Txt};
+use crate::client;
+
+const ACTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_ACTION_POLLS: usize = 240;
+
+pub(super) async fn cloudflare(
+    http: &reqwest::Client,
+    api: &Api,
+    txt: &Txt<'_>,
+    change: Change,
+) -> Result<(), String> {
+    let api = Client::new(http, api).await?;
+    let zones = api.call(Method::GET, &format!("zones?name={}", txt.zone.name), None).await?;
+    let zone = zones["result"][0]["id"].as_str();
+    let zone =
+        zone.ok_or_else(|| format!("the token has no access to a zone {}", txt.zone.name))?;
+    let records = format!("zones/{zone}/dns_records");
+    let listed =
+        api.call(Method::GET, &format!("{records}?type=TXT&name={}", txt.record), None).await?;
+    let existing = listed["result"].as_array().and_then(|records| {
+        let content = |record: &&Value| {
+            record["content"].as_str().map(|it| it.trim_matches('"')) == Some(txt.value)
+        };
+        records.iter().find(content)?["id"].as_str()
+    });
+    match (change, existing) {
+        (Change::Add, None) => {
+            let body =
+                json!({"type": "TXT", "name": txt.record, "content": quoted(txt), "ttl": TTL});
+            api.call(Method::POST, &records, Some(body)).await.map(drop)
+        }
+        (Change::Remove, Some(id)) => {
+            api.call(Method::DELETE, &format!("{records}/{id}"), None).await.map(drop)
+        }
+        (Change::Add, Some(_)) | (Change::Remove, None) => Ok(()),
+    }
+}
+
+pub(super) async fn hetzner(
+    http: &reqwest::Client,
+    api: &Api,
+    txt: &Txt<'_>,
+    change: Change,
+) -> Result<(), String> {
+    let api = Client::new(http, api).await?;
+    let zone = &txt.zone.name;
+    let name = txt.record.strip_suffix(zone.as_str()).and_then(|name| name.strip_suffix('.'));
+    let mut body = json!({"records": [{"value": quoted(txt)}]});
+    // The TTL belongs to the whole record set, and the one at the apex has other users.
+    if change == Change::Add && name.is_some() {
+        body["ttl"] = TTL.into();
+    }
+    let verb = if change == Change::Add { "add_records" } else { "remove_records" };
+    let path = format!("zones/{zone}/rrsets/{}/TXT/actions/{verb}", name.unwrap_or("@"));
+    let mut action = api.call(Method::POST, &path, Some(body)).await?["action"].take();
+    for _ in 0..MAX_ACTION_POLLS {
+        match action["status"].as_str() {
+            Some("success") => return Ok(()),
+            Some("running") => tokio::time::sleep(ACTION_POLL_INTERVAL).await,
+            _ => return Err(format!("the change failed: {}", api.message(&action))),
+        }
+        let path = format!("actions/{}", action["id"].as_u64().unwrap_or_default());
+        action = api.call(Method::GET, &path, None).await?["action"].take();
+    }
+    Err("the change did not complete in time".to_owned())
+}
+
+fn quoted(txt: &Txt<'_>) -> String {
+    format!("\"{}\"", txt.value)
+}
+
+struct Client<'a> {
+    http: &'a reqwest::Client,
+    endpoint: &'a str,
+    token: String,
+}
+
+impl<'a> Client<'a> {
+    async fn new(http: &'a reqwest::Client, api: &'a Api) -> Result<Self, String> {
+        let token = client::reveal(&api.token).await?;
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("invalid token: expected one word".to_owned());
+        }
+        Ok(Self { http, endpoint: &api.endpoint, token })
+    }
+
+    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, String> {
+        let url = format!("{}/{path}", self.endpoint);
+        let mut request = self.http.request(method, url).bearer_auth(&self.token);
+        if let Some(body) = body {
+            request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
+        }
+        let response = client::send(request).await?;
+        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        if response.status().is_success() && body.is_object() && body["success"] != false {
+            return Ok(body);
+        }
+        Err(format!("the API responded with {}: {}", response.status(), self.message(&body)))
+    }
+
+    /// Returns the error message in a response of either API, without the token.
+    fn message(&self, body: &Value) -> String {
+        let message = body["error"]["message"].as_str();
+        let message = message.or_else(|| body["errors"][0]["message"].as_str());
+        message.unwrap_or("no reason given").replace(&self.token, "<redacted>")
+    }
+}

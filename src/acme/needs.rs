@@ -1,0 +1,128 @@
+//! Decides which certificates the routes need.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeMap;
+
+use stead_ingress::acme_settings::AcmeSettings;
+use stead_ingress::routes::{Claim, WantedName};
+
+use crate::names;
+use crate::stored::{Failure, Stored};
+
+/// Everything that the manager's decisions depend on.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Inputs {
+    /// The leader's settings.
+    pub settings: AcmeSettings,
+    /// The names of the routes.
+    pub wanted: Vec<WantedName>,
+    /// The owners of all host names.
+    pub claims: Vec<Claim>,
+    /// The stored records.
+    pub stored: Stored,
+}
+
+/// A certificate to keep current.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Need {
+    pub(crate) name: String,
+    /// Empty for a name from the agent's configuration.
+    pub(crate) namespace: String,
+    pub(crate) job: String,
+    /// The reason why no order is allowed.
+    pub(crate) refusal: Option<Failure>,
+}
+
+impl Need {
+    pub(crate) fn owner(&self) -> Option<&str> {
+        Some(self.namespace.as_str()).filter(|namespace| !namespace.is_empty())
+    }
+}
+
+/// Returns the certificates to keep current, by name.
+pub(crate) fn needs(inputs: &Inputs, now: i64) -> BTreeMap<String, Need> {
+    let mut collector = Collector { inputs, now, needs: BTreeMap::new() };
+    for wanted in &inputs.wanted {
+        let need = |name: &String| Need {
+            name: name.clone(),
+            namespace: wanted.namespace.clone(),
+            job: wanted.job.clone(),
+            refusal: None,
+        };
+        collector.add(need(&wanted.name));
+        if !collector.is_usable(&wanted.name) {
+            wanted.covers.iter().for_each(|name| collector.add(need(name)));
+        }
+    }
+    collector.needs
+}
+
+struct Collector<'a> {
+    inputs: &'a Inputs,
+    now: i64,
+    needs: BTreeMap<String, Need>,
+}
+
+impl Collector<'_> {
+    fn add(&mut self, mut need: Need) {
+        if !names::is_valid(&need.name) || self.has_own(&need.name) {
+            return;
+        }
+        if let Some(wildcard) = self.shared_wildcard(&need) {
+            let is_usable = wildcard == need.name || self.is_usable(&wildcard);
+            self.needs.insert(wildcard.clone(), Need { name: wildcard, ..Need::default() });
+            if is_usable {
+                return;
+            }
+        }
+        need.refusal = self.refusal(&need);
+        self.needs.entry(need.name.clone()).or_insert(need);
+    }
+
+    fn has_own(&self, name: &str) -> bool {
+        let mut own = self.inputs.stored.own.values();
+        own.any(|own| own.0.not_after > self.now && own.0.covers(name))
+    }
+
+    /// Returns the wildcard that the operator configured for the name's zone.
+    fn shared_wildcard(&self, need: &Need) -> Option<String> {
+        let settings = &self.inputs.settings;
+        let zone = settings.zone_of(&need.name).filter(|zone| zone.wildcard)?;
+        let is_shared = names::parent(&need.name) == Some(zone.name.as_str())
+            && zone.allows(need.owner())
+            && !names::is_local(&need.name, settings);
+        is_shared.then(|| format!("*.{}", zone.name))
+    }
+
+    /// Returns whether the names below `wildcard` can rely on it. Clients reject a wildcard such as
+    /// `*.lan`, so local names never do.
+    fn is_usable(&self, wildcard: &str) -> bool {
+        let Inputs { settings, stored, .. } = self.inputs;
+        if names::is_local(wildcard, settings) {
+            return false;
+        }
+        let has_failed = stored.progress.get(wildcard).is_some_and(|it| it.failure.is_some());
+        let issued = stored.issued.get(wildcard);
+        !has_failed || issued.is_some_and(|it| it.not_after > self.now + crate::DAY)
+    }
+
+    /// Refuses a new wildcard that is valid for a name of another namespace. An existing one is
+    /// still renewed, so that claiming a name cannot break another namespace's routes.
+    fn refusal(&self, need: &Need) -> Option<Failure> {
+        let namespace = need.owner().filter(|_| names::is_wildcard(&need.name))?;
+        let Inputs { stored, claims, .. } = self.inputs;
+        let previous = stored.progress.get(&need.name).filter(|it| it.namespace == namespace);
+        let is_renewal = previous.is_some() && stored.issued.contains_key(&need.name);
+        let is_foreign = |claim: &Claim| {
+            !["", namespace].contains(&claim.namespace.as_str())
+                && names::covers(&need.name, &claim.host)
+        };
+        (!is_renewal && claims.iter().any(is_foreign)).then(|| {
+            Failure::new(
+                "the wildcard covers a name that another namespace owns",
+                "list the host names instead, or set `wildcard = true` in the zone's `dns` block",
+            )
+        })
+    }
+}
