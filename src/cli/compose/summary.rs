@@ -1,0 +1,154 @@
+//! The end of the output of `up`: the published ports and the URLs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use stead_compose::convert::{Access, PublishedPort};
+use stead_compose::deploy::Plan;
+use stead_model::exposure::Reach;
+use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
+use tokio::time::Instant;
+
+use crate::cli::client::{Client, escape};
+use crate::cli::exit::Outcome;
+use crate::cli::output::{self, row, table};
+use crate::cli::request::try_get;
+use crate::cli::resolve::JobRef;
+
+/// Time for the certificates and the proxy. An order that takes longer continues in the background.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time for a healthy instance to appear in the catalog.
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The status includes the proxies' own reports, so it has no blocking query.
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Prints the summary. Returns 1 if a route needs a fix.
+pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome {
+    let status = settled_routes(client, job).await;
+    output::line(format!("Project \"{}\" is up", job.id));
+    print_ports(client, job, plan).await;
+    let routes = status.as_ref().map(|status| status.routes.as_slice()).unwrap_or_default();
+    let mut is_broken = false;
+    for problem in status.iter().flat_map(|status| &status.problems) {
+        output::note(format!("warning: service \"{}\": {}", problem.service, problem.message));
+    }
+    for route in routes.iter().filter(|route| !route.is_ready()) {
+        is_broken |= route.status == IngressRoute::FAILED;
+        output::note(format!("\n{} is not served yet: {}", route.address(), route.explanation));
+        if !route.hint.is_empty() {
+            output::note(format!("hint: {}", route.hint));
+        }
+        output::note("hint: stead keeps trying; `stead ingress status` shows the progress");
+    }
+    if routes.iter().flat_map(|route| &route.certificates).any(|it| it.source == "local") {
+        output::note(
+            "hint: a name that is not public has a certificate from the local CA; browsers need \
+             its root, which `stead ingress ca` prints",
+        );
+    }
+    let urls = match &status {
+        Some(status) => working_urls(status),
+        None => plan.conversion.urls.iter().map(|(_, url)| url.as_str()).collect(),
+    };
+    if !urls.is_empty() {
+        output::line(format!("\n{}", urls.join("\n")));
+    } else if plan.options.domains.is_empty() && routes.is_empty() {
+        output::note("hint: `stead compose up -domain SERVICE=HOST` serves a service on HTTPS");
+    } else if status.is_some_and(|status| !status.enabled) {
+        output::note("The domains are not served, because the agent's ingress is off");
+        output::note("hint: set `ingress { enabled = true }` in the agent's configuration");
+        is_broken = true;
+    }
+    Ok(u8::from(is_broken))
+}
+
+/// Returns the URLs of the routes that have not failed, without duplicates.
+fn working_urls(status: &IngressStatus) -> Vec<&str> {
+    let routes = status.routes.iter().filter(|route| route.status != IngressRoute::FAILED);
+    let mut seen = BTreeSet::new();
+    routes
+        .flat_map(|route| &route.urls)
+        .map(String::as_str)
+        .filter(|url| seen.insert(*url))
+        .collect()
+}
+
+/// Reads the job's routes. Returns `None` if they cannot be read.
+pub(super) async fn routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
+    let query = [("namespace", job.namespace.as_str()), ("job", &job.id)];
+    try_get(client, "/v1/ingress/status", &query).await
+}
+
+async fn settled_routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
+    let (start, mut is_announced) = (Instant::now(), false);
+    let is_awaited = |route: &&IngressRoute| match route.status.as_str() {
+        IngressRoute::PENDING => start.elapsed() < ROUTE_TIMEOUT,
+        IngressRoute::UNAVAILABLE => start.elapsed() < BACKEND_TIMEOUT,
+        _ => false,
+    };
+    loop {
+        let status = routes(client, job).await?;
+        let Some(route) = status.routes.iter().find(is_awaited) else {
+            return Some(status);
+        };
+        if !std::mem::replace(&mut is_announced, true) {
+            output::line(format!("Waiting for {}: {}", route.address(), route.explanation));
+        }
+        tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
+    }
+}
+
+async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
+    let is_deployed = |port: &&PublishedPort| plan.changes.contains_key(&port.service);
+    let ports: Vec<&PublishedPort> = plan.conversion.ports.iter().filter(is_deployed).collect();
+    if ports.is_empty() {
+        return;
+    }
+    let query = [("namespace", job.namespace.as_str()), ("resources", "true")];
+    let allocs: Vec<Allocation> =
+        try_get(client, &job.path("/allocations"), &query).await.unwrap_or_default();
+    let node: Option<Node> = match &plan.options.node {
+        Some(id) => try_get(client, &format!("/v1/node/{}", escape(id)), &[]).await,
+        None => None,
+    };
+    let (mut rows, mut private) = (vec![row(["Service", "Port", "Reachable From"])], None);
+    for port in ports {
+        let (reach, is_private) = reach(port, node.as_ref());
+        if is_private {
+            private.get_or_insert_with(|| (port.service.clone(), port.host.unwrap_or(port.target)));
+        }
+        let numbers =
+            port.host.map_or_else(|| assigned(port, &allocs), |number| number.to_string());
+        rows.push(vec![port.service.clone(), format!("{numbers}->{}", port.target), reach]);
+    }
+    output::line(format!("\n{}", table(&rows)));
+    if let Some((service, number)) = private {
+        output::note(format!(
+            "hint: published ports are private; `stead compose up -public {service}:{number}` \
+             opens one to the internet"
+        ));
+    }
+}
+
+/// Describes who reaches a port, and returns whether `-public` would add the internet. The node's
+/// settings can differ from the defaults that the conversion assumes.
+fn reach(port: &PublishedPort, node: Option<&Node>) -> (String, bool) {
+    let is_default = port.access == Access::Private
+        || (port.access == Access::Public && matches!(port.host, Some(80 | 443)));
+    match node.filter(|_| is_default) {
+        Some(node) => {
+            let reach = node.exposure().reach("", port.host, true);
+            (reach.to_string(), matches!(reach, Reach::Private | Reach::Cluster))
+        }
+        None => (port.access.describe().to_owned(), port.access == Access::Private),
+    }
+}
+
+/// Returns the host ports that the scheduler has assigned to the instances.
+fn assigned(port: &PublishedPort, allocs: &[Allocation]) -> String {
+    let own =
+        allocs.iter().filter(|it| it.is_active() && it.task_states.contains_key(&port.service));
+    let ports = own.flat_map(|alloc| &alloc.allocated_resources.shared.ports);
+    let numbers = ports.filter(|it| it.label == port.label).map(|it| it.value.to_string());
+    numbers.collect::<Vec<_>>().join(",")
+}
