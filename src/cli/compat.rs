@@ -95,8 +95,8 @@ const LEGACY_COMMANDS: [&str; 7] = [
 /// Docker commands and their stead equivalents.
 const DOCKER_COMMANDS: [(&str, &str); 6] = [
     ("ps", "stead job status"),
-    ("up", "stead job run FILE"),
-    ("down", "stead job stop JOB"),
+    ("up", "stead compose up"),
+    ("down", "stead compose down"),
     ("logs", "stead alloc logs -job JOB"),
     ("exec", "stead alloc exec -job JOB COMMAND"),
     ("images", "stead image list"),

@@ -51,7 +51,8 @@ impl SshTarget {
     }
 }
 
-fn quote(word: &str) -> String {
+/// Quotes a word for a shell, if that is needed.
+pub(super) fn quote(word: &str) -> String {
     if word.chars().all(|c| c.is_ascii_alphanumeric() || "@:._-".contains(c)) {
         return word.to_owned();
     }

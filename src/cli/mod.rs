@@ -16,6 +16,7 @@ mod check;
 pub mod client;
 mod compat;
 mod completion;
+mod compose;
 mod config;
 mod connection;
 mod consul;
@@ -103,6 +104,7 @@ enum Command {
     Alloc(alloc::Command),
     Check(check::Args),
     Completion(completion::Args),
+    Compose(Box<compose::Args>),
     /// Validate agent configuration
     #[command(subcommand)]
     Config(config::Command),
@@ -364,6 +366,7 @@ async fn run_async(command: Command, connection: &Connection) -> Outcome {
         Command::AgentInfo(args) => agent_info::run(args, connection).await,
         Command::Alloc(command) => alloc::run(command, connection).await,
         Command::Check(args) => check::run(args, connection).await,
+        Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
         Command::Deployment(command) => deployment::run(command, connection).await,
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,

@@ -92,11 +92,13 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
 
 /// Whether every failed placement is waiting for a port held by a stopping allocation, as when
 /// `job run` follows `job stop`.
-fn waits_for_stopping_alloc(eval: &Evaluation) -> bool {
-    let is_waiting = |metric: &AllocMetric| {
-        metric.dimension_exhausted.keys().any(|dimension| dimension.contains("which is ending"))
-    };
-    !eval.failed_tg_allocs.is_empty() && eval.failed_tg_allocs.values().all(is_waiting)
+pub(super) fn waits_for_stopping_alloc(eval: &Evaluation) -> bool {
+    !eval.failed_tg_allocs.is_empty() && eval.failed_tg_allocs.values().all(is_waiting_for_port)
+}
+
+/// Whether a failed placement is waiting for a port held by a stopping allocation.
+pub(super) fn is_waiting_for_port(metric: &AllocMetric) -> bool {
+    metric.dimension_exhausted.keys().any(|dimension| dimension.contains("which is ending"))
 }
 
 /// Prints the progress of one evaluation until it finishes, and returns its final state.

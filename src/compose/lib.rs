@@ -4,6 +4,7 @@
 //! [`Files`], so the web UI can load pasted text without exposing the agent's disk.
 
 pub mod convert;
+pub mod deploy;
 mod diagnostic;
 mod load;
 pub mod project;

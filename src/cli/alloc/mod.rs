@@ -8,7 +8,7 @@ pub(super) mod fs;
 pub(super) mod logs;
 mod session;
 pub(super) mod status;
-mod tail;
+pub(super) mod tail;
 
 use stead_view::Allocation;
 

@@ -8,34 +8,34 @@ const FIRST_BYTES_PER_LINE: u64 = 256;
 
 /// Start position, counted back from the end.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum TailOffset {
+pub(in crate::cli) enum TailOffset {
     Lines(usize),
     Bytes(u64),
 }
 
 impl TailOffset {
     /// Converts the `-n` and `-c` flags. `-c` takes precedence, and the default is 10 lines.
-    pub(super) fn from_flags(lines: Option<usize>, bytes: Option<u64>) -> Self {
+    pub(in crate::cli) fn from_flags(lines: Option<usize>, bytes: Option<u64>) -> Self {
         bytes.map_or_else(|| Self::Lines(lines.unwrap_or(10)), Self::Bytes)
     }
 }
 
 /// A request for the end of a log or file.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Tail {
-    pub(super) begin: TailOffset,
+pub(in crate::cli) struct Tail {
+    pub(in crate::cli) begin: TailOffset,
     /// Whether to keep streaming as the file grows.
-    pub(super) follow: bool,
+    pub(in crate::cli) follow: bool,
 }
 
 impl Tail {
     /// Passes the tail of the framed stream at `path` to `print`.
-    pub(super) async fn show(
+    pub(in crate::cli) async fn show(
         self,
         client: &Client,
         path: &str,
         query: &[(&str, &str)],
-        print: fn(&[u8]),
+        mut print: impl FnMut(&[u8]),
     ) -> Result<(), ClientError> {
         let lines = match self.begin {
             TailOffset::Lines(lines) => lines,

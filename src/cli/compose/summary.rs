@@ -1,9 +1,8 @@
 //! The end of the output of `up`: the published ports and the URLs.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use stead_compose::convert::{Access, PublishedPort};
+use stead_compose::convert::{Access, PublishedPort, task_name};
 use stead_compose::deploy::Plan;
 use stead_model::exposure::Reach;
 use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
@@ -17,8 +16,6 @@ use crate::cli::resolve::JobRef;
 
 /// Time for the certificates and the proxy. An order that takes longer continues in the background.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(45);
-/// Time for a healthy instance to appear in the catalog.
-const BACKEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The status includes the proxies' own reports, so it has no blocking query.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -40,19 +37,13 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
         }
         output::note("hint: stead keeps trying; `stead ingress status` shows the progress");
     }
-    if routes.iter().flat_map(|route| &route.certificates).any(|it| it.source == "local") {
-        output::note(
-            "hint: a name that is not public has a certificate from the local CA; browsers need \
-             its root, which `stead ingress ca` prints",
-        );
-    }
     let urls = match &status {
-        Some(status) => working_urls(status),
+        Some(status) => status.urls_of(&job.namespace, &job.id),
         None => plan.conversion.urls.iter().map(|(_, url)| url.as_str()).collect(),
     };
     if !urls.is_empty() {
         output::line(format!("\n{}", urls.join("\n")));
-    } else if plan.options.domains.is_empty() && routes.is_empty() {
+    } else if plan.options.domains.is_empty() {
         output::note("hint: `stead compose up -domain SERVICE=HOST` serves a service on HTTPS");
     } else if status.is_some_and(|status| !status.enabled) {
         output::note("The domains are not served, because the agent's ingress is off");
@@ -62,17 +53,6 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
     Ok(u8::from(is_broken))
 }
 
-/// Returns the URLs of the routes that have not failed, without duplicates.
-fn working_urls(status: &IngressStatus) -> Vec<&str> {
-    let routes = status.routes.iter().filter(|route| route.status != IngressRoute::FAILED);
-    let mut seen = BTreeSet::new();
-    routes
-        .flat_map(|route| &route.urls)
-        .map(String::as_str)
-        .filter(|url| seen.insert(*url))
-        .collect()
-}
-
 /// Reads the job's routes. Returns `None` if they cannot be read.
 pub(super) async fn routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
     let query = [("namespace", job.namespace.as_str()), ("job", &job.id)];
@@ -80,15 +60,11 @@ pub(super) async fn routes(client: &Client, job: &JobRef) -> Option<IngressStatu
 }
 
 async fn settled_routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
-    let (start, mut is_announced) = (Instant::now(), false);
-    let is_awaited = |route: &&IngressRoute| match route.status.as_str() {
-        IngressRoute::PENDING => start.elapsed() < ROUTE_TIMEOUT,
-        IngressRoute::UNAVAILABLE => start.elapsed() < BACKEND_TIMEOUT,
-        _ => false,
-    };
+    let (deadline, mut is_announced) = (Instant::now() + ROUTE_TIMEOUT, false);
     loop {
         let status = routes(client, job).await?;
-        let Some(route) = status.routes.iter().find(is_awaited) else {
+        let pending = status.routes.iter().find(|route| route.status == IngressRoute::PENDING);
+        let Some(route) = pending.filter(|_| Instant::now() < deadline) else {
             return Some(status);
         };
         if !std::mem::replace(&mut is_announced, true) {
@@ -99,7 +75,7 @@ async fn settled_routes(client: &Client, job: &JobRef) -> Option<IngressStatus> 
 }
 
 async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
-    let is_deployed = |port: &&PublishedPort| plan.changes.contains_key(&port.service);
+    let is_deployed = |port: &&PublishedPort| plan.changes.contains_key(&task_name(&port.service));
     let ports: Vec<&PublishedPort> = plan.conversion.ports.iter().filter(is_deployed).collect();
     if ports.is_empty() {
         return;
@@ -146,8 +122,8 @@ fn reach(port: &PublishedPort, node: Option<&Node>) -> (String, bool) {
 
 /// Returns the host ports that the scheduler has assigned to the instances.
 fn assigned(port: &PublishedPort, allocs: &[Allocation]) -> String {
-    let own =
-        allocs.iter().filter(|it| it.is_active() && it.task_states.contains_key(&port.service));
+    let task = task_name(&port.service);
+    let own = allocs.iter().filter(|it| it.is_active() && it.task_states.contains_key(&task));
     let ports = own.flat_map(|alloc| &alloc.allocated_resources.shared.ports);
     let numbers = ports.filter(|it| it.label == port.label).map(|it| it.value.to_string());
     numbers.collect::<Vec<_>>().join(",")

@@ -6,7 +6,7 @@ mod gc;
 mod list;
 mod load;
 mod login;
-mod progress;
+pub(super) mod progress;
 mod pull;
 mod remove;
 
@@ -45,7 +45,7 @@ fn short(id: &str) -> &str {
 }
 
 /// Displays the progress events of a pull or load, and returns the stored images.
-async fn follow(
+pub(super) async fn follow(
     mut chunks: BodyStream,
     context: &str,
     display: &mut Display,

@@ -16,7 +16,7 @@ const LAYERS_TEMPLATE: &str = "{prefix}  [{bar:30}]  {pos}/{len} layers";
 
 /// Progress output mode.
 #[derive(Debug)]
-pub(super) enum Display {
+pub(in crate::cli) enum Display {
     Bars(Bars),
     Lines,
     Quiet,
@@ -24,7 +24,7 @@ pub(super) enum Display {
 
 /// An overall bar, and one bar per layer in progress.
 #[derive(Debug)]
-pub(super) struct Bars {
+pub(in crate::cli) struct Bars {
     screen: MultiProgress,
     all: Option<ProgressBar>,
     layers: BTreeMap<String, ProgressBar>,
@@ -37,7 +37,7 @@ fn style(template: &str) -> ProgressStyle {
 }
 
 impl Display {
-    pub(super) fn new(quiet: bool) -> Self {
+    pub(in crate::cli) fn new(quiet: bool) -> Self {
         if quiet {
             Self::Quiet
         } else if output::is_error_terminal() {

@@ -110,8 +110,8 @@ pub(in crate::cli) async fn read(
         ));
         if text::has_extension(&args.path, &["yml", "yaml"]) {
             return failure.hint(
-                "jobs are written in HCL, not Docker Compose YAML; `stead job \
-                init` writes an example",
+                "jobs are written in HCL, not Docker Compose YAML; run that with `stead \
+                 compose up`, or write an example job with `stead job init`",
             );
         }
         failure
@@ -157,7 +157,7 @@ pub(in crate::cli) async fn read(
 }
 
 /// Returns the environment variables that are valid Unicode.
-pub(super) fn environment() -> Vec<(String, String)> {
+pub(in crate::cli) fn environment() -> Vec<(String, String)> {
     std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect()

@@ -1,0 +1,108 @@
+//! A project as it runs: each service is a task of the project's job.
+
+use std::collections::BTreeSet;
+
+use stead_model::project::PROJECT_META;
+use stead_view::{Allocation, Job};
+
+use crate::cli::client::{Client, ClientError};
+use crate::cli::exit::Failure;
+use crate::cli::request::{decode, failed};
+use crate::cli::resolve::JobRef;
+
+/// Reads the project's job. Fails if the job is not a project.
+pub(super) async fn find(client: &Client, job: &JobRef) -> Result<Option<Job>, Failure> {
+    let stored: Job = match client.get_json(&job.path(""), &job.query()).await {
+        Err(ClientError::Status { status: 404, .. }) => return Ok(None),
+        result => decode(result.map_err(failed("Error reading the project"))?)?,
+    };
+    if !stored.meta.contains_key(PROJECT_META) {
+        return Err(Failure::new(format!("Job \"{}\" is not a Compose project", job.id))
+            .hint("manage it with `stead job`, or select another project with -p"));
+    }
+    Ok(Some(stored))
+}
+
+/// Like [`find`], but fails unless the project exists and has all `wanted` services.
+pub(super) async fn require(
+    client: &Client,
+    job: &JobRef,
+    wanted: &[String],
+) -> Result<Job, Failure> {
+    let Some(stored) = find(client, job).await? else {
+        return Err(Failure::new(format!("Project \"{}\" is not running", job.id))
+            .hint("start it with `stead compose up`"));
+    };
+    check_services(&stored, wanted)?;
+    Ok(stored)
+}
+
+/// Fails unless the project has all `wanted` services.
+pub(super) fn check_services(stored: &Job, wanted: &[String]) -> Result<(), Failure> {
+    let known: Vec<&str> = services(stored).map(String::as_str).collect();
+    match wanted.iter().find(|name| !known.contains(&name.as_str())) {
+        Some(name) => {
+            Err(Failure::new(format!("Project \"{}\" has no service \"{name}\"", stored.id))
+                .hint(format!("its services are {}", known.join(", "))))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the names that `services` have in the job.
+pub(super) fn task_names(services: &[String]) -> Vec<String> {
+    services.iter().map(|name| stead_compose::convert::task_name(name)).collect()
+}
+
+/// Returns the names of the services.
+pub(super) fn services(stored: &Job) -> impl Iterator<Item = &String> {
+    stored.task_groups.iter().flat_map(|group| &group.tasks).map(|task| &task.name)
+}
+
+/// Returns the allocations that have not exited, and the newest one of every other instance that
+/// the job still has, sorted by name.
+pub(super) fn current(mut allocs: Vec<Allocation>) -> Vec<Allocation> {
+    allocs.sort_by(|a, b| a.name.cmp(&b.name).then(b.create_index.cmp(&a.create_index)));
+    let mut seen = BTreeSet::new();
+    allocs.retain(|alloc| {
+        let is_newest = seen.insert(alloc.name.clone());
+        let was_removed = alloc.desired_status != "run" && alloc.client_status != "failed";
+        !alloc.has_exited() || (is_newest && !was_removed)
+    });
+    allocs
+}
+
+/// Returns the name of a service's instance, which counts from 1 as in Compose: `web-1`.
+pub(super) fn instance_name(alloc: &Allocation, task: &str) -> String {
+    let index = alloc.name.rsplit('[').next().and_then(|rest| rest.strip_suffix(']'));
+    let index: u64 = index.and_then(|index| index.parse().ok()).unwrap_or(0);
+    format!("{task}-{}", index.saturating_add(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn replaced_and_removed_instances_are_not_current() {
+        let allocs = [
+            ("p.web[0]", "stop", "complete"),
+            ("p.web[0]", "stop", "running"),
+            ("p.web[0]", "run", "pending"),
+            ("p.web[1]", "stop", "complete"),
+            ("p.init[0]", "run", "failed"),
+            ("p.init[0]", "run", "complete"),
+        ];
+        let allocs = allocs.iter().zip(0..).map(|((name, desired, status), index)| {
+            let alloc = json!({
+                "Name": name, "DesiredStatus": desired, "ClientStatus": status, "CreateIndex": index,
+            });
+            decode(alloc).unwrap()
+        });
+        let current = current(allocs.collect());
+        assert!(current.iter().map(|alloc| alloc.create_index).eq([5, 2, 1]));
+        assert_eq!(instance_name(&current[1], "web"), "web-1");
+    }
+}

@@ -1,0 +1,129 @@
+//! The `compose down` command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use http::Method;
+use stead_compose::convert::Options;
+use stead_compose::deploy;
+use stead_model::host_volume::HostVolumeStub;
+use stead_model::named_volume::named_mounts;
+use stead_view::{Allocation, Job, WriteResult};
+
+use super::api::failure;
+use super::deployed;
+use super::project::ProjectArgs;
+use crate::cli::client::{Client, escape};
+use crate::cli::connection::Connection;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::output;
+use crate::cli::request::{failed, get, send, watch};
+use crate::cli::resolve::JobRef;
+
+/// Time for all services to stop, after which the command leaves the rest to a later one.
+const STOP_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Stop the project's services, and delete its job and variables
+///
+/// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Also delete the project's volumes and their data
+    #[arg(long, short)]
+    volumes: bool,
+    /// Accepted for Compose compatibility; all services of the project are removed
+    #[arg(long)]
+    remove_orphans: bool,
+    #[command(flatten)]
+    project: ProjectArgs,
+}
+
+pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
+    let (client, files) = (connection.client(), args.project.after(outer).with_all_profiles());
+    let job = files.job(connection)?;
+    let stored = deployed::find(&client, &job).await?;
+    let volumes = volumes(&files, &job.id, stored.as_ref());
+    if let Some(stored) = &stored {
+        let names: Vec<&str> = deployed::services(stored).map(String::as_str).collect();
+        output::line(format!("Stopping {}", names.join(", ")));
+        stop(&client, &job).await?;
+        output::line(format!("Removed project \"{}\"", job.id));
+    } else {
+        output::line(format!("Project \"{}\" is not running", job.id));
+    }
+    deploy::remove_variables(&client, &job.namespace, &job.id).await.map_err(failure)?;
+    if volumes.is_empty() {
+        return Ok(0);
+    }
+    let query = [("namespace", job.namespace.as_str()), ("type", "host")];
+    let listed =
+        get::<Vec<HostVolumeStub>>(&client, "/v1/volumes", &query, "Error listing volumes");
+    let listed =
+        listed.await.or_else(|error| if args.volumes { Err(error) } else { Ok(Vec::new()) })?;
+    let mut code = 0;
+    for stub in listed.iter().filter(|stub| stub.plugin_id == "local") {
+        match volumes.get(&stub.name) {
+            None => {}
+            Some(true) if args.volumes => code = code.max(delete(&client, &job, stub).await),
+            Some(_) => output::line(format!("Kept volume {}", stub.name)),
+        }
+    }
+    Ok(code)
+}
+
+/// Returns the project's volumes, each with whether it is the project's to delete.
+///
+/// A job does not record which volumes are external. Only the files can therefore claim a volume
+/// whose name lacks the project's prefix, and not if they may belong to another project.
+fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<String, bool> {
+    let has_prefix = |volume: &str| volume.strip_prefix(name).is_some_and(|it| it.starts_with('_'));
+    let tasks = stored.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+    let mounts = tasks.filter_map(|task| task.config.as_object()).flat_map(named_mounts);
+    let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name).collect();
+    let mut found: BTreeMap<String, bool> =
+        mounted.iter().map(|volume| ((*volume).to_owned(), has_prefix(volume))).collect();
+    let Some(project) = files.load_quietly().map(|loaded| loaded.project) else { return found };
+    // The conversion names the anonymous volumes.
+    let options = Options { directory: Some(project.directory.clone()), ..Options::default() };
+    let converted = stead_compose::convert(&project, &options).unwrap_or_default().volumes;
+    let declared = project.volumes.into_values().map(|volume| (volume.name, volume.external));
+    for (volume, is_external) in converted.into_iter().chain(declared) {
+        if !files.is_named_only() || has_prefix(&volume) || mounted.contains(volume.as_str()) {
+            found.insert(volume, !is_external);
+        }
+    }
+    found
+}
+
+/// Stops the job, and purges it once its tasks have exited and so have released the volumes.
+async fn stop(client: &Client, job: &JobRef) -> Result<(), Failure> {
+    let (context, path, query) = ("Error stopping the project", job.path(""), job.query());
+    send::<WriteResult>(client, Method::DELETE, &path, &query, context).await?;
+    let exited = async {
+        let (allocs_path, mut index) = (job.path("/allocations"), 0);
+        loop {
+            let allocs: Vec<Allocation> =
+                watch(client, &allocs_path, &query, &mut index, context).await?;
+            if allocs.iter().all(|alloc| alloc.has_exited() || alloc.client_status == "unknown") {
+                return Ok::<(), Failure>(());
+            }
+        }
+    };
+    tokio::time::timeout(STOP_TIMEOUT, exited).await.map_err(|_| {
+        Failure::new("The services are still stopping")
+            .hint("`stead compose ps` shows them; run this command again to finish")
+    })??;
+    let query = [query[0], ("purge", "true")];
+    send::<WriteResult>(client, Method::DELETE, &path, &query, context).await.map(drop)
+}
+
+/// Deletes a volume, and returns the exit code.
+async fn delete(client: &Client, job: &JobRef, stub: &HostVolumeStub) -> u8 {
+    let path = format!("/v1/volume/host/{}", escape(&stub.id));
+    let Err(error) = client.send(Method::DELETE, &path, &job.query(), None).await else {
+        output::line(format!("Deleted volume {}", stub.name));
+        return 0;
+    };
+    output::note(failed(&format!("Error deleting volume {}", stub.name))(error).text);
+    1
+}

@@ -1,0 +1,139 @@
+//! The flags that select a project, and its files on this host.
+
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
+
+use crate::cli::connection::Connection;
+use crate::cli::exit::Failure;
+use crate::cli::output;
+use crate::cli::resolve::JobRef;
+
+// Accepted before and after the subcommand. They are not global flags, because `-f` means "follow"
+// after `logs`.
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct ProjectArgs {
+    /// Compose file, or `-` for stdin; repeatable, and later files override earlier ones [default:
+    /// compose.yaml or docker-compose.yml, with its override file]
+    #[arg(long, short, value_name = "FILE")]
+    file: Vec<PathBuf>,
+    /// Name of the project and of its job [default: `name` in the file, or the directory's name]
+    #[arg(long, short, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Base of relative paths [default: the directory of the first file]
+    #[arg(long, value_name = "DIR")]
+    project_directory: Option<PathBuf>,
+    /// Profile to enable; repeatable
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+    /// File of values for interpolation; repeatable [default: .env]
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+}
+
+/// The files of this host.
+struct Disk;
+
+impl Files for Disk {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+        // A command may load the project twice.
+        static STDIN: OnceLock<Result<Vec<u8>, String>> = OnceLock::new();
+        if path.file_name().is_some_and(|name| name == "-") {
+            let read = || read_bounded(io::stdin()).map_err(|error| error.to_string());
+            return STDIN.get_or_init(read).clone().map(Some);
+        }
+        match std::fs::File::open(path).and_then(read_bounded) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    reader.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+impl ProjectArgs {
+    /// Combines these flags with those before the subcommand.
+    pub(super) fn after(self, outer: Self) -> Self {
+        Self {
+            file: [outer.file, self.file].concat(),
+            project_name: self.project_name.or(outer.project_name),
+            project_directory: self.project_directory.or(outer.project_directory),
+            profile: [outer.profile, self.profile].concat(),
+            env_file: [outer.env_file, self.env_file].concat(),
+        }
+    }
+
+    /// Returns these flags with the services of all profiles.
+    pub(super) fn with_all_profiles(self) -> Self {
+        Self { profile: vec!["*".to_owned()], ..self }
+    }
+
+    /// Loads the project. Prints the diagnostics only if the files are invalid.
+    pub(super) fn load(&self) -> Result<Loaded, Failure> {
+        stead_compose::load(&Disk, &self.options()?).map_err(|diagnostics| rejected(&diagnostics))
+    }
+
+    /// Loads the project if it has valid files.
+    pub(super) fn load_quietly(&self) -> Option<Loaded> {
+        stead_compose::load(&Disk, &self.options().ok()?).ok()
+    }
+
+    fn options(&self) -> Result<LoadOptions, Failure> {
+        let directory = std::env::current_dir().map_err(|error| {
+            Failure::with_context("failed to get the current directory", &error)
+        })?;
+        Ok(LoadOptions {
+            directory,
+            files: self.file.clone(),
+            env_files: self.env_file.clone(),
+            name: self.project_name.clone(),
+            project_directory: self.project_directory.clone(),
+            profiles: self.profile.clone(),
+            environment: crate::cli::job::source::environment().into_iter().collect(),
+        })
+    }
+
+    /// Whether the project is selected by its name alone.
+    pub(super) fn is_named_only(&self) -> bool {
+        self.project_name.is_some() && self.file.is_empty()
+    }
+
+    /// Returns the project's job. With `-p`, no file is read.
+    pub(super) fn job(&self, connection: &Connection) -> Result<JobRef, Failure> {
+        let name = if let Some(name) = &self.project_name {
+            name.clone()
+        } else {
+            let hint = "`-p NAME` selects a project without reading its files";
+            self.load().map_err(|failure| failure.hint(hint))?.project.name
+        };
+        Ok(job_of(&name, connection))
+    }
+}
+
+/// Returns the job of the project `name`.
+pub(super) fn job_of(name: &str, connection: &Connection) -> JobRef {
+    let namespace = connection.namespace().filter(|name| !matches!(name.as_str(), "*" | ""));
+    JobRef { namespace: namespace.unwrap_or_else(|| "default".to_owned()), id: name.to_owned() }
+}
+
+/// Prints diagnostics to stderr.
+pub(super) fn report(diagnostics: &[Diagnostic]) {
+    for diagnostic in diagnostics {
+        output::note(diagnostic.to_string());
+    }
+}
+
+/// Prints diagnostics that include an error, and returns the command's failure.
+pub(super) fn rejected(diagnostics: &[Diagnostic]) -> Failure {
+    report(diagnostics);
+    match diagnostics.iter().filter(|diagnostic| diagnostic.is_error()).count() {
+        1 => Failure::new("The project has 1 error"),
+        count => Failure::new(format!("The project has {count} errors")),
+    }
+}

@@ -1,0 +1,146 @@
+//! Pulls a project's images before anything changes, with the progress display of `image pull`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use http::Method;
+use serde_json::json;
+use stead_compose::project::{Service, Text};
+use stead_image::Reference;
+use stead_view::Image;
+
+use crate::cli::client::{Client, ClientError, buffered};
+use crate::cli::exit::Failure;
+use crate::cli::image::{self, progress::Display};
+use crate::cli::output;
+use crate::cli::request::{failed, try_get};
+
+/// Values of `-pull`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Policy {
+    /// Pull the images that the node lacks, and those with `pull_policy: always`
+    Missing,
+    /// Pull every image, and replace the services whose image has changed
+    Always,
+}
+
+/// Pulls images on `node`, and returns the services whose stored image was replaced. Does nothing
+/// if the token may not manage images, because the tasks also pull what they lack.
+pub(super) async fn images(
+    client: &Client,
+    node: &str,
+    services: &[&Service],
+    policy: Policy,
+    is_quiet: bool,
+) -> Result<BTreeSet<String>, Failure> {
+    let (query, mut renewed) = ([("node_id", node)], BTreeSet::new());
+    let Some(stored) = try_get::<Vec<Image>>(client, "/v1/client/images", &query).await else {
+        return refused(policy);
+    };
+    let mut pulled: BTreeMap<(String, Option<&str>), Vec<Image>> = BTreeMap::new();
+    for service in services {
+        let Ok(reference @ Reference::Registry(_)) = service.image.as_str().parse() else {
+            continue;
+        };
+        let name = reference.to_string();
+        let is_named = |image: &&Image| {
+            image.references.iter().any(|it| it.parse().is_ok_and(|it: Reference| it == reference))
+        };
+        let before: Vec<&Image> = stored.iter().filter(is_named).collect();
+        let own_policy = service.pull_policy.as_ref().map_or("", Text::as_str);
+        // No registry serves `localhost/…`, the usual name of a loaded image.
+        let is_refreshed =
+            (policy == Policy::Always || own_policy == "always") && !name.starts_with("localhost/");
+        if own_policy == "never" || !(before.is_empty() || is_refreshed) {
+            continue;
+        }
+        let platform = service.platform.as_ref().map(Text::as_str);
+        let key = (name, platform);
+        if !pulled.contains_key(&key) {
+            let request = json!({ "Reference": key.0, "Platform": platform.unwrap_or_default() });
+            let body = buffered(Bytes::from(request.to_string()));
+            let context = format!("Error pulling the image of \"{}\"", service.name);
+            let events =
+                match client.exchange(Method::PUT, "/v1/client/images/pull", &query, body).await {
+                    Err(ClientError::Status { status: 403, .. }) => return refused(policy),
+                    events => events.map_err(failed(&context)).map_err(with_hint)?,
+                };
+            output::line(format!("Pulling {}", service.image.as_str()));
+            let images = image::follow(events, &context, &mut Display::new(is_quiet)).await;
+            pulled.insert(key.clone(), images.map_err(with_hint)?);
+        }
+        let is_other = |image: &Image| before.iter().all(|old| old.id != image.id);
+        if !before.is_empty() && pulled[&key].iter().any(is_other) {
+            renewed.insert(service.name.clone());
+        }
+    }
+    Ok(renewed)
+}
+
+fn with_hint(failure: Failure) -> Failure {
+    if failure.hint.is_some() {
+        return failure;
+    }
+    failure.hint("nothing was changed; `stead image load` adds an image that is in no registry")
+}
+
+fn named<'a>(stored: &'a [Image], reference: &Reference) -> Vec<&'a Image> {
+    let is_same = |name: &String| name.parse().is_ok_and(|it: Reference| it == *reference);
+    stored.iter().filter(|image| image.references.iter().any(is_same)).collect()
+}
+
+/// Returns the services whose image name now refers to another image than they run, as after an
+/// `image load`. Returns none if the token may not list the images.
+pub(super) async fn outdated(
+    client: &Client,
+    node: &str,
+    job: &JobRef,
+    services: &[&Service],
+) -> BTreeSet<String> {
+    let stored: Vec<Image> =
+        try_get(client, "/v1/client/images", &[("node_id", node)]).await.unwrap_or_default();
+    let allocs: Vec<Allocation> =
+        try_get(client, &job.path("/allocations"), &job.query()).await.unwrap_or_default();
+    find_outdated(&stored, &allocs, services)
+}
+
+/// A service that does not run, such as a migration, follows the others with the same image name.
+fn find_outdated(
+    stored: &[Image],
+    allocs: &[Allocation],
+    services: &[&Service],
+) -> BTreeSet<String> {
+    let uses = |alloc: &Allocation, image: &Image| {
+        image.users.iter().any(|user| user.alloc_id == alloc.id)
+    };
+    let (mut outdated, mut moved, mut idle) = (BTreeSet::new(), Vec::new(), Vec::new());
+    for service in services {
+        let Ok(reference) = service.image.as_str().parse::<Reference>() else { continue };
+        let current = named(stored, &reference);
+        let runs_service = |alloc: &&Allocation| {
+            alloc.is_active()
+                && alloc.task_states.get(&service.name).is_some_and(|task| task.state == "running")
+                && stored.iter().any(|image| uses(alloc, image))
+        };
+        let running: Vec<&Allocation> = allocs.iter().filter(runs_service).collect();
+        let is_old = |alloc: &&Allocation| !current.iter().any(|image| uses(alloc, image));
+        if running.is_empty() {
+            idle.push((service.name.clone(), reference));
+        } else if !current.is_empty() && running.iter().any(is_old) {
+            outdated.insert(service.name.clone());
+            moved.push(reference);
+        }
+    }
+    outdated.extend(idle.into_iter().filter(|(_, it)| moved.contains(it)).map(|(name, _)| name));
+    outdated
+}
+
+fn refused(policy: Policy) -> Result<BTreeSet<String>, Failure> {
+    match policy {
+        Policy::Missing => Ok(BTreeSet::new()),
+        Policy::Always => {
+            Err(Failure::new("Error pulling images: the node's images are not available")
+                .hint("-pull always needs a reachable node, and a token that may pull images"))
+        }
+    }
+}

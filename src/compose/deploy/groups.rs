@@ -1,0 +1,181 @@
+//! Combines the groups of a converted job with the stored ones that this `up` leaves alone.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use stead_view::JobPlan;
+
+use super::Request;
+use crate::Project;
+use crate::convert::task_name;
+
+/// Group key with the time of the last forced replacement. Changing it replaces the group.
+const RECREATED_META: &str = "stead_recreated";
+
+/// The effect of an `up` on a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    Create,
+    Update,
+    /// The service is unchanged, but lacks an instance.
+    Start,
+    Remove,
+    Unchanged,
+}
+
+impl Change {
+    /// Returns the word for a list of services.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::Start => "start",
+            Self::Remove => "remove",
+            Self::Unchanged => "unchanged",
+        }
+    }
+}
+
+fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {
+    object[key].as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn name(object: &Value) -> &str {
+    object["Name"].as_str().unwrap_or_default()
+}
+
+fn has_task(group: &Value, names: &BTreeSet<String>) -> bool {
+    list(group, "Tasks").iter().any(|task| names.contains(name(task)))
+}
+
+/// Returns the named services with all their dependencies.
+pub(super) fn with_dependencies(project: &Project, names: &[String]) -> BTreeSet<String> {
+    let (mut found, mut open) = (BTreeSet::new(), Vec::from_iter(names));
+    while let Some(name) = open.pop() {
+        if found.insert(name.clone()) {
+            let dependencies = project.service(name).into_iter().flat_map(|it| &it.depends_on);
+            open.extend(dependencies.map(|dependency| &dependency.service));
+        }
+    }
+    found
+}
+
+/// Gives `job` the stored version of every group that is not selected: those of other services if
+/// the request names some, and those of disabled profiles. Returns the names of these groups,
+/// including the ones that were never deployed and are now left out.
+pub(super) fn merge(
+    job: &mut Value,
+    stored: &Value,
+    project: &Project,
+    request: &Request,
+) -> BTreeSet<String> {
+    let tasks = |names: &mut dyn Iterator<Item = &String>| -> BTreeSet<String> {
+        names.map(|name| task_name(name)).collect()
+    };
+    let selected = tasks(&mut with_dependencies(project, &request.services).iter());
+    let disabled = tasks(&mut project.disabled_services.iter());
+    let recreated = tasks(&mut request.recreate.iter());
+    let is_partial = !selected.is_empty();
+    let old_groups = list(stored, "TaskGroups");
+    let (mut groups, mut untouched) = (Vec::new(), BTreeSet::new());
+    for group in list(job, "TaskGroups") {
+        let old = old_groups.iter().find(|old| name(old) == name(group));
+        if is_partial && !has_task(group, &selected) {
+            untouched.insert(name(group).to_owned());
+            groups.extend(old.map(resubmitted));
+            continue;
+        }
+        let mut group = group.clone();
+        if has_task(&group, &recreated) {
+            group["Meta"][RECREATED_META] = request.now.to_string().into();
+        } else if let Some(time) = old.and_then(|old| old["Meta"].get(RECREATED_META)) {
+            group["Meta"][RECREATED_META] = time.clone();
+        }
+        groups.push(group);
+    }
+    for old in old_groups {
+        let is_missing = groups.iter().all(|group| name(group) != name(old));
+        if is_missing && (is_partial || has_task(old, &disabled)) {
+            untouched.insert(name(old).to_owned());
+            groups.push(resubmitted(old));
+        }
+    }
+    job["TaskGroups"] = groups.into();
+    untouched
+}
+
+/// Removes a deprecated field, which the API adds to responses and warns about in submissions.
+fn resubmitted(group: &Value) -> Value {
+    let mut group = group.clone();
+    if let Some(fields) = group.as_object_mut() {
+        fields.remove("PreventRescheduleOnLost");
+    }
+    group
+}
+
+/// Returns the effect of `plan` on each task of the new and of the stored job.
+pub(super) fn changes(job: &Value, stored: &Value, plan: &JobPlan) -> BTreeMap<String, Change> {
+    let old_tasks = list(stored, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"));
+    let mut changes: BTreeMap<_, _> =
+        old_tasks.map(|task| (name(task).to_owned(), Change::Remove)).collect();
+    for group in list(job, "TaskGroups") {
+        let mut diffs = list(&plan.diff, "TaskGroups").iter();
+        let is_edited = diffs.any(|diff| name(diff) == name(group) && diff["Type"] != "None");
+        let updates = plan.annotations.desired_tg_updates.get(name(group));
+        let change = if is_edited || updates.is_some_and(|it| it.destructive_update > 0) {
+            Change::Update
+        } else if updates.is_some_and(|it| it.place > 0) {
+            Change::Start
+        } else {
+            Change::Unchanged
+        };
+        for task in list(group, "Tasks") {
+            let entry = changes.entry(name(task).to_owned());
+            entry.and_modify(|old| *old = change).or_insert(Change::Create);
+        }
+    }
+    changes
+}
+
+/// Returns the host paths that the job's tasks mount.
+pub(super) fn host_paths(job: &Value) -> BTreeSet<&str> {
+    let tasks = list(job, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"));
+    let configs = tasks.filter_map(|task| task["Config"].as_object());
+    let sources = configs.flat_map(stead_model::bind_mount::bind_mounts).map(|mount| mount.source);
+    sources.filter(|source| source.starts_with('/')).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::project::{Dependency, Service};
+
+    fn job(names: &str, count: u8) -> Value {
+        let group = |name| json!({ "Name": name, "Count": count, "Tasks": [{ "Name": name }] });
+        json!({ "TaskGroups": names.split(' ').map(group).collect::<Vec<_>>() })
+    }
+
+    #[test]
+    fn unselected_and_disabled_services_stay_as_they_are() {
+        let depends_on = vec![Dependency { service: "db".into(), ..Dependency::default() }];
+        let project = Project {
+            services: vec![Service { name: "web".into(), depends_on, ..Service::default() }],
+            disabled_services: vec!["debug".into()],
+            ..Project::default()
+        };
+        let merged = |services: &[&str]| {
+            let services = services.iter().map(ToString::to_string).collect();
+            let (mut new, request) =
+                (job("web db cache new", 2), Request { services, ..Request::default() });
+            merge(&mut new, &job("web cache debug gone", 1), &project, &request);
+            let groups = list(&new, "TaskGroups").iter();
+            groups.map(|group| format!("{}{}", name(group), group["Count"])).collect::<Vec<_>>()
+        };
+        assert_eq!(merged(&[]), ["web2", "db2", "cache2", "new2", "debug1"]);
+        assert_eq!(merged(&["web"]), ["web2", "db2", "cache1", "debug1", "gone1"]);
+    }
+}

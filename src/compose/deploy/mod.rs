@@ -1,0 +1,48 @@
+//! Plans and applies `compose up` through an agent's HTTP API, for the CLI and the web UI.
+//!
+//! ```text
+//! plan:  stored job, variables, nodes, volumes ─▶ convert ─▶ parse ─▶ scheduler dry run
+//! apply: write the variables ─▶ register the job ─▶ delete the unused variables
+//!                 └──────── on an error, restore the variables
+//! ```
+//!
+//! The caller's token decides what is allowed. This module does not wait for the services.
+
+mod api;
+mod exposure;
+mod groups;
+mod node;
+mod plan;
+mod variables;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+pub use api::{Api, ApiError, Error, Method};
+pub use exposure::Exposure;
+pub use groups::Change;
+pub use plan::{Plan, plan};
+pub use variables::remove_variables;
+
+/// The choices of one `up`.
+#[derive(Debug, Clone, Default)]
+pub struct Request {
+    /// Namespace of the job.
+    pub namespace: String,
+    /// See [`crate::convert::Options::directory`].
+    pub directory: Option<PathBuf>,
+    /// ID of the node that must run the project.
+    pub node: Option<String>,
+    /// ID of the node to prefer for a project that has neither a job nor volumes.
+    pub preferred_node: Option<String>,
+    /// Changes to the domains and public ports of the last `up`.
+    pub exposure: Exposure,
+    /// The services to bring up, with their dependencies. Empty for all.
+    pub services: Vec<String>,
+    /// Services to replace even if they are unchanged.
+    pub recreate: BTreeSet<String>,
+    /// A new random secret. See [`crate::convert::Options::salt`].
+    pub salt: String,
+    /// The current time, in Unix nanoseconds.
+    pub now: i64,
+}

@@ -1,0 +1,123 @@
+//! Selects the node of a project, and checks its external volumes.
+
+use std::collections::BTreeMap;
+
+use stead_model::host_volume::HostVolumeStub;
+use stead_view::{Allocation, NodeStub};
+
+use super::api::{Namespace, failed_to};
+use super::{Api, Error, Request};
+
+/// The facts that decide where a project runs. A list that the token cannot read is `None`.
+pub(super) struct Cluster {
+    nodes: Option<Vec<NodeStub>>,
+    volumes: Option<Vec<HostVolumeStub>>,
+    /// The node that runs the project now.
+    current: Option<String>,
+}
+
+impl Cluster {
+    /// `pinned` is the node in the constraint of the stored job.
+    pub(super) async fn read<A: Api>(
+        api: &Namespace<'_, A>,
+        project: &str,
+        pinned: Option<String>,
+    ) -> Result<Self, Error> {
+        let nodes = api.get("/v1/nodes", &[], &[403]).await.map_err(failed_to("list the nodes"))?;
+        let volumes = api.get("/v1/volumes", &[("type", "host")], &[403]).await;
+        let volumes = volumes.map_err(failed_to("list the volumes"))?;
+        let mut current = pinned;
+        if current.is_none() {
+            let path = format!("/v1/job/{project}/allocations");
+            let allocs = api.get::<Vec<Allocation>>(&path, &[], &[403, 404]).await;
+            let allocs = allocs.map_err(failed_to("list the allocations"))?.unwrap_or_default();
+            current = allocs.into_iter().find(Allocation::is_active).map(|alloc| alloc.node_id);
+        }
+        Ok(Self { nodes, volumes, current })
+    }
+
+    /// Returns the node's name, or else its ID.
+    pub(super) fn name_of(&self, id: &str) -> String {
+        let node = self.nodes.iter().flatten().find(|node| node.id == id);
+        node.map_or(id, |node| node.name.as_str()).to_owned()
+    }
+
+    /// Returns the ID of the project's node, or `None` if the token cannot find out about any.
+    /// `volumes` are the project's, each with whether it is external.
+    pub(super) fn select(
+        &self,
+        request: &Request,
+        volumes: &BTreeMap<String, bool>,
+    ) -> Result<Option<String>, Error> {
+        let existing = || self.volumes.iter().flatten();
+        let mut external = volumes.iter().filter(|(_, is_external)| **is_external);
+        let missing = external.find(|(name, _)| existing().all(|stub| stub.name != **name));
+        if let Some((name, _)) = missing.filter(|_| self.volumes.is_some()) {
+            return Err(Error::refused(
+                format!("the external volume `{name}` does not exist"),
+                "create it with `stead volume create` and `plugin_id = \"local\"`, or remove \
+                 `external: true`",
+            ));
+        }
+        if let (Some(wanted), Some(current)) = (&request.node, &self.current)
+            && wanted != current
+        {
+            return Err(Error::refused(
+                format!(
+                    "the project runs on node {}, and its data would not move",
+                    self.name_of(current)
+                ),
+                "run `stead compose down`, move the data, and run this command again",
+            ));
+        }
+        let with_data = existing().find(|stub| volumes.contains_key(&stub.name));
+        let fixed = request.node.clone().or_else(|| self.current.clone());
+        if let Some(id) = fixed.or_else(|| with_data.map(|stub| stub.node_id.to_string())) {
+            return Ok(Some(id));
+        }
+        let Some(nodes) = &self.nodes else { return Ok(request.preferred_node.clone()) };
+        let usable = nodes.iter().filter(|node| {
+            node.status == "ready"
+                && node.scheduling_eligibility == "eligible"
+                && matches!(node.node_pool.as_str(), "" | "default")
+        });
+        let best = usable.min_by_key(|node| {
+            (request.preferred_node.as_ref() != Some(&node.id), node.name.clone())
+        });
+        let hint = "`stead node status` lists the nodes; one in the default pool must be ready and eligible";
+        let none = || Error::refused("no node can run the project", hint);
+        best.map(|node| Some(node.id.clone())).ok_or_else(none)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::deploy::api::decode;
+
+    #[test]
+    fn a_project_stays_with_its_job_and_then_with_its_data() {
+        let node = |id, status| json!({ "ID": id, "Name": id, "Status": status, "SchedulingEligibility": "eligible" });
+        let nodes = json!([node("a", "down"), node("b", "ready"), node("c", "ready")]);
+        let mut cluster = Cluster {
+            nodes: decode(nodes).unwrap(),
+            volumes: decode(json!([{ "Name": "data", "NodeID": "a" }])).unwrap(),
+            current: None,
+        };
+        let preferring =
+            |id: &str| Request { preferred_node: Some(id.into()), ..Request::default() };
+        let select = |cluster: &Cluster, request: &Request, volume: &str, is_external| {
+            cluster.select(request, &[(volume.to_owned(), is_external)].into()).ok().flatten()
+        };
+        assert_eq!(select(&cluster, &preferring("c"), "new", false).unwrap(), "c");
+        assert_eq!(select(&cluster, &preferring("a"), "new", false).unwrap(), "b");
+        assert_eq!(select(&cluster, &preferring("c"), "data", true).unwrap(), "a");
+        assert_eq!(select(&cluster, &preferring("c"), "new", true), None);
+        cluster.current = Some("b".into());
+        assert_eq!(select(&cluster, &preferring("c"), "new", false).unwrap(), "b");
+        let moving = Request { node: Some("c".into()), ..Request::default() };
+        assert_eq!(select(&cluster, &moving, "new", false), None);
+    }
+}

@@ -1,0 +1,252 @@
+//! The plan of one `up`, and its execution.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use stead_model::project::PROJECT_META;
+use stead_view::{JobPlan, WriteResult};
+
+use super::api::{Namespace, decode, failed_to, unexpected};
+use super::node::Cluster;
+use super::variables::{self, Stored, Write};
+use super::{Api, ApiError, Change, Error, Method, Request, groups};
+use crate::convert::{Conversion, Options, variable_prefix};
+use crate::{Diagnostic, Loaded, Location, Project, convert};
+
+/// The API's text for a failed check-and-set of a job.
+const INDEX_CONFLICT: &str = "Enforcing job modify index";
+/// Part of every warning about a task that cannot work.
+const FATAL_WARNING: &str = "will not start";
+
+/// The changes that bring a project up. Nothing is changed until [`Plan::apply`].
+#[derive(Debug)]
+pub struct Plan {
+    /// The converted project. Its diagnostics include those of loading and planning.
+    pub conversion: Conversion,
+    /// The node, domains and public ports in effect.
+    pub options: Options,
+    /// Name of the project's node.
+    pub node_name: Option<String>,
+    /// The effect on each service, by task name.
+    pub changes: BTreeMap<String, Change>,
+    /// The scheduler's dry run.
+    pub dry_run: JobPlan,
+    namespace: String,
+    job: Value,
+    /// Whether the job has stored groups that its text does not describe.
+    is_merged: bool,
+    writes: Vec<Write>,
+}
+
+/// Plans an `up`. Fails if the job's name is taken by a job that is not a project.
+pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result<Plan, Error> {
+    if loaded.has_errors() {
+        return Err(Error::Invalid(loaded.diagnostics.clone()));
+    }
+    let (api, project) = (Namespace { api, name: &request.namespace }, &loaded.project);
+    let path = format!("/v1/job/{}", project.name);
+    let stored = api.get::<Value>(&path, &[], &[404]).await.map_err(failed_to("read the job"))?;
+    let stored = stored.unwrap_or_default();
+    let mut options = options(&stored, project, request)?;
+    let variables = variables::read(&api, &project.name).await?;
+    options.stored = variables.iter().map(|(path, it)| (path.clone(), it.items.clone())).collect();
+    let converted = |options: &Options| {
+        convert(project, options)
+            .map_err(|found| Error::Invalid([loaded.diagnostics.clone(), found].concat()))
+    };
+    let cluster = Cluster::read(&api, &project.name, options.node.clone()).await?;
+    let volumes = converted(&options)?.volumes;
+    options.node = cluster.select(request, &volumes)?;
+    let mut conversion = converted(&options)?;
+
+    let source = json!({ "JobHCL": conversion.text });
+    let parsed = api.call(Method::Put, "/v1/jobs/parse", &[], &source).await;
+    let mut job = parsed.map_err(failed_to("parse the converted job"))?;
+    let untouched = groups::merge(&mut job, &stored, project, request);
+    let writes = writes(&conversion, variables, &untouched)?;
+    let body = json!({ "Job": job, "Diff": true });
+    let dry_run = api.call(Method::Put, &format!("{path}/plan"), &[], &body).await;
+    let mut dry_run: JobPlan = dry_run.and_then(decode).map_err(failed_to("plan the job"))?;
+    // The plan is only valid for the job that it was derived from.
+    dry_run.job_modify_index = stored["JobModifyIndex"].as_u64().unwrap_or(0);
+    check_warnings(&dry_run, &conversion)?;
+
+    let found = std::mem::take(&mut conversion.diagnostics);
+    conversion.diagnostics =
+        [loaded.diagnostics.clone(), found, warnings(&job, &stored, &options)].concat();
+    Ok(Plan {
+        conversion,
+        node_name: options.node.as_ref().map(|id| cluster.name_of(id)),
+        options,
+        changes: groups::changes(&job, &stored, &dry_run),
+        dry_run,
+        namespace: request.namespace.clone(),
+        job,
+        is_merged: !untouched.is_empty(),
+        writes,
+    })
+}
+
+/// Returns the options of the last `up` with the request's changes. `stored` may be null.
+fn options(stored: &Value, project: &Project, request: &Request) -> Result<Options, Error> {
+    let mut options = Options::default();
+    if !stored.is_null() {
+        if stored["Meta"].get(PROJECT_META).is_none() {
+            return Err(Error::refused(
+                format!("the job `{}` exists, and is not a Compose project", project.name),
+                "give the project another name, or delete that job",
+            ));
+        }
+        let decoded = stead_api::job::Job::decode(stored.clone());
+        let (job, _) = decoded.map_err(|error| Error::Failed(unexpected(&error)))?;
+        // The priority is not used.
+        options = Options::of_job(&job.canonical(50));
+    }
+    if let Some(name) = request.services.iter().find(|name| project.service(name).is_none()) {
+        let names: Vec<&str> = project.services.iter().map(|it| it.name.as_str()).collect();
+        let hint = format!("its services are {}", names.join(", "));
+        return Err(Error::refused(format!("the project has no service `{name}`"), hint));
+    }
+    let named = request.exposure.apply(project, &mut options)?;
+    let selected = groups::with_dependencies(project, &request.services);
+    if let Some(name) = named.difference(&selected).next().filter(|_| !selected.is_empty()) {
+        return Err(Error::refused(
+            format!("a domain or port of `{name}` would change, but that service is not selected"),
+            "name it too, or name no service",
+        ));
+    }
+    options.directory.clone_from(&request.directory);
+    options.namespace = Some(request.namespace.clone());
+    options.salt.clone_from(&request.salt);
+    Ok(options)
+}
+
+/// Returns the changes to the variables of all but the `untouched` groups.
+fn writes(
+    conversion: &Conversion,
+    mut stored: BTreeMap<String, Stored>,
+    untouched: &BTreeSet<String>,
+) -> Result<Vec<Write>, Error> {
+    let mut writes = Vec::new();
+    for (path, items) in &conversion.variables {
+        let old = stored.remove(path);
+        if old.as_ref().is_none_or(|old| old.items != *items) {
+            writes.push(Write { path: path.clone(), old, new: Some(items.clone()) });
+        }
+    }
+    let unused = stored.into_iter().filter(|(_, old)| old.is_managed());
+    writes.extend(unused.map(|(path, old)| Write { path, old: Some(old), new: None }));
+    let prefix = variable_prefix(&conversion.job_id);
+    writes.retain(|write| {
+        let group = write.path.strip_prefix(&prefix).and_then(|rest| rest.split('/').next());
+        group.is_none_or(|group| !untouched.contains(group))
+    });
+    if let Some(Write { path, .. }) = writes.iter().find(|write| write.is_destructive()) {
+        return Err(Error::refused(
+            format!("the variable {path} exists, and was not written for this project"),
+            format!("give the project another name, or delete it with `stead var purge {path}`"),
+        ));
+    }
+    Ok(writes)
+}
+
+/// Fails if the servers would accept the job, but a service could not start.
+fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Error> {
+    let lines = dry_run.warnings.lines().filter(|line| line.contains(FATAL_WARNING));
+    let fatal: Vec<&str> = lines.map(|line| line.trim().trim_start_matches("* ")).collect();
+    if fatal.is_empty() {
+        return Ok(());
+    }
+    let settings: Vec<&str> = conversion.settings.keys().map(String::as_str).collect();
+    let hint = if settings.is_empty() {
+        "nothing was changed".to_owned()
+    } else {
+        format!(
+            "nothing was changed. To allow what the project uses, put these lines into a file in \
+             /etc/stead on its node, and run `systemctl restart stead`:\n  {}",
+            settings.join("\n  ")
+        )
+    };
+    Err(Error::refused(fatal.join("\n"), hint))
+}
+
+fn warnings(job: &Value, stored: &Value, options: &Options) -> Vec<Diagnostic> {
+    let warning = |message: String| Diagnostic::warning(&Location::default(), message);
+    let (old, new) = (groups::host_paths(stored), groups::host_paths(job));
+    let dropped = old.difference(&new);
+    let mut found: Vec<_> =
+        dropped.map(|path| warning(format!("the host path {path} is no longer mounted"))).collect();
+    if options.node.is_none() {
+        let message = "the token cannot list nodes, so the project is not tied to one; services on \
+                       different nodes do not reach each other by name";
+        found.push(warning(message.to_owned()).with_hint("pass a full node ID with -node"));
+    }
+    found
+}
+
+impl Plan {
+    /// Whether a variable is written or deleted.
+    pub fn changes_variables(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    /// Writes the variables and registers the job, unless either has changed since the plan. If
+    /// the agent rejects a step, the earlier ones are reverted.
+    pub async fn apply<A: Api>(&self, api: &A) -> Result<WriteResult, Error> {
+        let (api, mut written) = (Namespace { api, name: &self.namespace }, Vec::new());
+        let mut error = match self.submit(&api, &mut written).await {
+            Ok(result) => {
+                for write in &self.writes {
+                    if write.new.is_none() {
+                        // No task reads a leftover, and the next `up` or `down` deletes it.
+                        drop(write.apply(&api).await);
+                    }
+                }
+                return Ok(result);
+            }
+            Err(error) => error,
+        };
+        // Without a response the job may have been registered, and then needs the new values.
+        let mut is_reverted = error.status.is_some();
+        for (write, index) in written.into_iter().rev() {
+            is_reverted &= error.status.is_some() && write.undo(&api, index).await.is_ok();
+        }
+        if is_reverted {
+            error.hint.get_or_insert_with(|| "nothing was changed".to_owned());
+        } else {
+            error.hint = Some("the change may be incomplete; run the command again".to_owned());
+        }
+        Err(Error::Failed(error))
+    }
+
+    /// Adds each written variable, with its new index, to `written`.
+    async fn submit<'a, A: Api>(
+        &'a self,
+        api: &Namespace<'_, A>,
+        written: &mut Vec<(&'a Write, u64)>,
+    ) -> Result<WriteResult, ApiError> {
+        for write in &self.writes {
+            if write.new.is_none() {
+                continue;
+            }
+            let index = write.apply(api).await.map_err(|error| ApiError {
+                message: format!("failed to write the variable {}: {}", write.path, error.message),
+                ..error
+            })?;
+            written.push((write, index));
+        }
+        let text = json!({ "Source": self.conversion.text, "Format": "hcl2" });
+        let body = json!({
+            "Job": self.job,
+            "Submission": (!self.is_merged).then_some(text),
+            "EnforceIndex": true,
+            "JobModifyIndex": self.dry_run.job_modify_index,
+        });
+        let result = api.call(Method::Put, "/v1/jobs", &[], &body).await;
+        result.and_then(decode).map_err(|error| {
+            let is_conflict = error.message.contains(INDEX_CONFLICT);
+            let cause = if is_conflict { "another command changed it" } else { &error.message };
+            ApiError { message: format!("failed to submit the job: {cause}"), ..error }
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! Reads, writes and restores the variables of a project.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use stead_api::variable::Variable;
+use stead_model::Items;
+
+use super::api::{Namespace, failed_to};
+use super::{Api, ApiError, Error, Method};
+use crate::convert::variable_prefix;
+
+/// The item that marks a variable as written by a conversion.
+const SALT_ITEM: &str = "stead_salt";
+
+/// A stored variable.
+#[derive(Debug, Clone)]
+pub(super) struct Stored {
+    pub(super) items: Items,
+    index: u64,
+}
+
+impl Stored {
+    /// Whether `up` wrote the variable, and not the operator.
+    pub(super) fn is_managed(&self) -> bool {
+        self.items.0.contains_key(SALT_ITEM)
+    }
+}
+
+/// Reads the variables below the project's prefix that the token may list.
+pub(super) async fn read<A: Api>(
+    api: &Namespace<'_, A>,
+    project: &str,
+) -> Result<BTreeMap<String, Stored>, Error> {
+    let (prefix, failed) = (variable_prefix(project), failed_to("read the project's variables"));
+    let listed = api.get::<Vec<Variable>>("/v1/vars", &[("prefix", &prefix)], &[403]).await;
+    let mut stored = BTreeMap::new();
+    for Variable { path, .. } in listed.map_err(&failed)?.unwrap_or_default() {
+        let variable = api.get::<Variable>(&route(&path), &[], &[404]).await.map_err(&failed)?;
+        if let Some(Variable { items, modify_index: index, .. }) = variable {
+            stored.insert(path, Stored { items: items.unwrap_or_default(), index });
+        }
+    }
+    Ok(stored)
+}
+
+/// Deletes the variables that `up` wrote for a project, and returns their number.
+pub async fn remove_variables<A: Api>(
+    api: &A,
+    namespace: &str,
+    project: &str,
+) -> Result<usize, Error> {
+    let api = Namespace { api, name: namespace };
+    let mut stored = read(&api, project).await?;
+    stored.retain(|_, variable| variable.is_managed());
+    for (path, variable) in &stored {
+        let action = format!("delete the variable {path}");
+        set(&api, path, None, variable.index).await.map_err(failed_to(&action))?;
+    }
+    Ok(stored.len())
+}
+
+fn route(path: &str) -> String {
+    format!("/v1/var/{path}")
+}
+
+/// Writes or deletes a variable whose modify index is `index`, and returns the new index.
+async fn set<A: Api>(
+    api: &Namespace<'_, A>,
+    path: &str,
+    items: Option<&Items>,
+    index: u64,
+) -> Result<u64, ApiError> {
+    let (method, body) = match items {
+        Some(items) => (Method::Put, json!({ "Items": items })),
+        None => (Method::Delete, Value::Null),
+    };
+    match api.call(method, &route(path), &[("cas", &index.to_string())], &body).await {
+        Ok(written) => Ok(written["ModifyIndex"].as_u64().unwrap_or(0)),
+        // The body of a conflict is the variable with its secrets.
+        Err(error) if error.status == Some(409) => Err(ApiError {
+            message: "another command changed it, or the token cannot list it".to_owned(),
+            hint: Some("run the command again".to_owned()),
+            ..error
+        }),
+        Err(error) => Err(error),
+    }
+}
+
+/// The change to one variable.
+#[derive(Debug)]
+pub(super) struct Write {
+    pub(super) path: String,
+    pub(super) old: Option<Stored>,
+    pub(super) new: Option<Items>,
+}
+
+impl Write {
+    /// Whether the write would destroy an item that the operator has stored.
+    pub(super) fn is_destructive(&self) -> bool {
+        let is_kept = |(key, value): (&String, &String)| {
+            self.new.as_ref().is_some_and(|new| new.0.get(key) == Some(value))
+        };
+        self.old.as_ref().is_some_and(|old| !old.is_managed() && !old.items.0.iter().all(is_kept))
+    }
+
+    pub(super) async fn apply<A: Api>(&self, api: &Namespace<'_, A>) -> Result<u64, ApiError> {
+        set(api, &self.path, self.new.as_ref(), self.old.as_ref().map_or(0, |old| old.index)).await
+    }
+
+    /// Reverts the write, which has returned `index`.
+    pub(super) async fn undo<A: Api>(
+        &self,
+        api: &Namespace<'_, A>,
+        index: u64,
+    ) -> Result<u64, ApiError> {
+        set(api, &self.path, self.old.as_ref().map(|old| &old.items), index).await
+    }
+}
