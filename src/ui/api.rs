@@ -120,7 +120,8 @@ impl Api {
         self.write(Method::DELETE, path, Body::empty()).await
     }
 
-    async fn write(&self, method: Method, path: &str, body: Body) -> Result<Value> {
+    /// Sends a request whose response the page does not watch.
+    pub(crate) async fn write(&self, method: Method, path: &str, body: Body) -> Result<Value> {
         json(self.send(self.request(method, path, body)?).await?).await
     }
 

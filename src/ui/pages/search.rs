@@ -59,6 +59,8 @@ async fn search(cx: Context, _: Parts) -> Result<Response> {
         hits.push(Hit { shortcut: Some(section.key), ..hit });
     }
     hits.push(Hit::new(Icon::PLUS, "Page", "", "Run a job", "/ui/jobs/run".to_owned()));
+    let compose = "/ui/jobs/compose".to_owned();
+    hits.push(Hit::new(Icon::PLUS, "Page", "", "Run a Compose project", compose));
     let mut ranked: Vec<_> =
         hits.iter().filter_map(|hit| Some((rank(&hit.label, &text)?, hit))).collect();
     ranked.sort_by_key(|(rank, _)| *rank);

@@ -3,7 +3,7 @@
 // The browser does all editing, so undo, selection, input methods and screen readers work.
 
 import { element, find } from "./dom.js";
-import { highlight, scan } from "./highlight.js";
+import { YAML, highlight, scan } from "./highlight.js";
 import { autoIndent, shift } from "./indent.js";
 
 /** Characters of a line that are drawn. */
@@ -97,7 +97,7 @@ function createView(root, area) {
   root.prepend(layer);
   let lines = area.value.split("\n");
   /** The highlighter's state at the start of each line, as far as it is known. */
-  const states = [""];
+  const states = [area.form?.dataset.language === "yaml" ? YAML : ""];
   /** @type {Map<number, string>} */
   let marks = new Map();
   let frame = 0;

@@ -1,10 +1,13 @@
-// Highlights HCL and JSON, one line at a time.
+// Highlights HCL, JSON and YAML, one line at a time.
 
 import { element } from "./dom.js";
 
 /** A longer line is shown without colours. */
 const MAX_LINE_CHARS = 2000;
 const COMMENT = "/*";
+/** The state of every line of a YAML text. */
+export const YAML = "#yaml";
+const YAML_LINE = /^([\s-]*)([\w.<-]+(?=:(?:\s|$)))?(.*?)((?:^|(?<=\s))#.*)?$/s;
 const TOKEN = /(#|\/\/).*|\/\*|"|<<-?([\w-]+)\s*$|\d[\d.]*(?:e[+-]?\d+)?|[\p{L}_][\p{L}\d_-]*/gu;
 const INTERPOLATION = /((?<![$%])[$%]\{[^}]*\}|\{\{.*?\}\})/;
 
@@ -21,6 +24,14 @@ export function scan(line, state, emit = () => {}) {
   };
   if (line.length > MAX_LINE_CHARS) {
     emit(line, "");
+    return state;
+  }
+  if (state === YAML) {
+    const [, indent = "", key = "", value = "", comment = ""] = YAML_LINE.exec(line) ?? [];
+    emit(indent, "");
+    emit(key, "block");
+    value.split(INTERPOLATION).forEach((part, index) => emit(part, index % 2 ? "template" : ""));
+    emit(comment, "comment");
     return state;
   }
   if (state && state !== COMMENT) {

@@ -13,7 +13,7 @@ export function mount(form) {
   if (!(form instanceof HTMLFormElement)) return;
   trackPlan(form);
   const source = find(form, "textarea[name=source]", HTMLTextAreaElement);
-  source.placeholder = 'job "name" { … }';
+  source.placeholder = form.dataset.language === "yaml" ? "services: …" : 'job "name" { … }';
   const picker = find(form, "input[type=file]", HTMLInputElement);
   const maxBytes = Number(picker.dataset.maxBytes);
   find(form, "#open-file", HTMLElement).addEventListener("click", () => picker.click());
@@ -40,7 +40,8 @@ export function mount(form) {
  */
 function trackPlan(form) {
   const plan = find(form, "#plan", HTMLElement);
-  const read = () => [...form.querySelectorAll("textarea, select")].map((field) => Reflect.get(field, "value"));
+  const fields = "textarea, select, input[type=text]";
+  const read = () => [...form.querySelectorAll(fields)].map((field) => Reflect.get(field, "value"));
   let submitted = read();
   let planned = submitted;
   const update = () => {

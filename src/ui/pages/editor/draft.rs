@@ -87,8 +87,8 @@ impl Draft {
         let request = json!({ "JobHCL": source, "Variables": self.variables });
         cx.api.put(&path, &request).await.map_err(|error| match error.status {
             StatusCode::BAD_REQUEST if is_compose_file(source) => Rejection::invalid(
-                "This looks like a Docker Compose file. Jobs are written in HCL; start from an \
-                 example.",
+                "This looks like a Docker Compose file. Use the link “Paste a compose file \
+                 instead” above.",
             ),
             StatusCode::BAD_REQUEST => Rejection::Invalid(diagnostics::from_parser(&error.message)),
             _ => Rejection::Failed(error),

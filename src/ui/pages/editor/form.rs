@@ -17,8 +17,8 @@ fn may_plan(cx: &Context, namespace: &str) -> bool {
     cx.allows(Permission::In(namespace, &[Capability::SubmitJob, Capability::PlanJob]))
 }
 
-/// `jobs/run`.
-pub(super) async fn run(cx: &Context) -> Result<Page> {
+/// Returns the choice of a namespace, if there is one, and whether the caller may plan in any.
+pub(super) async fn namespace_field(cx: &Context) -> Result<(Markup, bool)> {
     let listed: Option<Vec<Namespace>> = cx.api.optional("/v1/namespaces").await?;
     let mut namespaces: Vec<String> = listed.into_iter().flatten().map(|it| it.name).collect();
     namespaces.retain(|name| may_plan(cx, name));
@@ -38,11 +38,19 @@ pub(super) async fn run(cx: &Context) -> Result<Page> {
             }
         }
     };
+    Ok((fields, is_allowed))
+}
+
+/// `jobs/run`.
+pub(super) async fn run(cx: &Context) -> Result<Page> {
+    let (fields, is_allowed) = namespace_field(cx).await?;
     let example = EXAMPLES.iter().find(|example| example.id == cx.query.get("example"));
     let text = example.map_or("", |example| example.source).to_owned();
     let body = form(&Source { text, ..Source::default() }, &fields, &examples(cx), is_allowed);
-    let subtitle =
-        html! { span { "Paste a job in HCL or JSON. Nothing changes until you apply the plan." } };
+    let subtitle = html! {
+        span { "Paste a job in HCL or JSON. Nothing changes until you apply the plan." }
+        a href="/ui/jobs/compose" { "Paste a compose file instead" }
+    };
     Ok(Page::new(Section::JOBS, "Run a job").subtitle(subtitle).body(body).fixed())
 }
 
@@ -99,26 +107,39 @@ fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool
                     button #open-file.button type="button" { (Icon::FILE) "Open file" }
                     input type="file" hidden data-max-bytes=(MAX_SOURCE_BYTES);
                     (fields)
-                    button #plan-button.button.primary.end aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
-                        title=(if is_allowed { "Ctrl+Enter" } else { "Your token does not allow this" }) {
-                        (Icon::EYE) "Plan"
-                    }
+                    (plan_button(is_allowed))
                 }
             }
-            .run-output {
-                @if !is_allowed {
-                    (notice(Tone::Neutral, "Your token cannot run jobs", &html! {
-                        p { "Planning and applying need the capability " code { "submit-job" } " in the job's namespace." }
-                    }))
-                }
-                (source.notices)
-                .form-error role="alert" {}
-                #plan-outdated hidden {
-                    (notice(Tone::Neutral, "The text has changed", &html! { p { "Plan again before you apply it." } }))
-                }
-                section #plan aria-label="Result of the plan" tabindex="-1" { (placeholder) }
-                p #plan-status.visually-hidden role="status" {}
+            (output(is_allowed, &source.notices, placeholder))
+        }
+    }
+}
+
+pub(super) fn plan_button(is_allowed: bool) -> Markup {
+    html! {
+        button #plan-button.button.primary.end aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
+            title=(if is_allowed { "Ctrl+Enter" } else { "Your token does not allow this" }) {
+            (Icon::EYE) "Plan"
+        }
+    }
+}
+
+/// Returns the column with the plan. `above` stays, and `placeholder` is shown until the first plan.
+pub(super) fn output(is_allowed: bool, above: &Markup, placeholder: &Markup) -> Markup {
+    html! {
+        .run-output {
+            @if !is_allowed {
+                (notice(Tone::Neutral, "Your token cannot run jobs", &html! {
+                    p { "Planning and applying need the capability " code { "submit-job" } " in the job's namespace." }
+                }))
             }
+            (above)
+            .form-error role="alert" {}
+            #plan-outdated hidden {
+                (notice(Tone::Neutral, "The text has changed", &html! { p { "Plan again before you apply it." } }))
+            }
+            section #plan aria-label="Result of the plan" tabindex="-1" { (placeholder) }
+            p #plan-status.visually-hidden role="status" {}
         }
     }
 }
