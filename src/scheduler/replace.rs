@@ -64,7 +64,7 @@ impl PlanBuilder<'_> {
             && group.update.as_ref().is_some_and(|update| update.max_parallel > 0)
             && is_serving(old);
         let mut shortage = None;
-        if may_wait && shares_static_port(group, old) && self.obstacle(job, group, old).is_none() {
+        if may_wait && needs_overlap(job, group, old) && self.obstacle(job, group, old).is_none() {
             match self.placer.place_beside(job, group, old, &[]) {
                 Ok(placed) => return Ok(successor(placed, old, HandoverPhase::Standby)),
                 Err(metrics) => shortage = metrics.dimension_exhausted.into_keys().next(),
@@ -96,7 +96,7 @@ impl PlanBuilder<'_> {
         old: &Allocation,
     ) -> Option<Successor> {
         let at = self.input.nodes.place(&old.node_id).filter(|_| is_serving(old))?;
-        if shares_static_port(group, old)
+        if needs_overlap(job, group, old)
             && self.obstacle(job, group, old).is_none()
             && let Ok(placed) = self.placer.place_beside(job, group, old, &[])
         {
@@ -288,6 +288,20 @@ fn static_ports(group: &TaskGroup) -> impl Iterator<Item = Port> {
 fn shares_static_port(group: &TaskGroup, old: &Allocation) -> bool {
     static_ports(group)
         .any(|port| old.static_ports().any(|held| i64::from(held.value) == port.value))
+}
+
+/// Whether stopping `old` first would interrupt a static port or all instances of a route.
+fn needs_overlap(job: &Job, group: &TaskGroup, old: &Allocation) -> bool {
+    // Other values, as in `ingress=true`, are meant for other programs.
+    let is_route = |tag: &String| {
+        let host = tag.strip_prefix("ingress=");
+        host.is_some_and(|host| host.contains(['.', '$']) || host.starts_with("localhost"))
+    };
+    let is_wanted = group.all_services().any(|service| service.tags.iter().any(is_route))
+        || [&job.meta, &group.meta].iter().any(|meta| meta.contains_key(OVERLAP_META));
+    let replaces_all =
+        group.update.as_ref().is_some_and(|update| group.count <= update.max_parallel);
+    shares_static_port(group, old) || (is_wanted && replaces_all)
 }
 
 /// Returns a dynamic port for each static one, on which a canary is reachable until its promotion.
