@@ -30,6 +30,7 @@ use super::config::{Config, ServerRole};
 use super::consul_api::AgentBackend;
 use super::data_check;
 use super::https::TlsListener;
+use super::ingress::{ClientLink, Ingress};
 use super::node_api::LocalNodeApi;
 use super::reload::Reloader;
 use super::safe_defaults;
@@ -58,6 +59,7 @@ pub struct Agent {
     server: Option<Server>,
     client: Option<ClientHandle>,
     pub(super) reloader: Arc<Reloader>,
+    ingress: Arc<Ingress>,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,
@@ -86,6 +88,9 @@ impl Agent {
     /// Stops all parts in reverse startup order.
     pub async fn shutdown(mut self, grace: Duration) {
         self.listener.cancel();
+        if self.mode != ShutdownMode::GoesOn {
+            self.ingress.stop_proxy().await;
+        }
         if let Some(server) = &self.server {
             server.retire(|_| true).await;
         }
@@ -144,20 +149,21 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         Some(role) => Some(start_server(&config, role, cluster.as_ref(), stop).await?),
         None => None,
     };
-    let (node, mut client) = match preparing {
-        Some(node) => start_client(node, server.as_ref(), cluster.as_ref(), stop).await?,
-        None => (None, None),
-    };
+    let link = Arc::new(ClientLink::default());
+    let (node, mut client) =
+        start_client(preparing, server.as_ref(), cluster.as_ref(), &link, stop).await?;
     let member = cluster.as_ref().zip(server.as_ref());
     let membership = member.map(|(it, server)| it.membership(&config, server)).transpose()?;
     let reloader = Reloader::new(&config, node.clone(), https.clone(), cluster.as_ref());
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
+    let ingress = Ingress::start(&config, server.as_ref(), &reloader, others.clone(), &tasks);
+    link.connect(&ingress);
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
         local: node.clone().map(|node| node_api(node, &config, &tasks)),
         others: others.clone(),
-        facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), &reloader)),
+        facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), &reloader, &ingress)),
         acl: config.acl,
     });
     if let Some(cluster) = &cluster {
@@ -192,6 +198,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
         server,
         client,
         reloader,
+        ingress,
         mode: if config.ephemeral { ShutdownMode::Ends } else { ShutdownMode::GoesOn },
         cgroup_parent: config.client.map(|role| role.node.cgroup_parent),
         _data_dir_lock: data_dir_lock,
@@ -389,13 +396,16 @@ fn prepare(config: &Config, data_dir_lock: &File) -> anyhow::Result<Option<Clien
 }
 
 async fn start_client(
-    preparing: ClientInit,
+    preparing: Option<ClientInit>,
     server: Option<&Server>,
     cluster: Option<&Cluster>,
+    ingress: &Arc<ClientLink>,
     stop: &CancellationToken,
 ) -> anyhow::Result<(Option<stead_client::ClientEndpoint>, Option<ClientHandle>)> {
+    let Some(preparing) = preparing else { return Ok((None, None)) };
     let upstream = cluster::upstream(server, cluster)?;
     let prepared = preparing.await.context("failed to fingerprint the host")??;
+    let prepared = prepared.with_ingress(Arc::<ClientLink>::clone(ingress));
     if let Some(server) = server.filter(|server| is_single_server(server)) {
         // Reattaching to tasks is CPU-heavy and every request needs a leader, so let the election
         // finish first.

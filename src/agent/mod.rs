@@ -18,6 +18,7 @@
 //! - `preflight` finds the reasons why a submitted job will not work.
 //! - `consul_api` serves the Consul-compatible API on a `private_socket`, and `consul_advertise`
 //!   registers the agent in a real Consul.
+//! - `ingress` drives the built-in reverse proxy from the state of the cluster.
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
@@ -34,6 +35,7 @@ pub(crate) mod flag_settings;
 mod host_info;
 mod https;
 mod images;
+mod ingress;
 mod last_config;
 mod late_address;
 mod local_peer;

@@ -17,6 +17,7 @@ use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
 use stead_server::Server;
 
 use super::config::Config;
+use super::ingress::Ingress;
 use super::reload::Reloader;
 use super::{logging, preflight};
 
@@ -30,6 +31,7 @@ pub(crate) struct AgentInfo {
     raft: Option<RaftHandle>,
     node: Option<NodeId>,
     reloader: Arc<Reloader>,
+    ingress: Arc<Ingress>,
     /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
     self_response: Mutex<CachedSelf>,
 }
@@ -43,10 +45,16 @@ struct CachedSelf {
 }
 
 impl AgentInfo {
-    pub(crate) fn new(config: Config, server: Option<&Server>, reloader: &Arc<Reloader>) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        server: Option<&Server>,
+        reloader: &Arc<Reloader>,
+        ingress: &Arc<Ingress>,
+    ) -> Self {
         let raft = server.map(|server| server.raft().clone());
         let node = reloader.node.as_ref().map(|node| node.node().id.clone());
-        Self { config, raft, node, reloader: Arc::clone(reloader), self_response: Mutex::default() }
+        let (reloader, ingress) = (Arc::clone(reloader), Arc::clone(ingress));
+        Self { config, raft, node, reloader, ingress, self_response: Mutex::default() }
     }
 
     fn host_port(address: &str) -> (String, u64) {
@@ -311,6 +319,10 @@ impl AgentInfoSource for AgentInfo {
 
     fn doctor(&self) -> Option<BoxFuture<'static, NodeApiResult<Value>>> {
         Some(Box::pin(super::doctor::findings(self.config.data_dir.clone())))
+    }
+
+    fn ingress(&self) -> Option<&dyn stead_http::ingress_api::IngressApi> {
+        Some(&*self.ingress)
     }
 
     fn region(&self) -> String {

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -179,6 +180,19 @@ impl Upstream for LocalUpstream {
             result.map_err(|error| upstream_error(&error))
         }
         .boxed()
+    }
+
+    fn ingress_call(
+        &self,
+        node: &NodeId,
+        method: &str,
+        request: Value,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
+        match &self.remote {
+            Some(remote) => remote.ingress_call(node, method, request, timeout),
+            None => std::future::ready(Err(upstream_error(&ServerError::NoLeader))).boxed(),
+        }
     }
 
     fn update(

@@ -81,6 +81,8 @@ pub struct ClientContext {
     pub(crate) resolver: Option<Resolver>,
     /// Consul's catalog and keys, built-in or real.
     pub(crate) consul: crate::consul::Consul,
+    /// The built-in ingress, if the agent has one.
+    pub(crate) ingress: Option<Arc<dyn crate::ingress::IngressHooks>>,
     /// CA certificates for health checks.
     pub trust: RootStore,
     /// Allocations referenced by the rendered templates on this node.

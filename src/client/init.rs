@@ -2,6 +2,7 @@
 //! needs no server, so it can run while the servers start.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use stead_driver::Drivers;
 use stead_model::Node;
@@ -9,6 +10,7 @@ use stead_model::Node;
 use super::config::ClientConfig;
 use super::fingerprint::{self, Fingerprint};
 use super::identity::Identity;
+use super::ingress::IngressHooks;
 use super::journal::{self, Journal, Recovered};
 use super::metadata::Metadata;
 use super::{ClientDeps, StartError, bridge_subnet, context, node};
@@ -22,6 +24,7 @@ pub struct InitializedClient {
     pub(crate) meta: Metadata,
     pub(crate) journal: (Journal, journal::Writer, Recovered),
     pub(crate) node: Node,
+    pub(crate) ingress: Option<Arc<dyn IngressHooks>>,
 }
 
 impl InitializedClient {
@@ -37,7 +40,13 @@ impl InitializedClient {
         let mut found = fingerprint::detect(&config);
         found.attributes.extend(subnet_attributes);
         let node = build_node(&config, &identity, &found, &deps.drivers);
-        Ok(Self { config, deps, identity, meta, journal, node })
+        Ok(Self { config, deps, identity, meta, journal, node, ingress: None })
+    }
+
+    /// Makes allocations wait for the ingress.
+    #[must_use]
+    pub fn with_ingress(self, ingress: Arc<dyn IngressHooks>) -> Self {
+        Self { ingress: Some(ingress), ..self }
     }
 }
 

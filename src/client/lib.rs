@@ -52,6 +52,7 @@ pub mod history;
 mod host_dns;
 pub mod identity;
 mod image_gc;
+pub mod ingress;
 mod init;
 pub mod journal;
 pub mod metadata;
@@ -261,7 +262,7 @@ impl ClientEndpoint {
         upstream: Arc<dyn Upstream>,
         stop: &CancellationToken,
     ) -> Result<(Self, ClientHandle), StartError> {
-        let InitializedClient { config, deps, identity, meta, journal, node } = prepared;
+        let InitializedClient { config, deps, identity, meta, journal, node, ingress } = prepared;
         let ((journal, writer, recovered), meta) = (journal, Arc::new(Mutex::new(meta)));
         let consul = consul::Consul::new(&config, &upstream, &identity.id);
         let resolver = Resolver::start(&config, &upstream, &identity, &consul).await;
@@ -285,6 +286,7 @@ impl ClientEndpoint {
             resolver: resolver.clone(),
             consul,
             vault: vault::Vault::new(&config, &upstream, &identity.id),
+            ingress,
             trust: RootStore::default(),
             mentions: AllocRefs::default(),
             templates: config.template.clone(),

@@ -112,6 +112,18 @@ pub trait Upstream: Debug + Send + Sync {
         Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
     }
 
+    /// Makes the RPC `method` of the built-in ingress to another agent. By default, there is none.
+    fn ingress_call(
+        &self,
+        _node: &NodeId,
+        _method: &str,
+        _request: Value,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
+        let reason = "the ingress is not supported".to_owned();
+        Box::pin(std::future::ready(Err(UpstreamError { kind: ErrorKind::NotFound, reason })))
+    }
+
     /// Uploads allocation statuses. The servers read only the fields that the client owns.
     fn update(
         &self,

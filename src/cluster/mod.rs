@@ -14,6 +14,7 @@
 //! The `agent` module assembles these parts. This module must not import `agent`.
 
 pub(crate) mod bridge_subnets;
+pub(crate) mod ingress;
 pub(crate) mod membership;
 pub(crate) mod pki;
 pub(crate) mod rpc;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use stead_model::{Allocation, Registration, TaskGroup};
 
 use super::dir::AllocDir;
@@ -60,8 +61,8 @@ pub(super) async fn retry_set_up(args: SetupArgs) -> Completion {
 }
 
 /// Waits until traffic has moved away from the allocation: the servers have deregistered its
-/// services, local templates no longer reference it, and other nodes have had time to update
-/// theirs. `in_consul` are its services in Consul's catalog.
+/// services, the ingress has drained it, local templates no longer reference it, and other nodes
+/// have had time to update theirs. `in_consul` are its services in Consul's catalog.
 pub(super) async fn deregister(
     updates: Option<Arc<PendingUpdates>>,
     client: Arc<ClientContext>,
@@ -69,11 +70,17 @@ pub(super) async fn deregister(
     in_consul: Vec<Registration>,
 ) -> Completion {
     client.consul.services_synced().await;
-    if let Some(updates) = updates {
+    let is_delivered = match updates {
         // After a timeout, the deregistration is still sent once a server is reachable.
-        drop(tokio::time::timeout(DEREGISTER_TIMEOUT, updates.delivered()).await);
-    }
+        Some(updates) => {
+            tokio::time::timeout(DEREGISTER_TIMEOUT, updates.delivered()).await.is_ok()
+        }
+        None => true,
+    };
+    let is_drained = is_delivered && alloc.desired_transition.no_shutdown_delay != Some(true);
+    let ingress = client.ingress.as_ref().filter(|_| is_drained);
     tokio::join!(
+        OptionFuture::from(ingress.map(|ingress| ingress.drain(&alloc))),
         wait_for_templates(&client, &alloc),
         proxy_delay::wait(&client, &alloc, &in_consul)
     );

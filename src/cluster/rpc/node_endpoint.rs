@@ -12,6 +12,7 @@ use stead_model::{Allocation, Index, Node, NodeId};
 use stead_server::{AllocCursor, LeaderEpoch, NodeAllocs, NodeLease, Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
 
+use crate::cluster::ingress::rpc::{self as ingress_rpc, IngressRequest};
 use crate::cluster::rpc::consul_endpoint::{self, ConsulRequest};
 use crate::cluster::rpc::vault_endpoint::{self, VaultRequest};
 use crate::cluster::rpc::watch_endpoint::{peers, watch};
@@ -196,6 +197,7 @@ pub(in crate::cluster) async fn handle(
         "drain" => drain(server, decode(body)?).await,
         "consul" => read_consul(server, decode(body)?).await,
         "vault" => serve_vault(server, decode(body)?).await,
+        ingress_rpc::CATALOG => read_ingress(server, body).await,
         "update" => update_allocs(server, decode(body)?).await,
         _ => Err(RpcError::new(ErrorKind::NotFound, format!("unknown RPC `{method}`"))),
     }
@@ -218,6 +220,24 @@ async fn serve_vault(server: &Server, call: VaultRequest) -> Result<Bytes, RpcEr
     authenticate(server, &call.proof)?;
     let result = vault_endpoint::serve(server, &call.proof.node, &call.by, &call.request).await;
     encode(&result.map_err(|error| rpc_error(&error))?)
+}
+
+async fn read_ingress(server: &Server, body: &Bytes) -> Result<Bytes, RpcError> {
+    let IngressRequest { proof, request } = decode(body)?;
+    authenticate(server, &proof)?;
+    let result = ingress_rpc::catalog(server, &proof.node, &request).await;
+    encode(&result.map_err(|error| rpc_error(&error))?)
+}
+
+/// Handles the RPC that drains an allocation. Unlike the others, it is not forwarded to the leader.
+pub(in crate::cluster) async fn drain_ingress(
+    server: &Server,
+    routes: &stead_http::Router,
+    body: &Bytes,
+) -> Result<Bytes, RpcError> {
+    let IngressRequest { proof, request } = decode(body)?;
+    authenticate(server, &proof)?;
+    encode(&ingress_rpc::drain(server, routes, &proof.node, request).await?)
 }
 
 async fn update_allocs(server: &Server, request: UpdateAllocsRequest) -> Result<Bytes, RpcError> {

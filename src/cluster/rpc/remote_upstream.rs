@@ -27,6 +27,7 @@ use super::registration_status::RegistrationStatus;
 use super::server_picker::ServerPicker;
 use super::vault_endpoint::VaultRequest;
 use crate::cluster::RpcError;
+use crate::cluster::ingress::rpc::IngressRequest;
 
 /// Timeout of an ordinary RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(15);
@@ -203,6 +204,18 @@ impl Upstream for RemoteUpstream {
             self.call("/node/consul", &request, BLOCKING_QUERY_TIMEOUT).await.map_err(explain)
         }
         .boxed()
+    }
+
+    fn ingress_call(
+        &self,
+        node: &NodeId,
+        method: &str,
+        request: Value,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Value, UpstreamError>> {
+        let path = format!("/node/{method}");
+        let request = IngressRequest { proof: self.credentials(node), request };
+        async move { self.call(&path, &request, timeout).await }.boxed()
     }
 
     fn update(

@@ -291,6 +291,9 @@ impl RpcServer {
                 .await??;
         if let Some(method) = path.strip_prefix("/node/") {
             metrics::increment("nomad.nomad.rpc.request", &[]);
+            if method == crate::cluster::ingress::rpc::DRAIN {
+                return node_endpoint::drain_ingress(&self.server, &self.routes, &body).await;
+            }
             return match self.leader.conn().await? {
                 Some(leader) => {
                     leader

@@ -1,0 +1,44 @@
+//! Dispatches the HTTP routes of the ingress. `stead_http`'s route table has their permissions.
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use serde_json::json;
+use stead_http::ingress_api::{IngressApi, IngressRequest, IngressResponse};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_sys::error::ErrorKind;
+
+use super::{Ingress, status};
+
+impl IngressApi for Ingress {
+    fn call<'a>(
+        &'a self,
+        request: IngressRequest<'a>,
+    ) -> BoxFuture<'a, NodeApiResult<IngressResponse>> {
+        serve(self, request).boxed()
+    }
+}
+
+async fn serve(ingress: &Ingress, request: IngressRequest<'_>) -> NodeApiResult<IngressResponse> {
+    let value = match (request.method.as_str(), request.path) {
+        ("GET", "ingress/status") => json!(status::read(ingress, &request).await?),
+        ("GET", "client/ingress") => {
+            json!(ingress.report(request.param("applied").parse().unwrap_or(0)).await)
+        }
+        ("PUT", "ingress/drain") => {
+            ingress.drain(&decode(request.body)?).await;
+            json!({})
+        }
+        (_, path) => {
+            let text = format!("unknown route `{path}`");
+            return Err(NodeApiError { kind: ErrorKind::NotFound, text });
+        }
+    };
+    Ok(IngressResponse::Json(value))
+}
+
+pub(super) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
+    serde_json::from_slice(body).map_err(|error| NodeApiError {
+        kind: ErrorKind::Invalid,
+        text: format!("invalid request body: {error}"),
+    })
+}

@@ -1,0 +1,59 @@
+//! The client's calls to the ingress: before an allocation binds its ports, and before it stops.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use stead_client::ingress::IngressHooks;
+use stead_model::Allocation;
+use tokio::sync::watch;
+
+use super::Ingress;
+
+/// Maximum wait for the agent to create the ingress, which follows the client's start at once.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum wait for the proxy to release a port. The allocation then reports the port's owner.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connects a client to the ingress, which is created after it and holds it.
+#[derive(Debug, Default)]
+pub(crate) struct ClientLink(watch::Sender<Option<Weak<Ingress>>>);
+
+impl ClientLink {
+    pub(crate) fn connect(&self, ingress: &Arc<Ingress>) {
+        self.0.send_replace(Some(Arc::downgrade(ingress)));
+    }
+
+    async fn ingress(&self) -> Option<Arc<Ingress>> {
+        let mut receiver = self.0.subscribe();
+        let connected = async { receiver.wait_for(Option::is_some).await.ok()?.clone() };
+        tokio::time::timeout(START_TIMEOUT, connected).await.ok()??.upgrade()
+    }
+}
+
+impl IngressHooks for ClientLink {
+    fn release_ports<'a>(&'a self, alloc: &'a Allocation) -> BoxFuture<'a, ()> {
+        async move {
+            let Some(ingress) = self.ingress().await else { return };
+            let settings = ingress.settings();
+            let is_entry_point =
+                |port: u16| settings.entry_points.iter().any(|it| it.address.port() == port);
+            let mut ports = alloc.allocated_resources.shared.ports.iter();
+            if ports.any(|port| is_entry_point(port.value)) {
+                // Every catalog from that index on lists the allocation's ports.
+                ingress.wait_until_applied(alloc.create_index, RELEASE_TIMEOUT).await;
+            }
+        }
+        .boxed()
+    }
+
+    fn drain<'a>(&'a self, alloc: &'a Allocation) -> BoxFuture<'a, ()> {
+        async move {
+            if let Some(ingress) = self.ingress().await {
+                ingress.drain_own(alloc).await;
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,69 @@
+//! The result of the controller's last table, for those that wait for it or report it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use stead_ingress::table::Table;
+use stead_model::Index;
+use stead_model::handover::MAX_DRAIN_TIMEOUT;
+
+use super::Listener;
+
+/// The state of a node's proxy.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Applied {
+    /// Raft index of the table's catalog. 0 before the first, and the maximum if none will come.
+    pub index: Index,
+    /// Names of the routes that lead to each allocation.
+    routes: BTreeMap<String, BTreeSet<String>>,
+    /// The allocations that have left the table within the longest drain timeout.
+    pub departures: BTreeMap<String, Departure>,
+    pub listeners: Vec<Listener>,
+    /// The reason why the last table could not be applied.
+    pub error: Option<String>,
+}
+
+/// The removal of an allocation from the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Departure {
+    pub at: Instant,
+    /// Whether none of its routes had another instance.
+    pub is_outage: bool,
+}
+
+impl Applied {
+    /// Returns the state of a node without a controller.
+    pub(crate) fn off() -> Self {
+        Self { index: Index::MAX, ..Self::default() }
+    }
+
+    pub(crate) fn routes_to(&self, alloc: &str) -> bool {
+        self.routes.contains_key(alloc)
+    }
+
+    pub(crate) fn has_served(&self, alloc: &str) -> bool {
+        self.routes_to(alloc) || self.departures.contains_key(alloc)
+    }
+
+    /// Records that the proxy serves `table` since `now`.
+    pub(super) fn record(&mut self, table: &Table, index: Index, now: Instant) {
+        let http = table.http.iter().map(|route| (&route.name, &route.service.backends));
+        let tcp = table.tcp.iter().map(|route| (&route.name, &route.backends));
+        let mut routes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (name, backends) in http.chain(tcp) {
+            for backend in backends {
+                routes.entry(backend.alloc.clone()).or_default().insert(name.clone());
+            }
+        }
+        let served: BTreeSet<&String> = routes.values().flatten().collect();
+        for (alloc, names) in &self.routes {
+            let is_outage = !names.iter().any(|name| served.contains(name));
+            self.departures.insert(alloc.clone(), Departure { at: now, is_outage });
+        }
+        self.departures.retain(|alloc, departure| {
+            !routes.contains_key(alloc)
+                && now.saturating_duration_since(departure.at) <= MAX_DRAIN_TIMEOUT.to_std()
+        });
+        (self.routes, self.index) = (routes, index.max(1));
+    }
+}

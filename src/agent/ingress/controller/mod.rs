@@ -1,0 +1,187 @@
+//! Builds this node's table from the catalog, and applies it to the proxy.
+//!
+//! Only the leader's catalog leads to a table. Until one arrives, and while the servers are
+//! unreachable, the proxy keeps the table that it has, even that of an earlier agent.
+
+mod applied;
+mod ports;
+pub(super) mod reach;
+mod source;
+mod table;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_client::ClientEndpoint;
+use stead_ingress::Settings;
+use stead_ingress::table::Table;
+use stead_model::{Index, NodeId};
+use stead_sys::clock;
+
+pub(super) use self::applied::Applied;
+use self::ports::Ports;
+pub(super) use self::ports::{Blocker, Listener};
+use super::{Ingress, now};
+use crate::cluster::ingress::{Catalog, Query};
+
+/// Delay after a failure to apply a table or to bind a port.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Longest sleep until a certificate expires, which bounds the effect of a change of the clock.
+const MAX_EXPIRY_WAIT: Duration = Duration::from_hours(1);
+
+/// Runs the controller. Drop the future to stop it.
+pub(super) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
+    tokio::select! {
+        () = follow_settings(ingress, node) => {}
+        () = ingress.proxy.supervise() => {}
+    }
+}
+
+async fn follow_settings(ingress: &Ingress, node: &ClientEndpoint) {
+    let mut changes = ingress.settings.clone();
+    let mut controller = Controller {
+        ingress,
+        node: node.node().id.clone(),
+        catalog: None,
+        table: None,
+        ports: Ports::default(),
+        wake: None,
+    };
+    loop {
+        let settings = Arc::clone(&changes.borrow_and_update());
+        if !settings.enabled {
+            (controller.catalog, controller.table) = (None, None);
+            ingress.proxy.stop().await;
+            ingress.applied.send_replace(Applied::off());
+            if changes.changed().await.is_err() {
+                return;
+            }
+            ingress.applied.send_replace(Applied::default());
+            continue;
+        }
+        // A reload also retries the ports of other programs at once.
+        controller.ports = Ports::default();
+        let mut query = Query::of(&settings);
+        loop {
+            let event = tokio::select! {
+                changed = changes.changed() => if changed.is_ok() { break } else { return },
+                event = controller.next(node, &query) => event,
+            };
+            Box::pin(controller.on_event(event, &settings, &mut query)).await;
+        }
+    }
+}
+
+enum Event {
+    Catalog(Box<Catalog>),
+    /// A caller needs to know that the table is current.
+    Refresh,
+    Timer,
+}
+
+struct Controller<'a> {
+    ingress: &'a Ingress,
+    node: NodeId,
+    catalog: Option<Catalog>,
+    /// The table that the proxy has, if all of its ports were bound.
+    table: Option<Table>,
+    ports: Ports,
+    wake: Option<tokio::time::Instant>,
+}
+
+impl Controller<'_> {
+    /// Waits for the next event. Cancel-safe.
+    async fn next(&self, node: &ClientEndpoint, query: &Query) -> Event {
+        let timer = async {
+            match self.wake {
+                Some(at) => tokio::time::sleep_until(at).await,
+                None => std::future::pending().await,
+            }
+        };
+        let refresh = async {
+            // Restarting a query that does not block could keep it from ever completing.
+            if query.known.is_none() {
+                std::future::pending::<()>().await;
+            }
+            self.ingress.refresh.notified().await;
+        };
+        tokio::select! {
+            catalog = source::next(self.ingress, node, query) => Event::Catalog(Box::new(catalog)),
+            () = refresh => Event::Refresh,
+            () = timer => Event::Timer,
+        }
+    }
+
+    async fn on_event(&mut self, event: Event, settings: &Settings, query: &mut Query) {
+        match event {
+            Event::Refresh => {
+                query.known = None;
+                return;
+            }
+            Event::Timer => {
+                self.wake = None;
+                self.ports.check_programs().await;
+            }
+            Event::Catalog(catalog) => {
+                query.known = Some(catalog.digest.clone());
+                self.catalog = Some(*catalog);
+            }
+        }
+        let Some(catalog) = self.catalog.take() else { return };
+        self.apply(&catalog, settings).await;
+        self.catalog = Some(catalog);
+    }
+
+    async fn apply(&mut self, catalog: &Catalog, settings: &Settings) {
+        let (mut table, expiry) = if catalog.is_empty() {
+            (Table::default(), None)
+        } else {
+            table::build(self.ingress, catalog, settings, &self.node)
+        };
+        let mut listeners = self.ports.select(&mut table.entry_points, &catalog.ports);
+        let mut error = None;
+        if self.table.as_ref() != Some(&table) {
+            match self.ingress.proxy.apply(&table).await {
+                Ok(bound) => self.ports.record(&bound, &mut listeners).await,
+                Err(failure) => {
+                    tracing::warn!(error = %failure, "ingress: failed to apply the routes; retrying");
+                    error = Some(failure.to_string());
+                }
+            }
+        }
+        let is_retried = error.is_some() || listeners.iter().any(Listener::is_retried);
+        let until_expiry = expiry.map(|at| {
+            Duration::from_secs(u64::try_from(at - now()).unwrap_or(0) + 1).min(MAX_EXPIRY_WAIT)
+        });
+        let delay = if is_retried { Some(RETRY_INTERVAL) } else { until_expiry };
+        let wake = delay.map(|delay| tokio::time::Instant::now() + delay);
+        self.wake = wake.map(|at| self.wake.map_or(at, |earlier| earlier.min(at)));
+        self.publish(&table, catalog.index, listeners, error);
+        self.table = (!is_retried).then_some(table);
+    }
+
+    fn publish(
+        &self,
+        table: &Table,
+        index: Index,
+        listeners: Vec<Listener>,
+        error: Option<String>,
+    ) {
+        let before = self.ingress.applied.borrow().listeners.clone();
+        for listener in listeners.iter().filter(|listener| !before.contains(listener)) {
+            let (entry_point, address) = (listener.name.as_str(), listener.address);
+            match listener.problem(|_| true) {
+                Some(reason) => {
+                    tracing::warn!(entry_point, %address, %reason, "ingress: not listening");
+                }
+                None => tracing::info!(entry_point, %address, "ingress: listening"),
+            }
+        }
+        self.ingress.applied.send_modify(|applied| {
+            if error.is_none() {
+                applied.record(table, index, clock::monotonic());
+            }
+            (applied.listeners, applied.error) = (listeners, error);
+        });
+    }
+}

@@ -1,0 +1,60 @@
+//! Assembles the table of one node.
+
+use std::net::SocketAddr;
+
+use stead_ingress::Settings;
+use stead_ingress::middleware::Middleware;
+use stead_ingress::table::{Backend, Table};
+use stead_model::NodeId;
+
+use super::reach::Viewpoint;
+use crate::agent::ingress::{Ingress, now};
+use crate::cluster::ingress::Catalog;
+
+/// Returns the table with all entry points that routes need, and the next expiry of a certificate
+/// in Unix seconds. Another certificate may then be preferred.
+pub(super) fn build(
+    _ingress: &Ingress,
+    catalog: &Catalog,
+    settings: &Settings,
+    node: &NodeId,
+) -> (Table, Option<i64>) {
+    let (routes, stored, now) = (catalog.routes(settings), catalog.stored(), now());
+    let mut table = Table {
+        entry_points: routes.entry_points,
+        http: routes.http,
+        tcp: routes.tcp,
+        certificates: stored.key_pairs(now),
+        challenges: stored.challenges(),
+        access_log: settings.access_log,
+    };
+    localize(&mut table, catalog, &Viewpoint { node, entry_points: &settings.entry_points });
+    let expiries = stored.certificates().map(|certificate| certificate.not_after);
+    (table, expiries.filter(|at| *at > now).min())
+}
+
+/// Replaces the registered addresses with those that lead to the instances from this node, and
+/// removes the instances that it cannot reach.
+fn localize(table: &mut Table, catalog: &Catalog, from: &Viewpoint<'_>) {
+    let reach = |backend: &Backend| from.reach(backend, catalog.allocs.get(&backend.alloc)?).ok();
+    let reach_address = |address: &SocketAddr| {
+        let instances = catalog.sources.iter().filter_map(|source| source.instance.as_ref());
+        let mut registered = instances.filter(|instance| instance.address == *address);
+        let found = registered
+            .find_map(|it| reach(&Backend { address: it.address, alloc: it.alloc.clone() }));
+        found.map(|backend| backend.address)
+    };
+    for route in &mut table.http {
+        route.service.backends = route.service.backends.iter().filter_map(reach).collect();
+        for middleware in &mut route.middlewares {
+            if let Middleware::ForwardAuth(auth) = middleware
+                && let Some(addresses) = &mut auth.backends
+            {
+                *addresses = addresses.iter().filter_map(reach_address).collect();
+            }
+        }
+    }
+    for route in &mut table.tcp {
+        route.backends = route.backends.iter().filter_map(reach).collect();
+    }
+}

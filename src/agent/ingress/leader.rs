@@ -1,0 +1,132 @@
+//! The leader's part: it builds the routes too, stores the owners of their names, and provides the
+//! login key and the certificates. It starts with the first route.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_ingress::Settings;
+use stead_ingress::routes::Routes;
+use stead_server::{Server, ServerError};
+use stead_sys::{error, ids};
+use tokio::sync::watch;
+
+use super::Ingress;
+use super::store::Store;
+use crate::cluster::ingress::{self, CLAIMS_PREFIX, Catalog, Items, Query, encode_claims};
+
+/// Path of the variable whose item `key` signs the cookies of logins.
+pub(super) const LOGIN_PATH: &str = "login";
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The routes of the cluster, with all variables of the ingress.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pub settings: Arc<Settings>,
+    pub catalog: Catalog,
+    pub routes: Routes,
+}
+
+/// Does the leader's work in each term in which this server leads.
+pub(super) async fn run(ingress: &Ingress, server: &Server) {
+    let mut leadership = server.raft().leadership();
+    loop {
+        let term = leadership.borrow_and_update().term();
+        let changed = async { leadership.wait_for(|now| now.term() != term).await.is_ok() };
+        tokio::select! {
+            is_running = changed => if !is_running { return },
+            () = lead(ingress, server), if term.is_some() => return,
+        }
+    }
+}
+
+async fn lead(ingress: &Ingress, server: &Server) {
+    let mut settings = ingress.settings.clone();
+    if let Some(first) = next(server, &mut settings, None).await {
+        Box::pin(work(ingress, server, settings, first)).await;
+    }
+}
+
+/// Runs the leader's activities, each with a receiver of the latest snapshot.
+async fn work(
+    _ingress: &Ingress,
+    server: &Server,
+    mut settings: watch::Receiver<Arc<Settings>>,
+    first: Arc<Snapshot>,
+) {
+    let (sender, snapshots) = watch::channel(Arc::clone(&first));
+    let follow = async move {
+        let mut last = first;
+        while let Some(snapshot) = next(server, &mut settings, Some(&last)).await {
+            sender.send_replace(Arc::clone(&snapshot));
+            last = snapshot;
+        }
+    };
+    let store = Store(server.clone());
+    tokio::join!(follow, keep_variables(&store, snapshots.clone()));
+}
+
+/// Waits for a snapshot that differs from `last`, or for the first with a route. Returns `None` if
+/// the agent is stopping.
+async fn next(
+    server: &Server,
+    settings: &mut watch::Receiver<Arc<Settings>>,
+    last: Option<&Snapshot>,
+) -> Option<Arc<Snapshot>> {
+    loop {
+        let current = Arc::clone(&settings.borrow_and_update());
+        let mut query = Query::of(&current);
+        // Certificates are maintained after the last route has gone.
+        query.always |= last.is_some();
+        query.known = match last {
+            Some(last) => (last.settings == current).then(|| last.catalog.digest.clone()),
+            None => Some(String::new()),
+        };
+        let read = async {
+            let catalog = ingress::watch(server, None, &query).await;
+            if let Err(error) = &catalog {
+                tracing::warn!(error = %error::chain(error), "ingress: failed to read the routes");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            catalog.ok()
+        };
+        let catalog = tokio::select! {
+            changed = settings.changed() => changed.map(|()| None).ok()?,
+            catalog = read, if current.enabled || last.is_some() => catalog,
+        };
+        if let Some(catalog) = catalog {
+            let routes = catalog.routes(&current);
+            return Some(Arc::new(Snapshot { settings: current, catalog, routes }));
+        }
+    }
+}
+
+async fn keep_variables(store: &Store, mut snapshots: watch::Receiver<Arc<Snapshot>>) {
+    loop {
+        let snapshot = Arc::clone(&snapshots.borrow_and_update());
+        if let Err(error) = write_variables(store, &snapshot).await {
+            tracing::warn!(error = %error::chain(&error), "ingress: failed to store the owners of host names");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        } else if snapshots.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Stores the owners of the names, and creates the login key.
+async fn write_variables(store: &Store, snapshot: &Snapshot) -> Result<(), ServerError> {
+    if !snapshot.settings.enabled {
+        return Ok(());
+    }
+    let (stored, wanted) = (store.list(CLAIMS_PREFIX)?, encode_claims(&snapshot.routes.claims));
+    for (path, items) in wanted.iter().filter(|(path, items)| stored.get(*path) != Some(*items)) {
+        store.put(path, items.clone()).await?;
+    }
+    for path in stored.keys().filter(|path| !wanted.contains_key(*path)) {
+        store.delete(path).await?;
+    }
+    if !snapshot.catalog.variables.contains_key(LOGIN_PATH) {
+        let key = [ids::uuid(), ids::uuid()].concat();
+        store.create(LOGIN_PATH, Items::from([("key".to_owned(), key)])).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! Serves `GET /v1/ingress/status`: builds the routes, queries the nodes, and filters the result by
+//! the caller's permissions.
+
+mod route;
+
+use stead_http::ingress_api::IngressRequest;
+use stead_http::node_api::NodeApiResult;
+use stead_ingress::routes::{Problem, RouteInfo};
+use stead_model::acl::{Level, Permission};
+use stead_state::Table;
+use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressStatus};
+
+use self::route::Facts;
+use super::report::NodeReport;
+use super::{Ingress, api_error, now};
+use crate::cluster::ingress::{self, Query};
+
+/// Returns the status. With `brief=true`, the nodes are not queried.
+pub(super) async fn read(
+    ingress: &Ingress,
+    request: &IngressRequest<'_>,
+) -> NodeApiResult<IngressStatus> {
+    let (server, settings) = (ingress.server()?, ingress.settings());
+    let mut status = IngressStatus { enabled: settings.enabled, ..IngressStatus::default() };
+    if !settings.enabled {
+        return Ok(status);
+    }
+    let catalog = ingress::read(server, None, &Query::of(&settings));
+    let catalog = catalog.map_err(|error| api_error(&error))?.unwrap_or_default();
+    let routes = catalog.routes(&settings);
+    let may_read_nodes = request.allows(Permission::Node(Level::Read));
+    let (job, name) = (request.param("job"), request.param("name"));
+    let is_selected = |namespace: &str, own: &str| {
+        // The web UI's route has no namespace.
+        let is_visible = if namespace.is_empty() {
+            may_read_nodes
+        } else {
+            request.includes_namespace(namespace)
+        };
+        is_visible && (job.is_empty() || job == own)
+    };
+    let listed =
+        |info: &&RouteInfo| is_selected(&info.namespace, &info.job) && has_name(info, name);
+    let listed: Vec<&RouteInfo> = routes.info.iter().filter(listed).collect();
+    let reports = if listed.is_empty() || request.param("brief") == "true" {
+        None
+    } else {
+        // A route is ready only once the proxies have it.
+        let index = server.state().tables_index(&[Table::Jobs, Table::Services, Table::Variables]);
+        Some(ingress.reports(index).await)
+    };
+    let can_see =
+        |namespace: Option<&str>| namespace.map_or(may_read_nodes, |it| request.can_see(it));
+    let facts = Facts {
+        settings: &settings,
+        catalog: &catalog,
+        routes: &routes,
+        stored: &catalog.stored(),
+        reports: reports.as_deref(),
+        can_see: &can_see,
+        now: now(),
+    };
+    status.routes = listed.iter().map(|info| facts.describe(info)).collect();
+    let is_unlisted = |problem: &&Problem| {
+        is_selected(&problem.namespace, &problem.job)
+            && (name.is_empty() || name == problem.job || name == problem.service)
+            && !listed.iter().any(|info| route::concerns(problem, info))
+    };
+    for problem in routes.problems.iter().filter(is_unlisted) {
+        let Problem { namespace, job: job_id, service, message, .. } = problem.clone();
+        let problem = IngressProblem { namespace, job_id, service, message };
+        if !status.problems.contains(&problem) {
+            status.problems.push(problem);
+        }
+    }
+    let nodes = reports.iter().flatten().filter(|_| may_read_nodes);
+    status.nodes = nodes.map(|report| describe_node(report, &can_see)).collect();
+    Ok(status)
+}
+
+fn has_name(info: &RouteInfo, name: &str) -> bool {
+    let short = info.name.split_once('/').map_or(info.name.as_str(), |(_, short)| short);
+    ["", info.name.as_str(), short, info.job.as_str(), info.service.as_str()].contains(&name)
+        || info.hosts.iter().any(|host| host.eq_ignore_ascii_case(name))
+}
+
+fn describe_node(report: &NodeReport, can_see: &dyn Fn(Option<&str>) -> bool) -> IngressNode {
+    let listeners = report.report.as_ref().map(|it| it.listeners.as_slice()).unwrap_or_default();
+    let error = report.report.as_ref().ok().and_then(|it| it.error.clone());
+    let entry_points = listeners.iter().map(|listener| {
+        let problem = listener.problem(can_see).or_else(|| error.clone());
+        IngressEntryPoint {
+            name: listener.name.clone(),
+            address: listener.address.to_string(),
+            listening: problem.is_none(),
+            explanation: problem.unwrap_or_default(),
+        }
+    });
+    let entry_points: Vec<IngressEntryPoint> = entry_points.collect();
+    let (status, explanation) = match (&report.report, error) {
+        (Err(reason), _) => ("unknown", reason.clone()),
+        (Ok(report), _) if !report.enabled => ("disabled", String::new()),
+        (Ok(_), Some(error)) => ("failed", error),
+        (Ok(report), None) if report.proxy.pid.is_some() => ("running", String::new()),
+        (Ok(_), None) => ("idle", String::new()),
+    };
+    IngressNode {
+        node_id: report.node.id.to_string(),
+        node_name: report.node.name.clone(),
+        status: status.to_owned(),
+        explanation,
+        entry_points,
+    }
+}

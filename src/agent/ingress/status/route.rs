@@ -1,0 +1,284 @@
+//! Describes one route, and explains the first reason why a request would fail.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use stead_acme::status::State;
+use stead_acme::stored::Stored;
+use stead_ingress::Settings;
+use stead_ingress::routes::{Instance, Problem, RouteInfo, Routes, UI_ROUTE};
+use stead_ingress::table::{Backend, TcpTls};
+use stead_model::NodeId;
+use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
+
+use crate::agent::ingress::controller::reach::Viewpoint;
+use crate::agent::ingress::report::{NodeReport, Report};
+use crate::cluster::ingress::{Catalog, Placement};
+
+/// Everything that the description of a route is derived from.
+pub(super) struct Facts<'a> {
+    pub settings: &'a Settings,
+    pub catalog: &'a Catalog,
+    pub routes: &'a Routes,
+    pub stored: &'a Stored,
+    /// `None` if the nodes were not queried.
+    pub reports: Option<&'a [NodeReport]>,
+    /// Whether the caller may see the jobs of a namespace, or with `None` the hosts' processes.
+    pub can_see: &'a dyn Fn(Option<&str>) -> bool,
+    /// Unix seconds.
+    pub now: i64,
+}
+
+/// A status other than ready, with its cause and fix.
+struct Verdict(&'static str, String, String);
+
+/// Returns whether a problem is shown with the route.
+pub(super) fn concerns(problem: &Problem, info: &RouteInfo) -> bool {
+    let is_own = (&problem.namespace, &problem.job) == (&info.namespace, &info.job);
+    is_own
+        && (problem.route == info.name
+            || problem.route.is_empty() && problem.service == info.service)
+}
+
+impl Facts<'_> {
+    pub(super) fn describe(&self, info: &RouteInfo) -> IngressRoute {
+        let http = self.routes.http.iter().find(|route| route.name == info.name);
+        let tcp = self.routes.tcp.iter().find(|route| route.name == info.name);
+        let (protocol, entry_points, backends) = match (http, tcp) {
+            (None, Some(route)) => {
+                let protocol = if route.tls == TcpTls::None { "tcp" } else { "tls" };
+                (protocol, route.entry_points.clone(), route.backends.as_slice())
+            }
+            _ => (
+                if info.tls { "https" } else { "http" },
+                http.map(|route| route.entry_points.clone()).unwrap_or_default(),
+                http.map(|route| route.service.backends.as_slice()).unwrap_or_default(),
+            ),
+        };
+        let is_passthrough = tcp.is_some_and(|route| route.tls == TcpTls::Passthrough);
+        let has_certificates = info.tls && !is_passthrough && info.error.is_none();
+        let hosts = info.hosts.iter().filter(|_| has_certificates);
+        let mut route = IngressRoute {
+            name: info.name.clone(),
+            namespace: info.namespace.clone(),
+            job_id: info.job.clone(),
+            service: info.service.clone(),
+            protocol: protocol.to_owned(),
+            rule: info.rule.clone(),
+            hosts: info.hosts.clone(),
+            urls: if info.error.is_none() { info.urls.clone() } else { Vec::new() },
+            entry_points,
+            private: info.private,
+            middlewares: info.middlewares.clone(),
+            backends: self.backends(info, backends),
+            certificates: hosts.filter_map(|host| self.certificate(host)).collect(),
+            ..IngressRoute::default()
+        };
+        self.count_requests(&mut route);
+        let verdict = info.error.clone().map(|it| Verdict(IngressRoute::FAILED, it, String::new()));
+        let verdict = verdict
+            .or_else(|| self.proxy_verdict(&route))
+            .or_else(|| certificate_verdict(&route, &[State::Failed, State::Expired]))
+            .or_else(|| backend_verdict(&route))
+            .or_else(|| certificate_verdict(&route, &[State::Pending]));
+        let Verdict(status, explanation, hint) =
+            verdict.unwrap_or_else(|| Verdict(IngressRoute::READY, String::new(), String::new()));
+        let mut warnings = self.warnings(info, &route);
+        warnings.retain(|warning| explanation.is_empty() || !warning.contains(&explanation));
+        IngressRoute { status: status.to_owned(), explanation, hint, warnings, ..route }
+    }
+
+    /// Returns the reports of the nodes that have the ingress enabled.
+    fn proxies(&self) -> impl Iterator<Item = (&NodeReport, &Report)> {
+        let reports = self.reports.unwrap_or_default().iter();
+        reports.filter_map(|node| Some((node, node.report.as_ref().ok().filter(|it| it.enabled)?)))
+    }
+
+    fn count_requests(&self, route: &mut IngressRoute) {
+        for (_, report) in self.proxies() {
+            let statistics = serde_json::from_value(serde_json::json!(report.proxy.statistics));
+            let statistics: stead_ingress::statistics::Statistics = statistics.unwrap_or_default();
+            if let Some(counted) = statistics.routes.get(&route.name) {
+                route.requests += counted.requests() + counted.connections;
+                route.server_errors += counted.server_errors();
+                route.open += counted.open;
+            }
+        }
+    }
+
+    /// Lists the instances in `served`, and the other instances of the route's service.
+    fn backends(&self, info: &RouteInfo, served: &[Backend]) -> Vec<IngressBackend> {
+        let own = self.catalog.sources.iter().filter(|source| {
+            (&source.namespace, &source.job, &source.name)
+                == (&info.namespace, &info.job, &info.service)
+        });
+        let is_idle = |instance: &&Instance| served.iter().all(|it| it.alloc != instance.alloc);
+        let idle = own.filter_map(|source| source.instance.as_ref()).filter(is_idle);
+        let idle = idle.filter_map(|instance| {
+            let at = self.catalog.allocs.get(&instance.alloc)?;
+            let note = match instance {
+                _ if at.is_standby => "it waits to replace the previous allocation",
+                Instance { healthy: false, .. } => "its checks do not pass",
+                Instance { address, .. } if address.port() == 0 => "the service has no port",
+                _ if info.error.is_some() => "the route is not served",
+                _ => "its tags do not define this route",
+            };
+            Some(IngressBackend {
+                alloc_id: instance.alloc.clone(),
+                node_name: at.node_name.clone(),
+                address: instance.address.to_string(),
+                healthy: false,
+                note: note.to_owned(),
+            })
+        });
+        let serving = served.iter().filter_map(|backend| {
+            Some(self.serving_backend(backend, self.catalog.allocs.get(&backend.alloc)?))
+        });
+        serving.chain(idle).collect()
+    }
+
+    fn serving_backend(&self, backend: &Backend, at: &Placement) -> IngressBackend {
+        let entry_points = &self.settings.entry_points;
+        let reach = |node: &NodeId| Viewpoint { node, entry_points }.reach(backend, at);
+        let local = reach(&at.node);
+        let problem = self.proxies().find_map(|(node, report)| match reach(&node.node.id) {
+            Err(reason) => Some(reason.to_string()),
+            Ok(dialled) => {
+                let mut failed = report.proxy.failed_backends.iter();
+                let error = &failed.find(|failed| failed.address == dialled.address)?.error;
+                Some(format!(
+                    "the last connection from node {} failed: {error}; hint: make the task listen \
+                     on all addresses at the service's port",
+                    node.node.name
+                ))
+            }
+        });
+        IngressBackend {
+            alloc_id: backend.alloc.clone(),
+            node_name: at.node_name.clone(),
+            address: backend.address.to_string(),
+            healthy: local.is_ok(),
+            note: local.err().map(|reason| reason.to_string()).or(problem).unwrap_or_default(),
+        }
+    }
+
+    /// Returns `None` for a name that has no certificate and gets none.
+    fn certificate(&self, host: &String) -> Option<IngressCertificate> {
+        let status = self.stored.status(host, self.now);
+        let mut wanted = self.routes.certificates.iter();
+        if status.source.is_none() && !wanted.any(|it| it.name == *host || it.covers.contains(host))
+        {
+            return None;
+        }
+        let (explanation, hint) =
+            status.problem.map(|it| (it.message, it.hint)).unwrap_or_default();
+        Some(IngressCertificate {
+            name: host.clone(),
+            status: status.state.as_str().to_owned(),
+            source: status.source.map(|source| source.as_str().to_owned()).unwrap_or_default(),
+            issuer: status.issuer,
+            serial: status.serial,
+            not_after: status.not_after.unwrap_or(0),
+            renew_at: status.renew_at.unwrap_or(0),
+            retry_at: status.retry_at.unwrap_or(0),
+            explanation,
+            hint,
+        })
+    }
+
+    /// Returns the causes and fixes for the entry points of `names` on which a node does not serve.
+    fn outages(&self, names: &[String]) -> Vec<(String, String)> {
+        let mut found = Vec::new();
+        for (node, report) in self.proxies() {
+            let located = |text: &str| format!("on node {}, {text}", node.node.name);
+            found.extend(report.error.as_deref().map(|error| (located(error), String::new())));
+            for listener in report.listeners.iter().filter(|it| names.contains(&it.name)) {
+                let problem = listener.problem(self.can_see);
+                found.extend(problem.map(|problem| (located(&problem), listener.hint())));
+            }
+        }
+        found
+    }
+
+    fn proxy_verdict(&self, route: &IngressRoute) -> Option<Verdict> {
+        let reports = self.reports?;
+        let failed = |text: String, hint: String| Some(Verdict(IngressRoute::FAILED, text, hint));
+        let mut problems = self.proxies().filter_map(|(_, it)| it.proxy.problems.get(&route.name));
+        if let Some(problem) = problems.next() {
+            return failed(problem.clone(), String::new());
+        }
+        let serves = |report: &Report| {
+            let mut bound = report.listeners.iter().filter(|it| it.blocker.is_none());
+            report.is_current
+                && report.error.is_none()
+                && bound.any(|listener| route.entry_points.contains(&listener.name))
+        };
+        if self.proxies().any(|(_, report)| serves(report)) {
+            return None;
+        }
+        if let Some((text, hint)) = self.outages(&route.entry_points).into_iter().next() {
+            return failed(text, hint);
+        }
+        if !reports.is_empty()
+            && reports.iter().all(|it| it.report.as_ref().is_ok_and(|it| !it.enabled))
+        {
+            let hint = "set `ingress { enabled = true }` on a node".to_owned();
+            return failed("no node has the ingress enabled".to_owned(), hint);
+        }
+        let text = "no node's proxy serves the route yet".to_owned();
+        Some(Verdict(IngressRoute::PENDING, text, String::new()))
+    }
+
+    fn warnings(&self, info: &RouteInfo, route: &IngressRoute) -> Vec<String> {
+        let join = |text: &str, hint: &str| {
+            if hint.is_empty() { text.to_owned() } else { format!("{text}; hint: {hint}") }
+        };
+        let problems = self.routes.problems.iter().filter(|problem| concerns(problem, info));
+        let mut found: Vec<String> = problems.map(|problem| problem.message.clone()).collect();
+        let plain = format!("{}+http", info.name);
+        let plain = self.routes.http.iter().filter(|companion| companion.name == plain);
+        let names = plain.flat_map(|companion| &companion.entry_points).chain(&route.entry_points);
+        let names: Vec<String> = names.cloned().collect();
+        found.extend(self.outages(&names).iter().map(|(text, hint)| join(text, hint)));
+        for backend in route.backends.iter().filter(|it| it.healthy && !it.note.is_empty()) {
+            found.push(format!("backend {}: {}", backend.address, backend.note));
+        }
+        for certificate in route.certificates.iter().filter(|it| !it.explanation.is_empty()) {
+            found.push(join(&certificate_problem(certificate), &certificate.hint));
+        }
+        found.dedup();
+        found
+    }
+}
+
+fn certificate_problem(certificate: &IngressCertificate) -> String {
+    let IngressCertificate { name, status, explanation, .. } = certificate;
+    match (status.as_str(), explanation.as_str()) {
+        ("pending", _) => format!("waiting for the certificate for {name}"),
+        ("expired", "") => format!("the certificate for {name} has expired"),
+        ("expired", cause) => format!("the certificate for {name} has expired: {cause}"),
+        ("failed", cause) => format!("no certificate for {name}: {cause}"),
+        (_, cause) => format!("the certificate for {name} needs renewal: {cause}"),
+    }
+}
+
+fn certificate_verdict(route: &IngressRoute, states: &[State]) -> Option<Verdict> {
+    let has_state =
+        |it: &&IngressCertificate| states.iter().any(|state| state.as_str() == it.status);
+    let certificate = route.certificates.iter().find(has_state)?;
+    let is_pending = certificate.status == State::Pending.as_str();
+    let status = if is_pending { IngressRoute::PENDING } else { IngressRoute::FAILED };
+    Some(Verdict(status, certificate_problem(certificate), certificate.hint.clone()))
+}
+
+fn backend_verdict(route: &IngressRoute) -> Option<Verdict> {
+    if route.name == UI_ROUTE || route.backends.iter().any(|backend| backend.healthy) {
+        return None;
+    }
+    let text = match route.backends.first() {
+        Some(backend) => format!("no instance gets traffic: {}", backend.note),
+        None => format!("service {:?} has no running instance", route.service),
+    };
+    let hint = format!("run `stead job status -namespace {} {}`", route.namespace, route.job_id);
+    let hint = if text.contains("; hint: ") { String::new() } else { hint };
+    Some(Verdict(IngressRoute::UNAVAILABLE, text, hint))
+}

@@ -1,0 +1,144 @@
+//! The servers' side of the built-in ingress: the blocking query for everything that routes are
+//! built from, and the RPCs of nodes. `agent::ingress` calls it.
+
+mod claims;
+mod query;
+pub(crate) mod rpc;
+mod scan;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use stead_ingress::Settings;
+use stead_ingress::middleware::Middleware;
+use stead_ingress::routes::{Problem, Routes, Source};
+use stead_model::{Index, NodeId};
+
+pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
+pub(crate) use self::query::{decrypt, read, watch};
+pub(crate) use self::scan::may_route;
+
+/// The items of a variable.
+pub(crate) type Items = BTreeMap<String, String>;
+/// Variables by path.
+pub(crate) type Variables = BTreeMap<String, Items>;
+
+/// The parts of an agent's settings that decide what its catalog contains.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Query {
+    /// Whether Traefik's tags count.
+    pub traefik: bool,
+    /// Whether variables and ports are needed even if no service has a route.
+    pub always: bool,
+    /// Ports of the entry points.
+    pub ports: Vec<u16>,
+    /// Addresses of the forward auth middlewares, which may name services without tags.
+    pub auth_addresses: Vec<String>,
+    /// The [`Catalog::digest`] that the caller has. `None` returns at once.
+    pub known: Option<String>,
+}
+
+impl Query {
+    pub(crate) fn of(settings: &Settings) -> Self {
+        let auth_address = |middleware: &Middleware| match middleware {
+            Middleware::ForwardAuth(auth) => Some(auth.address.to_string()),
+            _ => None,
+        };
+        let middlewares = settings.middlewares.values().flatten();
+        Self {
+            traefik: settings.traefik.is_some(),
+            always: settings.ui.is_some(),
+            ports: settings.entry_points.iter().map(|entry| entry.address.port()).collect(),
+            auth_addresses: middlewares.filter_map(auth_address).collect(),
+            known: None,
+        }
+    }
+}
+
+/// Everything in the cluster's state that an agent's routes depend on. It is empty while no route
+/// exists.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Catalog {
+    /// Raft index of the state.
+    pub index: Index,
+    /// Hash of the contents, equal on all servers. Empty if there is no route.
+    pub digest: String,
+    /// The `service` blocks and registrations.
+    pub sources: Vec<Source>,
+    /// The allocations of the registrations, by ID.
+    pub allocs: BTreeMap<String, Placement>,
+    /// Registrations that cannot be backends.
+    pub problems: Vec<Problem>,
+    /// The entry points' ports that jobs use.
+    pub ports: Vec<JobPort>,
+    /// Decrypted variables of the ingress. A node gets only those that its proxy needs.
+    pub variables: Variables,
+}
+
+impl std::fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Catalog").field("index", &self.index).finish_non_exhaustive()
+    }
+}
+
+impl Catalog {
+    /// Returns whether the catalog can have no route.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.digest.is_empty()
+    }
+
+    /// Builds the routes of an agent with `settings`.
+    pub(crate) fn routes(&self, settings: &Settings) -> Routes {
+        let claims = claims::decode(&self.variables);
+        let mut routes = stead_ingress::routes(settings, &self.sources, &claims);
+        routes.problems.extend(self.problems.iter().cloned());
+        routes
+    }
+
+    /// Decodes the certificates and challenges.
+    pub(crate) fn stored(&self) -> stead_acme::stored::Stored {
+        let variables = self.variables.iter().map(|(path, items)| (path.as_str(), items));
+        stead_acme::stored::Stored::read(variables)
+    }
+}
+
+/// The location and the addresses of an allocation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Placement {
+    pub node: NodeId,
+    pub node_name: String,
+    /// The node's advertised address.
+    pub node_address: Option<IpAddr>,
+    /// Its addresses on the node's bridge, IPv4 first.
+    pub bridge: Vec<IpAddr>,
+    pub ports: Vec<HostPort>,
+    /// Whether a task runs in the host's network.
+    pub uses_host_network: bool,
+    /// The allocation to which the static ports still lead.
+    pub predecessor: Option<String>,
+    /// Whether it waits to replace another allocation, and gets no traffic until then.
+    pub is_standby: bool,
+}
+
+/// A port that is allocated on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HostPort {
+    pub address: IpAddr,
+    pub port: u16,
+    /// The port on the bridge to which it is published.
+    pub to: Option<u16>,
+    pub is_static: bool,
+}
+
+/// A port that a job uses on a node, or will use there again.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct JobPort {
+    pub node: NodeId,
+    pub port: u16,
+    pub namespace: String,
+    pub job: String,
+}

@@ -1,0 +1,279 @@
+//! Collects the services, allocations and ports of the catalog from a state snapshot.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use stead_client::task::env::{self, Dirs, EnvInputs};
+use stead_client::task::interpolate::Interpolator;
+use stead_client::workload::TaskCredentials;
+use stead_ingress::routes::{Instance, Problem, Source};
+use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
+use stead_model::handover::HandoverPhase;
+use stead_model::task_network::{Bridging, TaskNetwork};
+use stead_model::{
+    Allocation, CheckStatus, ClientStatus, Job, JobStatus, JobType, Node, NodeId, Registration,
+    Service, Task, TaskGroup,
+};
+use stead_state::State;
+
+use super::{Catalog, HostPort, JobPort, Placement, Query};
+
+/// Returns whether tags ask for a route, or may once their variables are interpolated.
+pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
+    has_ingress_tag(tags)
+        || (traefik && has_traefik_tag(tags))
+        || tags.iter().any(|tag| tag.starts_with("ingress=${"))
+}
+
+/// Returns the catalog without its variables, or `None` if there can be no route. Lists the ports
+/// of `node`, or of all nodes.
+pub(super) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Option<Catalog> {
+    let mut catalog = Catalog::default();
+    let is_routed = |tags: &[String]| may_route(tags, query.traefik);
+    add_blocks(&mut catalog, state, |service| is_routed(&service.tags));
+    for (alloc, registration) in registrations(state) {
+        let promoted = promoted_tags(alloc, registration, is_routed);
+        let tags = promoted.as_deref().unwrap_or(&registration.tags);
+        if is_routed(tags) {
+            add_instance(&mut catalog, state, alloc, registration, tags);
+        }
+    }
+    if catalog.sources.is_empty() && !query.always {
+        return None;
+    }
+    add_auth_servers(&mut catalog, state, query);
+    catalog.ports = job_ports(state, &query.ports, node);
+    Some(catalog)
+}
+
+/// Adds the services without a route that the address of a forward auth middleware may name.
+fn add_auth_servers(catalog: &mut Catalog, state: &State, query: &Query) {
+    let tags = catalog.sources.iter().flat_map(|source| &source.tags);
+    let tags = tags.map(|tag| tag.to_ascii_lowercase()).filter(|tag| tag.contains("forwardauth"));
+    let configured = query.auth_addresses.iter().map(|address| address.to_ascii_lowercase());
+    let addresses: BTreeSet<String> = tags.chain(configured).collect();
+    if addresses.is_empty() {
+        return;
+    }
+    let is_server = |name: &str, tags: &[String]| {
+        let host = format!("//{}", name.to_ascii_lowercase());
+        !may_route(tags, query.traefik) && addresses.iter().any(|address| address.contains(&host))
+    };
+    add_blocks(catalog, state, |service| is_server(&service.name, &service.tags));
+    for (alloc, registration) in registrations(state) {
+        if is_server(&registration.name, &registration.tags) {
+            add_instance(catalog, state, alloc, registration, &[]);
+        }
+    }
+}
+
+fn is_batch(job: &Job) -> bool {
+    matches!(job.kind, JobType::Batch | JobType::Sysbatch)
+}
+
+/// Adds the selected `service` blocks of the jobs that may still run.
+fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Service) -> bool) {
+    for job in state.jobs() {
+        if job.is_stopped() || job.is_parent() || (is_batch(job) && job.status == JobStatus::Dead) {
+            continue;
+        }
+        for group in &job.task_groups {
+            for (task, service) in blocks(group).filter(|(_, service)| is_selected(service)) {
+                let name = interpolate(job, group, task, std::slice::from_ref(&service.name));
+                catalog.sources.push(Source {
+                    namespace: job.namespace.clone(),
+                    job: job.id.clone(),
+                    name: name.concat(),
+                    tags: interpolate(job, group, task, &service.tags),
+                    index: job.job_modify_index,
+                    instance: None,
+                });
+            }
+        }
+    }
+}
+
+fn blocks(group: &TaskGroup) -> impl Iterator<Item = (Option<&Task>, &Service)> {
+    let of_tasks =
+        group.tasks.iter().flat_map(|task| task.services.iter().map(move |it| (Some(task), it)));
+    group.services.iter().map(|service| (None, service)).chain(of_tasks)
+}
+
+/// Substitutes the variables that are equal for all allocations of a group.
+fn interpolate(job: &Job, group: &TaskGroup, task: Option<&Task>, texts: &[String]) -> Vec<String> {
+    if !texts.iter().any(|text| text.contains("${")) {
+        return texts.to_vec();
+    }
+    // The node is unknown, so its variables stand for themselves.
+    let node = &Node {
+        id: "${node.unique.id}".into(),
+        name: "${node.unique.name}".to_owned(),
+        datacenter: "${node.datacenter}".to_owned(),
+        node_class: "${node.class}".to_owned(),
+        node_pool: "${node.pool}".to_owned(),
+        ..Node::default()
+    };
+    let (namespace, task_group) = (job.namespace.clone(), group.name.clone());
+    let (no_task, region) = (Task::default(), job.region.as_str());
+    let env = env::environment(&EnvInputs {
+        alloc: &Allocation { namespace, task_group, ..Allocation::default() },
+        job,
+        group,
+        task: task.unwrap_or(&no_task),
+        node,
+        region,
+        network: None,
+        given: &TaskCredentials::default(),
+        dirs: Dirs::isolated(),
+        host: &BTreeMap::new(),
+    });
+    let interpolator = Interpolator { node, region, env: &env };
+    texts.iter().map(|text| interpolator.fill(text)).collect()
+}
+
+fn registrations(state: &State) -> impl Iterator<Item = (&Allocation, &Registration)> {
+    state.services().flat_map(|(key, alloc)| {
+        let listed = alloc.services.iter().filter(move |it| !it.withdrawn && it.name == *key.name);
+        listed.map(move |registration| (&**alloc, registration))
+    })
+}
+
+fn is_canary(alloc: &Allocation) -> bool {
+    alloc.deployment_status.as_ref().is_some_and(|status| status.canary)
+}
+
+/// Returns the regular tags of a promoted canary that is still registered with its `canary_tags`.
+/// The old allocations stop at once, so the route would be empty until the node has registered it
+/// again.
+fn promoted_tags(
+    alloc: &Allocation,
+    registration: &Registration,
+    is_routed: impl Fn(&[String]) -> bool,
+) -> Option<Vec<String>> {
+    let (job, group) = (alloc.job.as_deref().filter(|_| !is_canary(alloc))?, alloc.group()?);
+    let (task, service) = blocks(group).find(|(task, service)| {
+        let fill = |texts: &[String]| interpolate(job, group, *task, texts);
+        !service.canary_tags.is_empty()
+            && is_routed(&service.tags)
+            && fill(&service.canary_tags) == registration.tags
+            && fill(std::slice::from_ref(&service.name)).concat() == registration.name
+    })?;
+    let tags = interpolate(job, group, task, &service.tags);
+    tags.iter().all(|tag| !tag.contains("${")).then_some(tags)
+}
+
+fn add_instance(
+    catalog: &mut Catalog,
+    state: &State,
+    alloc: &Allocation,
+    registration: &Registration,
+    tags: &[String],
+) {
+    let (namespace, job) = (alloc.namespace.clone(), alloc.job_id.clone());
+    let name = registration.name.clone();
+    let Ok(ip) = registration.address.parse::<IpAddr>() else {
+        let message = format!(
+            "the address {:?} is not an IP address, so the instance gets no traffic; hint: change \
+             or remove the service's `address`",
+            registration.address
+        );
+        catalog.problems.push(Problem {
+            namespace,
+            job,
+            service: name,
+            route: String::new(),
+            message,
+        });
+        return;
+    };
+    let id = alloc.id.as_str().to_owned();
+    let placement = catalog.allocs.entry(id.clone()).or_insert_with(|| placement(state, alloc));
+    let healthy = registration.status == CheckStatus::Success
+        && alloc.client_status != ClientStatus::Unknown
+        && !placement.is_standby;
+    let address = SocketAddr::new(ip, registration.port);
+    let instance = Some(Instance { address, alloc: id, healthy });
+    let (tags, index) = (tags.to_vec(), registration.create_index);
+    catalog.sources.push(Source { namespace, job, name, tags, index, instance });
+}
+
+fn placement(state: &State, alloc: &Allocation) -> Placement {
+    let group = alloc.group();
+    let is_bridged = group.is_some_and(|group| group.bridging() != Bridging::None);
+    let network = alloc.network_status.iter().filter(|_| is_bridged);
+    let addresses = network.flat_map(|network| [&network.address, &network.address_ipv6]);
+    let bridge: Vec<IpAddr> = addresses.filter_map(|address| address.parse().ok()).collect();
+    let attribute = |node: &Node| node.attributes.get("unique.network.ip-address")?.parse().ok();
+    let node_address: Option<IpAddr> = state.node(&alloc.node_id).and_then(|node| attribute(node));
+    let on_host = group.map(TaskGroup::host_port_labels).unwrap_or_default();
+    let ports = alloc.allocated_resources.shared.ports.iter().filter_map(|port| {
+        let is_published = !bridge.is_empty() && !on_host.contains(port.label.as_str());
+        Some(HostPort {
+            address: port.host_ip.parse().ok().or(node_address)?,
+            port: port.value,
+            to: is_published.then_some(if port.to > 0 { port.to } else { port.value }),
+            is_static: alloc.static_ports().any(|it| it == port),
+        })
+    });
+    let phase = alloc.handover_phase();
+    let lacks_ports = matches!(phase, Some(HandoverPhase::Standby | HandoverPhase::Switching));
+    let predecessor = alloc.handover.as_ref().filter(|_| lacks_ports);
+    Placement {
+        node: alloc.node_id.clone(),
+        node_name: alloc.node_name.clone(),
+        node_address,
+        ports: ports.collect(),
+        bridge,
+        uses_host_network: group.is_some_and(|group| {
+            group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host)
+        }),
+        predecessor: predecessor.map(|handover| handover.from.as_str().to_owned()),
+        is_standby: phase == Some(HandoverPhase::Standby) && !is_canary(alloc),
+    }
+}
+
+/// Returns the uses of `ports` on `node`, or on all nodes.
+fn job_ports(state: &State, ports: &[u16], node: Option<&NodeId>) -> Vec<JobPort> {
+    let mut found = BTreeSet::new();
+    let mut add = |alloc: &Allocation| {
+        let allocated = alloc.allocated_resources.shared.ports.iter().map(|port| port.value);
+        for port in allocated.filter(|port| ports.contains(port)) {
+            if !alloc.is_client_terminal() || may_return(state, alloc, port) {
+                let (namespace, job) = (alloc.namespace.clone(), alloc.job_id.clone());
+                found.insert(JobPort { node: alloc.node_id.clone(), port, namespace, job });
+            }
+        }
+    };
+    match node {
+        Some(node) => state.allocs_by_node(node).for_each(|alloc| add(alloc)),
+        None => state.allocs().for_each(|alloc| add(alloc)),
+    }
+    found.into_iter().collect()
+}
+
+/// Returns whether the job of an allocation that has ended is between two allocations with the
+/// static `port` on that node.
+fn may_return(state: &State, ended: &Allocation, port: u16) -> bool {
+    let key = ended.job_key();
+    let Some(job) = state.job(&key).filter(|job| !job.is_stopped() && !is_batch(job)) else {
+        return false;
+    };
+    let Some(group) = job.group(&ended.task_group).filter(|group| group.count > 0) else {
+        return false;
+    };
+    let of_tasks = group.tasks.iter().flat_map(|task| &task.resources.networks);
+    let mut reserved = group.networks.iter().chain(of_tasks).flat_map(|it| &it.reserved_ports);
+    if !reserved.any(|reserved| reserved.value == i64::from(port)) {
+        return false;
+    }
+    if job.kind == JobType::System {
+        return true;
+    }
+    let is_replaced = state
+        .allocs_by_job(&key)
+        .any(|other| other.name == ended.name && other.create_index > ended.create_index);
+    let is_wanted = |index: u64| i64::try_from(index).is_ok_and(|index| index < group.count);
+    !is_replaced && ended.index().is_none_or(is_wanted)
+}
