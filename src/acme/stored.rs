@@ -29,6 +29,8 @@ pub type Items = BTreeMap<String, String>;
 
 /// Prefix of the variables that nodes need.
 pub const NODE_PREFIX: &str = "certs/";
+/// Prefix of the variables that only servers need.
+pub const SERVER_PREFIX: &str = "leader/";
 const ITEM: &str = "json";
 const MAX_MESSAGE_CHARS: usize = 800;
 

@@ -19,6 +19,7 @@ pub mod error;
 mod hcl1_compat;
 pub mod host_volumes;
 mod ingress;
+mod ingress_acme;
 mod legacy;
 mod lenient;
 mod options;
@@ -291,6 +292,7 @@ impl ConfigResolver<'_> {
             warnings,
         };
         config.ingress.enabled = s.flag("ingress.enabled").unwrap_or(config.safe_defaults);
+        config.ingress.acme = ingress_acme::resolve(s, o.dev)?;
         self.resolve_public_metrics(&mut config);
         if config.safe_defaults {
             legacy::translate(&mut self.settings);

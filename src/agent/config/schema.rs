@@ -239,6 +239,20 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),
     (List, Supported, "ingress.entry_point.*.trusted_proxies"),
     (Any, Supported, "ingress.middleware.*.**"),
+    (
+        Text,
+        Supported,
+        "ingress.acme.directory ingress.acme.email ingress.acme.ca_file ingress.acme.profile \
+         ingress.acme.eab_key_id ingress.acme.eab_hmac_key ingress.acme.eab_hmac_key_file \
+         ingress.acme.dns.*.provider ingress.acme.dns.*.endpoint ingress.acme.dns.*.token \
+         ingress.acme.dns.*.token_file ingress.acme.dns.*.server ingress.acme.dns.*.tsig_key \
+         ingress.acme.dns.*.tsig_algorithm ingress.acme.dns.*.tsig_secret \
+         ingress.acme.dns.*.tsig_secret_file",
+    ),
+    (List, Supported, "ingress.acme.challenges ingress.acme.resolvers ingress.acme.local_domains"),
+    (List, Supported, "ingress.acme.dns.*.command ingress.acme.dns.*.namespaces"),
+    (Bool, Supported, "ingress.acme.dns.*.wildcard"),
+    (Duration, Supported, "ingress.acme.dns.*.propagation_timeout"),
     // Other blocks
     (Bool, Supported, "acl.enabled"),
     (Text, Supported, "acl.admin_user"),
