@@ -183,7 +183,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let backend = AgentBackend::new(server.clone(), node, others, routes.clone());
     backend.serve_if_enabled(&config, &tasks, &listener);
     super::consul_advertise::spawn(&config, &tasks, &listener);
-    let public = super::ui::mount(routes.clone(), &config, &tasks, &listener);
+    let public = super::ui::mount(routes.clone(), &config, &ingress, &tasks, &listener);
     let public = stead_http::with_headers(public, &config.process.response_headers);
     serve(&public, listeners, https.as_ref(), &tasks, &listener);
     let socket = admin_listener(&config.data_dir)?;

@@ -5,25 +5,30 @@ use stead_sys::tasks::{CancellationToken, TaskSet};
 use stead_ui::Settings;
 
 use super::config::Config;
+use super::ingress::Ingress;
 
 /// File in the data directory that holds the login sessions.
 const SESSION_FILE: &str = "ui-sessions.json";
 
-/// Returns `api` with the UI below `/ui`, if it is enabled. Its streams close when `stop` is
-/// cancelled.
+/// Returns `api` with the UI below `/ui`, if it is enabled, and offers that to the ingress. Its
+/// streams close when `stop` is cancelled.
 pub(super) fn mount(
     api: Router,
     config: &Config,
+    ingress: &Ingress,
     tasks: &TaskSet,
     stop: &CancellationToken,
 ) -> Router {
-    if !config.ui.enabled {
-        return api;
+    let mut with_ui = api.clone();
+    if config.ui.enabled {
+        tracing::info!("the web UI is enabled; hint: `stead ui` prints a link to it");
+        let mut settings =
+            Settings::new(config.data_dir.join(SESSION_FILE), tasks.clone(), stop.clone());
+        settings.is_https = config.https.is_some();
+        settings.label.clone_from(&config.ui.label);
+        settings.site_key = ingress.site_key();
+        with_ui = stead_ui::mount(with_ui, settings);
     }
-    tracing::info!("the web UI is enabled; hint: `stead ui` prints a link to it");
-    let mut settings =
-        Settings::new(config.data_dir.join(SESSION_FILE), tasks.clone(), stop.clone());
-    settings.is_https = config.https.is_some();
-    settings.label.clone_from(&config.ui.label);
-    stead_ui::mount(api, settings)
+    ingress.serve_proxy_calls(api, with_ui.clone(), tasks, stop.clone());
+    with_ui
 }

@@ -14,7 +14,7 @@ use crate::cluster::ingress::Catalog;
 /// Returns the table with all entry points that routes need, and the next expiry of a certificate
 /// in Unix seconds. Another certificate may then be preferred.
 pub(super) fn build(
-    _ingress: &Ingress,
+    ingress: &Ingress,
     catalog: &Catalog,
     settings: &Settings,
     node: &NodeId,
@@ -28,6 +28,7 @@ pub(super) fn build(
         challenges: stored.challenges(),
         access_log: settings.access_log,
     };
+    ingress.complete_logins(&mut table, catalog);
     localize(&mut table, catalog, &Viewpoint { node, entry_points: &settings.entry_points });
     let expiries = stored.certificates().map(|certificate| certificate.not_after);
     (table, expiries.filter(|at| *at > now).min())

@@ -53,6 +53,7 @@ pub(super) async fn read(
         |namespace: Option<&str>| namespace.map_or(may_read_nodes, |it| request.can_see(it));
     let facts = Facts {
         settings: &settings,
+        has_acl: ingress.has_acl(),
         catalog: &catalog,
         routes: &routes,
         stored: &catalog.stored(),

@@ -11,12 +11,14 @@ use stead_model::NodeId;
 use stead_view::{IngressBackend, IngressCertificate, IngressRoute};
 
 use crate::agent::ingress::controller::reach::Viewpoint;
+use crate::agent::ingress::login::{NEEDS_ACLS, needs_acls};
 use crate::agent::ingress::report::{NodeReport, Report};
 use crate::cluster::ingress::{Catalog, Placement};
 
 /// Everything that the description of a route is derived from.
 pub(super) struct Facts<'a> {
     pub settings: &'a Settings,
+    pub has_acl: bool,
     pub catalog: &'a Catalog,
     pub routes: &'a Routes,
     pub stored: &'a Stored,
@@ -74,7 +76,9 @@ impl Facts<'_> {
             ..IngressRoute::default()
         };
         self.count_requests(&mut route);
-        let verdict = info.error.clone().map(|it| Verdict(IngressRoute::FAILED, it, String::new()));
+        let lacks_acls = !self.has_acl && http.is_some_and(needs_acls);
+        let error = info.error.clone().or_else(|| lacks_acls.then(|| NEEDS_ACLS.to_owned()));
+        let verdict = error.map(|it| Verdict(IngressRoute::FAILED, it, String::new()));
         let verdict = verdict
             .or_else(|| self.proxy_verdict(&route))
             .or_else(|| certificate_verdict(&route, &[State::Failed, State::Expired]))
@@ -95,9 +99,7 @@ impl Facts<'_> {
 
     fn count_requests(&self, route: &mut IngressRoute) {
         for (_, report) in self.proxies() {
-            let statistics = serde_json::from_value(serde_json::json!(report.proxy.statistics));
-            let statistics: stead_ingress::statistics::Statistics = statistics.unwrap_or_default();
-            if let Some(counted) = statistics.routes.get(&route.name) {
+            if let Some(counted) = report.proxy.statistics.routes.get(&route.name) {
                 route.requests += counted.requests() + counted.connections;
                 route.server_errors += counted.server_errors();
                 route.open += counted.open;
