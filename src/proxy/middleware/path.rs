@@ -32,6 +32,11 @@ pub(super) fn strip_prefix_regex(request: &mut Request, patterns: &[Pattern]) ->
 fn strip(request: &mut Request, length: usize) -> Flow<'static> {
     let uri = request.uri().clone();
     let (prefix, rest) = uri.path().split_at(length);
+    // Some instances also end a segment at these.
+    let ends = |after: &str| ["%2", "%5", "\\", ";"].iter().any(|end| after.starts_with(end));
+    if rest.strip_prefix("..").is_some_and(ends) {
+        return Flow::Respond(body::status(StatusCode::BAD_REQUEST));
+    }
     append(request, "x-forwarded-prefix", prefix);
     set(request, rest)
 }

@@ -102,6 +102,7 @@ async fn paths_change_in_order_and_keep_the_query() {
         (strip.clone(), "GET /app", "200 /|/app|"),
         (strip.clone(), "GET /a%20b/c", "200 /c|/a%20b|"),
         (strip.clone(), "GET /other", "200 /other||"),
+        (strip.clone(), "GET /app..%2Fadmin", "400 ||"),
         (strip, "GET /app../admin", "400 ||"),
         (json!([{"StripPrefixRegex": ["/v[0-9]+"]}]), "GET /v12/a", "200 /a|/v12|"),
         (json!([{"StripPrefixRegex": ["/v[0-9]+"]}]), "GET /a/v1", "200 /a/v1||"),
