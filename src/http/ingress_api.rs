@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::Value;
 use stead_model::acl::Permission;
+use stead_model::gauge::Gauge;
 
 use crate::node_api::NodeApiResult;
 use crate::query::Query;
@@ -68,4 +69,7 @@ pub trait IngressApi: Send + Sync {
         &'a self,
         request: IngressRequest<'a>,
     ) -> BoxFuture<'a, NodeApiResult<IngressResponse>>;
+
+    /// Returns the metrics of this node's proxy.
+    fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>>;
 }

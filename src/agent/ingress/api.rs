@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use serde_json::json;
 use stead_http::ingress_api::{IngressApi, IngressRequest, IngressResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::gauge::Gauge;
 use stead_sys::error::ErrorKind;
 
 use super::{Ingress, status};
@@ -16,6 +17,10 @@ impl IngressApi for Ingress {
     ) -> BoxFuture<'a, NodeApiResult<IngressResponse>> {
         serve(self, request).boxed()
     }
+
+    fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>> {
+        self.proxy.status().map(|status| super::metrics::gauges(&status)).boxed()
+    }
 }
 
 async fn serve(ingress: &Ingress, request: IngressRequest<'_>) -> NodeApiResult<IngressResponse> {
@@ -24,6 +29,7 @@ async fn serve(ingress: &Ingress, request: IngressRequest<'_>) -> NodeApiResult<
         ("GET", "client/ingress") => {
             json!(ingress.report(request.param("applied").parse().unwrap_or(0)).await)
         }
+        ("GET", "client/ingress/logs") => return super::access_log::read(ingress, &request).await,
         ("PUT", "ingress/drain") => {
             ingress.drain(&decode(request.body)?).await;
             json!({})

@@ -11,15 +11,19 @@
 //! - `leader` runs what only one server may do, and `store` writes its variables.
 //! - `client_link` and `drain` make allocations wait for the proxies.
 //! - `api` serves the HTTP routes, `report` collects the nodes' state, and `status` explains it.
+//! - `login` serves routes with a login and the web UI. `access_log` and `metrics` export traffic.
 //!
 //! While no route exists, the controller and the leader each wait for a change of jobs or services,
 //! and nothing else runs.
 
+mod access_log;
 mod api;
 mod client_link;
 mod controller;
 mod drain;
 mod leader;
+mod login;
+mod metrics;
 mod report;
 mod status;
 mod store;
@@ -55,6 +59,7 @@ pub(crate) struct Ingress {
     /// Reaches other agents, if RPC is enabled.
     others: Option<Arc<dyn Forwarder>>,
     proxy: Proxy,
+    logins: login::Logins,
     /// The result of the controller's last table.
     applied: watch::Sender<Applied>,
     /// Makes the controller read the catalog, even if that has not changed.
@@ -80,6 +85,7 @@ impl Ingress {
             node: reloader.node.clone(),
             others,
             proxy: Proxy::new(config.data_dir.join(DIR), "/proc/self/exe"),
+            logins: login::Logins::new(config),
             applied: watch::Sender::default(),
             refresh: Notify::new(),
             stop: tasks.stop_token().child_token(),

@@ -26,6 +26,7 @@ pub(crate) fn is_long_lived(path: &str, query: &Query, headers: &HeaderMap) -> b
         ["/v1/event/stream", "/v1/agent/monitor", "/v1/client/fs/logs", "/v1/client/fs/stream"];
     query.wait().is_ok_and(|(index, _)| index > 0)
         || headers.contains_key(header::UPGRADE)
+        || path == "/v1/client/ingress/logs"
         || STREAMS.iter().any(|stream| path.starts_with(stream))
 }
 

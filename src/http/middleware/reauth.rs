@@ -169,6 +169,7 @@ pub(crate) async fn guard_followed_stream(
     let path = request.uri().path();
     let is_followed = path.starts_with("/v1/client/fs/logs/")
         || path.starts_with("/v1/client/fs/stream/")
+        || path == "/v1/client/ingress/logs"
         || path.starts_with("/v1/agent/monitor");
     if !is_followed || cx.acl().is_none() {
         return Ok(response);

@@ -157,6 +157,8 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
     Get "ingress/status", Services, To::State => ingress::call(r.cx, r.query, r.request).await;
     Put "ingress/drain", Management, To::Agent => ingress::call(r.cx, r.query, r.request).await;
     Get "client/ingress", Management, To::Node => ingress::call(r.cx, r.query, r.request).await;
+    Get "client/ingress/logs", Agent(Read), To::Node
+        => ingress::call(r.cx, r.query, r.request).await;
 
     // Variables.
     Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;

@@ -12,7 +12,7 @@ use stead_model::gauge::{Gauge, Labels, float};
 use stead_sys::metrics::{INTERVAL_SECS, Kind, PERCENTILES, Series};
 
 /// Readings that only increase during the life of the agent or task.
-const COUNTERS: [&str; 9] = [
+const COUNTERS: [&str; 14] = [
     "nomad.client.allocs.complete",
     "nomad.client.allocs.cpu.throttled_periods",
     "nomad.client.allocs.cpu.throttled_time",
@@ -22,7 +22,14 @@ const COUNTERS: [&str; 9] = [
     "nomad.client.allocs.running",
     "nomad.raft.apply",
     "process.cpu_seconds_total",
+    "stead.ingress.dropped_log_lines",
+    "stead.ingress.received_bytes",
+    "stead.ingress.requests",
+    "stead.ingress.sent_bytes",
+    "stead.ingress.tcp_connections",
 ];
+/// The readings with this name and the suffixes `_bucket`, `_count` and `_sum` form a histogram.
+const HISTOGRAM: &str = "stead.ingress.latency_seconds";
 
 /// Encodes Nomad's JSON summary. As in Nomad, counters and samples cover the last complete interval
 /// and are absent if it had no values. Readings of totals have no intervals, and are listed as gauges.
@@ -73,6 +80,11 @@ pub(super) fn prometheus(gauges: &[Gauge], series: &[(Series, Labels)]) -> Strin
         name
     };
     for gauge in gauges {
+        if let Some(suffix) = gauge.name.strip_prefix(HISTOGRAM) {
+            let name = family(&mut text, HISTOGRAM, "histogram") + suffix;
+            line(&mut text, &name, &gauge.labels, gauge.value);
+            continue;
+        }
         let kind = if COUNTERS.contains(&gauge.name) { "counter" } else { "gauge" };
         let name = family(&mut text, gauge.name, kind);
         line(&mut text, &name, &gauge.labels, gauge.value);

@@ -58,6 +58,9 @@ async fn gather(cx: &Context) -> Result<Vec<Gauge>, HttpError> {
             servers::add_node_labels(&mut own, &watch.state());
         }
         gauges.extend(own);
+        if let Some(ingress) = cx.facts.ingress() {
+            gauges.extend(ingress.gauges().await);
+        }
     }
     Ok(gauges)
 }
