@@ -69,6 +69,8 @@ pub struct ClientContext {
     pub(crate) csi: crate::volume::csi::CsiManager,
     /// Handovers of sticky ephemeral disks.
     pub(crate) disks: crate::alloc::disk::Disks,
+    /// Progress of the tasks that others depend on.
+    pub(crate) projects: crate::project::Projects,
     /// GPUs and USB devices.
     pub(crate) devices: crate::device::Devices,
     /// The sockets that replace Docker's, or `None` if they are disabled.

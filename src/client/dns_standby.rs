@@ -33,6 +33,7 @@ use tokio::process::Child;
 
 use super::consul::dns_cache::CatalogSnapshot;
 use super::discovery::dns::alias::{self, Alias};
+use super::discovery::dns::project::Member;
 use super::discovery::dns::{
     CatalogResult, Domain, Instance, Listener, ServiceLookup, private_port,
 };
@@ -77,6 +78,8 @@ pub(crate) struct Snapshot {
     pub(crate) services: BTreeMap<String, Services>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) aliases: Vec<Alias>,
+    #[serde(default)]
+    pub(crate) members: Arc<Vec<Member>>,
 }
 
 impl ServiceLookup for Snapshot {
@@ -86,6 +89,10 @@ impl ServiceLookup for Snapshot {
 
     fn consul(&self, request: Request) -> BoxFuture<'_, CatalogResult> {
         Box::pin(std::future::ready(self.consul.get(&request)))
+    }
+
+    fn members(&self) -> Arc<Vec<Member>> {
+        Arc::clone(&self.members)
     }
 
     fn aliases(&self, client: IpAddr) -> Vec<Alias> {

@@ -60,6 +60,7 @@ mod networks;
 mod node;
 mod ordering;
 mod pacing;
+mod project;
 mod query_cache;
 pub mod reconcile;
 mod reserved_cores;
@@ -280,6 +281,7 @@ impl ClientEndpoint {
             cni: cni::Cni::new(&config),
             csi: volume::csi::CsiManager::new(&config.state_dir, &tasks),
             disks: alloc::disk::Disks::new(&tasks),
+            projects: project::Projects::default(),
             devices: device::Devices::new(config.devices.clone()),
             docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
             host_volumes: volume::host::HostVolumes::new(&config),

@@ -24,6 +24,7 @@ use super::identity::Identity;
 use super::query_cache::{QueryCache, Servers};
 use super::upstream::{Upstream, WatchQuery, WatchResult};
 use crate::discovery::dns::alias::{self, Alias};
+use crate::discovery::dns::project::Member;
 use crate::discovery::dns::{
     CatalogMiss, CatalogResult, Domain, Instance, Listener, ServiceLookup, private_port,
 };
@@ -57,6 +58,8 @@ struct Backend {
     namespaces: Mutex<HashMap<IpAddr, String>>,
     /// Never held across an await.
     aliases: Mutex<Vec<Alias>>,
+    /// Never held across an await.
+    members: Mutex<Arc<Vec<Member>>>,
 }
 
 impl Resolver {
@@ -92,6 +95,7 @@ impl Resolver {
             host: HostDns::new(identity.seed()),
             namespaces: Mutex::default(),
             aliases: Mutex::default(),
+            members: Mutex::default(),
         });
         let (domain, port) = (config.domain.clone(), listener.port());
         listener.serve(domain.clone(), Arc::clone(&inner) as Arc<dyn ServiceLookup>, &tasks);
@@ -157,6 +161,14 @@ impl Resolver {
         }));
     }
 
+    /// Replaces or removes the membership of an allocation in the networks of projects.
+    pub(crate) fn set_member(&self, alloc_id: &str, member: Option<Member>) {
+        let mut members = self.inner.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = Arc::make_mut(&mut members);
+        members.retain(|member| member.alloc_id != alloc_id);
+        members.extend(member);
+    }
+
     /// Returns the services of the namespaces that tasks run in or have queried, and Consul's
     /// catalog. `bridge` is `None` if no task uses it. Returns `None` if no name would be missed.
     pub(crate) async fn snapshot(&self, bridge: Option<Bridge>) -> Option<Snapshot> {
@@ -175,7 +187,9 @@ impl Resolver {
         let has_services = services.values().any(|services| !services.is_empty());
         let aliases = self.inner.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (host, uses_consul) = (&self.inner.host, !self.inner.consul.queries().is_empty());
-        let bridge = bridge.filter(|_| has_services || !aliases.is_empty() || uses_consul);
+        let members = self.inner.members();
+        let has_names = has_services || !aliases.is_empty() || !members.is_empty();
+        let bridge = bridge.filter(|_| has_names || uses_consul);
         let serves_host = host.is_used(Rank::Only) || (uses_consul && host.is_used(Rank::First));
         let consul_port = self.consul_port.filter(|_| uses_consul);
         if bridge.is_none() && !serves_host && consul_port.is_none() {
@@ -190,6 +204,7 @@ impl Resolver {
             namespaces,
             services,
             aliases,
+            members,
             consul: CatalogSnapshot::take(&self.inner.consul).await,
         })
     }
@@ -232,6 +247,10 @@ impl ServiceLookup for Backend {
         Box::pin(
             async move { self.consul.get(request).await.unwrap_or(Err(CatalogMiss::Unavailable)) },
         )
+    }
+
+    fn members(&self) -> Arc<Vec<Member>> {
+        Arc::clone(&self.members.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn aliases(&self, client: IpAddr) -> Vec<Alias> {

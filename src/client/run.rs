@@ -268,6 +268,7 @@ impl AllocSupervisor {
     ) -> Self {
         let (handles, allocs) = watch::channel(AllocHandles::new());
         client.disks.attach(allocs);
+        client.projects.attach(desired.clone());
         Self {
             client,
             updates,
@@ -286,6 +287,10 @@ impl AllocSupervisor {
     /// Restarts the runners from the journal without contacting a server, and removes leftovers
     /// that have no journal row.
     pub(crate) async fn recover(&mut self, recovered: Recovered) {
+        // Running tasks resolve each other while their runners are still being recovered.
+        for (row, _) in recovered.allocs.values() {
+            super::project::announce(&self.client, row, super::project::rank(row, false));
+        }
         for (id, reason) in recovered.damaged {
             tracing::error!(alloc = %id, %reason, "corrupt journal row; removing the allocation");
             let alloc = Arc::new(Allocation { id: id.clone(), ..Allocation::default() });

@@ -88,27 +88,33 @@ async fn serve_host(client: &ClientContext, alloc_id: &str) -> Result<(), Networ
     }
 }
 
-/// Makes the containers' `network_aliases` resolve to the allocation's bridge address.
+/// Makes the containers' `network_aliases` resolve to the allocation's bridge address, in its whole
+/// namespace. Those of a project are announced by its runner.
 pub(super) fn add_aliases(client: &ClientContext, alloc: &Allocation, address: Option<Ipv4Addr>) {
     let (Some(resolver), Some(address), Some(job), Some(group)) =
         (&client.resolver, address, &alloc.job, alloc.group())
     else {
         return;
     };
+    if stead_model::project::networks(job, group).is_empty() {
+        resolver.set_aliases(alloc, aliases(client, alloc).into_iter().map(|name| (name, address)));
+    }
+}
+
+/// Returns the valid `network_aliases` of the containers on the bridge, after interpolation.
+pub(crate) fn aliases(client: &ClientContext, alloc: &Allocation) -> Vec<String> {
+    let Some((job, group)) = alloc.job.as_deref().zip(alloc.group()) else { return Vec::new() };
     let bridged = group.tasks.iter().filter(|task| group.task_network(task) == TaskNetwork::Group);
     let written: Vec<&str> = bridged.flat_map(fixed_address::aliases).collect();
     if written.is_empty() {
-        return;
+        return Vec::new();
     }
     let (node, region) = (Arc::clone(&client.node.borrow()), &client.settings.region);
     let interpolator =
         Interpolator { node: &node, region, env: &identity(alloc, job, &node, region) };
     let names = written.into_iter().map(|name| interpolator.fill(name));
     // The driver reports an invalid name.
-    resolver.set_aliases(
-        alloc,
-        names.filter(|name| fixed_address::is_alias(name)).map(|name| (name, address)),
-    );
+    names.filter(|name| fixed_address::is_alias(name)).collect()
 }
 
 /// Removes the allocation's aliases and all of its networks. Idempotent.
@@ -119,6 +125,7 @@ pub(super) async fn tear_down(
 ) -> Result<(), NetworkError> {
     if let Some(resolver) = &client.resolver {
         resolver.set_aliases(alloc, std::iter::empty());
+        resolver.set_member(alloc.id.as_str(), None);
     }
     let of_host = match mixed::host_part(alloc) {
         Some(part) => subsystem.teardown(part.id.as_str()).await,

@@ -33,6 +33,8 @@ pub struct HealthCriteria {
 pub struct TaskHealth {
     phase: TaskPhase,
     started: Option<MonotonicTime>,
+    /// Whether the task is healthy only once it has completed.
+    must_finish: bool,
 }
 
 impl TaskHealth {
@@ -50,7 +52,12 @@ impl TaskHealth {
             | LifecycleHook::PrestartSidecar
             | LifecycleHook::PoststartSidecar => true,
         };
-        counts.then_some(Self { phase: state.state, started })
+        counts.then_some(Self { phase: state.state, started, must_finish: false })
+    }
+
+    /// Marks a task that must complete, and has not.
+    pub(crate) fn unfinished(self) -> Self {
+        Self { must_finish: true, ..self }
     }
 }
 
@@ -135,7 +142,7 @@ pub fn evaluate(
     }
     let checks = if criteria.with_checks { checks } else { &[] };
     let mut healthy_at = None;
-    if tasks.values().all(|task| task.phase == TaskPhase::Running)
+    if tasks.values().all(|task| task.phase == TaskPhase::Running && !task.must_finish)
         && checks.iter().all(|check| check.well_since.is_some())
         && tasks.keys().all(|task| {
             templates.get(task).is_none_or(|all| matches!(all, TemplateHealth::Rendered(_)))
@@ -179,6 +186,9 @@ fn reasons(
             let reason = match member.phase {
                 TaskPhase::Dead => "Unhealthy because of dead task".to_owned(),
                 TaskPhase::Pending => format!("Task not running by healthy_deadline of {deadline}"),
+                TaskPhase::Running if member.must_finish => {
+                    format!("Task not completed by healthy_deadline of {deadline}")
+                }
                 TaskPhase::Running if broken(task).is_some() => {
                     let cause = broken(task).unwrap_or_default();
                     format!("Template not rendered by healthy_deadline of {deadline}: {cause}")

@@ -21,7 +21,7 @@
 //! - `switch` takes over the static ports of a predecessor.
 
 mod background;
-mod bridge_options;
+pub(crate) mod bridge_options;
 pub mod check;
 pub mod dir;
 pub(crate) mod disk;

@@ -284,6 +284,14 @@ impl Services {
         checks.filter(|definition| !definition.is_readiness).map(health).collect()
     }
 
+    /// Returns whether probes have confirmed all checks of `task`. The checks of the group count
+    /// only if it has no other task.
+    pub(super) fn is_passing(&self, task: &str, is_alone: bool) -> bool {
+        let all = self.resolved().iter().flat_map(|resolve| &resolve.checks);
+        let mut own = all.filter(|check| is_alone || check.task == task);
+        own.all(|check| self.checks.get(&check.id).and_then(Check::well_since).is_some())
+    }
+
     /// Returns the latest results, by check ID.
     pub(super) fn results(&self) -> Arc<BTreeMap<String, AllocCheck>> {
         Arc::clone(&self.results)
@@ -298,9 +306,10 @@ fn run_check(
     own_network: Option<OwnNetwork>,
 ) -> BoxFuture<'static, CheckResult> {
     let handle = match &definition.question {
-        CheckKind::Script { task, .. } => {
-            runners.get(task).and_then(|runner| runner.snapshot.borrow().handle.clone())
-        }
+        CheckKind::Script { task, .. } => runners.get(task).and_then(|runner| {
+            let handle = runner.snapshot.borrow().handle.clone()?;
+            Some((handle, Arc::clone(&runner.credentials)))
+        }),
         CheckKind::Probe(_) | CheckKind::Impossible(_) => None,
     };
     Box::pin(async move {
@@ -310,10 +319,10 @@ fn run_check(
             }
             CheckKind::Impossible(reason) => Outcome::bad(reason),
             CheckKind::Script { task, command } => match handle {
-                Some(handle) => {
-                    let ran =
-                        tokio::time::timeout(definition.timeout, run_script(&handle, command))
-                            .await;
+                Some((handle, credentials)) => {
+                    let script =
+                        async { run_script(&handle, credentials.fill(command).await).await };
+                    let ran = tokio::time::timeout(definition.timeout, script).await;
                     ran.unwrap_or_else(|_| {
                         Outcome::bad(format!(
                             "timed out after {} ms",

@@ -49,7 +49,8 @@ pub(super) fn spec(
     let (entrypoint, command) = command_line(&config, &defaults);
     let network = network(task_ref, &node, sandbox.status.as_ref());
     let resources = alloc.allocated_resources.tasks.get(name);
-    let memory_mb = resources.map_or(0, |it| it.memory.memory_max_mb.max(it.memory.memory_mb));
+    let limited = resources.filter(|it| it.memory.memory_max_mb >= 0);
+    let memory_mb = limited.map_or(0, |it| it.memory.memory_max_mb.max(it.memory.memory_mb));
     let user = Some(interpolator.fill(&task.user)).filter(|user| !user.is_empty());
     let work_dir = text(&config, "work_dir").or_else(|| text(&config, "working_dir"));
     Some(Spec {

@@ -27,6 +27,7 @@ mod network;
 mod policy;
 pub(crate) mod prefetch;
 pub mod prepare;
+mod project;
 pub mod restart;
 pub(crate) mod runner;
 pub mod signal;

@@ -23,7 +23,9 @@ pub(super) fn lifecycle_config(
         };
     };
     let hook = LifecycleHook::of(task_ref.task);
-    let is_long_running = hook == LifecycleHook::Main || hook.is_sidecar();
+    let may_complete = task_ref.job.kind == JobType::Service
+        && stead_model::project::completion(task_ref.group, task_ref.task).is_some();
+    let is_long_running = (hook == LifecycleHook::Main && !may_complete) || hook.is_sidecar();
     let on_success = match task_ref.job.kind {
         JobType::Service | JobType::System if is_long_running => OnSuccess::Restart,
         JobType::Service | JobType::System | JobType::Batch | JobType::Sysbatch => {

@@ -245,6 +245,7 @@ pub(super) async fn prepare(
         Interpolator { node: &node, region: &client.settings.region, env: &environment };
     let mut config = config(task_ref.task, interpolator, &sandbox.given)?;
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
+    super::project::complete_config(task_ref, interpolator, &sandbox.given, &mut config)?;
     let sockets = docker_api::take_mounts(client, task_ref, &mut config);
     let mut plan = driver_plan(client, &driver, task_ref.task, &TaskConfig { config })?;
     let known = &alloc.allocated_resources.shared.ports;
@@ -474,7 +475,7 @@ fn resources(task_ref: TaskRef<'_>, node: &Node) -> Resources {
     let cpu_fraction = (cpu_shares as f64 / total as f64).min(1.0);
     Resources {
         cpu_shares,
-        cpu_fraction,
+        cpu_fraction: super::project::cpu_fraction(task_ref).unwrap_or(cpu_fraction),
         cores: Some(cores).filter(|cores| !cores.is_empty()),
         memory_mb: positive(allocated.memory.memory_mb),
         memory_max_mb,

@@ -417,7 +417,7 @@ impl Runner {
         let (task, old) = (self.task.clone(), self.handle.clone());
         let credentials = Arc::clone(&self.credentials);
         let (mailbox, templates) = (self.mailbox.clone(), self.templates.clone());
-        let fetched = self.row.artifacts.clone();
+        let (fetched, has_run) = (self.row.artifacts.clone(), self.started.is_some());
         let send = move |command| {
             // With a full or closed mailbox, a progress event is lost or an artifact is downloaded
             // again.
@@ -436,7 +436,11 @@ impl Runner {
                 let emit = |task_event| send(TaskCommand::Emit(task_event));
                 let sandbox = credentials.ready(emit).await?;
                 artifacts::fetch(&client, &alloc, &task, &sandbox, &fetched, &send).await?;
-                prepare::prepare(&client, &alloc, &task, &sandbox, templates.as_ref(), emit).await
+                let templates = templates.as_ref();
+                let ready =
+                    prepare::prepare(&client, &alloc, &task, &sandbox, templates, emit).await?;
+                client.projects.wait_for_dependencies(&alloc, &task, has_run, emit).await;
+                Ok::<_, prepare::PrepareError>(ready)
             };
             match prepared.await {
                 Ok(prepared) => Completion::Prepared(Box::new(prepared)),

@@ -19,6 +19,7 @@ use crate::alloc::dir::AllocDir;
 use crate::context::{self, ClientContext};
 use crate::task::event::TaskEventKind;
 use crate::task::handle::{TaskCommand, TaskSnapshot};
+use crate::task::interpolate::Interpolator;
 use crate::task::prepare::{PrepareError, TaskRef, TaskSandbox};
 use crate::task::restart::ExitReason;
 use crate::task::signal;
@@ -125,6 +126,23 @@ impl CredentialsHandle {
         });
         self.task_sandbox.send_replace(Arc::clone(&sandbox));
         Ok(sandbox)
+    }
+
+    /// Substitutes the task's secrets in the script of a project's check. After an agent restart,
+    /// this waits until they are fetched again.
+    pub(crate) async fn fill(&self, words: Vec<String>) -> Vec<String> {
+        let has_reference =
+            |word: &String| stead_model::task::secret_references(word).next().is_some();
+        let is_project = self.alloc.job.as_deref().is_some_and(stead_model::project::is_project);
+        if !is_project || !words.iter().any(has_reference) {
+            return words;
+        }
+        let mut sandbox = self.sandbox();
+        let made = sandbox.wait_for(|sandbox| sandbox.is_made).await.map(|made| Arc::clone(&made));
+        let Ok(made) = made else { return words };
+        let (node, region) = (Arc::clone(&self.client.node.borrow()), &self.client.settings.region);
+        let interpolator = Interpolator { node: &node, region, env: &made.given.secrets };
+        words.iter().map(|word| interpolator.fill(word)).collect()
     }
 
     /// Closes the Task API socket of a dead task.

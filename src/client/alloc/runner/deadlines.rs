@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use stead_model::allocation::{AllocDeploymentStatus, EXPIRED};
-use stead_model::{MonotonicTime, Nanos, Task, duration};
+use stead_model::allocation::{AllocDeploymentStatus, EXPIRED, TaskPhase};
+use stead_model::project::{self, Completion};
+use stead_model::{MonotonicTime, Nanos, duration};
 
 use super::{Action, Runner};
 use crate::alloc::health::{self, HealthStatus, TaskHealth, TemplateHealth};
@@ -83,30 +84,57 @@ impl Runner {
         handles.filter_map(template_health).collect()
     }
 
-    pub(super) async fn update_health(&mut self) {
-        let Some(criteria) = health::HealthCriteria::of(&self.row.alloc) else { return };
-        // The checks are resolved only after the network is set up.
-        if self.row.health.is_some() || self.row.ended || self.is_setting_up {
-            return;
+    /// Returns the start of `healthy_deadline`, or `None` if it has not begun. In a project it is the
+    /// first start of a task, so that pulls and dependencies do not count.
+    fn health_start(&mut self) -> Option<MonotonicTime> {
+        let is_dead =
+            |task: &TaskRunnerHandle| task.snapshot.borrow().state.state == TaskPhase::Dead;
+        if !self.row.alloc.job.as_deref().is_some_and(project::is_project)
+            || self.task_runners.values().any(is_dead)
+        {
+            return Some(self.health_since);
         }
-        let Some(group) = self.row.alloc.group() else { return };
-        let task_health = |task: &Task| {
-            let snapshot = self.task_runners.get(&task.name)?.snapshot.borrow();
-            Some((
-                task.name.clone(),
-                TaskHealth::of(LifecycleHook::of(task), &snapshot.state, snapshot.started)?,
-            ))
-        };
-        let tasks = group.tasks.iter().filter_map(task_health).collect();
-        let (since, now) = (self.health_since, context::monotonic_now());
-        let verdict = health::evaluate(
-            criteria,
-            since,
-            &self.updated_templates(),
-            &tasks,
-            &self.services.check_health(),
-            now,
-        );
+        Some(self.began.or_else(|| self.record_first_start())?.max(self.health_since))
+    }
+
+    /// Evaluates the allocation's health, unless that is decided or not yet possible.
+    fn evaluate_health(&mut self) -> Option<HealthStatus> {
+        let criteria = health::HealthCriteria::of(&self.row.alloc)?;
+        // The checks are resolved only after the network is set up.
+        if self.row.health.is_some() || self.is_setting_up {
+            return None;
+        }
+        let since = self.health_start()?;
+        let group = self.row.alloc.group()?;
+        let (mut tasks, mut has_completed) = (BTreeMap::new(), false);
+        for task in &group.tasks {
+            let Some(handle) = self.task_runners.get(&task.name) else { continue };
+            let (snapshot, completion) =
+                (handle.snapshot.borrow(), project::completion(group, task));
+            let state = &snapshot.state;
+            if completion.is_some() && state.is_successful() && !state.was_ended() {
+                has_completed = true;
+            } else if let Some(health) =
+                TaskHealth::of(LifecycleHook::of(task), state, snapshot.started)
+            {
+                let is_required = completion == Some(Completion::Required);
+                tasks.insert(
+                    task.name.clone(),
+                    if is_required { health.unfinished() } else { health },
+                );
+            }
+        }
+        if has_completed && tasks.is_empty() {
+            return Some(HealthStatus::Healthy);
+        }
+        let (templates, checks) = (self.updated_templates(), self.services.check_health());
+        let now = context::monotonic_now();
+        (!self.row.ended)
+            .then(|| health::evaluate(criteria, since, &templates, &tasks, &checks, now))
+    }
+
+    pub(super) async fn update_health(&mut self) {
+        let Some(verdict) = self.evaluate_health() else { return };
         let healthy = match verdict {
             HealthStatus::Undecided(at) => {
                 self.wake_at(at);

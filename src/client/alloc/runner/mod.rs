@@ -7,6 +7,7 @@
 mod consul;
 mod deadlines;
 mod handover;
+mod project;
 mod report;
 mod restart;
 
@@ -84,6 +85,7 @@ struct Runner {
     /// Restart count of each task at its last deregistration for a restart.
     deregistered: BTreeMap<String, u64>,
     handover: handover::HandoverState,
+    announced: Option<project::Announced>,
     out: watch::Sender<AllocSnapshot>,
 }
 
@@ -174,6 +176,7 @@ impl Runner {
             cleanup: CleanupState::Pending,
             deregistered: BTreeMap::new(),
             handover: handover::HandoverState::default(),
+            announced: None,
             out: watch::channel(snapshot).0,
         }
     }

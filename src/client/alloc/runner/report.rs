@@ -31,6 +31,7 @@ impl Runner {
     pub(super) fn publish(&mut self) {
         self.update_registrations();
         self.publish_to_consul();
+        self.publish_to_project();
         let status_update = self.status_update();
         let snapshot = AllocSnapshot {
             alloc: Arc::clone(&self.row.alloc),

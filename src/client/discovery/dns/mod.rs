@@ -26,6 +26,7 @@ pub mod consul;
 mod forward;
 mod other_names;
 pub(crate) mod private_port;
+pub mod project;
 pub mod question;
 mod server;
 
@@ -94,6 +95,11 @@ pub trait ServiceLookup: Debug + Send + Sync {
     /// Returns the aliases of containers that `client` can resolve.
     fn aliases(&self, _client: IpAddr) -> Vec<alias::Alias> {
         Vec::new()
+    }
+
+    /// Returns the allocations whose aliases resolve only in their networks.
+    fn members(&self) -> Arc<Vec<project::Member>> {
+        Arc::default()
     }
 
     /// Returns the upstream resolvers for other names, in order of preference.

@@ -46,6 +46,11 @@ impl Responder {
             // Tasks in the host's network have a loopback address, but get the resolvers of tasks.
             return self.answer_other(packet, Ipv4Addr::UNSPECIFIED.into(), transport).await;
         }
+        let in_project =
+            super::project::respond(packet, &self.domain, &self.lookup.members(), from, transport);
+        if in_project.is_some() {
+            return in_project;
+        }
         let aliases = self.lookup.aliases(from);
         if let Some(response) = alias::respond(packet, &self.domain, &aliases, transport) {
             return Some(response);

@@ -1,0 +1,139 @@
+//! Runs the groups of a job as a [project](stead_model::project): makes tasks wait for their
+//! dependencies, and gives the DNS server the names of the groups.
+//!
+//! Allocation runners publish their progress here. A node decides from its own allocations, so the
+//! order also holds after a reboot, before any server responds.
+
+mod progress;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+pub(crate) use progress::Progress;
+use serde::Deserialize as _;
+use stead_model::handover::HandoverPhase;
+use stead_model::{AllocId, Allocation, fixed_address, project};
+use stead_network::NetworkPlan;
+use stead_network::types::Attachment;
+use tokio::sync::watch;
+
+use self::progress::{Instance, Neighbours};
+use crate::alloc::bridge_options;
+use crate::context::ClientContext;
+use crate::discovery::dns::project::{Member, Rank};
+use crate::journal::AllocRow;
+use crate::task::event::TaskEventKind;
+use crate::task::prepare::TaskRef;
+use crate::upstream::DesiredAllocs;
+
+/// The allocations of projects on this node.
+#[derive(Debug, Default)]
+pub(crate) struct Projects {
+    local: watch::Sender<BTreeMap<AllocId, Instance>>,
+    desired: OnceLock<watch::Receiver<Option<Arc<DesiredAllocs>>>>,
+}
+
+impl Projects {
+    /// Provides the servers' list of the node's allocations. Call it before the first one starts.
+    pub(crate) fn attach(&self, desired: watch::Receiver<Option<Arc<DesiredAllocs>>>) {
+        self.desired.get_or_init(|| desired);
+    }
+
+    /// Records the progress of an allocation's tasks.
+    pub(crate) fn publish(&self, alloc: &Arc<Allocation>, tasks: BTreeMap<String, Progress>) {
+        self.local.send_if_modified(|local| {
+            let is_same = |old: &Instance| Arc::ptr_eq(&old.alloc, alloc) && old.tasks == tasks;
+            let is_new = !local.get(&alloc.id).is_some_and(is_same);
+            local.insert(alloc.id.clone(), Instance { alloc: Arc::clone(alloc), tasks });
+            is_new
+        });
+    }
+
+    pub(crate) fn remove(&self, alloc: &AllocId) {
+        self.local.send_if_modified(|local| local.remove(alloc).is_some());
+    }
+
+    /// Waits until the dependencies of `task` are ready, and reports each new reason. Cancel safe.
+    pub(crate) async fn wait_for_dependencies(
+        &self,
+        alloc: &Allocation,
+        task: &str,
+        has_run: bool,
+        emit: impl Fn(TaskEventKind),
+    ) {
+        let has_dependencies = TaskRef::find(alloc, task).is_ok_and(|found| {
+            project::is_project(found.job)
+                && project::dependencies(found.group, found.task).next().is_some()
+        });
+        let Some(mut desired) = self.desired.get().filter(|_| has_dependencies).cloned() else {
+            return;
+        };
+        let (mut local, mut reported) = (self.local.subscribe(), String::new());
+        loop {
+            let assigned = desired.borrow_and_update().clone();
+            let assigned = assigned.as_ref().map(|it| it.allocs.as_slice()).unwrap_or_default();
+            // An update in place may have changed the dependencies' groups.
+            let newest = assigned.iter().find(|own| own.id == alloc.id).map_or(alloc, |own| &**own);
+            let obstacle = {
+                let local = local.borrow_and_update();
+                Neighbours { local: &local, assigned }.obstacle(newest, task, has_run)
+            };
+            let Some(message) = obstacle else { return };
+            if message != reported {
+                reported.clone_from(&message);
+                emit(TaskEventKind::Source { source: "Dependency", message });
+            }
+            // `self` holds the sender of `local`, so that branch is never disabled.
+            tokio::select! {
+                _ = local.changed() => {}
+                Ok(()) = desired.changed() => {}
+            }
+        }
+    }
+}
+
+/// Returns the rank of an allocation that is not stopping.
+pub(crate) fn rank(row: &AllocRow, is_healthy: bool) -> Rank {
+    let is_proven = row.health.as_ref().is_some_and(|health| health.healthy == Some(true));
+    if row.alloc.is_server_terminal() {
+        Rank::Leaving
+    } else if row.alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_proven {
+        Rank::Standby
+    } else if is_healthy {
+        Rank::Serving
+    } else {
+        Rank::Unhealthy
+    }
+}
+
+/// Makes the names of an allocation resolve in its networks, if it has any.
+pub(crate) fn announce(client: &ClientContext, row: &AllocRow, rank: Rank) {
+    let alloc = &row.alloc;
+    let (Some(resolver), Some(job), Some(group)) = (&client.resolver, &alloc.job, alloc.group())
+    else {
+        return;
+    };
+    let networks = project::networks(job, group);
+    if networks.is_empty() {
+        return;
+    }
+    let plan = row.network.as_ref().filter(|_| !row.ended);
+    let plan = plan.and_then(|plan| NetworkPlan::deserialize(plan).ok());
+    let Some(Attachment::Bridge { v4, .. }) = plan.map(|plan| plan.attachment) else {
+        return resolver.set_member(alloc.id.as_str(), None);
+    };
+    let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+    let predecessor = alloc.handover.as_ref().filter(|_| alloc.is_taking_over());
+    let member = Member {
+        alloc_id: alloc.id.to_string(),
+        namespace: alloc.namespace.clone(),
+        job_id: alloc.job_id.clone(),
+        address: v4.address,
+        networks,
+        names: bridge_options::aliases(client, alloc),
+        reserved: tasks.flat_map(fixed_address::aliases).map(str::to_owned).collect(),
+        rank,
+        replaces: predecessor.map(|handover| handover.from.to_string()),
+    };
+    resolver.set_member(alloc.id.as_str(), Some(member));
+}

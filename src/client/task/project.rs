@@ -1,0 +1,42 @@
+//! Applies the settings of a [project](stead_model::project) to a container.
+
+use serde_json::{Map, Value};
+use stead_model::project::{self, COMMAND_KEYS};
+use stead_model::task::secret_references;
+
+use super::interpolate::Interpolator;
+use super::prepare::{PrepareError, TaskRef};
+use crate::workload::TaskCredentials;
+
+/// Substitutes secrets in the command, as Compose does, and turns on the task's CPU limit.
+pub(super) fn complete_config(
+    task_ref: TaskRef<'_>,
+    interpolator: Interpolator<'_>,
+    credentials: &TaskCredentials,
+    config: &mut Map<String, Value>,
+) -> Result<(), PrepareError> {
+    if cpu_fraction(task_ref).is_some() {
+        config.insert("cpu_hard_limit".to_owned(), true.into());
+    }
+    let written = task_ref.task.config.as_ref().filter(|_| project::is_project(task_ref.job));
+    for (key, value) in COMMAND_KEYS.iter().filter_map(|key| written?.get_key_value(*key)) {
+        let text = value.to_string();
+        if let Some(name) =
+            secret_references(&text).find(|it| !credentials.secrets.contains_key(*it))
+        {
+            let problem = format!("`${{{name}}}` in `{key}`: no `secret` block has this item");
+            return Err(PrepareError::Secret(problem));
+        }
+        let env = &credentials.among(interpolator.env);
+        config.insert(key.clone(), Interpolator { env, ..interpolator }.fill_value(value));
+    }
+    Ok(())
+}
+
+/// Returns the container's CPU limit as a fraction of all cores, if it has one.
+pub(super) fn cpu_fraction(task_ref: TaskRef<'_>) -> Option<f64> {
+    let limit = project::cpu_limit(task_ref.group, task_ref.task)?;
+    // The driver multiplies by the same count.
+    let cores = u32::try_from(std::thread::available_parallelism().ok()?.get()).ok()?;
+    task_ref.task.is_container().then(|| (limit / f64::from(cores)).min(1.0))
+}
