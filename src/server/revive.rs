@@ -13,6 +13,7 @@ use std::sync::Arc;
 use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::deployment::DeploymentState;
 use stead_model::job::JobType;
+use stead_model::project::has_completed;
 use stead_model::{
     Allocation, ClientStatus, Deployment, DeploymentId, DeploymentStatus, DesiredStatus, Job, Plan,
     Timestamp,
@@ -104,8 +105,10 @@ fn retry(failed: &Deployment, job: &Job, allocs: &[&Allocation], now: Timestamp)
     let group_state = |(name, before): (&String, &DeploymentState)| {
         let live =
             || allocs.iter().filter(|alloc| alloc.task_group == *name && !alloc.is_terminal());
-        let done =
-            live().filter(|alloc| alloc.version() == job.version && is_proven(alloc)).count();
+        let completed =
+            allocs.iter().filter(|alloc| alloc.task_group == *name && has_completed(alloc));
+        let done = live().chain(completed);
+        let done = done.filter(|alloc| alloc.version() == job.version && is_proven(alloc)).count();
         let total = match job.group(name) {
             Some(group) if job.kind == JobType::Service => group.count,
             Some(_) | None => before.desired_total,

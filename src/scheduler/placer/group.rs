@@ -98,7 +98,11 @@ impl Group {
             version: job.version,
             count: group.count,
             requirements: Requirements::of(job, group, nodes),
-            ask: ResourceAsk::of(group, config.memory_oversubscription_enabled),
+            ask: ResourceAsk::of(
+                group,
+                config.memory_oversubscription_enabled
+                    || stead_model::project::allows_memory_max(job, group),
+            ),
             limit: limit(kind, nodes.len(), has_preferences, group.count),
             devices,
             csi: stead_model::csi::requests(group).cloned().collect(),

@@ -306,8 +306,12 @@ impl Reconciler<'_, '_> {
                 destructive.push(Arc::clone(alloc));
             } else if alloc.is_terminal() {
                 // A terminal allocation cannot pick up a changed template in place, and the change
-                // may be the fix for its failure.
-                if old.is_some_and(|old| inplace::templates_changed(&old, job, &group.name)) {
+                // may be the fix for its failure. In a project, so may a change of another group.
+                let is_retried = alloc.client_status == ClientStatus::Failed
+                    && stead_model::project::is_project(job);
+                if is_retried
+                    || old.is_some_and(|old| inplace::templates_changed(&old, job, &group.name))
+                {
                     destructive.push(Arc::clone(alloc));
                 } else {
                     ignore += 1;

@@ -36,6 +36,9 @@ pub(crate) fn next_step(
     deployment: Option<&Deployment>,
     lookup: &dyn Lookup,
 ) -> HandoverStep {
+    if stead_model::project::has_completed(new) {
+        return HandoverStep::Complete;
+    }
     let deployment = deployment.filter(|d| d.is_active() && d.id == new.deployment_id);
     let Some(deployment) = deployment else { return HandoverStep::Abort };
     let old = old.filter(|old| !old.is_terminal());

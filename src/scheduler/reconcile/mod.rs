@@ -214,12 +214,14 @@ impl<'p, 'a> Reconciler<'p, 'a> {
     }
 
     /// Stops all of `allocs`. That includes failed ones, which would otherwise be rescheduled
-    /// later.
+    /// later, and completed services, which would not run again.
     fn stop_all(&mut self, allocs: &[Arc<Allocation>]) {
         let sorted = by_node(allocs.to_vec(), self.input.lookup, self.now);
         let needs_stop = |alloc: &Arc<Allocation>| {
             let failed = alloc.client_status == ClientStatus::Failed;
-            !alloc.is_terminal() || (failed && !alloc.is_server_terminal())
+            !alloc.is_terminal()
+                || (failed && !alloc.is_server_terminal())
+                || stead_model::project::has_completed(alloc)
         };
         let running = |set: AllocSet| set.into_iter().filter(needs_stop);
         let alive = [sorted.untainted, sorted.migrate, sorted.reconnecting, sorted.disconnecting];

@@ -264,6 +264,7 @@ fn failure_class(alloc: &Allocation, is_batch: bool) -> FailureClass {
     match (is_batch, alloc.is_server_terminal(), alloc.client_status) {
         (true, true, _) if ran_successfully(alloc) => FailureClass::Live,
         (_, true, _) => FailureClass::Gone,
+        _ if stead_model::project::has_completed(alloc) => FailureClass::Live,
         (_, false, ClientStatus::Failed) => FailureClass::Failed,
         (_, false, ClientStatus::Lost) | (false, false, ClientStatus::Complete) => {
             FailureClass::Gone

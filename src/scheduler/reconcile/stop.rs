@@ -88,8 +88,10 @@ impl Reconciler<'_, '_> {
         }
         // Terminal allocations are not stopped again, but they count towards the surplus.
         stoppable.retain(|alloc| {
-            !alloc.is_server_terminal()
-                && !matches!(alloc.client_status, ClientStatus::Complete | ClientStatus::Lost)
+            let has_ended =
+                matches!(alloc.client_status, ClientStatus::Complete | ClientStatus::Lost);
+            (!alloc.is_server_terminal() && !has_ended)
+                || stead_model::project::has_completed(alloc)
         });
         let mut stopping = AllocSet::new();
         if !is_canarying && !canaries.is_empty() {

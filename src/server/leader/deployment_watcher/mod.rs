@@ -24,6 +24,7 @@ use stead_model::deployment::DeploymentState;
 use stead_model::plan::DeploymentStatusUpdate;
 use stead_model::{
     AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, MonotonicTime, Timestamp,
+    project,
 };
 use stead_scheduler::reschedule;
 
@@ -71,9 +72,9 @@ impl WatcherState {
         self.handled = 0;
     }
 
-    fn refresh_timers(&mut self, deployment: &Deployment, now: MonotonicTime) {
+    fn refresh_timers(&mut self, view: &View<'_>, now: MonotonicTime) {
         let before = std::mem::take(&mut self.timers);
-        for (name, group) in deployment.task_groups.iter().filter(|(_, one)| lacks_progress(one)) {
+        for (name, group) in timed_groups(view) {
             let baseline = (group.require_progress_by, group.healthy_allocs);
             let same = before.get(name).copied().filter(|timer| timer.baseline == baseline);
             let timer = same.unwrap_or_else(|| ProgressTimer {
@@ -83,6 +84,26 @@ impl WatcherState {
             self.timers.insert(name.clone(), timer);
         }
     }
+}
+
+/// Returns the groups whose progress deadline runs. That of a project's group starts once the groups
+/// that it depends on are healthy.
+fn timed_groups<'a>(view: &View<'a>) -> Vec<(&'a String, &'a DeploymentState)> {
+    let groups = &view.deployment.task_groups;
+    let mut timed: Vec<_> = groups.iter().filter(|(_, one)| lacks_progress(one)).collect();
+    let job = view.versions.iter().find(|job| job.version == view.deployment.job_version);
+    if let Some(job) = job.filter(|job| project::is_project(job)) {
+        let dependencies = project::group_dependencies(job);
+        let waits = |name: &str| {
+            let mut wanted = dependencies.get(name).into_iter().flatten();
+            wanted.any(|other| groups.get(*other).is_some_and(lacks_progress))
+        };
+        // A cycle must still fail the deployment.
+        if !timed.iter().all(|(name, _)| waits(name)) {
+            timed.retain(|(name, _)| !waits(name));
+        }
+    }
+    timed
 }
 
 /// An action for the runner.
@@ -114,7 +135,7 @@ pub fn reconcile(view: &View<'_>, watcher: &mut WatcherState, now: MonotonicTime
             return Vec::new();
         }
     }
-    watcher.refresh_timers(deployment, now);
+    watcher.refresh_timers(view, now);
     let is_late = watcher.deadline().is_some_and(|deadline| deadline <= now);
     if let Some(reason) =
         is_late.then_some(FailureReason::NoProgress).or_else(|| unrecoverable_failure(view))
@@ -430,6 +451,34 @@ mod tests {
         };
         assert!(!fails(&waiting, 0) && !fails(&waiting, 40) && !fails(&further, 50));
         assert!(!fails(&further, 109) && fails(&further, 110));
+    }
+
+    #[test]
+    fn the_deadline_of_a_dependent_group_starts_when_its_dependency_is_healthy() {
+        let group = |name: &str, wanted: &str| {
+            let task =
+                serde_json::json!({"Name": name, "Meta": {project::DEPENDS_ON_META: wanted}});
+            serde_json::json!({"Name": name, "Tasks": [task]})
+        };
+        let job = serde_json::json!({
+            "Version": 1,
+            "Meta": {project::PROJECT_META: "p"},
+            "TaskGroups": [group("app", "db"), group("db", "")],
+        });
+        let job: Arc<Job> = Arc::new(serde_json::from_value(job).unwrap());
+        let mut watcher = WatcherState::default();
+        let mut fails = |healthy_allocs, passed| {
+            let mut running = deployment(|_| {});
+            let app = running.task_groups["app"].clone();
+            let db =
+                DeploymentState { healthy_allocs, progress_deadline: Nanos::from_secs(600), ..app };
+            running.task_groups.insert("db".to_owned(), db);
+            let view =
+                View { deployment: &running, allocs: Vec::new(), versions: vec![Arc::clone(&job)] };
+            !reconcile(&view, &mut watcher, NOW.plus(Nanos::from_secs(passed))).is_empty()
+        };
+        assert!(!fails(0, 0) && !fails(0, 500) && !fails(2, 550));
+        assert!(!fails(2, 609) && fails(2, 610));
     }
 
     #[test]

@@ -271,7 +271,12 @@ fn is_alloc_collectable(
     {
         return false;
     }
-    if !is_old(alloc.modify_time, retention, now) {
+    // Without its record, the scheduler would run a completed service again.
+    let is_current = |job: &Arc<Job>| {
+        !job.stop && alloc.job.as_ref().is_some_and(|own| own.create_index == job.create_index)
+    };
+    let is_needed = stead_model::project::has_completed(alloc) && job.is_some_and(is_current);
+    if is_needed || !is_old(alloc.modify_time, retention, now) {
         return false;
     }
     let Some(job) = job.filter(|job| !job.stop && job.status != JobStatus::Dead) else {
