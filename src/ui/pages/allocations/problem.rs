@@ -105,7 +105,7 @@ fn fix(cause: Cause<'_>, group: Option<&TaskGroup>) -> Markup {
     html! {
         @if health::is_out_of_memory(cause.event) {
             p {
-                @if let Some(resources) = resources {
+                @if let Some(resources) = resources.filter(|it| it.memory_max_mb >= 0) {
                     "Its limit is " (format::mebibytes(resources.memory_mb.max(resources.memory_max_mb))) ". "
                 }
                 "Raise " code { "memory" } " in the task's " code { "resources" } " block."

@@ -102,8 +102,12 @@ fn usage(alloc: &Allocation, task: &str, usage: &ResourceUsage) -> Markup {
                 (gauge("CPU", &format::megahertz(mhz), &format::megahertz(reserved_mhz), mhz / reserved_mhz))
             }
             @if let Some(bytes) = usage.memory_stats.used() {
-                @let ratio = format::ratio(bytes, limit_mib.unsigned_abs().saturating_mul(1024 * 1024));
-                (gauge("Memory", &format::bytes(bytes), &format::mebibytes(limit_mib), ratio))
+                @if given.memory.memory_max_mb < 0 {
+                    div { p { span.muted { "Memory" } span { strong { (format::bytes(bytes)) } span.muted { ", no limit" } } } }
+                } @else {
+                    @let ratio = format::ratio(bytes, limit_mib.unsigned_abs().saturating_mul(1024 * 1024));
+                    (gauge("Memory", &format::bytes(bytes), &format::mebibytes(limit_mib), ratio))
+                }
             }
         }
     }
