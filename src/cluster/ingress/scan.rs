@@ -53,13 +53,20 @@ fn add_auth_servers(catalog: &mut Catalog, state: &State, query: &Query) {
     let tags = catalog.sources.iter().flat_map(|source| &source.tags);
     let tags = tags.map(|tag| tag.to_ascii_lowercase()).filter(|tag| tag.contains("forwardauth"));
     let configured = query.auth_addresses.iter().map(|address| address.to_ascii_lowercase());
-    let addresses: BTreeSet<String> = tags.chain(configured).collect();
-    if addresses.is_empty() {
+    let host = |text: String| Some(text.split_once("//")?.1.split(['/', ':']).next()?.to_owned());
+    let hosts: BTreeSet<String> = tags.chain(configured).filter_map(host).collect();
+    if hosts.is_empty() {
         return;
     }
+    let has_ip = hosts.iter().any(|host| host.starts_with('[') || host.parse::<IpAddr>().is_ok());
+    let fold = |name: &str| name.to_ascii_lowercase().replace('_', "-");
+    let labels: BTreeSet<String> =
+        hosts.iter().flat_map(|host| host.split('.')).map(fold).collect();
+    // The services of a Compose project have a prefix.
     let is_server = |name: &str, tags: &[String]| {
-        let host = format!("//{}", name.to_ascii_lowercase());
-        !may_route(tags, query.traefik) && addresses.iter().any(|address| address.contains(&host))
+        let name = fold(name);
+        !may_route(tags, query.traefik)
+            && (has_ip || name.contains("${") || labels.iter().any(|label| name.ends_with(label)))
     };
     add_blocks(catalog, state, |service| is_server(&service.name, &service.tags));
     for (alloc, registration) in registrations(state) {
@@ -73,12 +80,10 @@ fn is_batch(job: &Job) -> bool {
     matches!(job.kind, JobType::Batch | JobType::Sysbatch)
 }
 
-/// Adds the selected `service` blocks of the jobs that may still run.
+/// Adds the selected `service` blocks of all jobs. A stopped job keeps its names.
 fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Service) -> bool) {
-    for job in state.jobs() {
-        if job.is_stopped() || job.is_parent() || (is_batch(job) && job.status == JobStatus::Dead) {
-            continue;
-        }
+    for job in state.jobs().filter(|job| !job.is_parent()) {
+        let is_stopped = job.is_stopped() || (is_batch(job) && job.status == JobStatus::Dead);
         for group in &job.task_groups {
             for (task, service) in blocks(group).filter(|(_, service)| is_selected(service)) {
                 let name = interpolate(job, group, task, std::slice::from_ref(&service.name));
@@ -88,6 +93,7 @@ fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Servic
                     name: name.concat(),
                     tags: interpolate(job, group, task, &service.tags),
                     index: job.job_modify_index,
+                    is_stopped,
                     instance: None,
                 });
             }
@@ -196,7 +202,7 @@ fn add_instance(
     let address = SocketAddr::new(ip, registration.port);
     let instance = Some(Instance { address, alloc: id, healthy });
     let (tags, index) = (tags.to_vec(), registration.create_index);
-    catalog.sources.push(Source { namespace, job, name, tags, index, instance });
+    catalog.sources.push(Source { namespace, job, name, tags, index, is_stopped: false, instance });
 }
 
 fn placement(state: &State, alloc: &Allocation) -> Placement {
