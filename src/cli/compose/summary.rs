@@ -16,6 +16,8 @@ use crate::cli::resolve::JobRef;
 
 /// Time for the certificates and the proxy. An order that takes longer continues in the background.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time for a healthy instance to appear in the catalog.
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The status includes the proxies' own reports, so it has no blocking query.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -60,11 +62,15 @@ pub(super) async fn routes(client: &Client, job: &JobRef) -> Option<IngressStatu
 }
 
 async fn settled_routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
-    let (deadline, mut is_announced) = (Instant::now() + ROUTE_TIMEOUT, false);
+    let (start, mut is_announced) = (Instant::now(), false);
+    let is_awaited = |route: &&IngressRoute| match route.status.as_str() {
+        IngressRoute::PENDING => start.elapsed() < ROUTE_TIMEOUT,
+        IngressRoute::UNAVAILABLE => start.elapsed() < BACKEND_TIMEOUT,
+        _ => false,
+    };
     loop {
         let status = routes(client, job).await?;
-        let pending = status.routes.iter().find(|route| route.status == IngressRoute::PENDING);
-        let Some(route) = pending.filter(|_| Instant::now() < deadline) else {
+        let Some(route) = status.routes.iter().find(is_awaited) else {
             return Some(status);
         };
         if !std::mem::replace(&mut is_announced, true) {
