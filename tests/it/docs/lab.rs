@@ -14,6 +14,7 @@ use stead_testkit::docs::{Block, Page, root};
 use tempfile::TempDir;
 
 use crate::e2e::eventually;
+use crate::network::harness::Namespace;
 
 const PATH: &str = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/root/.cargo/bin";
 /// Time limit of one code block, in the syntax of timeout(1).
@@ -114,6 +115,12 @@ impl Lab {
     /// Returns the directory that the hosts see as `/root`, their working directory.
     pub(crate) fn home(&self) -> PathBuf {
         self.dir.path().join("home")
+    }
+
+    /// Returns the network namespace of a host.
+    pub(crate) fn network(&self, host: &str) -> Namespace {
+        let (_, namespaces) = self.hosts.iter().find(|(name, _)| name == host).unwrap();
+        Namespace::open(Path::new(&format!("/proc/{}/ns/net", namespaces.0.id())))
     }
 
     /// Runs the numbered steps under `heading` in `docs/<page>.md`, and returns their output.

@@ -35,7 +35,7 @@ impl Namespace {
         thread.join().unwrap()
     }
 
-    pub(super) fn open(path: &Path) -> Self {
+    pub(crate) fn open(path: &Path) -> Self {
         Self(Arc::new(File::open(path).unwrap()))
     }
 

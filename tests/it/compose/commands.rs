@@ -1,0 +1,163 @@
+//! The `stead compose` commands against one agent with ACLs and default driver settings.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use crate::e2e::isolated::{LAN, PUBLIC, await_page, page, with_agent};
+use crate::e2e::{Agent, eventually};
+
+const FILE: &str = r#"
+name: shop
+x-base: &base
+  image: web:1
+  stop_signal: SIGKILL
+services:
+  web:
+    <<: *base
+    command: [/bin/busybox, sh, -c, 'echo one; echo two; echo $$WORD >/site/index.html; exec /bin/busybox httpd -f -p 80 -h /site']
+    environment: [WORD=$WORD]
+    ports: ["8080:80"]
+    volumes: [./site:/site]
+    depends_on:
+      init: { condition: service_completed_successfully }
+  init:
+    <<: *base
+    command: [/bin/busybox, echo, migrated]
+  debug:
+    <<: *base
+    command: [/bin/busybox, sleep, "999"]
+    profiles: [debug]
+"#;
+
+/// Runs `stead` as root. Returns whether it succeeded, and its output with single spaces.
+fn run(agent: &Agent, line: &str) -> (bool, String) {
+    let out = agent.as_root(&line.split(' ').collect::<Vec<_>>());
+    let text = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
+    println!("$ stead {line}\n{text}");
+    (out.status.success(), text.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+fn succeeds(agent: &Agent, line: &str, parts: &[&str]) -> String {
+    let (is_ok, text) = run(agent, line);
+    assert!(is_ok && parts.iter().all(|part| text.contains(part)), "{line}: {parts:?}");
+    text
+}
+
+fn fails(agent: &Agent, line: &str, parts: &[&str]) {
+    let (is_ok, text) = run(agent, line);
+    assert!(!is_ok && parts.iter().all(|part| text.contains(part)), "{line}: {parts:?}");
+}
+
+/// Creates a token with these capabilities, which may also write all variables.
+fn token(agent: &Agent, name: &str, capabilities: &str) -> String {
+    let rules = format!(
+        "namespace \"default\" {{\ncapabilities = [\"read-job\", {capabilities}]\nvariables {{\n\
+         path \"*\" {{\ncapabilities = [\"list\", \"read\", \"write\", \"destroy\"]\n}}\n}}\n}}"
+    );
+    succeeds(agent, &format!("acl policy apply {name} {}", agent.job("policy.hcl", &rules)), &[]);
+    succeeds(agent, &format!("acl token create -policy {name} -t {{{{.SecretID}}}}"), &[])
+}
+
+fn check_inspection(agent: &Agent) {
+    let text = succeeds(agent, "compose ps", &["web-1", "web:1 Up", "8080->80"]);
+    assert!(!text.contains("init-1"));
+    succeeds(agent, "compose ps -a init", &["init-1", "Exited (0)"]);
+    let listed: Value =
+        serde_json::from_str(&succeeds(agent, "compose -p shop ps -json web", &[])).unwrap();
+    assert_eq!([&listed[0]["Service"], &listed[0]["State"]], ["web", "running"]);
+    succeeds(agent, "compose logs", &["init-1 | migrated web-1 | one web-1 | two"]);
+    assert_eq!(succeeds(agent, "compose -f compose.yaml logs --tail 1 web", &[]), "web-1 | two");
+    fails(agent, "compose logs wbe", &["no service \"wbe\""]);
+    assert_eq!(succeeds(agent, "compose config --profile debug --services", &[]), "web init debug");
+}
+
+/// An `up` that is refused leaves the variables as they were.
+fn check_refusals(agent: &Agent) {
+    let planner = token(agent, "planner", "\"parse-job\", \"plan-job\"");
+    let other = "services:\n  app:\n    image: web:1\n    environment: [WORD=$WORD]\n";
+    agent.job("other.yaml", other);
+    let line = format!("compose up -f other.yaml -p other -token {planner}");
+    fails(agent, &line, &["failed to submit the job", "Permission denied"]);
+    assert!(!succeeds(agent, "var list", &["nomad/jobs/shop/"]).contains("other"));
+
+    // Only a management token may mount host paths on a default node.
+    let deployer = token(agent, "deployer", "\"submit-job\"");
+    fails(agent, &format!("compose up -token {deployer}"), &["will not start", "volumes {"]);
+    fails(agent, "compose up -f other.yaml -p shop", &["not in these files: ", "-remove-orphans"]);
+
+    let plain = crate::e2e::isolated::task("t", "docker", "", "", "true");
+    let plain = agent.job("plain.hcl", &crate::e2e::isolated::job("plain", "batch", &plain));
+    succeeds(agent, &format!("job run -detach {plain}"), &[]);
+    fails(agent, "compose up -f other.yaml -p plain", &["not a Compose project"]);
+    fails(agent, "compose down -p plain", &["not a Compose project"]);
+
+    agent.job(
+        "broken.yaml",
+        &format!("{other}    command: [/bin/busybox, sh, -c, 'echo oops; exit 3']\n"),
+    );
+    fails(agent, "compose up -f broken.yaml -p broken", &["Exit Code: 3", "app-1 | oops"]);
+    agent.job("build.yaml", "services:\n  app:\n    build: .\n");
+    fails(agent, "compose up -f build.yaml -p build", &["build.yaml:3:"]);
+}
+
+fn check_conversion(agent: &Agent) {
+    let text = succeeds(agent, "compose convert", &["stead job run shop.nomad.hcl"]);
+    assert!(
+        !text.contains("banana")
+            && !succeeds(agent, "compose convert -o -", &[]).contains("banana")
+    );
+    fails(agent, "compose convert", &["already exists"]);
+    let spec = text.split(' ').find_map(|word| word.strip_prefix('@')).unwrap();
+    assert_eq!(agent.dir().join(spec).metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    succeeds(agent, &format!("var put -force -out none @{spec}"), &[]);
+    succeeds(agent, "job run shop.nomad.hcl", &[]);
+}
+
+#[test]
+fn a_project_is_created_changed_inspected_and_removed() {
+    with_agent("acl {\nenabled = true\n}\n", |lab| {
+        let agent = &lab.agent;
+        let (private, public) = (format!("{LAN}:8080"), format!("{PUBLIC}:8080"));
+        agent.job("compose.yaml", FILE);
+        agent.job(".env", "WORD=apple\n");
+        succeeds(agent, "compose up -dry-run", &["init create web create"]);
+        succeeds(agent, "compose ps", &["not running"]);
+        let parts = ["debug create", "init-1: Completed", "web-1: Ready", "-public web:8080"];
+        succeeds(agent, "compose --profile debug up -d", &parts);
+        await_page(&lab.neighbour, &private, "apple");
+        assert_eq!(page(&lab.internet, &public), None);
+        assert!(agent.dir().join("site/index.html").exists());
+        succeeds(agent, "compose up", &["debug unchanged init unchanged web unchanged"]);
+        check_inspection(agent);
+        check_refusals(agent);
+
+        let log = agent.dir().join("followed");
+        let mut follow = Command::new(env!("CARGO_BIN_EXE_stead"));
+        follow.args(["compose", "-p", "shop", "logs", "-f", "web", "-address"]);
+        follow.arg(format!("unix://{}/data/api.sock", agent.dir().display())).stdin(Stdio::null());
+        let _follower = crate::ingress::pebble::Process::start(&lab.host, follow, &log);
+        let await_lines = |count| {
+            eventually("the lines are followed", || {
+                let text = std::fs::read_to_string(&log).unwrap();
+                (text.matches("web-1 | two\n").count() == count).then_some(())
+            });
+        };
+        await_lines(1);
+        agent.job(".env", "WORD=banana\n");
+        succeeds(agent, "compose up web -public 8080", &["init unchanged web update", "internet"]);
+        await_page(&lab.internet, &public, "banana");
+        await_lines(2);
+        succeeds(agent, "compose up", &["web unchanged", "internet"]);
+        succeeds(agent, "compose up -dry-run -no-public 8080", &["web update"]);
+        succeeds(agent, "compose up -dry-run -force-recreate init", &["init update web unchanged"]);
+
+        succeeds(agent, "var put nomad/jobs/shop/own a=b", &[]);
+        succeeds(agent, "compose down", &["Removed project"]);
+        assert!(!succeeds(agent, "var list", &["shop/own"]).contains("shop/web"));
+        std::fs::remove_file(agent.dir().join("site/index.html")).unwrap();
+        check_conversion(agent);
+        await_page(&lab.neighbour, &private, "banana");
+    });
+}
