@@ -8,8 +8,6 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind};
-use stead_ingress::table::Challenge;
-use stead_sys::tasks::CancellationToken;
 use tokio::sync::Mutex;
 
 use crate::challenges::{Findings, Listeners};
@@ -33,10 +31,11 @@ const READ_RETRY: i64 = 5;
 /// The cluster, as the manager uses it. Errors are complete messages.
 pub trait Cluster: Send + Sync {
     /// Returns the current inputs, which include every completed write.
-    fn inputs(&self) -> BoxFuture<'_, Result<Inputs, String>>;
+    fn inputs(&self) -> Result<Inputs, String>;
 
-    /// Waits until the inputs may differ from those last returned. Cancellation-safe.
-    fn changed(&self) -> BoxFuture<'_, ()>;
+    /// Waits until the inputs may have changed since this method last returned. Returns `false` at
+    /// shutdown. Cancellation-safe.
+    fn changed(&self) -> BoxFuture<'_, bool>;
 
     /// Writes a variable, or deletes it if `items` is `None`.
     fn write(&self, path: String, items: Option<Items>) -> BoxFuture<'_, Result<(), String>>;
@@ -47,17 +46,17 @@ pub trait Cluster: Send + Sync {
     /// Returns the ports that the proxies hold, after a short wait for any that are starting.
     fn listeners(&self) -> BoxFuture<'_, Listeners>;
 
-    /// Waits until every node that serves the ingress answers a stored challenge.
-    fn await_served<'a>(&'a self, challenge: &'a Challenge) -> BoxFuture<'a, Result<(), String>>;
+    /// Waits until every node that serves the ingress answers the stored challenges.
+    fn await_served(&self) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Keeps the certificates current until `stop` is cancelled.
-pub async fn run(cluster: &dyn Cluster, stop: &CancellationToken) {
+/// Keeps the certificates current, until the future is dropped or no more changes can come.
+pub async fn run(cluster: &dyn Cluster) {
     let context = Context { cluster, providers: Providers::default(), session: Mutex::default() };
     let (mut planner, mut warned) = (Planner::default(), BTreeMap::new());
     let mut running = FuturesUnordered::new();
     loop {
-        let wake_at = match cluster.inputs().await {
+        let wake_at = match cluster.inputs() {
             Ok(inputs) => {
                 let step = planner.step(&inputs, now());
                 warn_about_expiry(&inputs.stored, &mut warned);
@@ -77,8 +76,7 @@ pub async fn run(cluster: &dyn Cluster, stop: &CancellationToken) {
         }
         let pause = wake_at.saturating_sub(now()).clamp(0, MAX_SLEEP).unsigned_abs();
         let mut finished = tokio::select! {
-            () = stop.cancelled() => return,
-            () = cluster.changed() => None,
+            has_changed = cluster.changed() => if has_changed { None } else { return },
             () = tokio::time::sleep(Duration::from_secs(pause)) => None,
             Some(finished) = running.next() => Some(finished),
         };
@@ -186,7 +184,7 @@ impl Context<'_> {
             return Ok(session.clone());
         }
         let failed = |cause| order::setup(cause, order::RETRIES);
-        let accounts = self.cluster.inputs().await.map_err(failed)?.stored.accounts;
+        let accounts = self.cluster.inputs().map_err(failed)?.stored.accounts;
         let stored = settings.directory.as_ref().and_then(|directory| accounts.get(directory));
         let (session, changed) = Session::open(settings, stored).await?;
         if let Some(account) = changed {

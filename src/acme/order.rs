@@ -134,8 +134,8 @@ impl Order<'_> {
     async fn present(&self, pending: &Pending) -> Result<(), OrderError> {
         self.context.put(pending).await.map_err(|cause| setup(cause, RETRIES))?;
         match &pending.proof {
-            Proof::Served(challenge) => {
-                let served = self.context.cluster.await_served(challenge).await;
+            Proof::Served(_) => {
+                let served = self.context.cluster.await_served().await;
                 served.map_err(|cause| setup(cause, "check the nodes with `stead ingress status`"))
             }
             Proof::Txt { record, value } => {

@@ -2,8 +2,10 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use serde::{Deserialize, Serialize};
+
 use crate::names;
-use crate::stored::{Certificate, Failure, Source, Stored};
+use crate::stored::{Certificate, Failure, Progress, Source, Stored};
 
 /// Longest time before its expiry at which the operator's certificate gets a warning.
 const OWN_WARNING: i64 = 30 * crate::DAY;
@@ -57,7 +59,80 @@ pub struct Status {
     pub retry_at: Option<i64>,
 }
 
+/// An entry of `GET /v1/ingress/certificates`. Times are Unix seconds, or 0 for none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Summary {
+    /// The name under which the certificate is stored.
+    pub name: String,
+    /// All names that it covers.
+    pub names: Vec<String>,
+    /// A [`State`], or `unused` if no route needs it.
+    pub status: String,
+    /// A [`Source`], or empty without a certificate.
+    pub source: String,
+    /// The issuer's common name.
+    pub issuer: String,
+    /// The serial number in hexadecimal.
+    pub serial: String,
+    /// The expiry.
+    pub not_after: i64,
+    /// The planned renewal, or the next order after a failure.
+    pub next_order: i64,
+    /// Whether a request to renew it waits for the leader.
+    pub requested: bool,
+    /// The last failure.
+    pub explanation: String,
+    /// Its fix.
+    pub hint: String,
+}
+
 impl Stored {
+    /// Lists all certificates, and the names that wait for one.
+    pub fn summaries(&self, now: i64) -> Vec<Summary> {
+        let waiting = self.progress.values().filter(|progress| {
+            progress.unused_since.is_none() && !self.issued.contains_key(&progress.name)
+        });
+        let waiting = waiting.map(|progress| self.summary(&progress.name, None, now));
+        let stored = self.certificates().map(|it| self.summary(&it.name, Some(it), now));
+        let mut summaries: Vec<_> = stored.chain(waiting).collect();
+        summaries.sort_by(|a, b| a.name.cmp(&b.name));
+        summaries
+    }
+
+    /// Describes `certificate`, which is stored under `name`.
+    pub fn summary(&self, name: &str, certificate: Option<&Certificate>, now: i64) -> Summary {
+        let status = self.status_with(name, certificate, now);
+        let is_unused = status.source != Some(Source::Own)
+            && self.progress.get(name).is_some_and(|it| it.unused_since.is_some());
+        let next_order = status.retry_at.or(status.renew_at).filter(|_| !is_unused);
+        let (explanation, hint) =
+            status.problem.map(|it| (it.message, it.hint)).unwrap_or_default();
+        Summary {
+            name: name.to_owned(),
+            names: certificate.map_or_else(|| vec![name.to_owned()], |it| it.pair.names.clone()),
+            status: if is_unused { "unused" } else { status.state.as_str() }.to_owned(),
+            source: status.source.map(Source::as_str).unwrap_or_default().to_owned(),
+            issuer: status.issuer,
+            serial: status.serial,
+            not_after: status.not_after.unwrap_or(0),
+            next_order: next_order.unwrap_or(0),
+            requested: self.requests.contains_key(name),
+            explanation,
+            hint,
+        }
+    }
+
+    /// Returns the name of the automatic certificate that a route uses for `name`.
+    pub fn managed_name(&self, name: &str) -> Option<&str> {
+        self.in_use(name).map(|progress| progress.name.as_str())
+    }
+
+    fn in_use(&self, name: &str) -> Option<&Progress> {
+        let find = |name: &str| self.progress.get(name).filter(|it| it.unused_since.is_none());
+        find(name).or_else(|| find(&format!("*.{}", names::parent(name)?)))
+    }
+
     /// Returns the status of the certificate that a client gets for `name`.
     pub fn status(&self, name: &str, now: i64) -> Status {
         let served = self.served(now);
@@ -68,11 +143,12 @@ impl Stored {
 
     /// Returns the status of `certificate`, which is for `name`.
     pub fn status_with(&self, name: &str, certificate: Option<&Certificate>, now: i64) -> Status {
-        let in_use = |name: &str| self.progress.get(name).filter(|it| it.unused_since.is_none());
         let progress = match certificate {
-            Some(certificate) if certificate.source != Source::Own => in_use(&certificate.name),
-            Some(_) => None,
-            None => in_use(name).or_else(|| in_use(&format!("*.{}", names::parent(name)?))),
+            Some(certificate) if certificate.source == Source::Own => None,
+            Some(certificate) => {
+                self.in_use(&certificate.name).filter(|it| it.name == certificate.name)
+            }
+            None => self.in_use(name),
         };
         let own = certificate.filter(|certificate| certificate.source == Source::Own);
         let failure = progress.and_then(|progress| progress.failure.clone());

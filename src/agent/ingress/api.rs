@@ -34,6 +34,9 @@ async fn serve(ingress: &Ingress, request: IngressRequest<'_>) -> NodeApiResult<
             ingress.drain(&decode(request.body)?).await;
             json!({})
         }
+        (_, "ingress/ca" | "ingress/certificates" | "ingress/certificates/renew") => {
+            super::certificates::api::serve(ingress, &request).await?
+        }
         (_, path) => {
             let text = format!("unknown route `{path}`");
             return Err(NodeApiError { kind: ErrorKind::NotFound, text });

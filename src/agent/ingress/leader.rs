@@ -48,7 +48,7 @@ async fn lead(ingress: &Ingress, server: &Server) {
 
 /// Runs the leader's activities, each with a receiver of the latest snapshot.
 async fn work(
-    _ingress: &Ingress,
+    ingress: &Ingress,
     server: &Server,
     mut settings: watch::Receiver<Arc<Settings>>,
     first: Arc<Snapshot>,
@@ -62,7 +62,8 @@ async fn work(
         }
     };
     let store = Store(server.clone());
-    tokio::join!(follow, keep_variables(&store, snapshots.clone()));
+    let certificates = super::certificates::run(ingress, &store, snapshots.clone());
+    tokio::join!(follow, certificates, keep_variables(&store, snapshots.clone()));
 }
 
 /// Waits for a snapshot that differs from `last`, or for the first with a route. Returns `None` if

@@ -9,6 +9,7 @@
 //!
 //! - `controller` follows the catalog of `cluster::ingress` and drives the node's proxy.
 //! - `leader` runs what only one server may do, and `store` writes its variables.
+//! - `certificates` connects the leader to `stead_acme`.
 //! - `client_link` and `drain` make allocations wait for the proxies.
 //! - `api` serves the HTTP routes, `report` collects the nodes' state, and `status` explains it.
 //! - `login` serves routes with a login and the web UI. `access_log` and `metrics` export traffic.
@@ -18,6 +19,7 @@
 
 mod access_log;
 mod api;
+mod certificates;
 mod client_link;
 mod controller;
 mod drain;

@@ -1,5 +1,6 @@
 //! The `ingress` commands, for the built-in reverse proxy. Nomad has no equivalent.
 
+mod cert;
 mod logs;
 mod status;
 
@@ -8,12 +9,19 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
+    /// Print the root certificate of the local CA, which signs for names that cannot be public
+    Ca,
+    /// Manage the certificates of the ingress
+    #[command(subcommand)]
+    Cert(cert::Command),
     Logs(logs::Args),
     Status(status::Args),
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
+        Command::Ca => cert::ca(connection).await,
+        Command::Cert(command) => cert::run(command, connection).await,
         Command::Logs(args) => logs::run(args, connection).await,
         Command::Status(args) => status::run(args, connection).await,
     }

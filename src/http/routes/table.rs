@@ -155,6 +155,16 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
 
     // The built-in ingress.
     Get "ingress/status", Services, To::State => ingress::call(r.cx, r.query, r.request).await;
+    Get "ingress/ca", Operator(Read), To::Leader
+        => ingress::call(r.cx, r.query, r.request).await;
+    Get "ingress/certificates", Operator(Read), To::State
+        => ingress::call(r.cx, r.query, r.request).await;
+    Put "ingress/certificates", Management, To::State
+        => ingress::call(r.cx, r.query, r.request).await;
+    Delete "ingress/certificates", Management, To::State
+        => ingress::call(r.cx, r.query, r.request).await;
+    Put "ingress/certificates/renew", Operator(Write), To::State
+        => ingress::call(r.cx, r.query, r.request).await;
     Put "ingress/drain", Management, To::Agent => ingress::call(r.cx, r.query, r.request).await;
     Get "client/ingress", Management, To::Node => ingress::call(r.cx, r.query, r.request).await;
     Get "client/ingress/logs", Agent(Read), To::Node
