@@ -151,3 +151,6 @@ fn duration(time: Duration) -> String {
     let nanos = i64::try_from(time.min(MAX).as_nanos()).unwrap_or_default();
     stead_model::duration::format(Nanos(nanos)).replace("m0s", "m").replace("h0m", "h")
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,291 @@
+//! The behaviour of converted projects, with real containers.
+
+use serde_json::Value;
+
+use crate::e2e::eventually;
+use crate::e2e::isolated::{Isolated, LAN, PUBLIC, await_page, id, page, task, with_agent};
+
+/// Starts every file. A service's `command` is one script.
+const HEADER: &str = "
+x-base: &base
+  image: web:1
+  entrypoint: [/bin/busybox, sh, -c]
+  stop_signal: SIGKILL
+  restart: always
+  deploy: {update_config: {monitor: 100ms}}
+";
+
+/// Writes a project's files, and runs `stead compose up` with `flags`.
+fn up(node: &Isolated, name: &str, yaml: &str, env: &str, flags: &[&str]) {
+    let dir = node.agent.dir().join(name);
+    std::fs::create_dir_all(&dir).unwrap();
+    let file = dir.join("compose.yaml");
+    std::fs::write(&file, format!("{HEADER}{yaml}")).unwrap();
+    std::fs::write(dir.join(".env"), env).unwrap();
+    node.agent.ok(&[&["compose", "up", "-file", file.to_str().unwrap()][..], flags].concat());
+}
+
+/// Returns the allocations of a service, newest first.
+fn allocs(node: &Isolated, project: &str, service: &str) -> Vec<Value> {
+    node.agent.allocs(project).into_iter().filter(|alloc| alloc["TaskGroup"] == service).collect()
+}
+
+fn newest(node: &Isolated, project: &str, service: &str) -> Value {
+    eventually(&format!("{service} is placed"), || {
+        allocs(node, project, service).into_iter().next()
+    })
+}
+
+/// Runs a script in the newest allocation of a service.
+fn exec(node: &Isolated, project: &str, service: &str, script: &str) -> String {
+    node.exec(&id(&newest(node, project, service)), service, script)
+}
+
+fn await_deployment(node: &Isolated, project: &str, status: &str) {
+    eventually(&format!("the deployment of {project} is {status}"), || {
+        let version = node.agent.api(&format!("/v1/job/{project}"))["Version"].clone();
+        let deployment = node.agent.api(&format!("/v1/job/{project}/deployment"));
+        (deployment["JobVersion"] == version && deployment["Status"] == status).then_some(())
+    });
+}
+
+/// Waits until the last event of a service is `message`.
+fn await_event(node: &Isolated, project: &str, service: &str, message: &str) {
+    eventually(&format!("{service} reports {message}"), || {
+        let alloc = newest(node, project, service);
+        let last = alloc["TaskStates"][service]["Events"].as_array()?.last()?;
+        (last["DisplayMessage"] == message).then_some(())
+    });
+}
+
+const SHOP: &str = r#"
+services:
+  db:
+    <<: *base
+    command: ["echo db >>/data/log; /bin/busybox ln -s busybox /bin/sh; exec sleep 1000"]
+    volumes: [data:/data]
+    healthcheck: {test: "test -e /${FLAG}", interval: 1s}
+  migrate:
+    <<: *base
+    restart: "no"
+    command: ["echo migrate-${SCHEMA} >>/data/log"]
+    volumes: [data:/data]
+    depends_on: {db: {condition: service_healthy}}
+  web:
+    <<: *base
+    command: ["echo web >>/data/log; exec sleep 1000"]
+    environment: {TITLE: "${TITLE}"}
+    volumes: [data:/data]
+    depends_on: {db: {condition: service_healthy}, migrate: {condition: service_completed_successfully}}
+volumes: {data: {}}
+"#;
+
+#[test]
+fn services_start_in_order_and_one_shots_run_once_per_change() {
+    with_agent("", |node| {
+        let env =
+            |schema: &str, title: &str| format!("FLAG=ready\nSCHEMA={schema}\nTITLE={title}\n");
+        let log = |node: &Isolated| exec(node, "shop", "db", "echo $(cat /data/log)");
+        let await_log = |node: &Isolated, expected: &str| {
+            eventually(&format!("the log is {expected}"), || (log(node) == expected).then_some(()));
+        };
+        up(node, "shop", SHOP, &env("1", "a"), &["-no-wait"]);
+        await_event(node, "shop", "web", "Waiting for `db` to become healthy");
+        await_log(node, "db");
+        exec(node, "shop", "db", "touch /ready");
+        await_deployment(node, "shop", "successful");
+        assert_eq!(log(node), "db migrate-1 web");
+
+        // Neither garbage collection nor an update of another service repeats the one-shot.
+        node.agent.ok(&["system", "gc"]);
+        up(node, "shop", SHOP, &env("1", "b"), &[]);
+        assert_eq!(log(node), "db migrate-1 web web");
+        assert_eq!(exec(node, "shop", "web", "echo $TITLE"), "b");
+        up(node, "shop", SHOP, &env("2", "b"), &[]);
+        assert_eq!(log(node), "db migrate-1 web web migrate-2");
+        assert_eq!(allocs(node, "shop", "db").len(), 1);
+
+        // The flag is in the container's own layer, so it is gone after a reboot.
+        node.agent.terminate_for_host_shutdown();
+        node.agent.launch();
+        await_event(node, "shop", "web", "Waiting for `db` to become healthy");
+        await_log(node, "db migrate-1 web web migrate-2 db");
+        exec(node, "shop", "db", "touch /ready");
+        await_log(node, "db migrate-1 web web migrate-2 db web");
+
+        up(node, "shop", SHOP, &env("'3; exit 1; echo'", "c"), &["-no-wait"]);
+        await_deployment(node, "shop", "failed");
+        await_event(node, "shop", "web", "Waiting for `migrate` to complete; it has failed");
+    });
+}
+
+const SITE: &str = r#"
+services:
+  db:
+    <<: *base
+    container_name: postgres
+    hostname: primary
+    command: ["mkdir /w; echo ${TEXT} >/w/index.html; exec httpd -f -h /w -p ${PORT:-5432}"]
+    healthcheck: {test: [CMD, /bin/busybox, wget, -Y, "off", -qO-, "http://db:5432/"], interval: 1s}
+    scale: ${COUNT:-1}
+  app:
+    <<: *base
+    command: ["mkdir /w; echo app-${NAME} >/w/index.html; exec httpd -f -h /w -p 80"]
+    networks: {default: {}, proxy: {aliases: ["app-${NAME}"]}}
+networks: {proxy: {external: true}}
+"#;
+
+#[test]
+fn names_stay_in_their_project_and_follow_the_healthy_instance() {
+    with_agent("", |node| {
+        let service = "service {\nname = \"db\"\nprovider = \"nomad\"\n}";
+        let other = node.service("catalog", &task("t", "docker", "", service, "sleep 1000"));
+        up(node, "one", SITE, "NAME=one\nTEXT=first", &["-no-wait"]);
+        up(node, "two", SITE, "NAME=two\nTEXT=second", &[]);
+        await_deployment(node, "one", "successful");
+        let get = |node: &Isolated, project: &str, address: &str| {
+            exec(node, project, "app", &format!("timeout 2 wget -Y off -qO- http://{address}/"))
+        };
+        for name in ["db", "postgres", "primary"] {
+            assert_eq!(get(node, "one", &format!("{name}:5432")), "first");
+        }
+        assert_eq!(get(node, "two", "db:5432"), "second");
+        assert_eq!(get(node, "two", "app-one"), "app-one", "they share the external network");
+        let lookup = |name: &str| format!("nslookup -type=a {name}.service.stead | grep -c ^Name");
+        assert_eq!(node.exec(&other, "t", &lookup("postgres.default")), "0");
+        assert_eq!(node.exec(&other, "t", &lookup("db")), "1");
+
+        // A version that never listens gets no request, and neither update loses one.
+        let requests = "(while :; do wget -Y off -qO- http://db:5432/ || echo lost; usleep 20000; \
+                        done >/seen 2>/dev/null </dev/null &) ; sleep 1000";
+        let watcher = format!(
+            "  watcher:\n    <<: *base\n    command: ['{requests}']\n    depends_on: [db]\nnetworks:"
+        );
+        let watched = SITE.replace("\nnetworks:", &format!("\n{watcher}"));
+        up(node, "one", &watched, "NAME=one\nTEXT=first", &[]);
+        up(node, "one", &watched, "NAME=one\nTEXT=broken\nPORT=1", &["-no-wait"]);
+        eventually("the broken version runs", || {
+            let all = allocs(node, "one", "db");
+            (all.len() == 2 && all[0]["ClientStatus"] == "running").then_some(())
+        });
+        assert_eq!(get(node, "one", "db:5432"), "first");
+        up(node, "one", &watched, "NAME=one\nTEXT=third", &["-no-wait"]);
+        up(node, "two", SITE, "NAME=two\nTEXT=second\nCOUNT=0", &["-no-wait"]);
+        eventually("the old versions have stopped", || {
+            let old = allocs(node, "one", "db").split_off(1);
+            let mut old = old.into_iter().chain(allocs(node, "two", "db"));
+            let is_replaced = allocs(node, "one", "db").len() == 3;
+            (is_replaced && old.all(|alloc| alloc["ClientStatus"] == "complete")).then_some(())
+        });
+        for name in ["db", "db.default"] {
+            assert_eq!(exec(node, "two", "app", &lookup(name)), "0", "{name} is not the catalog's");
+        }
+        node.agent.terminate();
+        node.agent.launch();
+        assert_eq!(get(node, "one", "db:5432"), "third");
+        assert_eq!(exec(node, "one", "watcher", "echo $(sort -u /seen)"), "first third");
+    });
+}
+
+const VALUE: &str = "a \"b\" $c ${d} ${NOMAD_DC} $${e} {{ f }} %{g} #h\n\\i";
+
+const APP: &str = r#"
+services:
+  app:
+    <<: *base
+    command: ['printf %s "$$1" >/arg; printf %s "$$2" >/literal; exec sleep 1000', sh, "<${VALUE}>", "$${WHOLE}"]
+    environment: {WHOLE: "${VALUE}", URL: "x://$$${VALUE}@db", PLAIN: "$${NOMAD_DC} %{x}", ROUND: "${ROUND}"}
+    secrets: [{source: key, uid: "7", mode: 0400}]
+    configs: [{source: site, target: /etc/site.conf}]
+    volumes: [/cache, "tools:/bin", "./files:/files"]
+    tmpfs: ["/run:size=1m"]
+    ulimits: {nofile: 777}
+    sysctls: {net.core.somaxconn: 555}
+    shm_size: 2m
+    cap_drop: [CHOWN]
+    init: true
+    ports: ["8080:80", "8081:80"]
+  side:
+    <<: *base
+    command: ["cd /local; echo side >index.html; exec httpd -f -p 80"]
+    network_mode: service:app
+    mem_limit: 48m
+    cpus: 0.5
+  done:
+    <<: *base
+    restart: on-failure
+    user: "7:8"
+    command: ["id -u; test -e /alloc/tmp/tried || ! touch /alloc/tmp/tried"]
+volumes: {tools: {}}
+secrets: {key: {environment: VALUE}}
+configs: {site: {content: "{{ a }} {{{ $${b}\n"}}
+"#;
+
+/// Returns a control file of a task's cgroup, under the name of either cgroup version.
+fn cgroup_value(alloc: &str, task: &str, controller: &str, files: [&str; 2]) -> String {
+    let find = format!(
+        "cd /sys/fs/cgroup; test -e cgroup.controllers || cd {controller}
+         cd \"$(find -L . -maxdepth 5 -name {alloc}.{task} -print -quit)\"; cat {} || cat {}",
+        files[0], files[1]
+    );
+    let out = std::process::Command::new("sh").args(["-c", &find]).output().unwrap();
+    String::from_utf8_lossy(&out.stdout).split_whitespace().next().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn containers_get_their_values_files_ports_and_limits() {
+    let config = "client {\nmemory_total_mb = 1900\ncpu_total_compute = 2000\n}\n\
+                  plugin \"docker\" {\nconfig {\nvolumes { enabled = true }\n}\n}";
+    with_agent(config, |node| {
+        let env = |round: u8| format!("ROUND={round}\nVALUE='{VALUE}'\n");
+        let archive = node.agent.dir().join("volumes.tar");
+        std::fs::write(&archive, busybox_archive(&json!({"Volumes": {"/cache": {}}}))).unwrap();
+        assert!(node.agent.as_root(&["image", "load", archive.to_str().unwrap()]).status.success());
+        let output = up(node, "app", APP, &env(1), &["-public", "8081"]);
+        let warns = |name: &str| output.contains(&format!("{name}-1: The image keeps data in"));
+        assert!(warns("side") && !warns("app"), "{output}");
+        let run = |script: &str| exec(node, "app", "app", script);
+        for (script, expected) in [
+            ("printf %s \"$WHOLE\"", VALUE),
+            ("printf %s \"$URL\"", &format!("x://${VALUE}@db")),
+            ("cat /arg", &format!("<{VALUE}>")),
+            ("cat /run/secrets/key", VALUE),
+            ("echo $PLAIN $(cat /literal)", "${NOMAD_DC} %{x} ${WHOLE}"),
+            ("cat /etc/site.conf", "{{ a }} {{{ ${b}"),
+            ("stat -c '%u %a' /run/secrets/key", "7 400"),
+            ("echo $(ulimit -n) $(cat /proc/sys/net/core/somaxconn)", "777 555"),
+            ("echo $(df -k /run /dev/shm | awk 'NR>1 {print $2}')", "1024 2048"),
+            ("touch /cache/kept /files/made; chown 1 /cache/kept || echo denied", "denied"),
+            ("dd if=/dev/zero of=/dev/null bs=350M count=1 && echo survived", "survived"),
+        ] {
+            assert_eq!(run(script), expected, "{script}");
+        }
+        assert!(node.agent.dir().join("app/files/made").exists());
+        assert!(!node.agent.api("/v1/job/app").to_string().contains("{{ f }}"));
+
+        let alloc = id(&newest(node, "app", "app"));
+        let memory =
+            cgroup_value(&alloc, "side", "memory", ["memory.max", "memory.limit_in_bytes"]);
+        let cpu = cgroup_value(&alloc, "side", "cpu", ["cpu.max", "cpu.cfs_quota_us"]);
+        assert_eq!((memory.as_str(), cpu.as_str()), ("50331648", "50000"));
+        await_page(&node.neighbour, &format!("{LAN}:8080"), "side");
+        await_page(&node.internet, &format!("{PUBLIC}:8081"), "side");
+
+        up(node, "app", APP, &env(2), &["-no-wait"]);
+        let services: Vec<String> =
+            (0..20).map(|n| format!("  s{n}: {{image: 'web:1'}}")).collect();
+        let yaml = format!("services:\n{}\n", services.join("\n"));
+        let file = node.agent.job("many.yaml", &yaml);
+        let job = node.agent.ok(&["compose", "convert", "-f", &file, "-p", "many", "-output", "-"]);
+        let plan = node.agent.cli(&["job", "plan", &node.agent.job("many.hcl", &job)]);
+        let plan = String::from_utf8_lossy(&plan.stdout).into_owned();
+        assert!(plan.contains("All tasks successfully allocated"), "{plan}");
+        await_deployment(node, "app", "successful");
+        assert_eq!(run("echo $ROUND $(ls /cache)"), "2 kept");
+        await_page(&node.internet, &format!("{PUBLIC}:8081"), "side");
+        assert_eq!(page(&node.internet, &format!("{PUBLIC}:8080")), None);
+        let done = allocs(node, "app", "done");
+        assert_eq!((done.len(), &done[0]["ClientStatus"]), (1, &Value::from("complete")));
+        assert_eq!(node.agent.ok(&["alloc", "logs", &id(&done[0])]), "7\n7\n");
+    });
+}
