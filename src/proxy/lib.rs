@@ -14,6 +14,8 @@ pub mod body;
 mod connection;
 pub mod context;
 mod control;
+#[doc(hidden)]
+pub mod fuzz;
 mod limits;
 pub mod middleware;
 pub mod observe;
@@ -21,6 +23,8 @@ mod protocol;
 mod routing;
 mod server;
 mod stream;
+#[cfg(test)]
+mod tests;
 mod tunnel;
 mod upstream;
 

@@ -1,0 +1,56 @@
+//! Entry points of the fuzz targets.
+
+use http::{HeaderName, HeaderValue, Request, Uri};
+
+use crate::protocol::headers::{Peer, prepare};
+
+/// Reads a request's target from the first line and a header from each other, and checks that
+/// the result has the true client address and a normalized path.
+pub fn request(bytes: &[u8]) {
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    let Some(Ok(uri)) = lines.next().map(Uri::try_from) else { return };
+    let mut request = Request::new(());
+    *request.uri_mut() = uri;
+    for line in lines.take(200) {
+        let mut parts = line.splitn(2, |byte| *byte == b':');
+        let (name, value) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        if let (Ok(name), Ok(value)) =
+            (HeaderName::from_bytes(name), HeaderValue::from_bytes(value))
+        {
+            request.headers_mut().append(name, value);
+        }
+    }
+    let peer = Peer::new(([192, 0, 2, 1], 1).into(), false);
+    drop(prepare(&mut request.clone(), &peer, &[peer.address.ip().into()]));
+    let Ok(prepared) = prepare(&mut request, &peer, &[]) else { return };
+    assert!(!prepared.host().contains(['/', '@', ' ']));
+    assert!(
+        request
+            .headers()
+            .get_all("x-forwarded-for")
+            .iter()
+            .map(HeaderValue::as_bytes)
+            .eq([&b"192.0.2.1"[..]])
+    );
+    assert_eq!(request.headers().get_all("host").iter().count(), 1);
+    let path = request.uri().path();
+    assert!(path.starts_with('/') && !path.contains("//") && !path.contains("/../"));
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn no_request_forges_its_origin(
+            target in r"(http://A\.b(:1)?)?(/|\.|%2e|%2F|;|\?|a){0,8}",
+            headers in concat!(
+                r"(\n(host|connection|upgrade|x-forwarded-for|te):",
+                r"(a|\[|\]|:|1|\.|,|host|upgrade|x-forwarded-for){0,3}){0,4}",
+            ),
+        ) {
+            super::request(format!("{target}{headers}").as_bytes());
+        }
+    }
+}
