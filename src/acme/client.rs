@@ -256,6 +256,32 @@ fn pick(certificate: &Certificate, start: i64, end: i64) -> Option<i64> {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn a_rate_limit_reaches_the_caller_with_its_end() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let directory = format!("http://{}/dir", listener.local_addr().unwrap());
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            let response = "HTTP/1.1 429 No\r\nretry-after: 600\r\n\r\n{\"detail\": \"too many\"}";
+            stream.write_all(response.as_bytes()).await.unwrap();
+        };
+        rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
+        let transport = Transport(reqwest::Client::builder().no_proxy().build().unwrap());
+        let builder = instant_acme::Account::builder_with_http(Box::new(transport));
+        let new = instant_acme::NewAccount {
+            contact: &[],
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
+        let before = crate::now();
+        let ((), result) = tokio::join!(serve, builder.create(&new, directory, None));
+        let error = OrderError::from(result.err().unwrap());
+        let OrderError::Throttled { until, detail } = error else { panic!("{error:?}") };
+        assert!((before + 600..=crate::now() + 600).contains(&until) && detail == "too many");
+    }
+
     #[test]
     fn retry_after_is_read_in_both_forms() {
         const NOW: i64 = 1_800_000_000;

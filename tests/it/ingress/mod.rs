@@ -1,4 +1,6 @@
 //! The built-in ingress, with real clients, Pebble, Knot and Traefik.
 
+mod certificates;
+mod dns_providers;
 pub(crate) mod pebble;
 mod proxy;

@@ -82,6 +82,8 @@ impl Pebble {
         let listener = rcgen::generate_simple_self_signed([address.to_owned()]).unwrap();
         std::fs::write(path("listener.pem"), listener.cert.pem()).unwrap();
         std::fs::write(path("listener.key"), listener.signing_key.serialize_pem()).unwrap();
+        // Pebble panics on an order for a parent of a blocked name, which the DNS tests place.
+        let blocked: &[&str] = if binds { &[] } else { &["blocked.example.com"] };
         let config = json!({"pebble": {
             "listenAddress": format!("{address}:14000"),
             "managementListenAddress": format!("{address}:15000"),
@@ -90,7 +92,7 @@ impl Pebble {
             "httpPort": 80,
             "tlsPort": 443,
             "keyAlgorithm": "ecdsa",
-            "domainBlocklist": ["blocked.example.com"],
+            "domainBlocklist": blocked,
             "externalAccountBindingRequired": binds,
             "externalAccountMACKeys": {EXTERNAL_ACCOUNT.0: EXTERNAL_ACCOUNT.1},
             "profiles": {"default": {"description": "90 days", "validityPeriod": 7_776_000}},
