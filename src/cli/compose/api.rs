@@ -5,7 +5,7 @@ use serde_json::Value;
 use stead_compose::deploy::{Api, ApiError, Error, Method};
 
 use super::project;
-use crate::cli::client::{Client, ClientError, Query};
+use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Failure;
 use crate::cli::request::failed;
 
@@ -14,7 +14,7 @@ impl Api for Client {
         &self,
         method: Method,
         path: &str,
-        query: &Query<'_>,
+        query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value, ApiError> {
         let method = match method {
