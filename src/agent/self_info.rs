@@ -310,7 +310,11 @@ impl AgentInfoSource for AgentInfo {
     }
 
     fn preflight(&self, job: &stead_model::Job, state: Option<&stead_state::State>) -> Preflight {
-        preflight::check(job, state)
+        let mut found = preflight::check(job, state);
+        found
+            .warnings
+            .extend(state.into_iter().flat_map(|state| self.ingress.warnings(state, job)));
+        found
     }
 
     fn lacks(&self, resource: &HostResource) -> bool {

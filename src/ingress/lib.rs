@@ -10,6 +10,8 @@
 
 pub mod access_log;
 pub mod acme_settings;
+#[doc(hidden)]
+pub mod fuzz;
 pub mod host;
 pub mod login_message;
 pub mod middleware;

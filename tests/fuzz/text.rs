@@ -1,5 +1,5 @@
-//! Fuzzes the decoding of text files and the parsers of environment files and of login. A value that
-//! is quoted as JSON must be read back unchanged.
+//! Fuzzes the decoding of text files and the parsers of environment files, login and route
+//! tags. A value that is quoted as JSON must be read back unchanged.
 //! A log must have the same lines however it is split into chunks.
 //!
 //! The same bytes are the output of a task in the web UI's terminal.
@@ -22,6 +22,7 @@ fuzz_target!(|bytes: &[u8]| {
     stead_login::fuzz::parse(&text);
     drop(stead_acme::x509::read_own(&text, &text, 0));
     stead_migrate::vault::fuzz::policy(&text);
+    stead_ingress::fuzz::check(&text);
     stead_docker::fuzz::request(&text);
     drop((
         stead_model::consul::check_key(&text),

@@ -117,6 +117,17 @@ impl Ingress {
         self.proxy.stop().await;
     }
 
+    /// Returns the warnings about the routes of a submitted job.
+    pub(super) fn warnings(
+        &self,
+        state: &stead_state::State,
+        job: &stead_model::Job,
+    ) -> Vec<String> {
+        let check =
+            |server| super::preflight::routes::warnings(server, state, &self.settings(), job);
+        self.server.as_ref().map(check).unwrap_or_default()
+    }
+
     fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings.borrow())
     }

@@ -15,6 +15,7 @@
 //! - `consul`: missing keys, invalid queries and names that do not resolve.
 //! - `docker_socket`: mounts of Docker's socket on nodes that do not serve it.
 //! - `csi`: CSI volumes that are missing or that the group cannot share.
+//! - `routes`: tags that the ingress ignores or refuses.
 //! - `job_check`: these checks for `stead job check` and `stead import`.
 //! - `host`: the only part with I/O. It looks up resources on this node.
 //!
@@ -31,6 +32,7 @@ mod mounts;
 mod placement;
 mod references;
 pub(crate) mod requirements;
+pub(super) mod routes;
 mod task;
 mod task_network;
 #[cfg(test)]

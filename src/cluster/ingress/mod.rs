@@ -2,6 +2,7 @@
 //! built from, and the RPCs of nodes. `agent::ingress` calls it.
 
 mod claims;
+mod preview;
 mod query;
 pub(crate) mod rpc;
 mod scan;
@@ -16,6 +17,7 @@ use stead_ingress::routes::{Problem, Routes, Source};
 use stead_model::{Index, NodeId};
 
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
+pub(crate) use self::preview::preview;
 pub(crate) use self::query::{decrypt, read, watch};
 pub(crate) use self::scan::may_route;
 

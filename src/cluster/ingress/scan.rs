@@ -101,14 +101,19 @@ fn add_blocks(catalog: &mut Catalog, state: &State, is_selected: impl Fn(&Servic
     }
 }
 
-fn blocks(group: &TaskGroup) -> impl Iterator<Item = (Option<&Task>, &Service)> {
+pub(super) fn blocks(group: &TaskGroup) -> impl Iterator<Item = (Option<&Task>, &Service)> {
     let of_tasks =
         group.tasks.iter().flat_map(|task| task.services.iter().map(move |it| (Some(task), it)));
     group.services.iter().map(|service| (None, service)).chain(of_tasks)
 }
 
 /// Substitutes the variables that are equal for all allocations of a group.
-fn interpolate(job: &Job, group: &TaskGroup, task: Option<&Task>, texts: &[String]) -> Vec<String> {
+pub(super) fn interpolate(
+    job: &Job,
+    group: &TaskGroup,
+    task: Option<&Task>,
+    texts: &[String],
+) -> Vec<String> {
     if !texts.iter().any(|text| text.contains("${")) {
         return texts.to_vec();
     }

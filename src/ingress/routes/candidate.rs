@@ -98,7 +98,8 @@ impl<'a> Candidate<'a> {
     }
 
     pub(super) fn name(&self) -> String {
-        format!("{}/{}", self.namespace(), self.router.name)
+        // A `+` starts the suffix of a companion route.
+        format!("{}/{}", self.namespace(), self.router.name.replace('+', "%2B"))
     }
 
     pub(super) fn is_live(&self) -> bool {

@@ -17,6 +17,8 @@ mod claims;
 mod output;
 mod select;
 mod steps;
+#[cfg(test)]
+mod tests;
 mod types;
 mod variant;
 

@@ -9,6 +9,8 @@ mod matchers;
 mod matching;
 mod parse;
 mod pattern;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt;

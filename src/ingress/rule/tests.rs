@@ -30,7 +30,11 @@ fn rules_of_both_versions_match() {
         ("Query(`a=1`, `b=2`)", "x/?b=2&a=1", "x/?a=1"),
         ("Query(`a`)", "x/?a", "x/?a=1"),
         ("QueryRegexp(`a`, `^b c`)", "x/?a=0&a=b+c", "x/?a=bc"),
-        ("Headers(`X-A`, `b`) && Method(`get`) && ClientIP(`10.0.0.0/8`) && Path(`/`)", "x/", "x/a"),
+        (
+            "Headers(`X-A`, `b`) && Method(`get`) && ClientIP(`10.0.0.0/8`) && Path(`/`)",
+            "x/",
+            "x/a",
+        ),
         ("Host(`a`) || Host(`b`) && Path(`/b`)", "a/", "b/"),
         ("(Host(`a`) || Host(`b`)) && !Path(`/`)", "a/a", "a/"),
     ] {

@@ -15,7 +15,8 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
     let mut words = value.split_whitespace();
     let address = words.next().unwrap_or_default();
     let (names, path) = address.split_at(address.find('/').unwrap_or(address.len()));
-    let mut path = path.trim_end_matches('/');
+    let written = path.trim_end_matches('/');
+    let path = plain_prefix(written);
     let (mut shared, mut upstream) = (Router::default(), Upstream::default());
     let mut hosts = Vec::new();
     for name in names.split(',') {
@@ -27,9 +28,8 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
             Err(reason) => shared.refuse(reason),
         }
     }
-    if !is_plain_path(path) {
-        shared.refuse(format!("invalid path {path:?}: expected a prefix such as /app"));
-        path = "";
+    if path != written {
+        shared.refuse(format!("invalid path {written:?}: expected a prefix such as /app"));
     }
     for word in words {
         if let Err(reason) = option(word, path, &mut shared, &mut upstream) {
@@ -46,7 +46,7 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
     }
     shared.target = Target::Own(upstream);
     for host in hosts {
-        let router = route(&shared, host, path);
+        let router = route(&shared, format!("{host}{written}"), host, path);
         match tags.routers.iter_mut().find(|other| other.name == router.name) {
             Some(other) => other.refuse("it is defined twice; hint: put all options in one tag"),
             None => tags.routers.push(router),
@@ -57,16 +57,17 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
     }
 }
 
-fn is_plain_path(path: &str) -> bool {
-    let is_plain = |segment: &str| {
-        !matches!(segment, "" | "." | "..")
+/// Returns the segments of `path` up to the first invalid one.
+fn plain_prefix(path: &str) -> &str {
+    let is_plain = |segment: &&str| {
+        !matches!(*segment, "" | "." | "..")
             && segment.chars().all(|c| c.is_ascii_alphanumeric() || "-._~@:+".contains(c))
     };
-    path.split('/').skip(1).all(is_plain)
+    let plain = path.split('/').skip(1).take_while(is_plain);
+    &path[..plain.map(|segment| segment.len() + 1).sum::<usize>()]
 }
 
-fn route(shared: &Router, host: String, path: &str) -> Router {
-    let mut name = format!("{host}{path}");
+fn route(shared: &Router, mut name: String, host: String, path: &str) -> Router {
     if !shared.entry_points.is_empty() {
         name = format!("{name}@{}", shared.entry_points.join(","));
     }

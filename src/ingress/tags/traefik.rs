@@ -120,7 +120,9 @@ fn read_router(router: &mut Router, o: &mut Options, own_services: &[String]) ->
     router.entry_points = o.list("entrypoints");
     router.middlewares = o.list("middlewares");
     let priority = o.number::<i64>("priority");
-    if let Ok(Some(priority @ (..0 | 1..))) = priority {
+    if let Ok(Some(priority)) = priority
+        && priority != 0
+    {
         router.priority = (priority, 0);
     } else if router.kind == Kind::Tcp && router.text == "HostSNI(`*`)" {
         router.priority = (-1, 0);

@@ -2,5 +2,6 @@
 
 mod certificates;
 mod dns_providers;
+mod oracle;
 pub(crate) mod pebble;
 mod proxy;

@@ -1,0 +1,71 @@
+//! Warnings about the tags that ask the ingress for a route.
+
+use stead_ingress::Settings;
+use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
+use stead_model::{Job, Service, Task, TaskGroup};
+use stead_server::Server;
+use stead_state::State;
+
+use crate::cluster::ingress::preview;
+
+/// Returns the warnings under `settings`, which stand for those of all nodes.
+pub(in crate::agent) fn warnings(
+    server: &Server,
+    state: &State,
+    settings: &Settings,
+    job: &Job,
+) -> Vec<String> {
+    let services = || job.task_groups.iter().flat_map(TaskGroup::all_services);
+    let with = |is_wanted: &dyn Fn(&[String]) -> bool| {
+        services().find(|it| is_wanted(&it.tags) || is_wanted(&it.canary_tags))
+    };
+    let mut found = Vec::new();
+    let mut warn = |service: &str, text: &str| found.push(format!("service {service:?}: {text}"));
+    if let Some(service) = with(&has_ingress_tag).filter(|_| !settings.enabled) {
+        let text = "its `ingress=` tag has no effect, because the ingress is disabled; hint: set \
+                    `ingress { enabled = true }` in the agent's configuration";
+        warn(&service.name, text);
+    }
+    // With the ingress disabled, as on an upgraded node, the tags are meant for another proxy.
+    let ignores_traefik = settings.enabled && settings.traefik.is_none();
+    if let Some(service) = with(&has_traefik_tag).filter(|_| ignores_traefik)
+        && !has_ingress_tag(&service.tags)
+        && !runs_traefik(job)
+        && !state.jobs().any(|other| !other.is_stopped() && runs_traefik(other))
+    {
+        let text = "it has Traefik's tags, but no job runs Traefik; hint: set \
+                    `ingress { traefik_tags = true }` in the agent's configuration to serve them \
+                    with the built-in ingress";
+        warn(&service.name, text);
+    }
+    if with(&|tags: &[String]| settings.reads(tags)).is_some() {
+        for service in services().filter(|it| settings.reads(&it.tags) && lacks_port(it)) {
+            warn(
+                &service.name,
+                "its routes are not served, because it has no port; hint: set `port`",
+            );
+        }
+        for problem in preview(server, state, settings, job) {
+            warn(&problem.service, &problem.message);
+        }
+    }
+    found.dedup();
+    found.truncate(super::MAX_WARNINGS);
+    found
+}
+
+fn runs_traefik(job: &Job) -> bool {
+    let is_traefik = |task: &Task| {
+        let option = |key: &str| task.config.as_ref()?.get(key)?.as_str();
+        let names = [option("image"), option("command"), Some(task.name.as_str())];
+        // Images such as `traefik/whoami` are not the proxy.
+        let program = |name: &str| name.rsplit('/').next().is_some_and(|it| it.contains("traefik"));
+        names.into_iter().flatten().any(program)
+    };
+    job.task_groups.iter().flat_map(|group| &group.tasks).any(is_traefik)
+}
+
+/// Traefik's tags may name a port or another service, or only define middlewares.
+fn lacks_port(service: &Service) -> bool {
+    service.port_label.is_empty() && has_ingress_tag(&service.tags)
+}

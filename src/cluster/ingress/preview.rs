@@ -1,0 +1,47 @@
+//! Finds the faults that the routes of a job will have, before the job is registered.
+
+use stead_ingress::Settings;
+use stead_ingress::routes::{Problem, Source};
+use stead_model::Job;
+use stead_server::Server;
+use stead_state::State;
+
+use super::scan::{blocks, interpolate, scan};
+use super::{CLAIMS_PREFIX, Query, decrypt};
+
+/// Returns the problems of `job` once it has replaced its current version.
+pub(crate) fn preview(
+    server: &Server,
+    state: &State,
+    settings: &Settings,
+    job: &Job,
+) -> Vec<Problem> {
+    let mut own = Vec::new();
+    for group in &job.task_groups {
+        for (task, service) in blocks(group) {
+            let fill = |texts: &[String]| interpolate(job, group, task, texts);
+            let canary = Some(&service.canary_tags).filter(|tags| !tags.is_empty());
+            own.extend([&service.tags].into_iter().chain(canary).map(|tags| Source {
+                namespace: job.namespace.clone(),
+                job: job.id.clone(),
+                name: fill(std::slice::from_ref(&service.name)).concat(),
+                tags: fill(tags),
+                index: u64::MAX,
+                ..Source::default()
+            }));
+        }
+    }
+    let mut query = Query { always: true, ports: Vec::new(), ..Query::of(settings) };
+    let tags = own.iter().flat_map(|source| &source.tags);
+    query.auth_addresses.extend(tags.filter(|tag| tag.contains("://")).cloned());
+    let mut catalog = scan(state, &query, None).unwrap_or_default();
+    // Without the stored owners, the older job counts as the owner of a name.
+    catalog.variables =
+        decrypt(server, state, |path| path.starts_with(CLAIMS_PREFIX)).unwrap_or_default();
+    catalog.problems.clear();
+    catalog.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
+    catalog.sources.extend(own);
+    let mut problems = catalog.routes(settings).problems;
+    problems.retain(|it| it.namespace == job.namespace && it.job == job.id);
+    problems
+}
