@@ -11,5 +11,7 @@ pub mod project;
 
 pub use convert::convert;
 pub use diagnostic::{Diagnostic, Location, Severity};
+#[doc(hidden)]
+pub use load::fuzz;
 pub use load::{Files, LoadOptions, Loaded, MAX_FILE_BYTES, MemoryFiles, load};
 pub use project::{Project, Text};

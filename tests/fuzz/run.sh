@@ -75,7 +75,9 @@ case $target in
   host_files) host_files ;;
   registry) echo '{"auths":{"docker.io":{"auth":"dTpw"}},"credHelpers":{"a":"b"},"credsStore":"c"}' >"$corpus/config" ;;
   template) templates ;;
-  text) printf '\xef\xbb\xbf# note\r\nexport A="\\u00e9" # note\r\nB=x\r\n' >"$corpus/env" ;;
+  text)
+    find tests/it/compose/fixtures -name '*.yaml' -exec cp --backup=numbered -t "$corpus" {} +
+    printf '\xef\xbb\xbf# note\r\nexport A="\\u00e9" # note\r\nB=x\r\n' >"$corpus/env" ;;
   unpack) layers ;;
 esac
 # Build a dictionary of the most frequent words in the seeds.

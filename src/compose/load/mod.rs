@@ -16,6 +16,8 @@ mod discover;
 mod dotenv;
 mod expand;
 mod files;
+#[doc(hidden)]
+pub mod fuzz;
 mod interpolate;
 mod merge;
 mod mounts;
@@ -28,6 +30,8 @@ mod resolve;
 mod runtime;
 mod schema;
 mod support;
+#[cfg(test)]
+mod tests;
 mod typed;
 mod words;
 mod yaml;

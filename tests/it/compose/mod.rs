@@ -1,6 +1,8 @@
 //! Compose files, with `docker-compose` as the oracle.
 
 mod commands;
+mod corpus;
+mod oracle;
 mod runtime;
 mod site;
 mod traffic;

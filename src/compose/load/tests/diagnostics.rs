@@ -1,0 +1,136 @@
+//! Errors, warnings and limits.
+
+use super::{load_files, web};
+use crate::MAX_FILE_BYTES;
+
+/// Returns whether the files are valid, and their diagnostics.
+fn report(files: &[(&str, &str)]) -> (bool, String) {
+    let result = load_files(files).map(|loaded| loaded.diagnostics);
+    let (Ok(diagnostics) | Err(diagnostics)) = &result;
+    (result.is_ok(), diagnostics.iter().map(|one| one.to_string() + "\n").collect())
+}
+
+/// Checks that the diagnostics for the keys of a service contain the texts between `…`.
+fn check(is_valid: bool, cases: &[(&str, &str)]) {
+    let mut failures = Vec::new();
+    for (keys, expected) in cases {
+        let (was_valid, text) = report(&[("compose.yaml", &web(keys)), (".env", "SECRET=hidden")]);
+        if was_valid != is_valid
+            || text.contains("hidden")
+            || !expected.split('…').all(|part| text.contains(part))
+        {
+            failures.push(format!("{keys}\nvalid: {was_valid}\n{text}"));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn invalid_files_fail_with_the_location_and_the_fix() {
+    check(
+        false,
+        &[
+            (
+                "enviroment: {}",
+                "compose.yaml:4:5: error: unknown key `enviroment` in services.web…did you mean `environment`?",
+            ),
+            ("healthcheck: {retrys: 1}", ":4:19: error: unknown key `retrys`…`retries`"),
+            ("image: other", ":4:5: error: duplicate key `image`: first set on line 3"),
+            ("ports: [\"$SECRET:80\"]", ":4:13: error: invalid port `${SECRET}:80`"),
+            ("ports: [1-3:1-2]", "ranges of the same length"),
+            ("ports: [70000]", "up to 65535"),
+            ("ports: 80", "expected a list"),
+            ("ports:\n  -", "a value after `-`"),
+            ("mem_limit: $SECRET", "invalid mem_limit `${SECRET}`: expected a size"),
+            ("stop_grace_period: 10", "expected a duration"),
+            ("hostname: ${A", "invalid interpolation…`$$`"),
+            ("hostname: ${A:?is needed}", "required variable `A` has no value: is needed"),
+            ("command: a \"$SECRET", "invalid command"),
+            ("environment:\n  - A: b", "expected `NAME=value`"),
+            ("volumes: [data:/data]", "not in the top-level `volumes`…`./`"),
+            ("volumes: [/a]\ntmpfs: /a", "the target of two mounts"),
+            ("depends_on: [wbe]", "undefined service `wbe`…`web`"),
+            ("depends_on: [web]", "dependency cycle: web -> web"),
+            ("extends: web", "service `web` extends itself"),
+            ("extends: {file: compose.yaml, service: web}", "extends itself"),
+            ("env_file: app.env", ":4:15: error: failed to read app.env: no such file"),
+            ("network_mode: host\nnetworks: [default]", "cannot be used with `network_mode`"),
+            ("scale: 1\ndeploy: {replicas: 2}", "have different values"),
+            ("healthcheck: {test: [curl]}", "`CMD` or `CMD-SHELL`"),
+            ("hostname: a: b", "compose.yaml:4:…invalid YAML"),
+            ("command: [a,\nuser: b", "invalid YAML"),
+            ("user: !secret a", "unknown YAML tag"),
+        ],
+    );
+}
+
+#[test]
+fn keys_that_stead_cannot_honour_are_reported() {
+    check(
+        true,
+        &[
+            ("build: .", ":4:5: warning: `build` is ignored"),
+            (
+                "build: .\npull_policy: build",
+                ":4:5: error: service `web` needs `build`…docker compose build --push web",
+            ),
+            ("memswap_limit: 1g", ":4:5: warning: `memswap_limit` is ignored…`mem_limit`"),
+            ("post_start: [{command: a}]", "error: `post_start` is not supported"),
+            ("networks: {default: {ipv4_address: 10.0.0.2}}", "warning: `ipv4_address` is ignored"),
+            ("deploy: {placement: {constraints: [a]}}", "warning: `placement` is ignored"),
+            ("volumes: [{type: npipe, source: a, target: /a}]", "error: mounts of type `npipe`"),
+            ("volumes: [/a:ro]", "error: invalid mount target"),
+            ("volumes: [/a:/a:readonly]", "warning: invalid volume"),
+            ("restart: sometimes", "error: invalid restart policy"),
+            ("command: a && b", "warning: the command ends at `&`"),
+            ("environment: {VERSION: 1.10}", "warning: `VERSION` is `1.1`"),
+            ("hostname: $UNSET", "warning: variable `UNSET` is not set"),
+        ],
+    );
+    let quiet = web("x-note: 1\noom_kill_disable: false\nenvironment:\nvolumes: []");
+    assert_eq!(report(&[("compose.yaml", &quiet)]), (true, String::new()));
+}
+
+#[test]
+fn env_file_diagnostics_quote_no_values() {
+    for (dotenv, expected) in [
+        ("A=1\nhidden words", ".env:2:1: error: invalid line"),
+        ("A=\"x\ny\"\nB='hidden", ".env:3:1: error: the value of `B` has no closing quote"),
+        ("A=x$hidden", ".env:1:1: warning: the value of `A` uses a variable that is not set"),
+        ("A=${hidden", ".env:1:1: error: invalid interpolation"),
+    ] {
+        let (_, text) = report(&[("compose.yaml", &web("")), (".env", dotenv)]);
+        assert!(text.starts_with(expected) && !text.contains("hidden"), "{text}");
+    }
+}
+
+#[test]
+fn cycles_and_oversized_projects_are_rejected() {
+    let doubling = |line: fn(usize) -> String| (1..40).map(line).collect::<Vec<_>>().join("\n");
+    let aliases =
+        format!("x-0: &a0 [1]\n{}", doubling(|n| format!("x-{n}: &a{n} [*a{0}, *a{0}]", n - 1)));
+    let variables = format!("A0=x\n{}", doubling(|n| format!("A{n}=$A{0}$A{0}", n - 1)));
+    let nested = format!("x-a: {}{}", "[".repeat(70), "]".repeat(70));
+    let defaults = format!("x-a: {}{}", "${A:-".repeat(40), "}".repeat(40));
+    for (compose, dotenv, expected) in [
+        (&*aliases, "", "expands to more than 64 MiB"),
+        ("", &*variables, "expands to more than 64 MiB"),
+        (&*web("ports: [1-65535]"), "", "expands to more than 64 MiB"),
+        (&*nested, "", "nested more than 60 levels"),
+        (&*defaults, "", "nested more than 32 levels"),
+        (&*"#".repeat(MAX_FILE_BYTES + 1), "", "larger than 1 MiB"),
+        ("include: [other.yaml]", "", "other.yaml:1:11: error: compose.yaml includes itself"),
+    ] {
+        let other = ("other.yaml", "include: [compose.yaml]");
+        let (is_valid, text) = report(&[("compose.yaml", compose), (".env", dotenv), other]);
+        assert!(!is_valid && text.contains(expected) && text.len() < 500, "{expected}: {text}");
+    }
+}
+
+#[test]
+fn a_project_without_a_file_or_a_service_is_an_error() {
+    assert!(report(&[]).1.contains("found no Compose file in /srv/app"));
+    assert!(report(&[("compose.yaml", "# empty")]).1.contains("no service to run"));
+    assert!(report(&[("compose.yaml", "services: {web: }")]).1.contains("has no image"));
+    assert!(report(&[("compose.yaml", "text")]).1.contains("expected a mapping"));
+}

@@ -1,0 +1,107 @@
+//! Converts real Compose files and our fixtures, with `docker-compose config` as the oracle.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+use stead_testkit::{conda_program, require};
+
+use super::oracle::{Outcome, SECRET, compare};
+
+fn sorted_entries(directory: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+#[test]
+fn fixtures_convert_to_what_docker_compose_reads() {
+    let Some(oracle) = conda_program("docker-compose") else { return };
+    let fixtures =
+        sorted_entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/compose/fixtures"));
+    let mut failures = Vec::new();
+    for directory in &fixtures {
+        match compare(&oracle, directory) {
+            Outcome::Equal => {}
+            Outcome::Invalid(reason) | Outcome::Refused(reason) | Outcome::Different(reason) => {
+                failures.push(format!("{}:\n{reason}", directory.display()));
+            }
+        }
+    }
+    assert!(!fixtures.is_empty() && failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Returns a `.env` for the variables that have no default, and for all passwords.
+fn dummy_values(variable: &Regex, text: &str) -> String {
+    let mut values = BTreeMap::new();
+    for found in variable.captures_iter(text) {
+        let name = &found[1];
+        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
+        let value = if has(&["PASSWORD", "SECRET"]) {
+            format!("{SECRET}{}$x{{{{.}}}}%{{y}}", values.len())
+        } else if found.get(2).is_some() {
+            continue;
+        } else if has(&["PORT"]) {
+            (10_000 + values.len()).to_string()
+        } else if has(&["_DIR", "_PATH", "_LOCATION", "_FOLDER"]) {
+            format!("/srv/{}", name.to_lowercase())
+        } else {
+            name.to_lowercase()
+        };
+        values.entry(name.to_owned()).or_insert(value);
+    }
+    values.iter().map(|(name, value)| [name, "='", value, "'\n"].concat()).collect()
+}
+
+#[test]
+fn real_files_convert_to_what_docker_compose_reads() {
+    let corpus = std::env::var_os("STEAD_COMPOSE_CORPUS").map_or_else(
+        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/compose"),
+        PathBuf::from,
+    );
+    if !require(corpus.is_dir(), "needs real Compose files (STEAD_COMPOSE_CORPUS)") {
+        return;
+    }
+    let Some(oracle) = conda_program("docker-compose") else { return };
+    let mut files = sorted_entries(&corpus);
+    files.retain(|path| stead_sys::text::has_extension(path, &["yml", "yaml"]));
+    let root = tempfile::tempdir().unwrap();
+    let variable = Regex::new(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)(:?-)?").unwrap();
+    let check = |file: &PathBuf| {
+        let name = file.file_stem().unwrap().to_string_lossy().into_owned();
+        let (directory, text) = (root.path().join(&name), fs::read_to_string(file).unwrap());
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join(".env"), dummy_values(&variable, &text)).unwrap();
+        fs::write(directory.join("compose.yaml"), text).unwrap();
+        (name, compare(&oracle, &directory))
+    };
+    let outcomes: Vec<_> = std::thread::scope(|scope| {
+        let chunks = files.chunks(files.len().div_ceil(4));
+        let threads: Vec<_> = chunks
+            .map(|chunk| scope.spawn(|| chunk.iter().map(&check).collect::<Vec<_>>()))
+            .collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    let (mut equal, mut refused, mut different) = (0, 0, 0);
+    for (name, outcome) in &outcomes {
+        match outcome {
+            Outcome::Equal => equal += 1,
+            Outcome::Invalid(reason) => println!("{name}: rejected by docker-compose: {reason}"),
+            Outcome::Refused(reason) => {
+                refused += 1;
+                println!("{name}: refused: {reason}");
+            }
+            Outcome::Different(reason) => {
+                different += 1;
+                println!("{name}: DIFFERENT: {reason}");
+            }
+        }
+    }
+    let accepted: usize = equal + refused + different;
+    println!("{equal} of {accepted} accepted files are equal; {} files in all", files.len());
+    assert_eq!(different, 0, "a file must convert correctly or be refused");
+    assert!(accepted * 10 >= files.len() * 9, "the oracle rejects too many files");
+    assert!(equal * 100 >= accepted * 95);
+}
