@@ -2,6 +2,7 @@
 
 mod certificates;
 mod dns_providers;
+mod login;
 mod oracle;
 pub(crate) mod pebble;
 mod proxy;
