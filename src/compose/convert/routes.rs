@@ -1,8 +1,8 @@
 //! Converts `-domain` options and Traefik's labels to the tags of a service, by container port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::hcl::{Template, Value};
+use super::hcl::Value;
 use super::network::Mode;
 use super::ports::Ports;
 use super::{Context, Domain};
@@ -61,7 +61,12 @@ fn traefik_labels(service: &Service) -> Vec<Label<'_>> {
         label.lower == "traefik.enable" && !label.value.as_str().eq_ignore_ascii_case("true")
     };
     let is_enabled = !labels.iter().any(disables);
-    labels.retain(|label| is_enabled && matches!(label.subject()[0], "http" | "tcp" | "udp"));
+    // A misspelt label stays, so that the ingress refuses the route that it should have protected.
+    labels
+        .retain(|label| is_enabled && !matches!(label.subject()[0], "enable" | "docker" | "swarm"));
+    if !labels.iter().any(|label| matches!(label.subject()[0], "http" | "tcp" | "udp")) {
+        labels.clear();
+    }
     labels
 }
 
@@ -117,8 +122,12 @@ pub(super) fn convert(
         route.is_used = true;
         cx.out.urls.push((service.name.clone(), format!("https://{}", domain.host)));
     }
+    let switch = service.labels.get("traefik.enable").filter(|text| text.as_str() == "true");
     if !labels.is_empty() {
         add_labels(cx, service, &labels, ports, &mut routes);
+    } else if let Some(switch) = switch.filter(|_| routes.is_empty()) {
+        let hint = format!("add a router's `rule`, or `-domain {}=HOST`", service.name);
+        cx.warn(&switch.location, "`traefik.enable` alone creates no route", &hint);
     }
     routes
 }
@@ -133,7 +142,43 @@ fn entry<'a>(
     routes.entry(port).or_insert_with(new)
 }
 
-/// Gives each router the port of its Traefik service. The other labels go to the first port.
+/// The container ports of a service's routers and of its Traefik services.
+struct Targets<'a> {
+    /// Ports by protocol and name of the Traefik service.
+    ports: BTreeMap<(&'a str, &'a str), u16>,
+    /// The `service` options by protocol and name of the router.
+    services: BTreeMap<(&'a str, &'a str), String>,
+}
+
+impl<'a> Targets<'a> {
+    fn of(labels: &'a [Label<'_>]) -> Self {
+        let (mut ports, mut services) = (BTreeMap::new(), BTreeMap::new());
+        for label in labels {
+            let [protocol, _, name] = label.subject();
+            ports.extend(label.port().map(|port| ((protocol, name), port)));
+            if label.lower == format!("traefik.{protocol}.routers.{name}.service") {
+                let target = label.value.as_str().to_ascii_lowercase();
+                services.insert((protocol, name), target.trim_end_matches("@docker").to_owned());
+            }
+        }
+        Self { ports, services }
+    }
+
+    /// Returns the service that a router's label leads to, if the router names one.
+    fn service(&self, label: &'a Label<'_>) -> Option<&str> {
+        let [protocol, kind, name] = label.subject();
+        self.services.get(&(protocol, name)).filter(|_| kind == "routers").map(String::as_str)
+    }
+
+    fn port(&self, label: &'a Label<'_>) -> Option<u16> {
+        let [protocol, _, name] = label.subject();
+        let named = self.ports.get(&(protocol, self.service(label).unwrap_or(name)));
+        let first = || self.ports.iter().find(|((own, _), _)| *own == protocol);
+        named.or_else(|| first().map(|(_, port)| port)).copied()
+    }
+}
+
+/// Gives each router the port of its Traefik service. Middlewares go to the port of the first.
 fn add_labels(
     cx: &mut Context<'_>,
     service: &Service,
@@ -142,50 +187,58 @@ fn add_labels(
     routes: &mut BTreeMap<u16, Route>,
 ) {
     cx.need(service, "ingress { traefik_tags = true }");
-    let mut numbers: BTreeMap<(&str, &str), u16> = BTreeMap::new();
-    let mut targets: BTreeMap<(&str, &str), String> = BTreeMap::new();
-    for label in labels {
-        let [protocol, kind, name] = label.subject();
-        numbers.extend(label.port().map(|port| ((protocol, name), port)));
-        if kind == "routers" && label.lower == format!("traefik.{protocol}.routers.{name}.service")
-        {
-            let target = label.value.as_str().to_ascii_lowercase();
-            targets.insert((protocol, name), target.trim_end_matches("@docker").to_owned());
-        }
-    }
+    let targets = Targets::of(labels);
     let hint = "add the label `traefik.http.services.NAME.loadbalancer.server.port`";
-    let first = numbers.values().next().copied().or_else(|| routes.keys().next().copied());
-    let first = first.unwrap_or_else(|| default_port(cx, service, hint));
-    let mut enabled = std::collections::BTreeSet::new();
+    let default = targets.ports.values().chain(routes.keys()).next().copied();
+    let default = default.unwrap_or_else(|| default_port(cx, service, hint));
+    // Tags without a router get a default one, which would publish the port without middlewares.
+    let routers = labels.iter().filter(|label| label.subject()[1] == "routers");
+    let routed: BTreeSet<u16> = routers.map(|it| targets.port(it).unwrap_or(default)).collect();
+    let first = routed.first().copied().unwrap_or(default);
+    let mut enabled = BTreeSet::new();
     for label in labels {
-        let [protocol, kind, name] = label.subject();
-        let target = targets.get(&(protocol, name)).filter(|_| kind == "routers");
-        let named = numbers.get(&(protocol, target.map_or(name, String::as_str)));
-        let of_protocol = numbers.iter().find(|((own, _), _)| *own == protocol);
-        let port = named.or_else(|| of_protocol.map(|(_, port)| port));
-        let port = port.copied().filter(|_| kind != "middlewares").unwrap_or(first);
+        let [protocol, kind, _] = label.subject();
+        let is_bound = matches!(kind, "routers" | "services");
+        let port = if is_bound { targets.port(label).unwrap_or(default) } else { first };
+        if port != first && !routed.contains(&port) {
+            let message =
+                format!("`{}` is ignored, because no router leads to its port", label.key);
+            cx.warn(&label.value.location, message, "name the service in a router's `service`");
+            continue;
+        }
         let route = entry(routes, ports, service, port);
         if enabled.insert(port) {
             route.tags.push("traefik.enable=true".into());
         }
-        route.is_used |=
-            kind == "routers" && protocol != "udp" && !target.is_some_and(|it| it.contains('@'));
-        route.tags.push(tag(cx, label, &route.label));
+        let is_elsewhere = targets.service(label).is_some_and(|name| name.contains('@'));
+        route.is_used |= kind == "routers" && protocol != "udp" && !is_elsewhere;
+        route.tags.extend(tag(cx, label, labels).map(Value::from));
     }
 }
 
-fn tag(cx: &mut Context<'_>, label: &Label<'_>, port_label: &str) -> Value {
-    let start = Template::default().text(label.key).text("=");
+fn tag(cx: &mut Context<'_>, label: &Label<'_>, all: &[Label<'_>]) -> Option<String> {
+    let [protocol, kind, name] = label.subject();
     if label.port().is_some() {
-        return start.reference(&format!("NOMAD_HOST_PORT_{port_label}")).into();
+        // The port is that of the `service` block. A default option keeps the name defined.
+        let is_defined =
+            |other: &Label<'_>| other.subject() == label.subject() && other.port().is_none();
+        let option = match protocol {
+            _ if all.iter().any(is_defined) => return None,
+            "http" => "passhostheader=true",
+            "tcp" => "terminationdelay=100",
+            _ => return None,
+        };
+        let name = label.key.split('.').nth(3).unwrap_or(name);
+        return Some(format!("traefik.{protocol}.services.{name}.loadbalancer.{option}"));
     }
-    if label.value.has_variables() && label.subject()[1] == "middlewares" {
+    if label.value.has_variables() && kind == "middlewares" {
         let message = format!("the value of `{}` is visible in the job's tags", label.key);
         let hint = "if it is secret, define the middleware in the agent's `ingress` block";
         cx.warn(&label.value.location, message, hint);
     }
     // The tags of one provider refer to each other without a suffix.
-    let is_reference = label.lower.ends_with(".middlewares") || label.lower.ends_with(".service");
+    let is_reference = matches!(label.lower.rsplit('.').next(), Some("middlewares" | "service"));
     let value = label.value.as_str();
-    start.text(&if is_reference { value.replace("@docker", "") } else { value.to_owned() }).into()
+    let value = if is_reference { value.replace("@docker", "") } else { value.to_owned() };
+    Some(format!("{}={value}", label.key))
 }

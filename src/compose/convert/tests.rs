@@ -125,6 +125,7 @@ services:
       traefik.http.routers.ui.service: console
       traefik.http.services.data.loadbalancer.server.port: 9000
       traefik.http.services.console.loadbalancer.server.port: 9001
+      traefik.http.services.admin.loadbalancer.server.port: 81
       traefik.docker.network: proxy
   hidden:
     image: minio
@@ -136,14 +137,14 @@ services:
         let port = group.networks[0].ports().find(|port| port.label == service.port_label);
         (port.unwrap().to, service.tags.join(" "), service.checks[0].kind.as_str())
     }));
-    let tags = |router: &str, host: &str, name: &str, port: u16| {
+    let tags = |router: &str, host: &str, name: &str| {
         format!(
             "traefik.enable=true traefik.http.routers.{router}.rule=Host(`{host}.example.com`) \
              traefik.http.routers.{router}.service={name} \
-             traefik.http.services.{name}.loadbalancer.server.port=${{NOMAD_HOST_PORT_route_{port}}}"
+             traefik.http.services.{name}.loadbalancer.passhostheader=true"
         )
     };
-    let (api, ui) = (tags("api", "s3", "data", 9000), tags("ui", "ui", "console", 9001));
+    let (api, ui) = (tags("api", "s3", "data"), tags("ui", "ui", "console"));
     assert_eq!(routes, [(9000, api, "tcp"), (9001, ui, "tcp")]);
     assert_eq!(job.task_groups[1].services, []);
 }
@@ -232,7 +233,7 @@ proptest! {
         block.comment(&text).set("quoted", text.as_str()).set("document", Value::document(&text));
         block.push(Block::map("map", vec![(format!("k.{text}"), true.into())]));
         let parsed = stead_jobspec::parse_plain(&Source::new("t.hcl", block.render()), &NoFiles);
-        let expected = json!({"quoted": text, "document": text, "map": {format!("k.{text}"): true}});
+        let expected = json!({"quoted": text, "document": text, "map": [{format!("k.{text}"): true}]});
         prop_assert_eq!(parsed.unwrap(), json!({"b": [expected]}));
     }
 }
