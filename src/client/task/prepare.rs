@@ -258,6 +258,7 @@ pub(super) async fn prepare(
     if let (Some(store), Some(image)) = (&client.images, &image) {
         store.note_task(image);
     }
+    super::project::unmounted_volume(task_ref, image.as_ref()).into_iter().for_each(&emit);
     let volumes = image.iter().flat_map(|image| &image.config.volumes);
     plan.set_image_volumes(client.image_volumes_dir(&alloc.id).join(task), volumes);
     volume::host::prepare_named(client, task_ref, &mut plan, &emit).await?;

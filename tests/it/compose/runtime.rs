@@ -1,8 +1,9 @@
 //! The behaviour of converted projects, with real containers.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::e2e::eventually;
+use crate::e2e::handover::busybox_archive;
 use crate::e2e::isolated::{Isolated, LAN, PUBLIC, await_page, id, page, task, with_agent};
 
 /// Starts every file. A service's `command` is one script.
@@ -16,13 +17,13 @@ x-base: &base
 ";
 
 /// Writes a project's files, and runs `stead compose up` with `flags`.
-fn up(node: &Isolated, name: &str, yaml: &str, env: &str, flags: &[&str]) {
+fn up(node: &Isolated, name: &str, yaml: &str, env: &str, flags: &[&str]) -> String {
     let dir = node.agent.dir().join(name);
     std::fs::create_dir_all(&dir).unwrap();
     let file = dir.join("compose.yaml");
     std::fs::write(&file, format!("{HEADER}{yaml}")).unwrap();
     std::fs::write(dir.join(".env"), env).unwrap();
-    node.agent.ok(&[&["compose", "up", "-file", file.to_str().unwrap()][..], flags].concat());
+    node.agent.ok(&[&["compose", "up", "-file", file.to_str().unwrap()][..], flags].concat())
 }
 
 /// Returns the allocations of a service, newest first.
@@ -242,7 +243,7 @@ fn containers_get_their_values_files_ports_and_limits() {
         std::fs::write(&archive, busybox_archive(&json!({"Volumes": {"/cache": {}}}))).unwrap();
         assert!(node.agent.as_root(&["image", "load", archive.to_str().unwrap()]).status.success());
         let output = up(node, "app", APP, &env(1), &["-public", "8081"]);
-        let warns = |name: &str| output.contains(&format!("{name}-1: The image keeps data in"));
+        let warns = |name: &str| output.contains(&format!("{name}: The image keeps data in"));
         assert!(warns("side") && !warns("app"), "{output}");
         let run = |script: &str| exec(node, "app", "app", script);
         for (script, expected) in [
