@@ -48,6 +48,7 @@ pub struct TaskGroup {
     pub tasks: Vec<Task>,
     pub count: i64,
     pub scaling: Option<CountLimits>,
+    pub meta: BTreeMap<String, String>,
 }
 
 /// The bounds that a `scaling` block sets for a group's count.

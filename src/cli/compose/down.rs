@@ -73,15 +73,20 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
 
 /// Returns the project's volumes, each with whether it is the project's to delete.
 ///
-/// A job does not record which volumes are external. Only the files can therefore claim a volume
-/// whose name lacks the project's prefix, and not if they may belong to another project.
+/// Only the files can claim a volume whose name lacks the project's prefix, and not if they may
+/// belong to another project.
 fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<String, bool> {
     let has_prefix = |volume: &str| volume.strip_prefix(name).is_some_and(|it| it.starts_with('_'));
-    let tasks = stored.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+    let groups = || stored.iter().flat_map(|job| &job.task_groups);
+    let external = groups().filter_map(|group| group.meta.get(deploy::EXTERNAL_VOLUMES_META));
+    let external: BTreeSet<&str> = external.flat_map(|names| names.split(' ')).collect();
+    let tasks = groups().flat_map(|group| &group.tasks);
     let mounts = tasks.filter_map(|task| task.config.as_object()).flat_map(named_mounts);
     let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name).collect();
-    let mut found: BTreeMap<String, bool> =
-        mounted.iter().map(|volume| ((*volume).to_owned(), has_prefix(volume))).collect();
+    let mut found: BTreeMap<String, bool> = mounted
+        .iter()
+        .map(|volume| ((*volume).to_owned(), has_prefix(volume) && !external.contains(volume)))
+        .collect();
     let Some(project) = files.load_quietly().map(|loaded| loaded.project) else { return found };
     // The conversion names the anonymous volumes.
     let options = Options { directory: Some(project.directory.clone()), ..Options::default() };
@@ -89,7 +94,8 @@ fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<St
     let declared = project.volumes.into_values().map(|volume| (volume.name, volume.external));
     for (volume, is_external) in converted.into_iter().chain(declared) {
         if !files.is_named_only() || has_prefix(&volume) || mounted.contains(volume.as_str()) {
-            found.insert(volume, !is_external);
+            let is_own = !is_external && !external.contains(volume.as_str());
+            found.insert(volume, is_own);
         }
     }
     found

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use stead_model::named_volume::named_mounts;
 use stead_view::JobPlan;
 
 use super::Request;
@@ -13,6 +14,10 @@ use crate::convert::task_name;
 
 /// Group key with the time of the last forced replacement. Changing it replaces the group.
 const RECREATED_META: &str = "stead_recreated";
+
+/// Group key with the external volumes that the group mounts, separated by spaces. It protects them
+/// from a `down` that has no files.
+pub const EXTERNAL_VOLUMES_META: &str = "stead_external_volumes";
 
 /// The effect of an `up` on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +93,10 @@ pub(super) fn merge(
             continue;
         }
         let mut group = group.clone();
+        let external = external_volumes(&group, project);
+        if !external.is_empty() {
+            group["Meta"][EXTERNAL_VOLUMES_META] = external.into();
+        }
         if has_task(&group, &recreated) {
             group["Meta"][RECREATED_META] = request.now.to_string().into();
         } else if let Some(time) = old.and_then(|old| old["Meta"].get(RECREATED_META)) {
@@ -104,6 +113,14 @@ pub(super) fn merge(
     }
     job["TaskGroups"] = groups.into();
     untouched
+}
+
+fn external_volumes(group: &Value, project: &Project) -> String {
+    let configs = list(group, "Tasks").iter().filter_map(|task| task["Config"].as_object());
+    let mounted: BTreeSet<&str> = configs.flat_map(named_mounts).map(|mount| mount.name).collect();
+    let external = project.volumes.values().filter(|volume| volume.external);
+    let names = external.map(|volume| volume.name.as_str()).filter(|name| mounted.contains(name));
+    names.collect::<Vec<_>>().join(" ")
 }
 
 /// Removes a deprecated field, which the API adds to responses and warns about in submissions.

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 pub use api::{Api, ApiError, Error, Method};
 pub use exposure::Exposure;
-pub use groups::Change;
+pub use groups::{Change, EXTERNAL_VOLUMES_META};
 pub use plan::{Plan, plan};
 pub use variables::remove_variables;
 

@@ -157,7 +157,9 @@ fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Erro
     if fatal.is_empty() {
         return Ok(());
     }
-    let settings: Vec<&str> = conversion.settings.keys().map(String::as_str).collect();
+    let mut settings: Vec<&str> = conversion.settings.keys().map(String::as_str).collect();
+    // A management token needs no setting for host paths.
+    settings.retain(|line| !line.contains("volumes {") || dry_run.warnings.contains("volumes {"));
     let hint = if settings.is_empty() {
         "nothing was changed".to_owned()
     } else {

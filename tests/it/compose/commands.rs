@@ -102,6 +102,20 @@ fn check_refusals(agent: &Agent) {
     fails(agent, "compose up -f build.yaml -p build", &["build.yaml:3:"]);
 }
 
+/// An external volume must exist, and is kept even if it has the project's prefix.
+fn check_external_volumes(agent: &Agent) {
+    let file = "services:\n  app:\n    image: web:1\n    command: [/bin/busybox, 'true']\n    \
+                volumes: [old:/old, new:/new]\nvolumes:\n  new:\n  old: {external: true, name: data_old}\n";
+    agent.job("data.yaml", file);
+    fails(agent, "compose up -f data.yaml -p data", &["external volume `data_old`"]);
+    let spec =
+        agent.job("old.hcl", "type = \"host\"\nname = \"data_old\"\nplugin_id = \"local\"\n");
+    succeeds(agent, &format!("volume create {spec}"), &[]);
+    succeeds(agent, "compose up -f data.yaml -p data", &["app-1: Completed"]);
+    let parts = ["Deleted volume data_new", "Kept volume data_old"];
+    succeeds(agent, "compose down -p data -volumes", &parts);
+}
+
 fn check_conversion(agent: &Agent) {
     let text = succeeds(agent, "compose convert", &["stead job run shop.nomad.hcl"]);
     assert!(
@@ -132,6 +146,7 @@ fn a_project_is_created_changed_inspected_and_removed() {
         succeeds(agent, "compose up", &["debug unchanged init unchanged web unchanged"]);
         check_inspection(agent);
         check_refusals(agent);
+        check_external_volumes(agent);
 
         let log = agent.dir().join("followed");
         let mut follow = Command::new(env!("CARGO_BIN_EXE_stead"));
