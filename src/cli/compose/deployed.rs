@@ -49,11 +49,6 @@ pub(super) fn check_services(stored: &Job, wanted: &[String]) -> Result<(), Fail
     }
 }
 
-/// Returns the names that `services` have in the job.
-pub(super) fn task_names(services: &[String]) -> Vec<String> {
-    services.iter().map(|name| stead_compose::convert::task_name(name)).collect()
-}
-
 /// Returns the names of the services.
 pub(super) fn services(stored: &Job) -> impl Iterator<Item = &String> {
     stored.task_groups.iter().flat_map(|group| &group.tasks).map(|task| &task.name)

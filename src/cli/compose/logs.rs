@@ -61,10 +61,9 @@ struct Log {
     prefix: String,
 }
 
-pub(super) async fn run(mut args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
+pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = args.project.clone().after(outer).job(connection)?;
-    args.services = deployed::task_names(&args.services);
     let stored = deployed::require(&client, &job, &args.services).await?;
     let is_selected = |name: &String| args.services.is_empty() || args.services.contains(name);
     let names = deployed::services(&stored).filter(|name| is_selected(name));

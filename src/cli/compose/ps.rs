@@ -66,7 +66,7 @@ struct Instance {
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = args.project.after(outer).job(connection)?;
-    let wanted = deployed::task_names(&args.services);
+    let wanted = args.services;
     let (mut instances, mut routes) = (Vec::new(), IngressStatus::default());
     if let Some(stored) = deployed::find(&client, &job).await? {
         deployed::check_services(&stored, &wanted)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stead_compose::convert::{Access, PublishedPort, task_name};
+use stead_compose::convert::{Access, PublishedPort};
 use stead_compose::deploy::Plan;
 use stead_model::exposure::Reach;
 use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
@@ -81,7 +81,7 @@ async fn settled_routes(client: &Client, job: &JobRef) -> Option<IngressStatus> 
 }
 
 async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
-    let is_deployed = |port: &&PublishedPort| plan.changes.contains_key(&task_name(&port.service));
+    let is_deployed = |port: &&PublishedPort| plan.changes.contains_key(&port.service);
     let ports: Vec<&PublishedPort> = plan.conversion.ports.iter().filter(is_deployed).collect();
     if ports.is_empty() {
         return;
@@ -128,8 +128,8 @@ fn reach(port: &PublishedPort, node: Option<&Node>) -> (String, bool) {
 
 /// Returns the host ports that the scheduler has assigned to the instances.
 fn assigned(port: &PublishedPort, allocs: &[Allocation]) -> String {
-    let task = task_name(&port.service);
-    let own = allocs.iter().filter(|it| it.is_active() && it.task_states.contains_key(&task));
+    let own =
+        allocs.iter().filter(|it| it.is_active() && it.task_states.contains_key(&port.service));
     let ports = own.flat_map(|alloc| &alloc.allocated_resources.shared.ports);
     let numbers = ports.filter(|it| it.label == port.label).map(|it| it.value.to_string());
     numbers.collect::<Vec<_>>().join(",")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stead_compose::Project;
-use stead_compose::convert::{Domain, PublicPort, task_name};
+use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::deploy::{self, Change, Exposure, Plan, Request};
 use stead_compose::project::MountKind;
 use stead_sys::{clock, ids};
@@ -106,7 +106,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     confirm_removal(&args, &plan)?;
     if let Some(node) = &plan.options.node {
         let is_wanted = |name: &str| {
-            plan.changes.get(&task_name(name)).is_some_and(|change| {
+            plan.changes.get(name).is_some_and(|change| {
                 *change != Change::Unchanged
                     || args.services.is_empty()
                     || args.services.iter().any(|named| named == name)

@@ -32,12 +32,6 @@ use self::hcl::{Block, Template};
 use crate::project::Service;
 use crate::{Diagnostic, Location, Project};
 
-/// Returns the name of a service's task, and of its group unless it shares the network of another
-/// service.
-pub fn task_name(service: &str) -> String {
-    service.to_owned()
-}
-
 /// Returns the start of the paths of a project's variables.
 pub fn variable_prefix(project: &str) -> String {
     format!("nomad/jobs/{project}/")

@@ -10,7 +10,6 @@ use stead_view::JobPlan;
 
 use super::Request;
 use crate::Project;
-use crate::convert::task_name;
 
 /// Group key with the time of the last forced replacement. Changing it replaces the group.
 const RECREATED_META: &str = "stead_recreated";
@@ -76,12 +75,9 @@ pub(super) fn merge(
     project: &Project,
     request: &Request,
 ) -> BTreeSet<String> {
-    let tasks = |names: &mut dyn Iterator<Item = &String>| -> BTreeSet<String> {
-        names.map(|name| task_name(name)).collect()
-    };
-    let selected = tasks(&mut with_dependencies(project, &request.services).iter());
-    let disabled = tasks(&mut project.disabled_services.iter());
-    let recreated = tasks(&mut request.recreate.iter());
+    let selected = with_dependencies(project, &request.services);
+    let disabled: BTreeSet<String> = project.disabled_services.iter().cloned().collect();
+    let recreated: BTreeSet<String> = request.recreate.iter().cloned().collect();
     let is_partial = !selected.is_empty();
     let old_groups = list(stored, "TaskGroups");
     let (mut groups, mut untouched) = (Vec::new(), BTreeSet::new());
