@@ -28,6 +28,7 @@ impl Icon {
         Self("m12 4 9 4.5-9 4.5-9-4.5zM3 12.5l9 4.5 9-4.5M3 16.5l9 4.5 9-4.5");
     pub(crate) const INFO: Self =
         Self("M12 3.5a8.5 8.5 0 1 0 0 17 8.5 8.5 0 0 0 0-17M12 11v5M12 8v.1");
+    pub(crate) const INGRESS: Self = Self("M3 12h7m0 0 5-6.5h6M10 12h11m-11 0 5 6.5h6");
     pub(crate) const JOBS: Self = Self("m12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9");
     pub(crate) const KEY: Self =
         Self("M8 11.5a4 4 0 1 0 0 8 4 4 0 0 0 0-8M11 12.5l8.5-8.5M16.5 7l3 3");

@@ -28,6 +28,7 @@ impl Section {
     pub(crate) const OVERVIEW: Self = Self::new("Overview", "/ui/", Icon::OVERVIEW, 'o');
     pub(crate) const JOBS: Self = Self::new("Jobs", "/ui/jobs", Icon::JOBS, 'j');
     pub(crate) const SERVICES: Self = Self::new("Services", "/ui/services", Icon::SERVICES, 's');
+    pub(crate) const INGRESS: Self = Self::new("Ingress", "/ui/ingress", Icon::INGRESS, 'e');
     pub(crate) const VOLUMES: Self = Self::new("Volumes", "/ui/volumes", Icon::VOLUMES, 'u');
     pub(crate) const IMAGES: Self = Self::new("Images", "/ui/images", Icon::IMAGES, 'i');
     pub(crate) const VARIABLES: Self = Self::new("Variables", "/ui/variables", Icon::KEY, 'v');
@@ -39,7 +40,17 @@ impl Section {
     /// The navigation, by group.
     pub(crate) const GROUPS: [(&'static str, &'static [Self]); 3] = [
         ("", &[Self::OVERVIEW]),
-        ("Workloads", &[Self::JOBS, Self::SERVICES, Self::VOLUMES, Self::IMAGES, Self::VARIABLES]),
+        (
+            "Workloads",
+            &[
+                Self::JOBS,
+                Self::SERVICES,
+                Self::INGRESS,
+                Self::VOLUMES,
+                Self::IMAGES,
+                Self::VARIABLES,
+            ],
+        ),
         ("Cluster", &[Self::NODES, Self::SERVERS, Self::ACCESS, Self::DOCTOR]),
     ];
 

@@ -6,6 +6,7 @@ mod cluster;
 mod doctor;
 mod editor;
 mod images;
+mod ingress;
 pub(crate) mod jobs;
 mod login;
 pub(crate) mod logs;
@@ -38,6 +39,7 @@ const AREAS: &[&[Route]] = &[
     servers::ROUTES,
     doctor::ROUTES,
     services::ROUTES,
+    ingress::ROUTES,
     volumes::ROUTES,
     images::ROUTES,
     variables::ROUTES,

@@ -1,8 +1,8 @@
-//! Finds a job's web addresses in its `ui` block and in Traefik's router tags.
+//! Finds a job's web addresses in the ingress, its `ui` block and Traefik's router tags.
 //!
 //! Pure: no I/O, clock or randomness.
 
-use stead_view::JobReport;
+use stead_view::{IngressStatus, JobReport};
 
 const MAX_LINKS: usize = 12;
 
@@ -15,12 +15,25 @@ pub(crate) struct Link {
 
 /// Returns the routed addresses, then the `ui` block's links that lead elsewhere.
 pub(crate) fn links(job: &JobReport) -> Vec<Link> {
+    with_ingress(job, &IngressStatus::default())
+}
+
+/// Like [`links`], with the URLs of the job's routes in `ingress`. They replace those derived from
+/// Traefik's tags, which lack the entry point's port.
+pub(crate) fn with_ingress(job: &JobReport, ingress: &IngressStatus) -> Vec<Link> {
     let written = job.links.iter().map(|it| Link { label: it.label.clone(), url: it.url.clone() });
     let target = |link: &Link| {
         let rest = link.url.split_once("://").map_or(link.url.as_str(), |(_, rest)| rest);
         rest.trim_end_matches('/').to_owned()
     };
-    let mut links = routed(&job.router_tags);
+    let served = ingress.urls_of(&job.namespace, &job.id).into_iter().map(|url| {
+        let label = url.split_once("://").map_or(url, |(_, rest)| rest);
+        Link { label: label.to_owned(), url: url.to_owned() }
+    });
+    let mut links: Vec<Link> = served.collect();
+    if links.is_empty() {
+        links = routed(&job.router_tags);
+    }
     // Of an HTTP and an HTTPS router for one host, the first only redirects.
     links.sort_by_key(|link| !link.url.starts_with("https:"));
     let mut distinct: Vec<Link> = Vec::new();

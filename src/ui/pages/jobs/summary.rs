@@ -16,6 +16,7 @@ use crate::html::{Icon, Page, card, card_with, empty, external_link, facts, form
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::allocations::{self, Within};
+use crate::pages::ingress;
 
 const MAX_PROBLEMS: usize = 6;
 /// Maximum number of allocations on the first tab.
@@ -127,7 +128,8 @@ async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> 
             ports.entry((&alloc.task_group, port.label.clone())).or_default().push((alloc, port));
         }
     }
-    let links = links::links(&assessed.job);
+    let routes = ingress::routes(cx, &assessed.job.namespace, &assessed.job.id).await;
+    let links = links::with_ingress(&assessed.job, &routes);
     if ports.is_empty() && links.is_empty() {
         return Markup::default();
     }

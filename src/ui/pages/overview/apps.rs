@@ -1,13 +1,14 @@
 //! The overview's cards of long-running jobs, and its table of scheduled and batch jobs.
 
 use maud::{Markup, html};
-use stead_view::Allocation;
+use stead_view::{Allocation, IngressStatus};
 
 use crate::context::Context;
 use crate::graph::{self, Recent, Trend};
 use crate::html::{Tone, external_link, format, table};
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
+use crate::pages::ingress;
 use crate::pages::jobs::report::Assessed;
 use crate::pages::jobs::{links, runs, schedule};
 
@@ -32,6 +33,7 @@ pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> M
         }
     }
     let nodes = Addresses::load(cx, &allocs).await;
+    let routes = ingress::routes(cx, "*", "").await;
     let ports = |one: &Assessed| -> Vec<Address> {
         let own = allocs.iter().filter(|alloc| one.job.sample_alloc_ids.contains(&alloc.id));
         own.flat_map(|alloc| nodes.of(alloc)).collect()
@@ -42,14 +44,18 @@ pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> M
                 h2 { "Apps" }
                 @if total > MAX_CARDS { a href="/ui/jobs" { "View all " (total) } }
             }
-            #apps.apps { @for one in &apps { (card(one, &ports(one), recent)) } }
+            #apps.apps { @for one in &apps { (card(one, &ports(one), &routes, recent)) } }
         }
     }
 }
 
-fn card(one: &Assessed, ports: &[Address], recent: &Recent) -> Markup {
+fn card(one: &Assessed, ports: &[Address], routes: &IngressStatus, recent: &Recent) -> Markup {
     let job = &one.job;
-    let links = if one.health.tone == Tone::Neutral { Vec::new() } else { links::links(job) };
+    let links = if one.health.tone == Tone::Neutral {
+        Vec::new()
+    } else {
+        links::with_ingress(job, routes)
+    };
     let usage = recent.job(&job.namespace, &job.id).filter(|it| it.memory.latest.is_some());
     let figure = |label: &str, trend: &Trend, text: fn(f64) -> String| {
         html! {

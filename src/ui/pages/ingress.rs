@@ -1,0 +1,243 @@
+//! The routes of the ingress, each with its backends, its certificates and the cause of a failure.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use stead_view::{IngressCertificate, IngressNode, IngressRoute, IngressStatus};
+
+use super::cluster;
+use crate::context::Context;
+use crate::error::{Result, UiError};
+use crate::html::{
+    Icon, Page, Section, Tone, badge, card, command, empty, external_link, facts, format, notice,
+    paginate, search_box, status, table,
+};
+use crate::link;
+use crate::route::{Route, page};
+
+pub(super) const ROUTES: &[Route] = &[page!("ingress", show)];
+
+const API_PATH: &str = "/v1/ingress/status";
+/// The status has no blocking query, because it includes the state of the proxies.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+const MAX_PROBLEMS: usize = 8;
+const MAX_MESSAGE_CHARS: usize = 600;
+const EXAMPLE: &str =
+    "service {\n  name = \"web\"\n  port = \"http\"\n  tags = [\"ingress=app.example.com\"]\n}";
+
+/// Returns the routes for their URLs, of all jobs if `job` is empty. Returns none after a failure.
+pub(super) async fn routes(cx: &Context, namespace: &str, job: &str) -> IngressStatus {
+    let fields = [("namespace", namespace), ("job", job), ("brief", "true")];
+    cx.api.unwatched().get(&link::with_query(API_PATH, &fields)).await.unwrap_or_default()
+}
+
+/// Returns the page of one route.
+fn url(route: &IngressRoute) -> String {
+    link::with_query("/ui/ingress", &[("route", &route.name)])
+}
+
+async fn show(cx: &Context) -> Result<Page> {
+    let name = cx.query.get("route");
+    let path = link::with_query(API_PATH, &[("namespace", "*"), ("name", name)]);
+    let all: IngressStatus = cx.api.get(&path).await?;
+    if name.is_empty() {
+        return Ok(list(cx, &all).refresh(REFRESH_INTERVAL));
+    }
+    let route = all.routes.iter().find(|route| route.name == name).ok_or_else(|| {
+        UiError::not_found(format!("There is no route “{}”.", cluster::name(name)))
+            .hint("A route is listed until its job is stopped.")
+    })?;
+    Ok(detail(cx, route).refresh(REFRESH_INTERVAL))
+}
+
+fn list(cx: &Context, all: &IngressStatus) -> Page {
+    let page = Page::new(Section::INGRESS, "Ingress")
+        .subtitle(html! { span { "The host names under which your apps are served" } });
+    if !all.enabled {
+        let help = html! {
+            p { "Add this block to the configuration of each agent, and reload it." }
+            (command("ingress {\n  enabled = true\n}"))
+        };
+        return page.body(empty(Icon::INGRESS, "The ingress is disabled", &help));
+    }
+    if all.routes.is_empty() {
+        let help = html! {
+            p { "Add a tag with a host name to a service. stead then serves it over HTTPS." }
+            (command(EXAMPLE))
+        };
+        return page.body(html! { (problems(all)) (empty(Icon::INGRESS, "No routes", &help)) });
+    }
+    let is_match = |route: &&IngressRoute| {
+        cluster::is_match(cx, [&route.name, &route.rule, &route.job_id, &route.service])
+    };
+    let mut routes: Vec<&IngressRoute> = all.routes.iter().filter(is_match).collect();
+    routes.sort_by_key(|route| route.is_ready());
+    let (shown, pager) = paginate(cx, &routes);
+    let head = html! {
+        th { "Route" } th { "Status" } th.optional { "Address" } th.optional { "Job" }
+        th.optional { "Backends" } th.optional { "Certificate" }
+    };
+    let rows = html! { @for route in shown { (route_row(route)) } };
+    page.body(html! {
+        (problems(all))
+        form.toolbar data-filter { (search_box(cx, "Search hosts, jobs and services")) }
+        @if shown.is_empty() { (cluster::no_match("routes")) } @else { (table("Routes", &head, &rows)) (pager) }
+        (nodes(&all.nodes))
+    })
+}
+
+fn title(route: &IngressRoute) -> String {
+    cluster::name(route.name.split_once('/').map_or("Web UI", |(_, name)| name))
+}
+
+fn message(text: &str) -> String {
+    format::truncate(&format::capitalize(text), MAX_MESSAGE_CHARS)
+}
+
+fn explanation(route: &IngressRoute) -> Markup {
+    html! {
+        p { (message(&route.explanation)) }
+        @if !route.hint.is_empty() { p { (message(&route.hint)) } }
+    }
+}
+
+fn problems(all: &IngressStatus) -> Markup {
+    let routes = all.routes.iter().filter(|route| !route.is_ready());
+    html! {
+        @for route in routes.take(MAX_PROBLEMS) {
+            (notice(Tone::of(&route.status), &title(route), &explanation(route)))
+        }
+        @for problem in all.problems.iter().take(MAX_PROBLEMS) {
+            @let title = format!("Service {}", cluster::name(&problem.service));
+            (notice(Tone::Warning, &title, &html! { p { (message(&problem.message)) } }))
+        }
+    }
+}
+
+fn addresses(route: &IngressRoute) -> Markup {
+    html! {
+        @for url in &route.urls { div { (external_link(url, &format::truncate(url, 80))) } }
+        @if route.urls.is_empty() { (cluster::mono(&format::truncate(&route.rule, 80))) }
+    }
+}
+
+fn job(route: &IngressRoute) -> Markup {
+    html! {
+        @if !route.job_id.is_empty() { (cluster::job_links(vec![(route.namespace.as_str(), route.job_id.as_str())])) }
+    }
+}
+
+fn certificate_badge(certificate: &IngressCertificate) -> Markup {
+    let tone = match certificate.status.as_str() {
+        "valid" => Tone::Good,
+        "pending" => Tone::Info,
+        "expiring" => Tone::Warning,
+        _ => Tone::Bad,
+    };
+    badge(tone, &format::capitalize(&certificate.status))
+}
+
+fn route_row(route: &IngressRoute) -> Markup {
+    html! {
+        tr id=(url(route)) {
+            td.cluster-name {
+                a.row-link href=(url(route)) { (title(route)) } (cluster::namespace_tag(&route.namespace))
+            }
+            td {
+                (status(&route.status))
+                @if !route.warnings.is_empty() { " " (badge(Tone::Warning, &format::count(route.warnings.len(), "warning"))) }
+            }
+            td.optional.cluster-name { (addresses(route)) }
+            td.optional.cluster-name { (job(route)) }
+            td.optional { (route.backend_summary()) }
+            td.optional { (route.worst_certificate().map_or_else(format::none, certificate_badge)) }
+        }
+    }
+}
+
+fn nodes(nodes: &[IngressNode]) -> Markup {
+    let head = html! { th { "Node" } th { "Proxy" } th { "Entry points" } };
+    let rows = html! {
+        @for node in nodes {
+            tr id={ "proxy-" (node.node_id) } {
+                td.cluster-name { a href=(link::node(&node.node_id)) { (cluster::name(&node.node_name)) } }
+                td { (status(&node.status)) }
+                td.cluster-name {
+                    @if node.entry_points.is_empty() { (message(&node.explanation)) }
+                    @for entry in &node.entry_points {
+                        div {
+                            (cluster::mono(&entry.address)) " " (cluster::name(&entry.name))
+                            @if !entry.listening { ": " (format::truncate(&entry.explanation, MAX_MESSAGE_CHARS)) }
+                        }
+                    }
+                }
+            }
+        }
+    };
+    html! { @if !nodes.is_empty() { (card("Nodes", &table("Nodes", &head, &rows))) } }
+}
+
+fn detail(cx: &Context, route: &IngressRoute) -> Page {
+    let text = |text: &str| html! { (format::truncate(text, MAX_MESSAGE_CHARS)) };
+    let clients = if route.private { "Private networks only" } else { "Any" };
+    let requests = format!("{}, of which {} had a 5xx status", route.requests, route.server_errors);
+    let settings = facts(&[
+        ("Address", if route.urls.is_empty() { Markup::default() } else { addresses(route) }),
+        ("Rule", cluster::mono(&format::truncate(&route.rule, MAX_MESSAGE_CHARS))),
+        ("Protocol", text(&route.protocol.to_uppercase())),
+        ("Entry points", text(&route.entry_points.join(", "))),
+        ("Clients", text(clients)),
+        ("Middlewares", text(&route.middlewares.join(", "))),
+        ("Job", job(route)),
+        ("Service", text(&route.service)),
+        ("Requests", text(&requests)),
+        ("In progress", text(&route.open.to_string())),
+    ]);
+    let warnings = html! { @for warning in route.warnings.iter().take(MAX_PROBLEMS) { p { (message(warning)) } } };
+    Page::new(Section::INGRESS, &title(route))
+        .badges(html! { (status(&route.status)) (cluster::namespace_tag(&route.namespace)) })
+        .body(html! {
+            @if !route.is_ready() { (notice(Tone::of(&route.status), "The route is not ready", &explanation(route))) }
+            @if !route.warnings.is_empty() { (notice(Tone::Warning, "Warnings", &warnings)) }
+            (card("Route", &settings))
+            (backends(route))
+            (certificates(&route.certificates, cx.now))
+        })
+}
+
+fn backends(route: &IngressRoute) -> Markup {
+    let head = html! { th { "Allocation" } th { "Status" } th.optional { "Address" } th.optional { "Node" } };
+    let rows = html! {
+        @for (position, backend) in route.backends.iter().enumerate() {
+            tr id={ "backend-" (position) } {
+                td { a.mono href=(link::alloc(&backend.alloc_id)) { (format::short_id(&backend.alloc_id)) } }
+                td.cluster-name {
+                    (if backend.healthy { badge(Tone::Good, "Healthy") } else { badge(Tone::Warning, "No traffic") })
+                    @if !backend.note.is_empty() { " " span.muted { (message(&backend.note)) } }
+                }
+                td.optional { (cluster::mono(&backend.address)) }
+                td.optional.cluster-name { (cluster::name(&backend.node_name)) }
+            }
+        }
+    };
+    html! { @if !route.backends.is_empty() { (card("Backends", &table("Backends", &head, &rows))) } }
+}
+
+fn certificates(certificates: &[IngressCertificate], now: i64) -> Markup {
+    let ago = |seconds: i64| format::ago(seconds.saturating_mul(1_000_000_000), now);
+    let head = html! {
+        th { "Name" } th { "Status" } th.optional { "Issuer" } th.optional { "Expires" } th.optional { "Next order" }
+    };
+    let rows = html! {
+        @for certificate in certificates {
+            tr id={ "certificate-" (certificate.name) } {
+                td.cluster-name { (cluster::name(&certificate.name)) }
+                td { (certificate_badge(certificate)) }
+                td.optional.cluster-name { (cluster::name(&certificate.issuer)) }
+                td.optional { (ago(certificate.not_after)) }
+                td.optional { (ago(if certificate.retry_at > 0 { certificate.retry_at } else { certificate.renew_at })) }
+            }
+        }
+    };
+    html! { @if !certificates.is_empty() { (card("Certificates", &table("Certificates", &head, &rows))) } }
+}
