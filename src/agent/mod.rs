@@ -57,6 +57,7 @@ mod vault_uses;
 pub use admin_socket::{admin_address, default_port_admin_address};
 pub use build::{is_join_token, is_member};
 pub use config::Options;
+pub(crate) use ingress::DIR as INGRESS_DIR;
 pub use run::{ConfigReport, check, run};
 
 #[doc(hidden)]

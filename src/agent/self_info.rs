@@ -313,6 +313,9 @@ impl AgentInfoSource for AgentInfo {
         let mut found = preflight::check(job, state);
         found
             .warnings
+            .extend(state.into_iter().flat_map(|state| self.ingress.port_warnings(job, state)));
+        found
+            .warnings
             .extend(state.into_iter().flat_map(|state| self.ingress.warnings(state, job)));
         found
     }

@@ -26,6 +26,7 @@ mod drain;
 mod leader;
 mod login;
 mod metrics;
+mod port_warnings;
 mod report;
 mod status;
 mod store;
@@ -49,7 +50,7 @@ use super::config::Config;
 use super::reload::Reloader;
 
 /// The proxy's directory in the data directory.
-const DIR: &str = "ingress";
+pub(crate) const DIR: &str = "ingress";
 
 /// The ingress of one agent.
 #[derive(Debug)]

@@ -40,7 +40,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     for (number, port) in &ports {
         let (text, owner) = (describe(*number, port), own.get(number).or_else(|| jobs.get(number)));
-        let owner = owner.cloned().unwrap_or_else(|| other_owner(*number, port));
+        let owner = owner.cloned().unwrap_or_else(|| other_owner(config, *number, port));
         let found = format!("{text} is public: {owner}");
         let is_api = *number == config.http_port && own.contains_key(number);
         findings.push(if is_api && (config.acl.is_none() || config.https.is_none()) {
@@ -103,7 +103,7 @@ fn is_private_listener(config: &Config, number: u16, port: &PublicPort) -> bool 
 }
 
 /// Returns the job and label of each host port of the node's running allocations.
-fn job_ports(config: &Config) -> BTreeMap<u16, String> {
+pub(super) fn job_ports(config: &Config) -> BTreeMap<u16, String> {
     let journal = config.client.as_ref().map(|client| client.node.state_dir.join("client.db"));
     let recovered = journal.and_then(|path| journal::inspect(&path)).unwrap_or_default();
     let mut ports: BTreeMap<u16, BTreeSet<String>> = BTreeMap::new();
@@ -118,8 +118,9 @@ fn job_ports(config: &Config) -> BTreeMap<u16, String> {
     ports.into_iter().map(|(number, names)| (number, either(names))).collect()
 }
 
-fn other_owner(number: u16, port: &PublicPort) -> String {
+fn other_owner(config: &Config, number: u16, port: &PublicPort) -> String {
     match (port.protocols.first(), port.addresses.first()) {
+        _ if super::ingress::has_port(config, number) => "the ingress".to_owned(),
         (Some(protocol), Some(address)) if !port.is_published => {
             port_owner::find(*protocol, *address, number).to_string()
         }

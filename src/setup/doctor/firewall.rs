@@ -88,7 +88,7 @@ fn firewalld_target(bridge: &str) -> Option<String> {
     Some(target.unwrap_or_default().trim().to_owned())
 }
 
-fn output(program: &str, arguments: &[&str]) -> Option<String> {
+pub(super) fn output(program: &str, arguments: &[&str]) -> Option<String> {
     let output = command(program).args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -8,6 +8,7 @@ mod consul;
 mod data_dir;
 mod exposure;
 mod firewall;
+mod ingress;
 mod probe;
 mod vault;
 
@@ -59,6 +60,7 @@ fn findings(facts: &checks::Facts, config: Option<&Config>) -> Vec<Finding> {
     if facts.is_root {
         findings.extend(config.into_iter().flat_map(data_dir::findings));
         findings.extend(firewall::findings(config));
+        findings.extend(config.into_iter().flat_map(ingress::findings));
         findings.extend(config.into_iter().flat_map(exposure::findings));
     }
     findings

@@ -1,0 +1,70 @@
+//! Warns at submission when a job and the ingress need the same port.
+
+use std::collections::BTreeSet;
+
+use stead_ingress::settings::WEBSECURE;
+use stead_model::{Job, NodeStatus, TaskGroup};
+use stead_state::State;
+
+use super::Ingress;
+use crate::cluster::ingress::{self, Query, may_route};
+
+fn static_ports(job: &Job) -> BTreeSet<u16> {
+    let networks = job.task_groups.iter().flat_map(|group| {
+        group.networks.iter().chain(group.tasks.iter().flat_map(|task| &task.resources.networks))
+    });
+    let ports = networks.flat_map(|network| &network.reserved_ports);
+    ports.filter_map(|port| u16::try_from(port.value).ok()).collect()
+}
+
+impl Ingress {
+    /// Returns the warnings for a submitted job. They name no other job.
+    pub(in crate::agent) fn port_warnings(&self, job: &Job, state: &State) -> Vec<String> {
+        let settings = self.settings();
+        let mut query = Query::of(&settings);
+        let mut wanted = static_ports(job);
+        wanted.retain(|port| query.ports.contains(port));
+        let mut services = job.task_groups.iter().flat_map(TaskGroup::all_services);
+        let is_routed = services.any(|service| may_route(&service.tags, query.traefik));
+        if !settings.enabled || job.stop || (wanted.is_empty() && !is_routed) {
+            return Vec::new();
+        }
+        query.always = true;
+        let catalog = self.server.as_ref().and_then(|it| ingress::read(it, None, &query).ok()?);
+        let Some(catalog) = catalog else { return Vec::new() };
+        let mut warnings = Vec::new();
+        if !wanted.is_empty() {
+            let served = catalog.routes(&settings).entry_points;
+            // A job that has the port already takes nothing.
+            let has = |port: u16| {
+                let mut uses = catalog.ports.iter().filter(|used| used.port == port);
+                uses.any(|used| used.namespace == job.namespace && used.job == job.id)
+            };
+            let is_served = |port: u16| served.iter().any(|entry| entry.address.port() == port);
+            for port in wanted.into_iter().filter(|port| is_served(*port) && !has(*port)) {
+                warnings.push(format!(
+                    "static port {port} is an entry point of the ingress, which stops serving its \
+                     routes there on the job's nodes; hint: remove `static` and add a tag such as \
+                     `ingress=app.example.com`, or give the entry point another address"
+                ));
+            }
+        }
+        let port = settings.entry_point(WEBSECURE).map(|entry| entry.address.port());
+        if let Some(port) = port.filter(|_| is_routed) {
+            let is_other = |used: &&ingress::JobPort| {
+                used.port == port && (&used.namespace, &used.job) != (&job.namespace, &job.id)
+            };
+            let taken: BTreeSet<_> =
+                catalog.ports.iter().filter(is_other).map(|it| &it.node).collect();
+            let mut live = state.nodes().filter(|node| node.status != NodeStatus::Down);
+            if !taken.is_empty() && live.all(|node| taken.contains(&node.id)) {
+                warnings.push(format!(
+                    "the ingress cannot serve HTTPS routes, because another job uses port {port} on \
+                     every node; hint: stop that job, or give the entry point `{WEBSECURE}` another \
+                     address"
+                ));
+            }
+        }
+        warnings
+    }
+}
