@@ -1,7 +1,10 @@
 //! The built-in ingress, with real clients, Pebble, Knot and Traefik.
 
 mod certificates;
+mod cluster;
+mod controller;
 mod dns_providers;
+pub(crate) mod harness;
 mod login;
 mod oracle;
 pub(crate) mod pebble;

@@ -8,7 +8,7 @@ mod handover;
 pub(crate) mod harness;
 mod ipv4_only;
 mod port_reservation;
-mod public_server;
+pub(crate) mod public_server;
 mod reachability;
 mod repair;
 mod restart;

@@ -15,19 +15,19 @@ use super::harness::Namespace;
 use crate::e2e::eventually;
 
 /// A network with a switch, whose own address ends in `.1`.
-struct Segment {
-    namespace: Namespace,
+pub(crate) struct Segment {
+    pub(crate) namespace: Namespace,
     prefix: &'static str,
 }
 
 impl Segment {
-    fn new(prefix: &'static str) -> Self {
+    pub(crate) fn new(prefix: &'static str) -> Self {
         let namespace = Namespace::new();
         namespace.sh(&format!("ip link add br0 up type bridge; ip addr add {prefix}.1/24 dev br0"));
         Self { namespace, prefix }
     }
 
-    fn attach(&self, host: &Namespace, link: &str, number: u8) {
+    pub(crate) fn attach(&self, host: &Namespace, link: &str, number: u8) {
         host.connect(link, &self.namespace, &format!("port{number}"));
         self.namespace.sh(&format!("ip link set port{number} master br0"));
         host.sh(&format!("ip addr add {}.{number}/24 dev {link}", self.prefix));
@@ -44,14 +44,14 @@ fn reaches(from: &Namespace, address: &str) {
 }
 
 /// A host with the address 203.0.113.`number`. Dropping it stops its agent and tasks.
-struct Host {
-    namespace: Namespace,
+pub(crate) struct Host {
+    pub(crate) namespace: Namespace,
     dir: TempDir,
     agent: Option<Child>,
 }
 
 impl Host {
-    fn new(internet: &Segment, number: u8) -> Self {
+    pub(crate) fn new(internet: &Segment, number: u8) -> Self {
         let namespace = Namespace::new();
         internet.attach(&namespace, "eth0", number);
         namespace.sh("ip link set lo up; ip route add default via 203.0.113.1");
@@ -60,11 +60,11 @@ impl Host {
         Self { namespace, dir, agent: None }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = command(env!("CARGO_BIN_EXE_stead"));
         let socket = format!("unix://{}", self.path("data/api.sock").display());
         command.args(args).current_dir(self.dir.path()).env("STEAD_ADDR", socket);
@@ -72,14 +72,13 @@ impl Host {
     }
 
     /// Returns stdout and stderr of a CLI command.
-    fn cli(&self, args: &[&str]) -> String {
+    pub(crate) fn cli(&self, args: &[&str]) -> String {
         let mut command = self.command(args);
         let output = self.namespace.run(move || command.output().unwrap());
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
-    fn start(&mut self, name: &str, config: &str) {
-        self.stop();
+    pub(crate) fn start(&mut self, name: &str, config: &str) {
         let data = self.path("data");
         let config = format!(
             "name = \"{name}\"\ndata_dir = {:?}\n{config}\n\
@@ -87,13 +86,19 @@ impl Host {
             data.to_str().unwrap()
         );
         fs::write(self.path("agent.hcl"), config).unwrap();
+        self.restart();
+    }
+
+    /// Starts the agent with its last configuration and an empty log.
+    pub(crate) fn restart(&mut self) {
+        self.stop();
         let log = File::create(self.path("log")).unwrap();
         let mut command = self.command(&["agent", "-config", "agent.hcl"]);
         command.stdout(log.try_clone().unwrap()).stderr(log);
         self.agent = Some(self.namespace.run(move || command.spawn().unwrap()));
     }
 
-    fn await_node(&self, name: &str) {
+    pub(crate) fn await_node(&self, name: &str) {
         eventually(&format!("node {name} is ready"), || {
             let is_ready =
                 |line: &str| line.contains(&format!(" {name} ")) && line.ends_with("ready");
@@ -101,13 +106,13 @@ impl Host {
         });
     }
 
-    fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         let Some(mut agent) = self.agent.take() else { return };
         kill(Pid::from_raw(agent.id().cast_signed()), Signal::SIGTERM).unwrap();
         agent.wait().unwrap();
     }
 
-    fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.path("log")).unwrap()
     }
 
