@@ -20,7 +20,7 @@ use stead_sys::clock;
 
 pub(super) use self::applied::Applied;
 use self::ports::Ports;
-pub(super) use self::ports::{Blocker, Listener};
+pub(super) use self::ports::Listener;
 use super::{Ingress, now};
 use crate::cluster::ingress::{Catalog, Query};
 
