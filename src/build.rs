@@ -21,15 +21,20 @@ fn uses_default_linker() -> bool {
     env::var_os("RUSTC_LINKER").is_none() && !flags.contains("link")
 }
 
-/// Places the functions that the agent and the shims run in one section. The kernel maps code in
-/// blocks of 64 kB or more, so scattered functions keep most of the binary resident. An outdated
-/// list only costs memory.
+/// Places the functions that the agent, the shims and the proxy run in one section, group by group.
+/// The kernel maps code in blocks of 64 kB or more, so scattered functions keep most of the binary
+/// resident. An outdated list only costs memory.
 fn group_hot_functions() -> io::Result<()> {
-    let patterns = include_str!("hot-functions.txt").lines().filter(|line| !line.starts_with('#'));
-    let sections: Vec<_> =
-        patterns.map(|name| format!(".text.{name} .text.unlikely.{name}")).collect();
+    let input = |group: &str| {
+        let patterns = group.lines().filter(|line| !line.starts_with('#'));
+        let sections: Vec<_> =
+            patterns.map(|name| format!(".text.{name} .text.unlikely.{name}")).collect();
+        (!sections.is_empty()).then(|| format!("*({})", sections.join("\n")))
+    };
+    let groups: Vec<_> =
+        include_str!("hot-functions.txt").split("\n\n").filter_map(input).collect();
     let script =
-        format!("SECTIONS {{ .text.hot : {{ *({}) }} }} INSERT BEFORE .text;", sections.join("\n"));
+        format!("SECTIONS {{ .text.hot : {{ {} }} }} INSERT BEFORE .text;", groups.join("\n"));
     let path = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("layout.ld");
     fs::write(&path, script)?;
     println!("cargo:rustc-link-arg-bins=-T{}", path.display());

@@ -12,9 +12,29 @@ use nix::unistd::Pid;
 
 const INT3: u8 = 0xcc;
 
-/// Traces the agents and shims that descend from `root`, until `root` exits. Returns the addresses
-/// among `functions` that they executed.
-pub(crate) fn trace(root: Pid, binary: &Path, functions: &BTreeSet<u64>) -> BTreeSet<u64> {
+/// Addresses of executed functions, by the kind of process.
+#[derive(Default)]
+pub(crate) struct Executed {
+    /// Agents and shims.
+    pub(crate) agent: BTreeSet<u64>,
+    pub(crate) proxy: BTreeSet<u64>,
+}
+
+impl Executed {
+    /// Returns the set for `pid`, or `None` if the process is of neither kind.
+    fn of(&mut self, pid: Pid, binary: &Path) -> Option<&mut BTreeSet<u64>> {
+        fs::read_link(format!("/proc/{pid}/exe")).ok().filter(|program| program == binary)?;
+        match fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?.split('\0').nth(1)? {
+            "agent" | "__shim" => Some(&mut self.agent),
+            stead_proxy::VERB => Some(&mut self.proxy),
+            _ => None,
+        }
+    }
+}
+
+/// Traces the agents, shims and proxies that descend from `root`, until `root` exits. Returns the
+/// addresses among `functions` that they executed.
+pub(crate) fn trace(root: Pid, binary: &Path, functions: &BTreeSet<u64>) -> Executed {
     let options = Options::PTRACE_O_TRACECLONE
         | Options::PTRACE_O_TRACEFORK
         | Options::PTRACE_O_TRACEVFORK
@@ -23,7 +43,7 @@ pub(crate) fn trace(root: Pid, binary: &Path, functions: &BTreeSet<u64>) -> BTre
     let first = *functions.first().unwrap();
     let offset = |address: u64| usize::try_from(address - first).unwrap();
     let mut code = vec![0; offset(*functions.last().unwrap()) + 1];
-    let mut executed = BTreeSet::new();
+    let mut executed = Executed::default();
     loop {
         let (pid, signal) = match waitpid(None, Some(WaitPidFlag::__WALL)).unwrap() {
             WaitStatus::Exited(pid, status) if pid == root => {
@@ -32,10 +52,12 @@ pub(crate) fn trace(root: Pid, binary: &Path, functions: &BTreeSet<u64>) -> BTre
             }
             WaitStatus::Signaled(pid, signal, _) if pid == root => panic!("workload: {signal}"),
             WaitStatus::PtraceEvent(pid, _, event) => {
-                if event == Event::PTRACE_EVENT_EXEC as i32 && is_agent_or_shim(pid, binary) {
+                if event == Event::PTRACE_EVENT_EXEC as i32
+                    && let Some(seen) = executed.of(pid, binary)
+                {
                     let memory = memory(pid);
                     memory.read_exact_at(&mut code, first).unwrap();
-                    for address in functions.difference(&executed) {
+                    for address in functions.difference(seen) {
                         memory.write_all_at(&[INT3], *address).unwrap();
                     }
                 }
@@ -43,7 +65,9 @@ pub(crate) fn trace(root: Pid, binary: &Path, functions: &BTreeSet<u64>) -> BTre
             }
             WaitStatus::Stopped(pid, Signal::SIGTRAP) => {
                 let Ok(address) = rewind(pid) else { continue };
-                executed.insert(address);
+                if let Some(seen) = executed.of(pid, binary) {
+                    seen.insert(address);
+                }
                 memory(pid).write_all_at(&[code[offset(address)]], address).unwrap();
                 (pid, None)
             }
@@ -66,12 +90,6 @@ fn rewind(pid: Pid) -> nix::Result<u64> {
 #[cfg(not(target_arch = "x86_64"))]
 fn rewind(_: Pid) -> nix::Result<u64> {
     panic!("functions can be recorded only on x86-64")
-}
-
-fn is_agent_or_shim(pid: Pid, binary: &Path) -> bool {
-    let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    matches!(arguments.split('\0').nth(1), Some("agent" | "__shim"))
-        && fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program == binary)
 }
 
 fn memory(pid: Pid) -> File {
