@@ -129,7 +129,7 @@ impl Proxy {
     }
 
     /// Restarts the process with the last table whenever it exits. Never returns, and uses no timer
-    /// while all is well. Drop the future to stop.
+    /// while the process runs. Drop the future to stop.
     pub async fn supervise(&self) {
         let mut changed = self.0.changed.subscribe();
         let mut delay = MIN_RESTART_DELAY;

@@ -23,6 +23,10 @@ const ERROR_FILE: &str = "proxy.stderr";
 const MAX_ERROR_FILE_BYTES: u64 = 1 << 20;
 const SOCKET_SUFFIX: &str = ".sock";
 const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
+/// hyper allocates a read buffer for each message. By default, glibc would return that memory to the
+/// kernel after each burst of requests, and would cache only 7 small blocks of a size per thread.
+const MALLOC_TUNABLES: &str = "glibc.malloc.trim_threshold=2097152:\
+    glibc.malloc.mmap_threshold=524288:glibc.malloc.tcache_count=64";
 
 /// Returns a string that changes when the file `program` is replaced.
 pub(crate) fn build_id(program: &Path) -> io::Result<String> {
@@ -59,6 +63,7 @@ pub(super) async fn start(dir: &Path, program: &Path) -> io::Result<String> {
         let mut proxy = command(&program);
         proxy.arg0("stead-ingress").arg(VERB).arg(&path).arg(build_id(&program)?);
         proxy.current_dir(dir.join(LOG_DIR)).stdin(control).stdout(Stdio::null()).stderr(errors);
+        proxy.env("GLIBC_TUNABLES", MALLOC_TUNABLES);
         // Tokio reaps the process after its handle is dropped.
         let spawned = tokio::process::Command::from(proxy).spawn();
         spawned.inspect_err(|_| fs::remove_file(&path).unwrap_or_default())

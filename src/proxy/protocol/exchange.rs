@@ -1,4 +1,4 @@
-//! The way of one request: validation, challenge, route, middlewares, instance.
+//! Handles one request: validation, ACME challenges, routing, middlewares and forwarding.
 
 use std::cell::Cell;
 use std::convert::Infallible;

@@ -1,5 +1,6 @@
 //! HTTP towards clients.
 
+mod batch;
 mod exchange;
 pub(crate) mod headers;
 mod path;

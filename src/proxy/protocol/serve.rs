@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
+use super::batch::Batched;
 use super::exchange::{Connection, Upgrade, handle, receive};
 use super::headers::Peer;
 use crate::activity::{Activity, Phase, Upload};
@@ -54,11 +55,9 @@ pub(crate) async fn http1(worker: Rc<Worker>, stream: Stream, origin: Origin) {
             // hyper has already answered a malformed request.
             _ = &mut served => break None,
             () = &mut stalled => break timeout_status(&activity),
-            () = &mut closed, if !is_closing => {
-                is_closing = true;
-                Pin::new(&mut served).graceful_shutdown();
-            }
+            () = &mut closed, if !is_closing => is_closing = true,
         }
+        Pin::new(&mut served).graceful_shutdown();
     };
     let conn::http1::Parts { io, read_buf, .. } = served.into_parts();
     let stream = io.into_inner().stream;
@@ -158,28 +157,29 @@ pub(crate) async fn http2(worker: Rc<Worker>, stream: Stream, origin: Origin) {
         let request = receive(request, &activity);
         handle(Rc::clone(&connection), activity, request)
     });
+    let batched = Batched::new(stream);
     let served = conn::http2::Builder::new(Streams(Rc::clone(&state)))
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(MAX_HEAD_BYTES)
         .max_send_buf_size(MAX_BUFFER_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(batched.clone()), service);
     let (mut served, worker) = (Box::pin(served), &state.worker);
     let is_idle = tokio::select! {
         biased;
-        _ = &mut served => return,
+        () = batched.drive(&mut served) => return,
         () = state.connection.stalled(&worker.limits) => true,
         () = worker.closed_or_draining(origin.listener) => false,
     };
     // GOAWAY lets the requests that are already on their way complete.
     served.as_mut().graceful_shutdown();
-    if is_idle && timeout(LINGER_TIMEOUT, &mut served).await.is_ok() {
+    if is_idle && timeout(LINGER_TIMEOUT, batched.drive(&mut served)).await.is_ok() {
         return;
     }
     tokio::select! {
         biased;
-        _ = served => {}
+        () = batched.drive(served) => {}
         () = state.connection.stalled(&worker.limits) => {}
     }
 }

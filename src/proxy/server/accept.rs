@@ -1,14 +1,15 @@
 //! Accepts connections within the limits, and gives each to the worker that has the fewest.
 
 use std::collections::HashMap;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use nix::sys::socket::SockFlag;
 use socket2::SockRef;
-use stead_sys::open_files::lacks_descriptors;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, mpsc};
@@ -18,7 +19,7 @@ use crate::connection::Origin;
 use crate::limits::MAX_CONNS_PER_CLIENT;
 use crate::routing::{Router, contains};
 
-/// Pause when no descriptor is free. Connections wait in the kernel meanwhile.
+/// Pause when no descriptor or memory is free. Connections wait in the kernel meanwhile.
 const EXHAUSTED_DELAY: Duration = Duration::from_millis(50);
 
 /// The open client connections.
@@ -101,6 +102,14 @@ impl Drop for Permit {
     }
 }
 
+/// Registers a listening socket. Tokio's own listener would also register each connection with this
+/// thread's runtime.
+#[expect(unsafe_code, reason = "`AsyncFd` has no safe constructor")]
+pub(super) fn register(socket: OwnedFd) -> io::Result<AsyncFd<TcpListener>> {
+    // SAFETY: the listener owns the descriptor, and `AsyncFd` owns the listener.
+    Ok(unsafe { AsyncFd::register_with_interest(socket.into(), Interest::READABLE) }?)
+}
+
 /// One listening socket under one table.
 pub(super) struct Listener {
     pub(super) address: SocketAddr,
@@ -119,12 +128,11 @@ impl Listener {
             tokio::task::coop::consume_budget().await;
             let (socket, peer) = match self.socket.async_io(Interest::READABLE, accept).await {
                 Ok(accepted) => accepted,
-                Err(error) if lacks_descriptors(&error) => {
+                Err(error) if error.kind() == ErrorKind::ConnectionAborted => continue,
+                Err(_) => {
                     tokio::time::sleep(EXHAUSTED_DELAY).await;
                     continue;
                 }
-                // The client has already disconnected.
-                Err(_) => continue,
             };
             let Some(peer) = peer.as_socket() else { continue };
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use accept::{Connections, Listener};
 use stead_ingress::table::Table;
-use tokio::io::unix::AsyncFd;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, spawn_local};
@@ -206,7 +205,7 @@ impl Server {
         for (address, fd) in listeners {
             let listener = Rc::new(Listener {
                 address,
-                socket: AsyncFd::new(fd.into())?,
+                socket: accept::register(fd)?,
                 router: Arc::clone(&state.router),
                 connections: Arc::clone(&self.connections),
                 workers: self.workers.clone(),

@@ -35,7 +35,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_INSTANCE: Cause = "no healthy instance";
 const OVERLOADED: Cause = "too many requests in progress";
 
-/// The course of one request.
+/// The retry state of one request.
 #[derive(Default)]
 struct Attempts {
     /// Instances that failed on a new connection.
