@@ -11,7 +11,9 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use stead_ingress::rule::Rule;
-use stead_ingress::table::{Backend, EntryPoint, HttpRoute, KeyPair, Service, Table};
+use stead_ingress::table::{
+    Backend, EntryPoint, HttpRoute, KeyPair, Service, Table, TcpRoute, TcpTls,
+};
 use stead_proxy::{Proxy, USER_ID};
 use stead_testkit::{require, require_program, require_root};
 use tokio::runtime::Runtime;
