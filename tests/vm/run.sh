@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Boots Debian 12 (systemd, cgroup v2) in a VM and runs test scripts in it as root.
 #
-#   run.sh [STEAD_BINARY [PART…]]     default: the output of `cargo build --release`, and both parts
+#   run.sh [STEAD_BINARY [PART…]]     default: the output of `cargo build --release`, and all parts
 #
-# The part `host` runs inside.sh, and `containers` runs containers.sh on two boots.
+# The part `host` runs inside.sh, `containers` runs containers.sh on two boots, and `ingress` runs ingress.sh.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/vm/machine.sh
 parts=("${@:2}")
-if [ ${#parts[@]} = 0 ]; then parts=(host containers); fi
+if [ ${#parts[@]} = 0 ]; then parts=(host containers ingress); fi
 
 machine_begin "${1:-}"
 for part in "${parts[@]}"; do
@@ -22,6 +22,10 @@ for part in "${parts[@]}"; do
       machine_run
       machine_run cgroup_disable=memory
       ;;
-    *) echo "invalid part $part: expected host or containers" >&2; exit 2 ;;
+    ingress)
+      machine_disk tests/vm/ingress.sh
+      machine_run
+      ;;
+    *) echo "invalid part $part: expected host, containers or ingress" >&2; exit 2 ;;
   esac
 done

@@ -1,4 +1,4 @@
-//! The proxy process without an agent: real clients, and its start, replacement and exit.
+//! The proxy process: real clients, and its start, replacement and exit.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -18,8 +18,10 @@ use stead_proxy::{Proxy, USER_ID};
 use stead_testkit::{require, require_program, require_root};
 use tokio::runtime::Runtime;
 
+use super::harness::{Client, app};
 use super::pebble::{Process, await_listener};
 use crate::e2e::eventually;
+use crate::e2e::isolated::{PUBLIC, with_agent};
 use crate::network::harness::Namespace;
 
 const STEAD: &str = env!("CARGO_BIN_EXE_stead");
@@ -63,6 +65,27 @@ fn the_proxy_serves_real_clients_and_survives_its_agents() {
         let third = Proxy::new(&home, other_binary(dir.path()));
         is_replaced_under_load(&runtime, &third, &table, pid);
         is_restarted_and_exits(&runtime, &third, &table, &home);
+    });
+}
+
+#[test]
+fn an_agent_restarts_its_proxy_and_ends_it_with_the_tasks() {
+    with_agent("", |host| {
+        let client = Client { from: host.internet.clone(), address: PUBLIC };
+        let group = app("", &["ingress=app.internal entrypoints=web"], "");
+        host.submit("app", "service", &format!("count = 0\n{group}"));
+        let serving = || {
+            client.await_status("http://app.internal", "503");
+            let pid = || host.agent.api("/v1/client/ingress")["Proxy"]["pid"].as_u64();
+            u32::try_from(eventually("the proxy responds", pid)).unwrap()
+        };
+        crash(serving());
+        let restarted = serving();
+        host.agent.terminate();
+        assert_eq!(client.status("http://app.internal"), "503");
+        let config = host.agent.dir().join("agent.hcl");
+        host.agent.ok(&["agent", "-config", &config.to_string_lossy(), "-end-tasks"]);
+        await_exit(restarted);
     });
 }
 
@@ -178,6 +201,11 @@ fn await_exit(pid: u32) {
     eventually("the proxy exits", || std::fs::read_link(&path).err());
 }
 
+fn crash(pid: u32) {
+    kill(Pid::from_raw(pid.try_into().unwrap()), Signal::SIGKILL).unwrap();
+    await_exit(pid);
+}
+
 fn is_replaced_under_load(runtime: &Runtime, proxy: &Proxy, table: &Table, old: u32) {
     let mut idle = connect();
     post(&mut idle);
@@ -227,9 +255,7 @@ fn is_restarted_and_exits(runtime: &Runtime, proxy: &Proxy, table: &Table, home:
         });
         runtime.block_on(proxy.status()).pid.unwrap()
     };
-    let killed = start();
-    kill(Pid::from_raw(killed.try_into().unwrap()), Signal::SIGKILL).unwrap();
-    await_exit(killed);
+    crash(start());
     // The connection waits in the kernel for the next process.
     let mut waiting = connect();
     let supervised = proxy.clone();
