@@ -17,6 +17,8 @@ use super::{Catalog, Query, Variables};
 /// unrelated writes costs each query a fixed share of a CPU.
 const PAUSE_PER_SCAN: u32 = 30;
 const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// The pause while no route exists. It can delay only the first route, whose tasks have yet to start.
+const IDLE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Decrypts the variables of the ingress whose path is selected.
 pub(crate) fn decrypt(
@@ -76,7 +78,8 @@ pub(crate) async fn watch(
             return Ok(catalog);
         }
         if !std::mem::take(&mut is_first) {
-            tokio::time::sleep((started.elapsed() * PAUSE_PER_SCAN).min(MAX_PAUSE)).await;
+            let pause = (started.elapsed() * PAUSE_PER_SCAN).min(MAX_PAUSE);
+            tokio::time::sleep(if is_idle { IDLE_PAUSE } else { pause }).await;
         }
         guard.changed().await;
     }
