@@ -1,11 +1,12 @@
-//! Shows who can reach the ports of a job or an allocation.
+//! Shows who can reach the ports and routes of a job, or the ports of an allocation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use stead_ingress::settings::{has_ingress_tag, has_traefik_tag};
 use stead_model::exposure::Reach;
 use stead_model::{Job, Port, TaskGroup, glob};
-use stead_view::{Allocation, Node, NodeStub, maps_ports, published_ports};
+use stead_view::{Allocation, IngressStatus, Node, NodeStub, maps_ports, published_ports};
 
 use super::client::{Client, escape};
 use super::output::{row, table};
@@ -53,6 +54,25 @@ pub(super) async fn of_job(client: &Client, job: &Value) -> Option<String> {
     }
     let hint = if is_withheld { format!("\n{HINT}") } else { String::new() };
     Some(format!("Port Access:\n{}{hint}", table(&rows)))
+}
+
+/// Formats the routes of a registered `job`, given as API JSON. Returns `None` if it has none.
+pub(super) async fn routes_of_job(client: &Client, namespace: &str, job: &Value) -> Option<String> {
+    let job = decode_job(job)?;
+    job.task_groups
+        .iter()
+        .flat_map(TaskGroup::all_services)
+        .find(|service| has_ingress_tag(&service.tags) || has_traefik_tag(&service.tags))?;
+    let query = [("namespace", namespace), ("job", job.id.as_str()), ("brief", "true")];
+    let status: IngressStatus = try_get(client, "/v1/ingress/status", &query).await?;
+    let mut found = BTreeSet::new();
+    for route in &status.routes {
+        let reach = if route.private { "private networks" } else { "everyone" };
+        found.extend(route.urls.iter().map(|url| [route.service.as_str(), url.as_str(), reach]));
+    }
+    let mut rows = vec![row(["Service", "URL", "Reachable From"])];
+    rows.extend(found.into_iter().map(row));
+    (rows.len() > 1).then(|| format!("Routes:\n{}", table(&rows)))
 }
 
 /// Formats who reaches each port of `alloc`. `job` is its job as API JSON.

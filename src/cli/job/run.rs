@@ -82,15 +82,17 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if let Some(text) = crate::cli::port_access::of_job(&client, &parsed.job).await {
         output::note(format!("{text}\n"));
     }
+    let [(_, namespace)] = parsed.namespace_query();
+    if let Some(text) = crate::cli::port_access::routes_of_job(&client, namespace, &parsed.job).await {
+        output::note(format!("{text}\n"));
+    }
     // A sysbatch job that matches no node has no placement failure.
     if result.is_unchanged() || (parsed.job["Type"] == "sysbatch" && !eval_id.is_empty()) {
-        let [(_, namespace)] = parsed.namespace_query();
         let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
         let verdict = if result.is_unchanged() { "is unchanged" } else { "started no allocation" };
         no_change::report(&client, &job, eval_id, &format!("Job \"{}\" {verdict}", job.id)).await;
     }
     if args.ui {
-        let [(_, namespace)] = parsed.namespace_query();
         crate::cli::ui::flag::show_job(&client, namespace, &parsed.header.id).await;
     }
     if !args.detach && !eval_id.is_empty() {
