@@ -67,3 +67,43 @@ impl Applied {
         (self.routes, self.index) = (routes, index.max(1));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use stead_ingress::rule::Rule;
+    use stead_ingress::table::{Backend, HttpRoute, Service};
+
+    use super::*;
+
+    fn table(allocs: &[&str]) -> Table {
+        let backend = |alloc: &&str| Backend {
+            address: ([10, 0, 0, 1], 80).into(),
+            alloc: (*alloc).to_owned(),
+        };
+        let route = HttpRoute {
+            name: "default/app".to_owned(),
+            entry_points: Vec::new(),
+            tls: true,
+            rule: Rule::Host("app.internal".to_owned()),
+            middlewares: Vec::new(),
+            service: Service { backends: allocs.iter().map(backend).collect(), ..Service::default() },
+        };
+        Table { http: vec![route], ..Table::default() }
+    }
+
+    #[test]
+    fn a_departure_keeps_its_time_until_the_longest_drain_has_passed() {
+        let (mut applied, start) = (Applied::default(), stead_sys::clock::monotonic());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        applied.record(&table(&["a", "b"]), 1, at(0));
+        applied.record(&table(&["b"]), 2, at(1));
+        assert!(!applied.routes_to("a") && applied.has_served("a") && applied.routes_to("b"));
+        applied.record(&table(&[]), 3, at(2));
+        assert_eq!(applied.departures["a"], Departure { at: at(1), is_outage: false });
+        assert_eq!(applied.departures["b"], Departure { at: at(2), is_outage: true });
+        applied.record(&table(&["b"]), 4, at(2) + MAX_DRAIN_TIMEOUT.to_std());
+        assert!(applied.departures.is_empty());
+    }
+}

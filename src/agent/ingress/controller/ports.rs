@@ -57,11 +57,14 @@ impl Listener {
 
     /// Returns the fix for the blocker.
     pub(crate) fn hint(&self) -> String {
-        let first = match self.blocker {
-            Some(Blocker::Failure(_)) => "run the agent as root",
-            _ => "stop it",
+        let first = match &self.blocker {
+            Some(Blocker::Failure(error)) if *error == ErrorKind::PermissionDenied.to_string() => {
+                "run the agent as root, or "
+            }
+            Some(Blocker::Failure(_)) | None => "",
+            Some(Blocker::Job { .. } | Blocker::Program(_)) => "stop it, or ",
         };
-        format!("{first}, or give the entry point `{}` another address", self.name)
+        format!("{first}give the entry point `{}` another address", self.name)
     }
 }
 
@@ -134,4 +137,32 @@ impl Ports {
 async fn owner(address: SocketAddr) -> PortOwnerInfo {
     let found = blocking(move || Ok(port_owner::find(Protocol::Tcp, address.ip(), address.port())));
     found.await.unwrap_or(PortOwnerInfo::Unseen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocked_ports_are_left_out_and_name_their_owner_only_with_permission() {
+        let mut entries = stead_ingress::Settings::default().entry_points;
+        let holder = Holder { name: "nginx (pid 7)".to_owned(), was_absent: false };
+        let mut ports = Ports(BTreeMap::from([(entries[0].address, holder)]));
+        let (namespace, job) = ("team".to_owned(), "edge".to_owned());
+        let jobs = [JobPort { node: "a".into(), port: 443, namespace, job }];
+        let listeners = ports.select(&mut entries, &jobs);
+        assert!(entries.is_empty());
+        let problems = |can_see: bool| -> Vec<String> {
+            listeners.iter().filter_map(|it| it.problem(|_| can_see)).collect()
+        };
+        assert_eq!(
+            problems(true),
+            ["port 80 is in use by nginx (pid 7)", "port 443 is in use by job \"edge\""]
+        );
+        assert_eq!(
+            problems(false),
+            ["port 80 is in use by another program", "port 443 is in use by a job"]
+        );
+        assert!(listeners[0].is_retried() && !listeners[1].is_retried());
+    }
 }
