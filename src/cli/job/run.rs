@@ -83,7 +83,9 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         output::note(format!("{text}\n"));
     }
     let [(_, namespace)] = parsed.namespace_query();
-    if let Some(text) = crate::cli::port_access::routes_of_job(&client, namespace, &parsed.job).await {
+    if let Some(text) =
+        crate::cli::port_access::routes_of_job(&client, namespace, &parsed.job).await
+    {
         output::note(format!("{text}\n"));
     }
     // A sysbatch job that matches no node has no placement failure.

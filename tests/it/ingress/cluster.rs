@@ -1,10 +1,11 @@
-//! Three nodes: the leader, another server, and a node that is only a client.
+//! Three nodes with ACLs: the leader, another server, and a node that is only a client.
 
 use std::fs;
 
 use serde_json::{Value, json};
 
-use super::harness::{Client, app, local_dir, route_of};
+use super::controller::draining_app;
+use super::harness::{Client, local_dir, route_of};
 use super::pebble::Pebble;
 use crate::e2e::eventually;
 use crate::e2e::handover::busybox_archive;
@@ -24,7 +25,7 @@ fn start_cluster(internet: &Segment, private: &Segment, extra: &str) -> [Host; 3
     let config = |number: u8, server: &str, client: &str| {
         format!(
             "addresses {{ rpc = \"10.0.0.{number}\" }}\ntls {{ rpc = true }}\n\
-             acl {{ enabled = false }}\nserver {{\n{server}\n}}\nclient {{\nenabled = true\n\
+             server {{\n{server}\n}}\nclient {{\nenabled = true\n\
              bridge_network_name = \"in{}x{number}\"\n{client}\n}}\n{extra}",
             std::process::id()
         )
@@ -47,7 +48,7 @@ fn submit(through: &Host, text: &str) {
     let tags = ["ingress=app.example.com", "ingress=plain.internal entrypoints=web"];
     let group = format!(
         "constraint {{\nattribute = \"${{node.unique.name}}\"\nvalue = \"c\"\n}}\n{}",
-        app(text, &tags, "static = 8000")
+        draining_app(text, &tags, "static = 8000")
     );
     fs::write(through.path("app.hcl"), job("app", "service", &group)).unwrap();
     let output = through.cli(&["job", "run", "-detach", "app.hcl"]);
@@ -86,7 +87,7 @@ fn every_node_serves_one_certificate_and_a_backend_on_another_node() {
     c.cli(&["image", "load", c.path("web.tar").to_str().unwrap()]);
     submit(&b, "v1");
     let status = eventually("the route is ready", || {
-        let status = api(&c, "/v1/ingress/status");
+        let status = api(&b, "/v1/ingress/status");
         (route_of(&status, "app.example.com")["Status"] == "ready").then_some(status)
     });
     assert_eq!(status["Nodes"].as_array().unwrap().len(), 3, "{status}");

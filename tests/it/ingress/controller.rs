@@ -9,6 +9,11 @@ use crate::e2e::isolated::{Isolated, PUBLIC, task, web_server, with_agent};
 const URL: &str = "https://app.internal";
 const TAGS: &[&str] = &["ingress=app.internal", "ingress=plain.internal entrypoints=web"];
 
+/// Returns an app whose requests may outlast the default drain timeouts, as they do on a busy host.
+pub(super) fn draining_app(text: &str, tags: &[&str], port: &str) -> String {
+    format!("meta {{\nstead_update_drain_timeout = \"50s\"\n}}\n{}", app(text, tags, port))
+}
+
 fn client(host: &Isolated) -> Client {
     Client { from: host.internet.clone(), address: PUBLIC }
 }
@@ -40,7 +45,10 @@ fn route_follows_health_updates_and_agent_restarts() {
         assert!(host.agent.ok(&["ingress", "status"]).starts_with("No routes found"));
         assert!(!data.join("ingress").exists() && client.status("http://app.internal") == "000");
 
-        let first = host.service("app", &app("v1", TAGS, ""));
+        let output = host.submit("app", "service", &draining_app("v1", TAGS, ""));
+        let is_listed = |line: &str| line.contains(URL) && line.ends_with("everyone");
+        assert!(output.lines().any(is_listed), "{output}");
+        let first = host.started("app");
         let route = await_route(host, "ready");
         assert_eq!(client.curl(URL), "v1");
         assert_eq!(route["URLs"][0], URL);
@@ -61,7 +69,7 @@ fn route_follows_health_updates_and_agent_restarts() {
         // The only instance is replaced. It keeps running for its request.
         let load = client.start_load("plain.internal");
         let slow = client.start_slow(URL, local_dir(&data, &first));
-        host.submit("app", "service", &app("v2", TAGS, ""));
+        host.submit("app", "service", &draining_app("v2", TAGS, ""));
         client.await_page(URL, "v2");
         await_deployment(host);
         assert_eq!(slow.finish(), "v1");
@@ -100,7 +108,9 @@ fn variables_are_hidden(host: &Isolated) {
         let found = agent.ok(&["operator", "api", "-X", "POST", path, search]);
         assert!(found.contains("Matches") && !found.contains("login"), "{found}");
     }
-    for command in [&["get", "login"][..], &["put", "login", "key=x"], &["purge", "login"]] {
+    for command in
+        [&["get", "login"][..], &["put", "login", "key=x"], &["purge", "-force", "login"]]
+    {
         let args = [&["var", command[0], "-namespace", "_ingress"], &command[1..]].concat();
         let output = agent.cli(&args);
         assert!(

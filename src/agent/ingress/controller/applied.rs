@@ -88,7 +88,10 @@ mod tests {
             tls: true,
             rule: Rule::Host("app.internal".to_owned()),
             middlewares: Vec::new(),
-            service: Service { backends: allocs.iter().map(backend).collect(), ..Service::default() },
+            service: Service {
+                backends: allocs.iter().map(backend).collect(),
+                ..Service::default()
+            },
         };
         Table { http: vec![route], ..Table::default() }
     }
