@@ -118,7 +118,8 @@ pub(super) async fn read(
         count.ok_or_else(|| invalid(format!("invalid lines: expected 0 to {MAX_LINES}")))?;
     let (dir, name) = (ingress.proxy.log_dir(), request.param("name").to_owned());
     let (past, reader) = Reader { dir, name, position: None }.next(count).await?;
-    if reader.position.is_none() && ingress.settings().access_log.is_none() {
+    let follows = request.param("follow") == "true";
+    if (follows || reader.position.is_none()) && ingress.settings().access_log.is_none() {
         let text = "the access log is disabled on this node; hint: set `ingress { access_log = \
                     true }` and reload the agent";
         return Err(invalid(text.to_owned()));
@@ -133,7 +134,7 @@ pub(super) async fn read(
             reader = moved;
         }
     });
-    let new = new.take(if request.param("follow") == "true" { usize::MAX } else { 0 });
+    let new = new.take(if follows { usize::MAX } else { 0 });
     let lines =
         stream::iter([Ok(past)]).chain(new.take_until(ingress.stop.clone().cancelled_owned()));
     Ok(IngressResponse::Stream("application/x-ndjson", lines.boxed()))

@@ -32,9 +32,6 @@ const MAX_HEADER_BYTES: usize = 1_024;
 /// A client gets this many wrong or not yet verified passwords, and then one in each interval.
 const FAILURE_BURST: u64 = 60;
 const FAILURE_INTERVAL: Duration = Duration::from_secs(1);
-/// Higher costs take seconds for each attempt.
-const MAX_BCRYPT_COST: u32 = 15;
-const MAX_CRYPT_ROUNDS: u32 = 1_000_000;
 
 #[derive(Debug)]
 pub(super) struct BasicAuth {
@@ -48,16 +45,6 @@ pub(super) struct BasicAuth {
     waiting: Semaphore,
     turn: Semaphore,
     failures: Buckets,
-}
-
-fn is_too_slow(hash: &str) -> bool {
-    let mut fields = hash.split('$').skip(1);
-    let (scheme, setting) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
-    let exceeds = |number: &str, max| !number.parse().is_ok_and(|number: u32| number <= max);
-    match setting.strip_prefix("rounds=") {
-        Some(rounds) => exceeds(rounds, MAX_CRYPT_ROUNDS),
-        None => scheme.starts_with('2') && exceeds(setting, MAX_BCRYPT_COST),
-    }
 }
 
 fn is_password(password: &str, hash: &str) -> bool {
@@ -80,12 +67,6 @@ fn credentials(header: &str) -> Option<(String, String)> {
 
 impl BasicAuth {
     pub(super) fn new(config: &config::BasicAuth) -> Result<Self, String> {
-        if let Some((user, _)) = config.users.iter().find(|(_, hash)| is_too_slow(hash)) {
-            return Err(format!(
-                "invalid password hash of user {user:?}: expected a bcrypt cost of at most \
-                 {MAX_BCRYPT_COST}, or at most {MAX_CRYPT_ROUNDS} rounds"
-            ));
-        }
         let realm = config.realm.replace('\\', "\\\\").replace('"', "\\\"");
         Ok(Self {
             config: config.clone(),

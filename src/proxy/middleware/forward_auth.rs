@@ -17,6 +17,7 @@ use rustls::pki_types::ServerName;
 use stead_ingress::middleware as config;
 use stead_sys::insecure_tls::NoCertVerifier;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -31,6 +32,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for connecting to one instance of a service, before the next is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Queries in progress, for each middleware. Further ones wait.
+const MAX_QUERIES: usize = 256;
+/// Some servers prefer these headers to `X-Forwarded-*`, so a client must not set them.
+const ORIGINAL_HEADERS: [&str; 3] = ["x-original-method", "x-original-uri", "x-original-url"];
 /// Idle connections of one worker, to all servers.
 const MAX_IDLE: usize = 32;
 
@@ -53,6 +58,7 @@ pub(super) struct ForwardAuth {
     target: Uri,
     tls: Option<Arc<ClientConfig>>,
     next_backend: AtomicUsize,
+    queries: Semaphore,
 }
 
 fn tls_config(skips_verification: bool) -> Result<Arc<ClientConfig>, rustls::Error> {
@@ -111,6 +117,7 @@ impl ForwardAuth {
             target: format!("{}{query}", url.path()).parse().map_err(|_| invalid())?,
             tls,
             next_backend: AtomicUsize::new(0),
+            queries: Semaphore::new(MAX_QUERIES),
         })
     }
 
@@ -154,7 +161,9 @@ impl ForwardAuth {
             listed.is_empty() || listed.iter().any(|it| it.eq_ignore_ascii_case(name))
         };
         remove_where(&mut headers, |name| {
-            if is_forwarding(name) { !config.trust_forward_header } else { !is_listed(name) }
+            let is_kept =
+                if is_forwarding(name) { config.trust_forward_header } else { is_listed(name) };
+            !is_kept || ORIGINAL_HEADERS.iter().any(|it| is_alias(name, it))
         });
         let host = text(request.headers(), "host");
         let port = split_port(host).1.unwrap_or(if original.is_https { 443 } else { 80 });
@@ -168,10 +177,9 @@ impl ForwardAuth {
             ("x-forwarded-port", port.as_str()),
             ("x-forwarded-uri", target(request.uri())),
         ];
+        // A trusted proxy may have passed on its client's values, so these are always replaced.
         for (name, value) in own {
-            if !context.is_trusted || !headers.contains_key(name) {
-                set(&mut headers, name, value);
-            }
+            set(&mut headers, name, value);
         }
         headers.insert(HOST, self.authority.clone());
         headers
@@ -201,6 +209,7 @@ impl ForwardAuth {
     }
 
     async fn query(&self, headers: HeaderMap) -> Result<http::Response<Bytes>, BoxError> {
+        let _permit = self.queries.acquire().await?;
         let idle = IDLE.with_borrow_mut(|idle| {
             idle.retain(|(_, sender)| !sender.is_closed());
             let position = idle.iter().rposition(|(id, _)| *id == self.id)?;

@@ -13,6 +13,7 @@ mod login;
 mod path;
 mod rate_limit;
 mod redirect;
+mod replace;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -71,6 +72,8 @@ enum Edit<'a> {
     Cookies(Vec<HeaderValue>),
     /// The name for the access log.
     User(HeaderValue),
+    /// That name, and the credential on which a streamed response depends.
+    Login(HeaderValue, Box<login::Grant>),
 }
 
 impl Chain {
@@ -176,8 +179,7 @@ impl Step {
                 redirect::to(url, request.method(), *permanent)
             }
             Middleware::RedirectRegex { regex, replacement, permanent } => {
-                let url = redirect::replaced(request, original, regex, replacement);
-                redirect::to(url, request.method(), *permanent)
+                redirect::replaced(request, original, regex, replacement, *permanent)
             }
             Middleware::StripPrefix(prefixes) => path::strip_prefix(request, prefixes),
             Middleware::StripPrefixRegex(patterns) => path::strip_prefix_regex(request, patterns),
@@ -204,6 +206,10 @@ impl Edit<'_> {
             Self::Compress(config, encoding) => compress::apply(response, config, encoding),
             Self::Cookies(cookies) => forward_auth::add_cookies(response.headers_mut(), cookies),
             Self::User(name) => drop(response.extensions_mut().insert(UserName(name))),
+            Self::Login(name, grant) => {
+                response.extensions_mut().insert(UserName(name));
+                grant.guard(response);
+            }
         }
     }
 }

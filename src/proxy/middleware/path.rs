@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 
 use http::{HeaderValue, StatusCode, Uri};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use stead_ingress::rule::Pattern;
 
 use super::Flow;
+use super::replace::replace_all;
 use crate::body::{self, Request};
 
 /// The characters of a setting that a client would have encoded.
@@ -32,11 +33,6 @@ pub(super) fn strip_prefix_regex(request: &mut Request, patterns: &[Pattern]) ->
 fn strip(request: &mut Request, length: usize) -> Flow<'static> {
     let uri = request.uri().clone();
     let (prefix, rest) = uri.path().split_at(length);
-    // Some instances also end a segment at these.
-    let ends = |after: &str| ["%2", "%5", "\\", ";"].iter().any(|end| after.starts_with(end));
-    if rest.strip_prefix("..").is_some_and(ends) {
-        return Flow::Respond(body::status(StatusCode::BAD_REQUEST));
-    }
     append(request, "x-forwarded-prefix", prefix);
     set(request, rest)
 }
@@ -62,8 +58,10 @@ pub(super) fn replace_regex(
     if replacement.is_empty() || !pattern.is_match(request.uri().path()) {
         return Flow::Next;
     }
-    let path = pattern.regex().replace_all(request.uri().path(), replacement).into_owned();
-    replace(request, &path)
+    match replace_all(pattern, request.uri().path(), replacement) {
+        Some(path) => replace(request, &path),
+        None => Flow::Respond(body::status(StatusCode::URI_TOO_LONG)),
+    }
 }
 
 fn append(request: &mut Request, name: &'static str, value: &str) {
@@ -72,17 +70,24 @@ fn append(request: &mut Request, name: &'static str, value: &str) {
     }
 }
 
+/// Whether any server would find `.` or `..` in the path. Some decode it first, take `\` for `/`,
+/// or end a segment at `;`.
+fn has_dot_segment(path: &str) -> bool {
+    let decoded: Cow<'_, [u8]> = percent_decode_str(path).into();
+    let mut segments = decoded.split(|byte| matches!(byte, b'/' | b'\\'));
+    segments.any(|it| matches!(it, [b'.'] | [b'.', b'.'] | [b'.', b'.', b';', ..]))
+}
+
 /// Answers 400 if the change created a dot segment, as `/app../admin` without `/app` would. The
 /// instance would resolve it to a path that another route protects.
 fn set(request: &mut Request, path: &str) -> Flow<'static> {
-    let has_dots = path.split('/').any(|segment| matches!(segment, "." | ".."));
     let slash = if path.starts_with('/') { "" } else { "/" };
     let target = match request.uri().query() {
         Some(query) => format!("{slash}{path}?{query}"),
         None => format!("{slash}{path}"),
     };
     match Uri::try_from(target) {
-        Ok(uri) if !has_dots => {
+        Ok(uri) if !has_dot_segment(path) => {
             *request.uri_mut() = uri;
             Flow::Next
         }

@@ -5,6 +5,7 @@ use http::{HeaderValue, Method, StatusCode};
 use stead_ingress::rule::Pattern;
 
 use super::Flow;
+use super::replace::replace_all;
 use super::request::{Original, split_port, target, text};
 use crate::body::{self, Request, Response};
 
@@ -28,17 +29,20 @@ pub(super) fn with_scheme(
     Some(format!("{scheme}://{host}{port}{}", target(request.uri())))
 }
 
-/// Returns the request's URL after the replacement, or `None` if that changes nothing.
+/// Redirects if the replacement changes the request's URL.
 pub(super) fn replaced(
     request: &Request,
     original: &Original,
     pattern: &Pattern,
     replacement: &str,
-) -> Option<String> {
+    is_permanent: bool,
+) -> Flow<'static> {
     let host = text(request.headers(), "host");
     let old = format!("{}://{host}{}", original.scheme(), target(request.uri()));
-    let new = pattern.regex().replace_all(&old, replacement);
-    (new != old).then(|| new.into_owned())
+    match replace_all(pattern, &old, replacement) {
+        Some(new) => to((new != old).then_some(new), request.method(), is_permanent),
+        None => Flow::Respond(body::status(StatusCode::URI_TOO_LONG)),
+    }
 }
 
 /// Redirects if there is a URL. Only `GET` gets a status that lets the client change the method.

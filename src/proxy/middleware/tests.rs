@@ -103,6 +103,9 @@ async fn paths_change_in_order_and_keep_the_query() {
         (strip.clone(), "GET /a%20b/c", "200 /c|/a%20b|"),
         (strip.clone(), "GET /other", "200 /other||"),
         (strip.clone(), "GET /app..%2Fadmin", "400 ||"),
+        (strip.clone(), "GET /app%2e%2E/admin", "400 ||"),
+        (strip.clone(), "GET /app..;/admin", "400 ||"),
+        (strip.clone(), "GET /app/..a", "200 /..a|/app|"),
         (strip, "GET /app../admin", "400 ||"),
         (json!([{"StripPrefixRegex": ["/v[0-9]+"]}]), "GET /v12/a", "200 /a|/v12|"),
         (json!([{"StripPrefixRegex": ["/v[0-9]+"]}]), "GET /a/v1", "200 /a/v1||"),
@@ -165,9 +168,6 @@ async fn basic_auth_accepts_each_hash_and_limits_guesses() {
     assert_eq!(log_in("unknown:secret").await, "401 ||");
     let guesses = futures::future::join_all((0..100).map(|_| log_in("sha:wrong"))).await;
     assert_eq!((guesses[0].as_str(), guesses[99].as_str()), ("401 ||", "429 ||"));
-
-    let slow = route(json!([{"BasicAuth": {"users": [["a", "$2y$31$x"]]}}]));
-    assert!(Chain::new(&slow, None).unwrap_err().contains("bcrypt cost"));
 }
 
 #[tokio::test]
@@ -242,9 +242,16 @@ async fn forward_auth_decides_on_facts_that_the_client_cannot_forge() {
     let tasks = tokio::task::LocalSet::new();
     drop(tasks.spawn_local(auth_server(listener)));
     let test = async {
-        let shown = ["location", "got", "got-x-forwarded-method", "got-x-forwarded-uri"];
-        let response = send(&chain, "PUT /a?b", &[("x-forwarded-uri", "/public")], &shown).await;
-        assert_eq!(response, "302 https://auth.test/|/verify?a|PUT|/a?b");
+        // A trusted proxy in front usually passes these on from its client.
+        let forged = ["x-forwarded-uri", "x-forwarded-host", "x-forwarded-for", "x-original-url"];
+        let behind_proxy = Context { is_trusted: true, ..context() };
+        let put = request("PUT /a?b", &forged.map(|name| (name, "forged")));
+        let refusal = chain.run(put, &behind_proxy, async |_| Response::default()).await;
+        let got = forged.map(|name| text(refusal.headers(), &format!("got-{name}")));
+        assert_eq!(got, ["/a?b", "a.test", "192.0.2.1", ""]);
+        let shown = ["location", "got", "got-x-forwarded-method"];
+        let response = send(&chain, "PUT /", &[], &shown).await;
+        assert_eq!(response, "302 https://auth.test/|/verify?a|PUT");
         let headers = [("cookie", "a=1"), ("remote-groups", "admin"), ("remote_user", "root")];
         let shown = ["got-remote-user", "got-remote-groups", "got-remote_user", "set-cookie"];
         assert_eq!(send(&chain, "GET /", &headers, &shown).await, "200 ann|||kept=1");
@@ -273,6 +280,8 @@ async fn a_login_starts_only_for_a_named_host() {
     assert_eq!(send(&login("k", "a.test"), "GET /", &[], &[]).await, "401");
     assert_eq!(send(&login("k", "b.test"), "GET /", &browser, &[]).await, "401");
     assert_eq!(send(&login("", "a.test"), "GET /", &browser, &[]).await, "503");
+    let long = format!("GET /{}", "a".repeat(1_000));
+    assert_eq!(send(&login("k", "a.test"), &long, &browser, &["location"]).await, "414");
     let forged = "GET /?stead_login_code=a.b";
     assert_eq!(send(&login("k", "a.test"), forged, &browser, &["set-cookie"]).await, "403");
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use http::StatusCode;
+use http_body_util::BodyExt as _;
 use hyper::server::conn;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -88,11 +89,13 @@ async fn close(mut stream: Stream, status: Option<StatusCode>) -> std::io::Resul
 }
 
 async fn switch(client: Stream, early: Vec<u8>, upgrade: Upgrade) {
-    let Upgrade { instance, mut exchange, body } = upgrade;
-    if let Ok(instance) = instance.await {
-        tunnel::run(client, &early, TokioIo::new(instance), &mut exchange).await;
+    let Upgrade { instance, mut exchange, mut body } = upgrade;
+    let Ok(instance) = instance.await else { return };
+    tokio::select! {
+        () = tunnel::run(client, &early, TokioIo::new(instance), &mut exchange) => {}
+        // The body has no data. A middleware makes it fail to close the tunnel.
+        Some(Err(_)) = body.frame() => {}
     }
-    drop(body);
 }
 
 /// Runs each stream of an HTTP/2 connection as a task with its own timeout.

@@ -5,8 +5,10 @@
 
 mod credentials;
 mod pages;
+mod revocation;
 mod verdicts;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
@@ -20,6 +22,7 @@ use stead_sys::{clock, ids};
 
 pub use self::credentials::take_credentials;
 use self::credentials::{Credentials, SESSION_COOKIE, STATE_COOKIE, USER_HEADER};
+pub(super) use self::revocation::Grant;
 use self::verdicts::{Entry, Verdicts};
 use super::buckets::{Buckets, too_many_requests};
 use super::request::{Original, split_port, target, text};
@@ -44,7 +47,7 @@ pub(super) struct Login {
     config: config::Login,
     /// Digest of `config.access`.
     access: String,
-    verdicts: Verdicts,
+    verdicts: Arc<Verdicts>,
     guesses: Buckets,
 }
 
@@ -110,11 +113,11 @@ fn take_token(headers: &mut HeaderMap, own_header: &str, has_session: bool) -> O
     token
 }
 
-fn admit(request: &mut Request, user: &User) -> Flow<'static> {
+fn admit(request: &mut Request, user: &User, grant: Grant) -> Flow<'static> {
     let name = HeaderValue::from_str(&escape_controls(&user.name, &[]));
     let name = name.unwrap_or_else(|_| HeaderValue::from_static(""));
     request.headers_mut().insert(USER_HEADER, name.clone());
-    Flow::Then(Edit::User(name))
+    Flow::Then(Edit::Login(name, Box::new(grant)))
 }
 
 fn unauthorized() -> Response {
@@ -136,7 +139,7 @@ impl Login {
         Self {
             config: config.clone(),
             access: derive(&config.key, &["access", &access]),
-            verdicts: Verdicts::new(),
+            verdicts: Arc::new(Verdicts::new()),
             guesses: Buckets::new(GUESS_INTERVAL, GUESS_BURST),
         }
     }
@@ -166,54 +169,54 @@ impl Login {
         }
         let token = take_token(request.headers_mut(), &visit.credentials.token, session.is_some());
         let has_token = token.is_some();
-        let verdict = match (token, session) {
-            (Some(token), _) => match self.check_token(token, context).await {
-                Ok(verdict) => verdict,
-                Err(wait) => return Flow::Respond(too_many_requests(wait, context)),
-            },
-            (None, Some(session)) => self.check_session(session).await,
-            (None, None) => Some(Verdict::Invalid),
+        let is_plausible = |token: &str| {
+            token.len() <= MAX_TOKEN_BYTES && token.bytes().all(|byte| byte.is_ascii_graphic())
         };
-        Flow::Respond(match verdict {
-            Some(Verdict::Allowed(user)) => return admit(request, &user),
-            Some(Verdict::Forbidden) => self.forbidden(&visit, context),
-            Some(Verdict::Invalid) => {
-                context.failure.set(Some("not logged in"));
-                if visit.is_navigation && !has_token { self.start(&visit) } else { unauthorized() }
-            }
-            None => unavailable(context),
+        let grant = match (token, session) {
+            (Some(token), _) if is_plausible(&token) => self.grant(token, None),
+            (None, Some(session)) => self.session_grant(session),
+            _ => return Flow::Respond(self.not_logged_in(&visit, has_token, context)),
+        };
+        Flow::Respond(match self.decide(&grant, context).await {
+            Ok(Some(Verdict::Allowed(user))) => return admit(request, &user, grant),
+            Ok(Some(Verdict::Forbidden)) => self.forbidden(&visit, context),
+            Ok(Some(Verdict::Invalid)) => self.not_logged_in(&visit, has_token, context),
+            Ok(None) => unavailable(context),
+            Err(wait) => too_many_requests(wait, context),
         })
     }
 
-    fn check(&self, token: String, encrypted_for: Option<String>) -> Check {
-        Check { token, encrypted_for, access: self.config.access.clone() }
+    fn grant(&self, token: String, encrypted_for: Option<String>) -> Grant {
+        let check = Check { token, encrypted_for, access: self.config.access.clone() };
+        Grant { verdicts: Arc::clone(&self.verdicts), check, at_login: None }
+    }
+
+    fn session_grant(&self, session: Session) -> Grant {
+        let at_login = Entry::new(Verdict::Allowed(session.user), session.checked);
+        let at_login = (session.access == self.access).then_some(at_login);
+        Grant { at_login, ..self.grant(session.token, Some(session.authority)) }
     }
 
     /// Fails with the time to wait if the client has sent too many unknown tokens.
-    async fn check_token(
+    async fn decide(
         &self,
-        token: String,
+        grant: &Grant,
         context: &Context<'_>,
     ) -> Result<Option<Verdict>, Duration> {
-        if token.len() > MAX_TOKEN_BYTES || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Ok(Some(Verdict::Invalid));
-        }
-        let check = self.check(token, None);
-        let is_guess = !self.verdicts.is_known(&check);
+        let is_guess = self.verdicts.is_guess(&grant.check);
         if is_guess {
             self.guesses.take(context)?;
         }
-        let verdict = self.verdicts.get(&check, None).await;
+        let verdict = grant.verdict().await;
         if is_guess && verdict != Some(Verdict::Invalid) && verdict.is_some() {
             self.guesses.refund(context);
         }
         Ok(verdict)
     }
 
-    async fn check_session(&self, session: Session) -> Option<Verdict> {
-        let at_login = Entry::new(Verdict::Allowed(session.user), session.checked);
-        let check = self.check(session.token, Some(session.authority));
-        self.verdicts.get(&check, (session.access == self.access).then_some(at_login)).await
+    fn not_logged_in(&self, visit: &Visit<'_>, has_token: bool, context: &Context<'_>) -> Response {
+        context.failure.set(Some("not logged in"));
+        if visit.is_navigation && !has_token { self.start(visit) } else { unauthorized() }
     }
 
     /// Sends the browser to the web UI.
@@ -228,10 +231,15 @@ impl Login {
             .filter(|it| it.len() == 36 && it.bytes().all(|byte| byte.is_ascii_graphic()));
         let state = kept.cloned().unwrap_or_else(ids::uuid);
         let targets = [visit.target, visit.target.split('?').next().unwrap_or_default()];
-        let target = targets.into_iter().find(|it| it.len() <= MAX_TARGET_BYTES);
+        // A shorter path could belong to a route without a login, whose app would get the code.
+        let is_usable = |it: &&str| it.len() <= MAX_TARGET_BYTES && it.starts_with('/');
+        let Some(target) = targets.into_iter().find(is_usable) else {
+            let text = "This address is too long for a login. Log in at a shorter one first.\n";
+            return pages::text(StatusCode::URI_TOO_LONG, text);
+        };
         let ticket = Ticket {
             authority: visit.authority.clone(),
-            target: target.filter(|target| target.starts_with('/')).unwrap_or("/").to_owned(),
+            target: target.to_owned(),
             state: derive(&config.key, &["state", &state]),
             expires: visit.now + TICKET_SECS,
         };
@@ -272,8 +280,8 @@ impl Login {
             // Another tab was faster, or the user went back.
             return if has_session { pages::redirect(visit.url()) } else { failed() };
         };
-        let check = self.check(token.clone(), Some(authority.clone()));
-        let user = match self.verdicts.get(&check, None).await {
+        let grant = self.grant(token.clone(), Some(authority.clone()));
+        let user = match grant.verdict().await {
             Some(Verdict::Allowed(user)) => user,
             Some(Verdict::Forbidden) => return self.forbidden(visit, context),
             Some(Verdict::Invalid) => return failed(),

@@ -20,14 +20,14 @@ use super::now_secs;
 use crate::body::{Body, BoxError};
 use crate::middleware::client::{self, AGENT_RETRY_INTERVAL};
 
-const FRESH_SECS: u64 = 5;
+pub(super) const FRESH_SECS: u64 = 5;
 const GRACE_SECS: u64 = 15 * 60;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Verdicts of one route.
 const MAX_ENTRIES: usize = 2_048;
 const MAX_VERDICT_BYTES: usize = 16 * 1024;
-/// Checks in progress, for each route.
+/// Checks in progress, for each route and each of its two queues.
 const MAX_CHECKS: usize = 8;
 
 type Key = [u8; 32];
@@ -60,6 +60,8 @@ pub(super) struct Verdicts {
     /// Leaf lock.
     entries: Mutex<HashMap<Key, Entry>>,
     checks: Semaphore,
+    /// Unknown tokens have their own queue, so that guesses cannot delay a revocation.
+    guesses: Semaphore,
 }
 
 fn key(check: &Check) -> Key {
@@ -74,16 +76,18 @@ fn key(check: &Check) -> Key {
 
 impl Verdicts {
     pub(super) fn new() -> Self {
-        Self { entries: Mutex::default(), checks: Semaphore::new(MAX_CHECKS) }
+        let (checks, guesses) = (Semaphore::new(MAX_CHECKS), Semaphore::new(MAX_CHECKS));
+        Self { entries: Mutex::default(), checks, guesses }
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<Key, Entry>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the token was valid at its last check.
-    pub(super) fn is_known(&self, check: &Check) -> bool {
-        self.entries().get(&key(check)).is_some_and(|entry| entry.verdict != Verdict::Invalid)
+    /// Whether the token is neither from a signed message nor was valid at its last check.
+    pub(super) fn is_guess(&self, check: &Check) -> bool {
+        check.encrypted_for.is_none()
+            && self.entries().get(&key(check)).is_none_or(|it| it.verdict == Verdict::Invalid)
     }
 
     /// Returns the verdict, or `None` if there is none that is recent enough. `at_login` is the
@@ -123,7 +127,8 @@ impl Verdicts {
     }
 
     async fn refresh(&self, key: Key, check: &Check) -> Result<Verdict, BoxError> {
-        let _permit = self.checks.acquire().await?;
+        let queue = if self.is_guess(check) { &self.guesses } else { &self.checks };
+        let _permit = queue.acquire().await?;
         let now = now_secs();
         // A parallel request may have asked meanwhile.
         let cached = self.entries().get(&key).cloned();
