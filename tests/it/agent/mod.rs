@@ -16,7 +16,7 @@ mod harness;
 mod host_volumes;
 mod join_tokens;
 mod late_address;
-mod login;
+pub(crate) mod login;
 mod mtls_rejection;
 mod node_down;
 mod quorum_loss;

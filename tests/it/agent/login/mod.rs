@@ -6,7 +6,7 @@ mod jwt;
 mod link;
 mod oidc;
 mod one_time;
-mod provider;
+pub(crate) mod provider;
 mod session;
 
 use std::process::Command;

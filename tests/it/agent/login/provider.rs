@@ -39,7 +39,7 @@ fn install() -> Result<PathBuf, String> {
 }
 
 /// Returns the provider's script. Records a skip and returns `None` if it cannot run here.
-pub(super) fn script() -> Option<&'static Path> {
+pub(crate) fn script() -> Option<&'static Path> {
     static SCRIPT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     let installed = require_program("npm").then(|| SCRIPT.get_or_init(install))?;
     installed.as_deref().inspect_err(|reason| skip(reason)).ok()

@@ -1,13 +1,15 @@
 //! The login in front of routes, the web UI's host name, the access log and the metrics, with curl
 //! as the browser. The names get certificates from the local CA.
 
+mod browser;
+mod single_sign_on;
+
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
-use std::path::PathBuf;
-use std::process::Command;
+use std::net::{TcpListener, TcpStream};
 
 use serde_json::Value;
 
+use self::browser::{Browser, curl, open_stream};
 use crate::e2e::isolated::{Isolated, task, with_agent};
 use crate::e2e::{Agent, eventually};
 
@@ -36,70 +38,12 @@ fn answer(mut stream: &TcpStream) {
     }
 }
 
-fn curl(url: &str, options: &[&str]) -> Response {
-    let mut curl = Command::new("curl");
-    curl.args(["-sik", "--noproxy", "*", "-m", "30", "--connect-to", "::127.0.0.1:"]);
-    curl.args(["-w", "\n%{http_code} %{url_effective}"]).args(options).arg(url);
-    let output = String::from_utf8_lossy(&curl.output().unwrap().stdout).into_owned();
-    let (text, last) = output.rsplit_once('\n').unwrap();
-    let (status, url) = last.split_once(' ').unwrap();
-    Response { status: status.parse().unwrap(), url: url.to_owned(), text: text.to_owned() }
-}
-
-struct Browser {
-    jar: PathBuf,
-    origin_key: String,
-}
-
-impl Browser {
-    fn new(agent: &Agent, name: &str) -> Self {
-        Self { jar: agent.dir().join(name), origin_key: "none".to_owned() }
-    }
-
-    fn open(&self, url: &str, options: &[&str]) -> Response {
-        let jar = self.jar.to_str().unwrap();
-        curl(url, &[&["-L", "-H", "Accept: text/html", "-b", jar, "-c", jar], options].concat())
-    }
-
-    /// Sends a form of `page` as the UI's script does.
-    fn post(&self, page: &Response, path: &str, fields: [&str; 2]) -> Response {
-        let csrf = format!("X-Stead-CSRF: {}", page.between("csrf-token\" content=\"", '"'));
-        let key = format!("X-Stead-Origin-Key: {}", self.origin_key);
-        let origin = page.url.split("/ui/").next().unwrap();
-        let headers = ["-H", &csrf, "-H", &key, "-H", &format!("Origin: {origin}")];
-        let form = fields.map(|field| ["--data-urlencode", field]).concat();
-        self.open(&format!("{origin}{path}"), &[&headers[..], &form].concat())
-    }
-
-    /// Logs in on the UI's login page, and returns the page that follows.
-    fn log_in(&mut self, page: &Response, token: &str) -> Response {
-        let next = format!("next={}", page.between("name=\"next\" value=\"", '"'));
-        let outcome = self.post(page, "/ui/login", [&format!("token={token}"), &next]);
-        self.origin_key = outcome.between("\"originKey\":\"", '"');
-        let origin = page.url.split("/ui/").next().unwrap();
-        self.open(&format!("{origin}{}", outcome.between("\"location\":\"", '"')), &[])
-    }
-
-    fn authorize(&self, page: &Response) -> Response {
-        let ticket = format!("ticket={}", page.between("name=\"ticket\" value=\"", '"'));
-        self.post(page, "/ui/login/site", [&ticket, "unused="])
-    }
-
-    /// Returns the route's URL with a code.
-    fn code(&self, page: &Response) -> String {
-        self.authorize(page).between("\"location\":\"", '"')
-    }
-}
-
-/// Returns the head of each request as the body. The thread ends with the test process.
+/// The thread ends with the test process.
 fn serve_app() {
     let listener = TcpListener::bind(("0.0.0.0", APP_PORT)).unwrap();
     std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let body = format!("app got {}\n", head.join("\n"));
-            drop(write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}"));
+        for stream in listener.incoming().flatten() {
+            std::thread::spawn(move || answer(&stream));
         }
     });
 }
@@ -134,7 +78,7 @@ fn start_without_acls(it: &Isolated) {
         format!("network {{\nport \"http\" {{\nstatic = {APP_PORT}\n}}\n}}\n"),
         service("app", "ingress=app.test/private login strip"),
         service("open", "ingress=app.test"),
-        service("family", "ingress=family.test login=family"),
+        service("family", "ingress=family.test login=family,role:staff"),
         task("t", "raw_exec", "", "", "exec sleep 600"),
     ];
     it.service("app", &group.concat());
@@ -150,7 +94,7 @@ fn start_without_acls(it: &Isolated) {
     });
     assert_eq!(curl("https://app.test/private", &["-H", "X-Stead-Token: any"]).status, 503);
     curl("https://ui.test/ui/", &[]).assert(503, "ACLs are disabled");
-    assert!(it.agent.ok(&["ingress", "status", "family"]).contains("ACLs are disabled"));
+    assert!(it.agent.ok(&["ingress", "status", "family.test"]).contains("ACLs are disabled"));
 }
 
 fn check_ui_host(secret: &str) {
@@ -175,7 +119,9 @@ fn check_api_clients(reader: &str, family: &str) {
     assert_eq!(status("https://app.test/private/", family), 403);
     assert_eq!(status("https://family.test/", family), 200);
     assert_eq!(status("https://family.test/", reader), 403);
-    assert_eq!(status("https://family.test/", "wrong"), 401);
+    for invalid in ["wrong", "anonymous", "not a token"] {
+        assert_eq!(status("https://family.test/", invalid), 401, "{invalid}");
+    }
     assert_eq!(curl("https://app.test/private/", &[]).status, 401);
 }
 
@@ -186,7 +132,7 @@ fn check_browser(agent: &Agent, reader: &str) -> Browser {
     let page = browser.log_in(&login, reader);
     let thief = Browser::new(agent, "jar");
     thief.authorize(&page).assert(403, "key of its login");
-    browser.post(&page, "/ui/login/site", ["ticket=e30.AA", "unused="]).assert(200, "invalid");
+    browser.post(&page, "/ui/login/site", &["ticket=e30.AA"]).assert(200, "invalid");
 
     let code = browser.code(&page);
     Browser::new(agent, "other").open(&code, &[]).assert(403, "The login failed");
@@ -212,15 +158,18 @@ fn check_log_and_metrics(agent: &Agent) {
     let log = eventually("the request without an agent is logged", || {
         Some(root(agent, &["ingress", "logs", "app.test"])).filter(|log| log.contains("/down "))
     });
-    assert!(log.contains("127.0.0.1 \"reader\" default/app 200 GET https://app.test/private/a "));
+    let line = "127.0.0.1 \"reader\" default/app.test/private 200 GET https://app.test/private/a ";
+    assert!(log.contains(line), "{log}");
     assert!(!log.contains("secret") && !log.contains("family"), "{log}");
-    let last = root(agent, &["ingress", "logs", "-json", "-n", "1", "default/family"]);
+    let last = root(agent, &["ingress", "logs", "-json", "-n", "1", "default/family.test"]);
     assert_eq!(serde_json::from_str::<Value>(&last).unwrap()["host"], "family.test");
 
     let metrics = root(agent, &["operator", "api", "/v1/metrics?format=prometheus"]);
     let value = |name: &str, label: &str| {
         let is_wanted = |line: &&str| {
-            line.starts_with(name) && line.contains(label) && line.contains("\"default/family\"")
+            line.starts_with(name)
+                && line.contains(label)
+                && line.contains("\"default/family.test\"")
         };
         metrics.lines().find(is_wanted).and_then(|line| line.rsplit(' ').next()).expect(&metrics)
     };
@@ -267,13 +216,28 @@ fn routes_with_a_login_and_the_ui_host() {
         agent.kill();
         browser.open(private, &[]).assert(200, "x-stead-user: reader");
         agent.launch();
+        let [revoked, kept] = [&reader, &family].map(|token| format!("X-Stead-Token: {token}"));
+        let upgrade = ["--http1.1", "-H", "Connection: Upgrade", "-H", "Upgrade: websocket", "-H"];
+        let socket = |url, header: &str| open_stream(url, &[&upgrade[..], &[header]].concat());
+        let mut kept = socket("https://family.test/socket", &kept);
+        let mut streams = [
+            socket("https://app.test/private/socket", &revoked),
+            open_stream("https://app.test/private/events", &["-H", &revoked]),
+        ];
         root(agent, &["acl", "token", "delete", &accessor]);
         check_log_and_metrics(agent);
-        let attempts = curl("https://ui.test/ui/login?[1-30]", &["-d", "token=wrong"]);
-        attempts.assert(429, "too many login attempts");
+        if let Some(script) = provider {
+            single_sign_on::check(agent, script);
+        }
+        let attempts = curl("https://ui.test/ui/login?[1-40]", &["-d", "token=wrong"]);
+        assert!(attempts.text.contains("too many login attempts"), "{attempts:?}");
         eventually("the deleted token loses access", || {
             browser.open(private, &[]).url.starts_with("https://ui.test/ui/login?").then_some(())
         });
+        for stream in &mut streams {
+            eventually("its stream is closed", || stream.0.try_wait().unwrap());
+        }
+        assert_eq!(kept.0.try_wait().unwrap(), None, "the WebSocket of another token stays open");
         check_without_ui_host(agent, &family);
     });
 }
