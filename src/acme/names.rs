@@ -4,23 +4,6 @@
 
 use std::net::IpAddr;
 
-use stead_ingress::acme_settings::{AcmeSettings, is_within};
-
-/// Domains that are reserved, or that ICANN has decided never to delegate.
-const PRIVATE_DOMAINS: [&str; 12] = [
-    "corp",
-    "example",
-    "home",
-    "home.arpa",
-    "internal",
-    "invalid",
-    "lan",
-    "local",
-    "localdomain",
-    "localhost",
-    "mail",
-    "test",
-];
 const MAX_NAME_BYTES: usize = 253;
 const MAX_LABEL_BYTES: usize = 63;
 
@@ -31,15 +14,6 @@ pub fn is_valid(name: &str) -> bool {
             && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
     };
     is_address(name) || name.len() <= MAX_NAME_BYTES && base(name).split('.').all(is_label)
-}
-
-/// Returns whether the certificate for `name` comes from the local CA.
-pub fn is_local(name: &str, settings: &AcmeSettings) -> bool {
-    let configured = settings.local_domains.iter().map(String::as_str);
-    settings.directory.is_none()
-        || is_address(name)
-        || !base(name).contains('.')
-        || PRIVATE_DOMAINS.into_iter().chain(configured).any(|domain| is_within(name, domain))
 }
 
 /// Returns whether a certificate for `pattern` is valid for `name`.
@@ -73,6 +47,8 @@ fn is_address(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind};
+
     use super::*;
 
     #[test]
@@ -85,12 +61,25 @@ mod tests {
         let local = "nas a.lan *.lan a.b.internal a.home.arpa a.local a.test localhost \
             a.localhost 10.0.0.1 203.0.113.9 ::1 nas.fritz.box *.nas";
         for name in local.split(' ') {
-            assert!(is_valid(name) && is_local(name, &settings), "{name}");
+            assert!(is_valid(name) && settings.is_local(name), "{name}");
         }
         for name in ["example.com", "*.example.com", "lan.example.com", "a.plan", "a.box"] {
-            assert!(!is_local(name, &settings), "{name}");
-            assert!(is_local(name, &AcmeSettings::default()), "{name}");
+            assert!(!settings.is_local(name), "{name}");
+            assert!(AcmeSettings::default().is_local(name), "{name}");
         }
+    }
+
+    #[test]
+    fn only_public_names_need_port_80() {
+        let mut settings = AcmeSettings {
+            directory: Some("https://ca.test".to_owned()),
+            challenges: ChallengeKind::ALL.to_vec(),
+            ..AcmeSettings::default()
+        };
+        assert!(settings.needs_http_challenge("example.com"));
+        assert!(!settings.needs_http_challenge("nas.lan"));
+        settings.challenges = vec![ChallengeKind::TlsAlpn];
+        assert!(!settings.needs_http_challenge("example.com"));
     }
 
     #[test]

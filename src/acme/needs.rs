@@ -91,7 +91,7 @@ impl Collector<'_> {
         let zone = settings.zone_of(&need.name).filter(|zone| zone.wildcard)?;
         let is_shared = names::parent(&need.name) == Some(zone.name.as_str())
             && zone.allows(need.owner())
-            && !names::is_local(&need.name, settings);
+            && !settings.is_local(&need.name);
         is_shared.then(|| format!("*.{}", zone.name))
     }
 
@@ -99,7 +99,7 @@ impl Collector<'_> {
     /// `*.lan`, so local names never do.
     fn is_usable(&self, wildcard: &str) -> bool {
         let Inputs { settings, stored, .. } = self.inputs;
-        if names::is_local(wildcard, settings) {
+        if settings.is_local(wildcard) {
             return false;
         }
         let has_failed = stored.progress.get(wildcard).is_some_and(|it| it.failure.is_some());

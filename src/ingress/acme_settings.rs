@@ -3,7 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,6 +13,21 @@ use serde::{Deserialize, Serialize};
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Directory of Let's Encrypt's staging environment, whose certificates browsers do not trust.
 pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
+/// Domains that are reserved, or that ICANN has decided never to delegate.
+const PRIVATE_DOMAINS: [&str; 12] = [
+    "corp",
+    "example",
+    "home",
+    "home.arpa",
+    "internal",
+    "invalid",
+    "lan",
+    "local",
+    "localdomain",
+    "localhost",
+    "mail",
+    "test",
+];
 
 /// Settings of automatic HTTPS. The default contacts no CA.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,6 +57,22 @@ impl AcmeSettings {
     pub fn zone_of(&self, name: &str) -> Option<&Zone> {
         let zones = self.zones.iter().filter(|zone| is_within(name, &zone.name));
         zones.max_by_key(|zone| zone.name.len())
+    }
+
+    /// Returns whether the certificate for `name` comes from the local CA.
+    pub fn is_local(&self, name: &str) -> bool {
+        let configured = self.local_domains.iter().map(String::as_str);
+        self.directory.is_none()
+            || name.parse::<IpAddr>().is_ok()
+            || !name.trim_start_matches("*.").contains('.')
+            || PRIVATE_DOMAINS.into_iter().chain(configured).any(|domain| is_within(name, domain))
+    }
+
+    /// Returns whether the CA is expected to validate `name` on port 80.
+    pub fn needs_http_challenge(&self, name: &str) -> bool {
+        let uses = |kind| self.challenges.contains(&kind);
+        let has_provider = uses(ChallengeKind::Dns) && self.zone_of(name).is_some();
+        uses(ChallengeKind::Http) && !has_provider && !self.is_local(name)
     }
 }
 

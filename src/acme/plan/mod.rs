@@ -25,7 +25,7 @@ use crate::challenges::{self, Findings};
 use crate::explain::OrderError;
 use crate::needs::{Inputs, Need, needs};
 use crate::stored::{Certificate, Failure, Pending, Progress, Source, Stored};
-use crate::{DAY, HOUR, MINUTE, budget, names};
+use crate::{DAY, HOUR, MINUTE, budget};
 
 /// Delays after the first, second, third and later failures.
 const BACKOFF: [i64; 4] = [MINUTE, 10 * MINUTE, 100 * MINUTE, DAY];
@@ -251,7 +251,7 @@ impl Decision<'_> {
         if stored.progress.get(name).is_some_and(|it| it.unused_since.is_some()) {
             return Next::Act(Action::Save(progress));
         }
-        if names::is_local(name, &self.planner.settings) {
+        if self.planner.settings.is_local(name) {
             self.local(need, &progress)
         } else {
             self.acme(need, progress)

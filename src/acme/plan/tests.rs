@@ -8,6 +8,7 @@ use stead_ingress::table::KeyPair;
 use super::*;
 use crate::challenges::{Addresses, Listeners};
 use crate::explain::Problem;
+use crate::names;
 use crate::stored::{Proof, Renewal, Request};
 
 const START: i64 = 1_800_000_000;

@@ -257,8 +257,8 @@ impl<'a> Output<'a> {
         let tcp = routes.tcp.iter().flat_map(|route| &route.entry_points);
         let used: BTreeSet<&String> = http.chain(tcp).collect();
         let acme = &self.settings.acme;
-        let has_http_challenge = acme.directory.is_some()
-            && routes.certificates.iter().any(|wanted| acme.zone_of(&wanted.name).is_none());
+        let has_http_challenge = 
+            routes.certificates.iter().any(|wanted| acme.needs_http_challenge(&wanted.name));
         let all = self.settings.entry_points.iter();
         let open = all.filter(|it| used.contains(&it.name) || has_http_challenge && it.name == WEB);
         routes.entry_points = open.cloned().collect();
