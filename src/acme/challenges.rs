@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind, is_within};
+use stead_ingress::acme_settings::{AcmeSettings, ChallengeKind, Provider, Secret, is_within};
 use stead_ingress::settings::private_ranges;
 
 use crate::names;
@@ -53,8 +53,24 @@ impl Findings {
     pub(crate) fn conditions(&self, settings: &AcmeSettings) -> String {
         let addresses = self.addresses.as_ref().map(|addresses| &addresses.all);
         let Listeners { http, tls, .. } = self.listeners;
-        digest(&format!("{settings:?} {http} {tls} {addresses:?} {}", self.record))
+        let secrets = inline_secrets(settings);
+        digest(&format!("{settings:?} {secrets:?} {http} {tls} {addresses:?} {}", self.record))
     }
+}
+
+/// Returns the credentials that the `Debug` form of `settings` hides.
+fn inline_secrets(settings: &AcmeSettings) -> Vec<&str> {
+    let of_zones = settings.zones.iter().filter_map(|zone| match &zone.provider {
+        Provider::Cloudflare(api) | Provider::Hetzner(api) => Some(&api.token),
+        Provider::Rfc2136(tsig) => Some(&tsig.secret),
+        Provider::Script(_) => None,
+    });
+    let all = of_zones.chain(settings.external_account.iter().map(|account| &account.hmac_key));
+    let inline = all.filter_map(|secret| match secret {
+        Secret::Text(text) => Some(text.as_str()),
+        Secret::File(_) => None,
+    });
+    inline.collect()
 }
 
 pub(crate) fn is_public(address: IpAddr) -> bool {

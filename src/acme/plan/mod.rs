@@ -33,6 +33,9 @@ const BACKOFF: [i64; 4] = [MINUTE, 10 * MINUTE, 100 * MINUTE, DAY];
 const MAX_HARMLESS_BACKOFF: i64 = 15 * MINUTE;
 /// Changed conditions end the backoff only while a name has had fewer orders in the last hour.
 const MAX_EARLY_ORDERS: usize = 6;
+/// After this many attempts, changed conditions end the backoff only once in three hours. The
+/// addresses of a parked domain rotate, and Let's Encrypt pauses a name that keeps failing.
+const MAX_EAGER_ATTEMPTS: u32 = 12;
 const UNUSED_RETENTION: i64 = 30 * DAY;
 const MIN_UNUSED_RETENTION: i64 = HOUR;
 const MAX_ACTIONS: usize = 32;
@@ -359,8 +362,7 @@ impl Decision<'_> {
         };
         let conditions = findings.conditions(settings);
         let has_changed = conditions != progress.conditions;
-        let recent = progress.orders.iter().filter(|at| **at > now - HOUR).count();
-        if progress.retry_at > now && !(has_changed && recent < MAX_EARLY_ORDERS) {
+        if progress.retry_at > now && !(has_changed && may_order_early(&progress, now)) {
             self.slot.probe_at = self.slot.probe_at.min(progress.retry_at);
             return Next::At(self.slot.probe_at);
         }
@@ -385,6 +387,16 @@ impl Decision<'_> {
         let attempt = Attempt { progress, challenges, findings, replaces: current.cloned() };
         Next::Act(Action::Order(Box::new(attempt)))
     }
+}
+
+/// Returns whether changed conditions may end the backoff.
+fn may_order_early(progress: &Progress, now: i64) -> bool {
+    let (window, limit) = if progress.attempts < MAX_EAGER_ATTEMPTS {
+        (HOUR, MAX_EARLY_ORDERS)
+    } else {
+        (budget::ORDER_WINDOW, 1)
+    };
+    progress.orders.iter().filter(|at| **at > now - window).count() < limit
 }
 
 /// Stores the reason for a wait if it is new, and otherwise returns `next`.

@@ -1,7 +1,7 @@
 //! Runs the planner against a simulated CA and clock.
 
 use proptest::prelude::*;
-use stead_ingress::acme_settings::{LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Provider, Zone};
+use stead_ingress::acme_settings::{Api, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Provider, Secret, Zone};
 use stead_ingress::routes::{Claim, WantedName};
 use stead_ingress::table::KeyPair;
 
@@ -212,6 +212,30 @@ fn a_dns_change_ends_the_backoff_but_nothing_ends_retry_after() {
     assert!(world.problem(NAME).contains("rate limit applies until"));
     world.run(DAY);
     assert_eq!(world.times()[5..], [until - START]);
+}
+
+#[test]
+fn a_name_whose_addresses_rotate_is_rarely_ordered() {
+    let mut world = World::new(&[NAME]);
+    world.fail_validations();
+    for number in 0..2 * 24 * 12 {
+        world.resolve(&format!("203.0.113.{}", number % 250));
+        world.run(5 * MINUTE);
+    }
+    assert_eq!(world.times().iter().filter(|at| **at >= DAY).count(), 8);
+}
+
+#[test]
+fn a_corrected_token_ends_the_backoff() {
+    let mut world = World::new(&[NAME]);
+    world.add_zone(false, &[]);
+    world.error = Some(OrderError::Setup(Failure::new("invalid token", "")));
+    for token in ["wrong", "wrong", "right"] {
+        let api = Api { endpoint: String::new(), token: Secret::Text(token.to_owned()) };
+        world.inputs.settings.zones[0].provider = Provider::Hetzner(api);
+        world.run(10);
+    }
+    assert_eq!(world.times(), [0, 20]);
 }
 
 #[test]
