@@ -105,6 +105,18 @@ mod tests {
     }
 
     #[test]
+    fn of_two_own_certificates_the_one_that_expires_last_is_preferred() {
+        let ca = LocalCa::generate().unwrap();
+        let mut stored = Stored::default();
+        for (stored_as, now) in [("a.lan", NOW), ("b.lan", NOW + DAY)] {
+            let pair = ca.issue("nas.lan", now).unwrap().pair;
+            let own = x509::read_own(&pair.chain, &pair.key, now).unwrap();
+            stored.own.insert(stored_as.to_owned(), own);
+        }
+        assert_eq!(stored.key_pairs(NOW + DAY)[0], stored.own["b.lan"].0.pair);
+    }
+
+    #[test]
     fn an_own_certificate_is_preferred_until_it_expires() {
         let ca = LocalCa::generate().unwrap();
         let wildcard = ca.issue("*.a.lan", NOW).unwrap().pair;

@@ -14,6 +14,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -351,7 +352,11 @@ impl Stored {
             certificate.pair.names.iter().all(|name| others.iter().any(|it| it.covers(name)))
         };
         let mut served: Vec<_> = self.certificates().filter(|it| !is_replaced(it)).collect();
-        served.sort_by_key(|certificate| certificate.not_after <= now);
+        // A renewed certificate may list its names in another order, and then has another record.
+        served.sort_by_key(|it| {
+            let own_expiry = (it.source == Source::Own).then_some(it.not_after);
+            (it.not_after <= now, Reverse(own_expiry))
+        });
         served
     }
 
