@@ -94,7 +94,9 @@ fn certificates_are_ordered_explained_renewed_and_replaced() {
         await_entry(it, "a.example.com", |entry| entry["Serial"] != first["Serial"]);
         assert_eq!((pebble.orders(), pebble.replacements()), (5, 1));
         let moved = await_valid(it, "moved.example.com");
-        let blocked = await_failure(it, "blocked.example.com", "");
+        let refused = error_of(it, &["ingress", "cert", "renew", "blocked.example.com"]);
+        assert!(refused.contains("local_domains"), "{refused}");
+        let blocked = await_failure(it, "blocked.example.com", "does not issue");
         it.agent.terminate();
         it.agent.launch();
         await_entry(it, "moved.example.com", |entry| entry["Serial"] != moved["Serial"]);
@@ -108,9 +110,27 @@ fn certificates_are_ordered_explained_renewed_and_replaced() {
         let log = it.agent.log();
         assert!(log.contains("port 80 is not reachable") && log.contains("tls-alpn-01"), "{log}");
         assert!(!log.contains("PRIVATE KEY"));
-        let refused = error_of(it, &["ingress", "cert", "renew", "blocked.example.com"]);
-        assert!(refused.contains("local_domains"), "{refused}");
         assert!(error_of(it, &["ingress", "cert", "renew", "b.example.com"]).contains("no route"));
+        a_snapshot_carries_the_certificates(it, &pebble);
+    });
+}
+
+/// Restores a snapshot on a host in another network, which cannot reach Pebble.
+fn a_snapshot_carries_the_certificates(it: &Isolated, pebble: &Pebble) {
+    let dir = it.agent.dir().to_owned();
+    let passphrase = it.agent.job("passphrase", "a long walk\n");
+    let file = dir.join("backup.snap").display().to_string();
+    it.agent.ok(&["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
+    assert!(!it.host.sh(&format!("gzip -dc <{file} | tr -cd '[:print:]'")).contains("PRIVATE KEY"));
+    let serial = await_valid(it, "a.example.com")["Serial"].clone();
+    let (config, root) = (pebble.agent_config(), pebble.root_file());
+    with_agent("", move |new| {
+        configure(new, &config);
+        new.agent.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
+        assert_eq!(await_valid(new, "a.example.com")["Serial"], serial);
+        await_trusted(new, "a.example.com", &root);
+        let local = std::fs::read_to_string(dir.join("local.pem")).unwrap();
+        assert_eq!(new.agent.ok(&["ingress", "ca"]), local);
     });
 }
 
@@ -130,6 +150,10 @@ fn own_and_local_certificates(it: &Isolated) {
     assert!(mismatch.contains("the key does not belong to the certificate"), "{mismatch}");
     it.agent.ok(&["ingress", "cert", "add", "own.pem", "own.key"]);
     await_trusted(it, "nas.lan", &dir.join("own.pem"));
+    let key = std::fs::read_to_string(dir.join("own.key")).unwrap();
+    let line = key.lines().nth(2).unwrap();
+    let found = it.host.sh(&format!("cd {}; grep -rlFs -e {line} . || true", dir.display()));
+    assert_eq!(found.trim(), "./own.key", "the agent and the proxy store no plain key");
     let list = it.agent.ok(&["ingress", "cert", "list", "-json"]);
     assert!(list.contains("\"own\"") && !list.contains("BEGIN"), "{list}");
     it.agent.ok(&["ingress", "cert", "delete", "nas.lan"]);

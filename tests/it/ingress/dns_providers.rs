@@ -219,7 +219,9 @@ fn each_provider_proves_a_name_and_removes_its_record() {
             ("a.example.edu", "no DNS provider is configured"),
         ];
         route(it, "bad", &bad.map(|(name, _)| name));
-        for name in good.into_iter().chain(["*.example.com"]) {
+        // The apex and its wildcard share a record.
+        await_valid(it, "*.example.com");
+        for name in good {
             await_valid(it, name);
             let record = format!("_acme-challenge.{}", name.trim_start_matches("*."));
             assert!(!dig(it, "TXT", &record).contains('"'), "{record} was not removed");
