@@ -1,7 +1,9 @@
 //! Runs the planner against a simulated CA and clock.
 
 use proptest::prelude::*;
-use stead_ingress::acme_settings::{Api, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Provider, Secret, Zone};
+use stead_ingress::acme_settings::{
+    Api, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Provider, Secret, Zone,
+};
 use stead_ingress::routes::{Claim, WantedName};
 use stead_ingress::table::KeyPair;
 

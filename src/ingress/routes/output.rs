@@ -257,7 +257,7 @@ impl<'a> Output<'a> {
         let tcp = routes.tcp.iter().flat_map(|route| &route.entry_points);
         let used: BTreeSet<&String> = http.chain(tcp).collect();
         let acme = &self.settings.acme;
-        let has_http_challenge = 
+        let has_http_challenge =
             routes.certificates.iter().any(|wanted| acme.needs_http_challenge(&wanted.name));
         let all = self.settings.entry_points.iter();
         let open = all.filter(|it| used.contains(&it.name) || has_http_challenge && it.name == WEB);
