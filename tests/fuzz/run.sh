@@ -54,6 +54,14 @@ for table in oracle.glob("*.json"):
 END
 }
 
+# The tags of each service that is compared with Traefik, and one tag of our own.
+route_tags() {
+  awk -v corpus="$corpus" '
+    /^service / { file = corpus "/tags-" $2; print "traefik.enable=true" >file }
+    /^  / { print "traefik." ($1 ~ /^tcp/ ? "" : "http.") substr($0, 3) >file }' tests/it/ingress/oracle.txt
+  printf '%s\n' 'ingress=a.example.com,*.example.org/app strip sticky login=ops scheme=h2c' ingress.private >"$corpus/tags-own"
+}
+
 # One seed for each format, after the byte that selects it.
 host_files() {
   printf '\0%s\n' 'cdiVersion: 0.7.0
@@ -77,6 +85,7 @@ case $target in
   template) templates ;;
   text)
     find tests/it/compose/fixtures -name '*.yaml' -exec cp --backup=numbered -t "$corpus" {} +
+    route_tags
     printf '\xef\xbb\xbf# note\r\nexport A="\\u00e9" # note\r\nB=x\r\n' >"$corpus/env" ;;
   unpack) layers ;;
 esac
