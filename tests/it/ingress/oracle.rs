@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
+use stead_sys::insecure_tls::NoCertVerifier;
 
 use crate::e2e::eventually;
 use crate::e2e::isolated::{Isolated, LAN, task, with_agent};
@@ -17,15 +22,21 @@ const CONFIG: &str = r#"
 ingress {
   traefik_tags = true
   entry_point "web" { address = "127.0.0.1:8000" }
-  entry_point "websecure" { address = "127.0.0.1:8443" }
+  entry_point "websecure" { address = "127.0.0.1:8001" }
+  entry_point "db" {
+    address  = "127.0.0.1:8002"
+    protocol = "tcp"
+  }
   acme { directory = "local" }
   middleware "marked" {
     headers { custom_request_headers = { X-Test = "file" } }
   }
 }
 "#;
+/// The ports of `web`. Those of `websecure` and `db` follow.
 const INGRESS_PORT: u16 = 8000;
-const TRAEFIK_PORT: u16 = 8001;
+const TRAEFIK_PORT: u16 = 8010;
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The port of the first service. Each further one has the next.
 const FIRST_PORT: u16 = 9000;
 
@@ -52,8 +63,7 @@ impl Drop for Process {
 }
 
 /// Reads the first line and the headers of a message.
-fn read_head(stream: &TcpStream) -> Option<(String, BTreeMap<String, String>)> {
-    stream.set_read_timeout(Some(Duration::from_secs(20))).ok()?;
+fn read_head(stream: impl Read) -> Option<(String, BTreeMap<String, String>)> {
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     let first = lines.next()?;
     let mut headers: BTreeMap<String, String> = BTreeMap::new();
@@ -72,11 +82,11 @@ fn listed(names: &str, headers: &BTreeMap<String, String>) -> String {
 }
 
 /// Describes the request in `X-Seen`. At `/verify` it acts as a server for forward auth.
-fn answer(port: u16, mut stream: &TcpStream) -> Option<()> {
-    let (line, headers) = read_head(stream)?;
+fn answer(name: &str, mut stream: impl Read + Write) -> Option<()> {
+    let (line, headers) = read_head(&mut stream)?;
     let head = if !line.contains(" /verify ") {
         format!(
-            "200 OK\r\nX-Remove: 1\r\nX-Seen: {port} {line}{}",
+            "200 OK\r\nX-Remove: 1\r\nX-Seen: {name} {line}{}",
             listed(REQUEST_HEADERS, &headers)
         )
     } else if headers.contains_key("x-pass") {
@@ -93,27 +103,68 @@ fn answer(port: u16, mut stream: &TcpStream) -> Option<()> {
     stream.write_all(response.as_bytes()).ok()
 }
 
+/// Serves HTTP both with and without TLS.
 fn start_backend(port: u16) {
+    const TLS_HANDSHAKE: u8 = 0x16;
+    let own = rcgen::generate_simple_self_signed(["backend".to_owned()]).unwrap();
+    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let tls = Arc::new(builder.with_single_cert(vec![own.cert.der().clone()], key.into()).unwrap());
     let listener = TcpListener::bind(("0.0.0.0", port)).unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || answer(port, &stream));
+            let tls = ServerConnection::new(Arc::clone(&tls)).unwrap();
+            std::thread::spawn(move || {
+                let mut first = [0];
+                stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
+                stream.peek(&mut first).ok()?;
+                if first == [TLS_HANDSHAKE] {
+                    answer(&format!("{port}/tls"), StreamOwned::new(tls, stream))
+                } else {
+                    answer(&port.to_string(), stream)
+                }
+            });
         }
     });
 }
 
-/// Sends `METHOD HOST/PATH [NAME:VALUE|…]`, and describes the response.
-fn send(port: u16, request: &str) -> Option<String> {
+fn tls_client(host: &str) -> ClientConnection {
+    let provider = Arc::new(default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().dangerous();
+    let config = builder.with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider)));
+    let name = ServerName::try_from(host.to_owned()).unwrap();
+    ClientConnection::new(Arc::new(config.with_no_client_auth()), name).unwrap()
+}
+
+fn exchange(
+    mut stream: impl Read + Write,
+    request: &str,
+) -> Option<(String, BTreeMap<String, String>)> {
+    stream.write_all(request.as_bytes()).ok()?;
+    read_head(stream)
+}
+
+/// Sends `METHOD [ENTRY_POINT=]HOST/PATH [NAME:VALUE|…]`, and describes the response.
+fn send(web_port: u16, request: &str) -> Option<String> {
     let mut words = request.splitn(3, ' ');
     let (method, url) = (words.next()?, words.next()?);
     let (host, target) = url.split_at(url.find('/')?);
+    let (entry_point, host) = host.split_once('=').unwrap_or(("web", host));
+    let mut ports = ["web", "websecure", "db"].into_iter().zip(web_port..);
+    let (_, port) = ports.find(|(name, _)| *name == entry_point)?;
     let headers = words.flat_map(|all| all.split('|')).flat_map(|header| [header, "\r\n"]);
     let headers: String = headers.collect();
     let text =
         format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n");
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.write_all(text.as_bytes()).ok()?;
-    let (line, headers) = read_head(&stream)?;
+    let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+    stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
+    let (line, headers) = if entry_point == "websecure" {
+        exchange(StreamOwned::new(tls_client(host), stream), &text)?
+    } else {
+        exchange(stream, &text)?
+    };
     let cookie = headers.get("set-cookie").and_then(|cookie| cookie.split('=').next());
     let (status, cookie) = (line.split(' ').nth(1)?, cookie.unwrap_or_default());
     Some(format!("{status}{} {cookie}", listed(RESPONSE_HEADERS, &headers)))
@@ -127,7 +178,8 @@ fn group() -> (String, u16) {
             services.push((name, vec!["traefik.enable=true".to_owned()]));
         } else if let Some(tag) = line.strip_prefix("  ") {
             let tag = tag.replace("FIRST", &format!("{LAN}:{FIRST_PORT}"));
-            services.last_mut().unwrap().1.push(format!("traefik.http.{tag}"));
+            let protocol = if tag.starts_with("tcp.") { "" } else { "http." };
+            services.last_mut().unwrap().1.push(format!("traefik.{protocol}{tag}"));
         }
     }
     let (mut ports, mut blocks) = (String::new(), String::new());
@@ -159,7 +211,11 @@ fn start_traefik(node: &Isolated, program: &Path) -> Process {
         "--global.sendanonymoususage=false",
         "--providers.providersthrottleduration=10ms",
         "--providers.nomad.refreshinterval=1s",
+        "--serverstransport.insecureskipverify=true",
+        "--entrypoints.websecure.http.tls=true",
         &format!("--entrypoints.web.address=127.0.0.1:{TRAEFIK_PORT}"),
+        &format!("--entrypoints.websecure.address=127.0.0.1:{}", TRAEFIK_PORT + 1),
+        &format!("--entrypoints.db.address=127.0.0.1:{}", TRAEFIK_PORT + 2),
         &format!("--providers.nomad.endpoint.address={}", node.agent.address()),
         &format!("--providers.file.filename={}", node.agent.job("file.yml", &config.to_string())),
     ]);
@@ -183,13 +239,17 @@ fn compare(node: &Isolated, traefik: &Path) {
     let (mut differences, mut count) = (String::new(), 0);
     for case in CASES.lines().filter_map(|line| line.strip_prefix("> ")) {
         let (status, request) = case.split_once(' ').unwrap();
-        let [ours, theirs] = [INGRESS_PORT, TRAEFIK_PORT].map(|port| send(port, request));
-        if ours != theirs || !theirs.as_ref().is_some_and(|it| it.starts_with(status)) {
-            writeln!(differences, "{case}\n  stead:   {ours:?}\n  traefik: {theirs:?}").unwrap();
+        let [ours, theirs] = [INGRESS_PORT, TRAEFIK_PORT].map(|port| match status {
+            "closed" => send(port, request).unwrap_or_else(|| status.to_owned()),
+            // A handshake fails until the name has its certificate.
+            _ => eventually(&format!("port {port} answers {request}"), || send(port, request)),
+        });
+        if ours != theirs || !theirs.starts_with(status) {
+            writeln!(differences, "{case}\n  stead:   {ours}\n  traefik: {theirs}").unwrap();
         }
         count += 1;
     }
-    assert!(differences.is_empty() && count > 80, "{differences}");
+    assert!(differences.is_empty() && count > 100, "{differences}");
 }
 
 /// Returns the output of `job validate` for a job in `namespace` whose service has `tags`.
