@@ -53,6 +53,11 @@ impl Options {
         self.0.keys().map(String::as_str)
     }
 
+    /// Returns the values that have not been read.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &str> {
+        self.0.values().map(String::as_str)
+    }
+
     /// Removes `name` and everything below it. The keys of the result are the rest of each path.
     pub(crate) fn take(&mut self, name: &str) -> Vec<(String, String)> {
         let taken = self.0.extract_if(.., |path, _| below(path, name).is_some());

@@ -47,6 +47,8 @@ pub struct Settings {
     pub entry_points: Vec<EntryPoint>,
     /// The use of each configured entry point, by name. See [`Settings::kind`].
     pub kinds: BTreeMap<String, EntryKind>,
+    /// The names of entry points, by their further names in lower case.
+    pub aliases: BTreeMap<String, String>,
     /// Middlewares by lower-case name. A chain has several steps.
     pub middlewares: BTreeMap<String, Vec<Middleware>>,
     /// The clients of private routes.
@@ -127,6 +129,7 @@ impl Default for Settings {
             traefik: None,
             entry_points: vec![entry_point(WEB, 80), entry_point(WEBSECURE, 443)],
             kinds: BTreeMap::new(),
+            aliases: BTreeMap::new(),
             middlewares: BTreeMap::new(),
             private_ranges: private_ranges(),
             ui: None,
@@ -137,12 +140,13 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Finds an entry point by name, in any case. Unless they are defined, `http` stands for
+    /// Finds an entry point by name or alias, in any case. Unless they are defined, `http` stands for
     /// [`WEB`], and `https` and `web-secure` for [`WEBSECURE`].
     pub fn entry_point(&self, name: &str) -> Option<&EntryPoint> {
         let find =
             |name: &str| self.entry_points.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         find(name).or_else(|| match name.to_ascii_lowercase().as_str() {
+            alias if self.aliases.contains_key(alias) => find(self.aliases.get(alias)?),
             "http" => find(WEB),
             "https" | "web-secure" => find(WEBSECURE),
             _ => None,

@@ -23,6 +23,7 @@ type Ingress = stead_ingress::Settings;
 pub(super) fn resolve(s: &Settings) -> Result<Ingress, ConfigError> {
     let mut ingress = Ingress { traefik: traefik(s)?, ..Ingress::default() };
     entry_points(s, &mut ingress)?;
+    ingress.aliases = aliases(s, &ingress)?;
     ingress.middlewares = middlewares(s)?;
     ingress.ui = ui(s, &ingress)?;
     if let Some(ranges) = ranges(s, "ingress.private_ranges")? {
@@ -106,12 +107,28 @@ fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<(), ConfigError> 
             let (name, port) = (&earlier.name, later.address.port());
             let reason = format!(
                 "entry point `{name}` also listens on port {port}; hint: give them different ports \
-                 or IP addresses"
+                 or IP addresses, or add this name to the `aliases` of `{name}`"
             );
             return Err(s.invalid(&format!("ingress.entry_point.{}.address", later.name), &reason));
         }
     }
     Ok(())
+}
+
+fn aliases(s: &Settings, ingress: &Ingress) -> Result<BTreeMap<String, String>, ConfigError> {
+    let mut aliases = BTreeMap::new();
+    for label in s.blocks("ingress.entry_point") {
+        let path = format!("ingress.entry_point.{label}.aliases");
+        for alias in s.list(&path).iter().map(|alias| alias.to_ascii_lowercase()) {
+            if aliases.contains_key(&alias)
+                || ingress.entry_points.iter().any(|it| it.name == alias)
+            {
+                return Err(s.invalid(&path, &format!("{alias:?} already names an entry point")));
+            }
+            aliases.insert(alias, label.to_ascii_lowercase());
+        }
+    }
+    Ok(aliases)
 }
 
 fn listen_address(text: &str) -> Option<SocketAddr> {
@@ -281,6 +298,7 @@ mod tests {
         let text = r#"ingress {
           trusted_proxies = ["192.0.2.1"]
           entry_point "web" { address = "127.0.0.1:8080" }
+          entry_point "websecure" { aliases = ["Public"] }
           entry_point "SSH" {
             address  = ":2222"
             protocol = "tcp"
@@ -293,6 +311,7 @@ mod tests {
         assert_eq!(found, ["web 127.0.0.1:8080", "websecure [::]:443", "ssh [::]:2222"]);
         assert!(ingress.entry_points.iter().all(|it| it.trusted_proxies.len() == 1));
         assert_eq!(ingress.kind("ssh"), EntryKind::Tcp);
+        assert_eq!(ingress.entry_point("PUBLIC").unwrap().name, WEBSECURE);
     }
 
     #[test]
@@ -311,6 +330,7 @@ mod tests {
             ("traefik_default_rule = \"Host(`{{ .ID }}`)\"", 2, "only templates"),
             ("entry_point \"a\" {\nprivate = true\n}", 3, "expected an address"),
             ("entry_point \"a\" {\naddress = \"10.0.0.1:443\"\n}", 3, "also listens"),
+            ("entry_point \"web\" {\naliases = [\"websecure\"]\n}", 3, "already names"),
             ("middleware \"a\" {\n}", 2, "unsupported type"),
             ("middleware \"a\" {\nchain { middlewares = [\"a\"] }\n}", 3, "contains itself"),
             ("middleware \"a\" {\nrate_limit {\naverage = 1\nbust = 2\n}\n}", 5, "unknown"),

@@ -237,7 +237,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     (Int, Supported, "ingress.access_log_max_mb"),
     (Text, Supported, "ingress.entry_point.*.address ingress.entry_point.*.protocol"),
     (Bool, Supported, "ingress.entry_point.*.private ingress.entry_point.*.redirect_to_https"),
-    (List, Supported, "ingress.entry_point.*.trusted_proxies"),
+    (List, Supported, "ingress.entry_point.*.trusted_proxies ingress.entry_point.*.aliases"),
     (Any, Supported, "ingress.middleware.*.**"),
     (
         Text,

@@ -6,7 +6,7 @@ use stead_model::{Job, Service, Task, TaskGroup};
 use stead_server::Server;
 use stead_state::State;
 
-use crate::cluster::ingress::preview;
+use crate::cluster::ingress::{may_route, preview};
 
 /// Returns the warnings under `settings`, which stand for those of all nodes.
 pub(in crate::agent) fn warnings(
@@ -38,7 +38,8 @@ pub(in crate::agent) fn warnings(
                     with the built-in ingress";
         warn(&service.name, text);
     }
-    if with(&|tags: &[String]| settings.reads(tags)).is_some() {
+    let is_routed = |tags: &[String]| may_route(tags, settings.traefik.is_some());
+    if settings.enabled && with(&is_routed).is_some() {
         for service in services().filter(|it| settings.reads(&it.tags) && lacks_port(it)) {
             warn(
                 &service.name,

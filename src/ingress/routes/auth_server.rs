@@ -16,16 +16,21 @@ use crate::settings::normalize;
 
 /// Completes a middleware of the agent's configuration. A name without a namespace is looked up in
 /// `default`, so that the jobs that it protects cannot replace the server.
-pub(super) fn of_agent(auth: &mut ForwardAuth, all: &[Variant<'_>]) {
-    let Ok(url) = Url::parse(&auth.address) else { return };
+pub(super) fn of_agent(auth: &mut ForwardAuth, all: &[Variant<'_>]) -> Result<(), String> {
+    let url = Url::parse(&auth.address).map_err(|error| error.to_string())?;
     let host = url.host_str().unwrap_or_default();
-    if let Some((name, namespace)) = service_name(host) {
-        let found = named(all, namespace.unwrap_or("default"), name);
-        // The host's resolver may know a bare name.
-        if !found.is_empty() || host.contains('.') {
-            auth.backends = Some(addresses(&found, &url));
-        }
+    let Some((name, namespace)) = service_name(host) else { return Ok(()) };
+    let namespace = namespace.unwrap_or("default");
+    let found = named(all, namespace, name);
+    // The host's resolver may know a bare name.
+    if found.is_empty() && host.contains('.') {
+        return Err(format!(
+            "the namespace {namespace:?} has no service {name:?} for forward auth; hint: run its \
+             job, or write the address as SERVICE.NAMESPACE.service.stead"
+        ));
     }
+    auth.backends = (!found.is_empty()).then(|| addresses(&found, &url));
+    Ok(())
 }
 
 /// Completes a middleware that the tags of `owner` define.

@@ -118,8 +118,8 @@ fn entry(settings: &Settings, router: &Router, warnings: &mut Vec<String>) -> En
             Some(found) if names.contains(&found.name.as_str()) => {}
             Some(found) => names.push(&found.name),
             None => warnings.push(format!(
-                "unknown entry point {name:?}; hint: use `web` or `websecure`, or define it in the \
-                 agent's `ingress` block"
+                "unknown entry point {name:?}; hint: use `web` or `websecure`, or add an \
+                 `entry_point` or an alias to the agent's `ingress` block"
             )),
         }
     }

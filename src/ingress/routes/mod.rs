@@ -4,7 +4,8 @@
 //! 2. `candidate` resolves the names in each router, with `steps` and `auth_server`.
 //! 3. `claims` assigns the host names to namespaces.
 //! 4. `select` merges the definitions of each route, and orders the routes.
-//! 5. `output` writes them for the proxy.
+//! 5. `server_names` divides the TLS server names between HTTPS and TCP routes.
+//! 6. `output` writes them for the proxy.
 //!
 //! A route with an error keeps its place but loses its backends, so that its requests get a 503
 //! and do not reach a broader route.
@@ -16,6 +17,7 @@ mod candidate;
 mod claims;
 mod output;
 mod select;
+mod server_names;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -55,8 +57,10 @@ pub fn routes(settings: &Settings, sources: &[Source], claims: &[Claim]) -> Rout
     if let Some(ui) = &settings.ui {
         output.add_ui(ui, running);
     }
-    for route in select::select(candidates, &claims, &mut problems) {
-        output.add(&route);
+    let mut selected = select::select(candidates, &claims, &mut problems);
+    server_names::divide(&mut selected, &claims, &mut problems);
+    for route in &selected {
+        output.add(route);
     }
     problems.sort();
     problems.dedup();

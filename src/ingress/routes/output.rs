@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use super::candidate::Candidate;
-use super::claims::{Claims, without};
+use super::claims::Claims;
 use super::variant::Variant;
 use super::{RouteInfo, Routes, UI_ROUTE, WantedName, steps};
 use crate::middleware::Middleware;
@@ -41,9 +41,15 @@ impl<'a> Output<'a> {
     pub(super) fn add_ui(&mut self, ui: &UiHost, all: &[Variant<'_>]) {
         let private = Middleware::IpAllowList(self.settings.private_ranges.clone());
         let mut middlewares: Vec<_> = ui.private.then_some(private).into_iter().collect();
+        let mut error = None;
         for name in &ui.middlewares {
-            let closed = || vec![Middleware::IpAllowList(Vec::new())];
-            middlewares.extend(steps::of_agent(self.settings, all, name).unwrap_or_else(closed));
+            match steps::of_agent(self.settings, all, name) {
+                Ok(steps) => middlewares.extend(steps),
+                Err(reason) => {
+                    middlewares.push(Middleware::IpAllowList(Vec::new()));
+                    error = Some(reason);
+                }
+            }
         }
         middlewares.push(Middleware::WebUi);
         let rule = Rule::Host(ui.host.clone());
@@ -55,6 +61,7 @@ impl<'a> Output<'a> {
             tls: true,
             private: ui.private,
             middlewares: ui.middlewares.clone(),
+            error,
             ..RouteInfo::default()
         });
         let redirect = self.redirect(format!("{UI_ROUTE}+http"), &[WEB.to_owned()], &rule);
@@ -217,7 +224,7 @@ impl<'a> Output<'a> {
             private: router.guard.private
                 || listeners.peek().is_some() && listeners.all(is_private),
             middlewares: login.into_iter().chain(router.middlewares.iter().cloned()).collect(),
-            error: route.error.clone(),
+            error: route.error.clone().filter(|error| !route.variant.is_unresolved(error)),
         }
     }
 
@@ -239,19 +246,6 @@ impl<'a> Output<'a> {
         for wanted in &mut routes.certificates {
             wanted.covers.sort();
             wanted.covers.dedup();
-        }
-        // As in Traefik, a TCP route for any name yields to the HTTPS routes that have one.
-        let secure = routes.http.iter().filter(|route| route.tls);
-        for route in routes.tcp.iter_mut().filter(|it| it.tls != TcpTls::None) {
-            if route.rule.hosts().is_none() {
-                let shares = |it: &&HttpRoute| {
-                    it.entry_points.iter().any(|name| route.entry_points.contains(name))
-                };
-                let hosts = secure.clone().filter(shares).flat_map(|it| it.rule.named_hosts());
-                let hosts = hosts.collect::<BTreeSet<_>>().into_iter();
-                let excluded = hosts.map(|host| Rule::Host(host.to_owned())).collect();
-                route.rule = without(route.rule.clone(), excluded);
-            }
         }
         let http = routes.http.iter().flat_map(|route| &route.entry_points);
         let tcp = routes.tcp.iter().flat_map(|route| &route.entry_points);

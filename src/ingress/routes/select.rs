@@ -27,7 +27,8 @@ pub(super) fn select<'a>(
         groups.entry(key).or_default().entry(candidate.job()).or_default().push(candidate);
     }
     let merge = |jobs: BTreeMap<_, _>| {
-        of_namespace(jobs.into_values().filter_map(of_job).collect(), claims, problems)
+        let jobs = jobs.into_values().filter_map(|versions| of_job(versions, problems)).collect();
+        of_namespace(jobs, claims, problems)
     };
     let mut routes: Vec<Candidate<'a>> = groups.into_values().filter_map(merge).collect();
     demote_standby(&mut routes);
@@ -43,17 +44,40 @@ pub(super) fn select<'a>(
     routes
 }
 
-fn of_job(mut versions: Vec<Candidate<'_>>) -> Option<Candidate<'_>> {
+fn of_job<'a>(
+    mut versions: Vec<Candidate<'a>>,
+    problems: &mut Vec<Problem>,
+) -> Option<Candidate<'a>> {
     versions.sort_by_key(|it| (it.is_serving(), it.is_live(), it.variant.newest));
     let mut best = versions.pop()?;
-    for other in versions {
-        let is_alike = other.service.protocol == best.service.protocol
-            && other.steps.iter().filter(changes_path).eq(best.steps.iter().filter(changes_path));
-        if is_alike && best.error.is_none() {
+    if best.error.is_some() {
+        return Some(best);
+    }
+    for other in versions.into_iter().filter(|other| other.error.is_none()) {
+        // Another service is no older version, so its instances must keep their restrictions.
+        if !other.variant.is_same_service(best.variant) && !are_equal(&other, &best) {
+            let rival = format!("service {:?}", best.variant.source.name);
+            problems.push(conflict(&other, &rival));
+        } else if other.service.protocol == best.service.protocol
+            && other.steps.iter().filter(changes_path).eq(best.steps.iter().filter(changes_path))
+        {
             best.service.backends.extend(other.service.backends);
         }
     }
     Some(best)
+}
+
+fn are_equal(a: &Candidate<'_>, b: &Candidate<'_>) -> bool {
+    (&a.steps, &a.entry, a.service.protocol) == (&b.steps, &b.entry, b.service.protocol)
+}
+
+fn conflict(loser: &Candidate<'_>, rival: &str) -> Problem {
+    let message = format!(
+        "route {:?} is not served: {rival} defines it differently; hint: remove one of the two, or \
+         give both the same options",
+        loser.router.name
+    );
+    loser.variant.problem(&loser.name(), message)
 }
 
 fn changes_path(step: &&Middleware) -> bool {
@@ -80,20 +104,11 @@ fn of_namespace<'a>(
     });
     let mut best = jobs.pop()?;
     for other in jobs.into_iter().filter(|other| other.error.is_none()) {
-        let is_alike = best.error.is_none()
-            && (&other.steps, &other.entry) == (&best.steps, &best.entry)
-            && other.service.protocol == best.service.protocol;
-        if is_alike {
+        if best.error.is_none() && are_equal(&other, &best) {
             best.service.backends.extend(other.service.backends);
-            continue;
+        } else {
+            problems.push(conflict(&other, &format!("job {:?}", best.job())));
         }
-        let message = format!(
-            "route {:?} is not served: job {:?} defines it differently; hint: stop that job, or \
-             give both the same options",
-            other.router.name,
-            best.job()
-        );
-        problems.push(other.variant.problem(&other.name(), message));
     }
     Some(best)
 }

@@ -45,14 +45,20 @@ pub(super) fn of_agent(
     settings: &Settings,
     all: &[Variant<'_>],
     name: &str,
-) -> Option<Vec<Middleware>> {
-    let mut steps = settings.middlewares.get(name)?.clone();
+) -> Result<Vec<Middleware>, String> {
+    let Some(mut steps) = settings.middlewares.get(name).cloned() else {
+        return Err(format!(
+            "unknown middleware {name:?}; hint: define `middleware {name:?} {{ … }}` in the \
+             agent's `ingress` block"
+        ));
+    };
     for step in &mut steps {
         if let Middleware::ForwardAuth(auth) = step {
-            auth_server::of_agent(auth, all);
+            auth_server::of_agent(auth, all)
+                .map_err(|reason| format!("the middleware {name:?} cannot work: {reason}"))?;
         }
     }
-    Some(steps)
+    Ok(steps)
 }
 
 fn login(variant: &Variant<'_>, names: &[String]) -> Middleware {
@@ -85,21 +91,15 @@ impl<'a> Resolver<'a> {
         }
         let lower = reference.to_ascii_lowercase();
         let (name, provider) = lower.split_once('@').unwrap_or((lower.as_str(), ""));
-        let of_agent =
-            of_agent(self.settings, self.all, name).filter(|_| matches!(provider, "" | "file"));
-        let prefers_agent = provider == "file" || self.kind == Kind::Own && of_agent.is_some();
+        let prefers_agent = provider == "file"
+            || self.kind == Kind::Own && self.settings.middlewares.contains_key(name);
         let key = self.kind.key(name);
         let owner = if prefers_agent { None } else { self.owner(&key, user)? };
         let Some((owner, definition)) =
             owner.and_then(|it| Some((it, it.tags.middlewares.get(&key)?)))
         else {
             self.count += 1;
-            self.steps.extend(of_agent.ok_or_else(|| {
-                format!(
-                    "unknown middleware {reference:?}; hint: define `middleware {name:?} {{ … }}` \
-                     in the agent's `ingress` block"
-                )
-            })?);
+            self.steps.extend(of_agent(self.settings, self.all, name)?);
             return Ok(());
         };
         let invalid = |reason: &str| format!("invalid middleware {reference:?}: {reason}");

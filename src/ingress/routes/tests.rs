@@ -154,6 +154,9 @@ fn a_faulty_route_answers_503_in_place_of_a_broader_one() {
         (format!("{rule};.r.tls.options=mtls@file"), "client certificates"),
         (format!("{rule};.r.service=api@internal"), "only in Traefik"),
         (format!("{rule} &&;.r.middlewares=lan"), "invalid rule"),
+        (format!("{rule} &&;ingress.login"), "invalid rule"),
+        ("ingress=a.test/admin b.test".to_owned(), "with a comma"),
+        ("ingress=a.test/admin middlewares=sso".to_owned(), "no service \"authelia\""),
         (with("digestauth.users=a:b:c"), "unsupported type"),
         (with("basicauth.users=a:$$apr1$$x$$y"), "htpasswd"),
         (with("ipallowlist.sourcerange=lan"), "invalid range"),
@@ -180,7 +183,7 @@ fn traefiks_usual_tags_work() {
             "a",
             1,
             ".r.Rule=Host(`a.test`);.r.entryPoints=https;.r.tls.certResolver=le;\
-             .r.middlewares=lan@file,gz@consulcatalog;.r.tls.domains[0].main=test.example;\
+             .r.middlewares=lan@docker,gz@consulcatalog;.r.tls.domains[0].main=test.example;\
              .http.routers.p.rule=Host(`a.test`) || Host(`www.a.test`);\
              .http.routers.p.middlewares=up;.http.middlewares.up.redirectScheme.scheme=https",
         ),
@@ -258,7 +261,52 @@ fn jobs_share_a_route_only_if_they_agree() {
     check(&routes, &[("a.test", "IpAllowList 1 2")]);
     let routes = build(&[first, instance("b", 2, "ingress=a.test")]);
     check(&routes, &[("a.test", "IpAllowList 1")]);
-    assert!(messages(&routes).contains("defines it differently"));
+    assert!(messages(&routes).contains("job \"z\" defines it differently"));
+}
+
+#[test]
+fn a_service_keeps_its_login_beside_an_open_one_of_its_job() {
+    let admin = Source { name: "admin".to_owned(), ..instance("a", 1, "ingress=a.test login") };
+    let routes = build(&[admin, instance("a", 2, "ingress=a.test")]);
+    check(&routes, &[("a.test", "2")]);
+    assert!(messages(&routes).contains("service \"a\" defines it differently"));
+}
+
+#[test]
+fn variables_of_a_service_block_are_no_faults() {
+    let tags = |ip: &str, port: &str| {
+        format!(
+            ".r.rule=Host(`a.test`);.r.middlewares=m;\
+             .http.services.s.loadbalancer.server.port={port};\
+             .http.middlewares.m.forwardauth.address=http://{ip}:{port}/verify"
+        )
+    };
+    let written = tags("${NOMAD_IP_http}", "${NOMAD_PORT_http}");
+    let mut sources = vec![block("a", 1, &written)];
+    let routes = build(&sources);
+    assert_eq!((messages(&routes).as_str(), &routes.info[0].error), ("", &None));
+    sources.push(instance("a", 2, &tags("10.0.0.1", "2")));
+    let routes = build(&sources);
+    check(&routes, &[("a.test", "ForwardAuth 2")]);
+    assert_eq!(messages(&routes), "");
+    let routes = build(&[instance("a", 2, &written)]);
+    assert!(messages(&routes).contains("${NOMAD_IP_http} has no value"));
+}
+
+#[test]
+fn an_https_route_of_the_namespace_keeps_its_name_from_tcp_routes() {
+    let rule = ".tcp.routers.t.rule=HostSNI(`*.x.test`) || HostSNI(`b.test`) || HostSNI(`c.test`)";
+    let routes = build(&[
+        instance("t", 1, &format!("{rule};.tcp.routers.t.tls.passthrough=true")),
+        instance("a", 2, "ingress=a.x.test,b.test"),
+        instance("c", 3, ".r.rule=Host(`c.test`)"),
+        instance("other/d", 4, ".r.rule=Host(`d.x.test`) || Host(`d.test`);.r.tls"),
+    ]);
+    let matches = |name| routes.tcp[0].rule.matches_connection(name, [10, 0, 0, 9].into());
+    let names = ["a.x.test", "b.test", "c.test", "d.x.test"];
+    assert_eq!(names.map(matches), [false, false, true, true]);
+    assert!(messages(&routes).contains("gets no connections for \"b.test\""));
+    check(&routes, &[("d.test", "4"), ("http://d.test", "RedirectScheme")]);
 }
 
 #[test]
@@ -283,11 +331,11 @@ fn a_name_stays_with_its_namespace_while_the_job_exists() {
 
 #[test]
 fn the_web_ui_beats_every_job() {
-    let ui = UiHost { host: "ui.test".to_owned(), private: true, middlewares: vec!["lan".into()] };
-    let sources = [instance("a", 1, "ingress=ui.test/x"), instance("b", 2, "ingress=*.test")];
+    let ui = UiHost { host: "ui.x.test".into(), private: true, middlewares: vec!["lan".into()] };
+    let sources = [instance("a", 1, "ingress=ui.x.test/x"), instance("b", 2, "ingress=*.x.test")];
     let claims = build(&sources).claims;
     let routes = routes(&Settings { ui: Some(ui), ..settings() }, &sources, &claims);
-    check(&routes, &[("ui.test/x", "IpAllowList IpAllowList WebUi"), ("b.test", "2")]);
+    check(&routes, &[("ui.x.test/x", "IpAllowList IpAllowList WebUi"), ("b.x.test", "2")]);
     assert!(messages(&routes).contains("belongs to the web UI"));
 }
 

@@ -141,6 +141,7 @@ impl Tags {
             ));
         }
         own::guard_all(tags, &mut parsed);
+        parsed.routers.iter_mut().filter(|it| it.kind != Kind::Own).for_each(traefik::read_rule);
         parsed
     }
 

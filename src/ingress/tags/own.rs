@@ -99,6 +99,9 @@ fn option(word: &str, path: &str, to: &mut Router, upstream: &mut Upstream) -> R
         ("middlewares" | "middleware", Some(names)) => to.middlewares.extend(list(key, names)?),
         ("entrypoints" | "entrypoint", Some(names)) => to.entry_points.extend(list(key, names)?),
         ("scheme", Some(scheme)) => upstream.protocol = protocol(scheme)?,
+        (_, None) if host::parse(word).is_ok() => {
+            return Err(format!("unknown option {word:?}; hint: separate names with a comma"));
+        }
         _ => {
             return Err(format!(
                 "unknown option {word:?}: expected private, login, strip, sticky, middlewares=…, \

@@ -42,13 +42,15 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
         found.routers.insert((Kind::Http, normalize(service)), Options::default());
     }
     for ((kind, name), options) in found.middlewares {
-        let definition = parse::parse(options).map_err(|error| error.to_string());
+        let note = variable_note(&options);
+        let definition = parse::parse(options).map_err(|error| format!("{error}{note}"));
         tags.middlewares.insert(kind.key(&name), definition);
     }
     let mut own: BTreeMap<Kind, Vec<String>> = BTreeMap::new();
     for ((kind, name), mut options) in found.services {
+        let note = variable_note(&options);
         let upstream = upstream(&name, &mut options, &mut tags.warnings);
-        tags.services.insert(kind.key(&name), upstream.map_err(|error| error.to_string()));
+        tags.services.insert(kind.key(&name), upstream.map_err(|error| format!("{error}{note}")));
         own.entry(kind).or_default().push(name);
     }
     for kind in [Kind::Http, Kind::Tcp] {
@@ -67,12 +69,23 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
             router.refuse(error.to_string());
         }
         if let Some(key) = &found.unknown {
-            router.refuse(format!("unknown tag {key:?}"));
+            router.refuse(format!(
+                "unknown tag {key:?}: expected traefik.http or traefik.tcp, followed by routers, \
+                 services or middlewares, a name and an option"
+            ));
         }
-        read_rule(&mut router);
         tags.routers.push(router);
     }
     true
+}
+
+/// Names a variable in `options`, for the end of an error. An error with `${` is not reported for a
+/// `service` block, whose variables get their values only in an allocation.
+fn variable_note(options: &Options) -> String {
+    let names = options.values().flat_map(|value| value.split("${").skip(1));
+    let mut names = names.filter_map(|rest| Some(rest.split_once('}')?.0));
+    let name = names.find(|name| name.starts_with(|c: char| c.is_ascii_alphabetic()));
+    name.map_or_else(String::new, |name| format!(" (${{{}}} has no value)", name.escape_debug()))
 }
 
 fn sections(all: &[String], warnings: &mut Vec<String>) -> Sections {
@@ -151,7 +164,7 @@ fn read_router(router: &mut Router, o: &mut Options, own_services: &[String]) ->
 }
 
 fn read_tls(router: &mut Router, o: &mut Options) -> Result<()> {
-    let switch = o.text("tls").map(|text| flag(&text));
+    let switch = o.text("tls").map(|text| if text.is_empty() { Some(true) } else { flag(&text) });
     if switch == Some(Some(false)) {
         o.skip(&["tls"]);
         return Ok(());
@@ -185,13 +198,17 @@ fn read_tls(router: &mut Router, o: &mut Options) -> Result<()> {
     }
 }
 
-fn read_rule(router: &mut Router) {
+/// Parses the rule of a router whose restrictions are complete.
+pub(super) fn read_rule(router: &mut Router) {
     let parse = if router.kind == Kind::Tcp { rule::parse_tcp } else { rule::parse_http };
     match parse(&router.text) {
         Ok(rule) => router.rule = Some(rule),
         Err(reason) => {
             // The requests that it was meant to protect must not reach a broader route.
-            let is_guarded = !router.middlewares.is_empty() || router.error.is_some();
+            let is_guarded = !router.middlewares.is_empty()
+                || router.guard.private
+                || router.guard.login.is_some()
+                || router.error.is_some();
             router.rule = hosts_in(&router.text).filter(|_| is_guarded);
             router.error = Some(reason);
         }
