@@ -7,12 +7,12 @@ use stead_driver::{DriverError, ImageRequirement, ImageRoot, Plan};
 use stead_image::{
     Auth, Image, ImageError, Notice, Progress, PullPolicy, Reference, Request, Store,
 };
-use stead_model::{Task, host_image};
+use stead_model::{Task, host_image, project};
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::watch;
 
 use super::event::TaskEventKind;
-use super::prepare::PrepareError;
+use super::prepare::{PrepareError, TaskRef};
 use crate::context::ClientContext;
 
 /// Without `image_pull_timeout`, a pull fails once the node's pulls have read less than
@@ -36,14 +36,14 @@ struct UpdateCheck {
 /// Provides the image of `plan`, if it has one. An archive is read from `task_dir`.
 pub(super) async fn of_plan(
     client: &ClientContext,
-    task: &Task,
+    task_ref: TaskRef<'_>,
     plan: &Plan,
     task_dir: &Path,
     emit: impl Fn(TaskEventKind),
 ) -> Result<Option<Image>, PrepareError> {
     let Some(requirement) = &plan.image else { return Ok(None) };
     let Some(archive) = plan.image_archive() else {
-        return ensure(client, task, requirement, emit).await.map(Some);
+        return ensure(client, task_ref, requirement, emit).await.map(Some);
     };
     let image = || requirement.reference.clone();
     let store = client.images.as_ref().ok_or_else(|| PrepareError::NoStore(image()))?;
@@ -66,7 +66,7 @@ fn built_by_podman(store: &Store, name: &str) -> Option<Image> {
 /// from garbage collection. Reports a pull, and the use of a stale image, through `emit`.
 async fn ensure(
     client: &ClientContext,
-    task: &Task,
+    TaskRef { job, task, .. }: TaskRef<'_>,
     requirement: &ImageRequirement,
     emit: impl Fn(TaskEventKind),
 ) -> Result<Image, PrepareError> {
@@ -79,12 +79,12 @@ async fn ensure(
     }
     let platform = (requirement.platform.as_deref().map(str::parse).transpose())
         .map_err(|source| PrepareError::Platform { image: image(), source })?;
-    // Podman pulls only an image that is missing, whatever its tag.
+    // Podman and Compose pull only an image that is missing, whatever its tag.
     let is_podman = task.driver == "podman";
     if is_podman && let Some(image) = built_by_podman(store, &requirement.reference) {
         return Ok(image);
     }
-    let is_latest = reference.is_latest() && !is_podman;
+    let is_latest = reference.is_latest() && !is_podman && !project::is_project(job);
     let request = Request::new(reference).for_platform(platform);
     let stored = store.find(&request).filter(|_| !requirement.force_pull);
     let policy = if stored.is_some() && !is_latest {

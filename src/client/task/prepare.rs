@@ -254,7 +254,7 @@ pub(super) async fn prepare(
     }
     let mounts = Box::pin(mounts(client, task_ref, interpolator, driver.isolation())).await?;
     let user = interpolator.fill(&task_ref.task.user);
-    let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
+    let image = image::of_plan(client, task_ref, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {
         store.note_task(image);
     }
@@ -319,7 +319,7 @@ pub(super) async fn pull(
     super::network::resolve_mode(task_ref, interpolator, &mut config)?;
     docker_api::take_mounts(client, task_ref, &mut config);
     let plan = driver_plan(client, &driver, task_ref.task, &TaskConfig { config })?;
-    let image = image::of_plan(client, task_ref.task, &plan, &dirs.task, &emit).await?;
+    let image = image::of_plan(client, task_ref, &plan, &dirs.task, &emit).await?;
     if let (Some(store), Some(image)) = (&client.images, &image) {
         store.note_task(image);
     }

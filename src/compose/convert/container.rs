@@ -90,7 +90,7 @@ fn process(cx: &mut Context<'_>, service: &Service, values: &mut Values, config:
             config.set("force_pull", true);
         }
         Some(_) => {
-            let message = "this `pull_policy` is ignored: a missing or `latest` image is pulled";
+            let message = "this `pull_policy` is ignored: the image is pulled if the node lacks it";
             cx.warn(service.location_of("pull_policy"), message, "use `always` or `missing`");
         }
     }
