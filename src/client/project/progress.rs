@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use stead_model::handover::HandoverPhase;
 use stead_model::project::{self, Condition, Dependency};
 use stead_model::{AllocId, Allocation, ClientStatus};
 
@@ -28,6 +29,19 @@ pub(super) struct Instance {
     pub(super) tasks: BTreeMap<String, Progress>,
 }
 
+impl Instance {
+    /// Returns the progress of `task` for other groups. A successor is pending while its name still
+    /// resolves to its predecessor. A canary is not, because its promotion may need its dependents.
+    fn progress(&self, task: &str) -> Progress {
+        let is_canary = self.alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
+        let is_standby = self.alloc.handover_phase() == Some(HandoverPhase::Standby) && !is_canary;
+        match self.tasks.get(task).copied().unwrap_or(Progress::Pending) {
+            Progress::Running | Progress::Healthy if is_standby => Progress::Pending,
+            progress => progress,
+        }
+    }
+}
+
 /// The allocations of the node.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Neighbours<'a> {
@@ -37,9 +51,15 @@ pub(super) struct Neighbours<'a> {
 }
 
 impl Neighbours<'_> {
-    /// Returns the progress of `task` in each allocation of `group` that has the newest version, so
-    /// that an update does not start a task against the old version of its dependency.
-    fn progress(&self, waiting: &Allocation, group: &str, task: &str) -> Vec<Progress> {
+    /// Returns the progress of `task` in the allocations of `group`. Before a first start only those
+    /// of the newest version count, so that no task starts against a version that is being replaced.
+    fn progress(
+        &self,
+        waiting: &Allocation,
+        group: &str,
+        task: &str,
+        has_run: bool,
+    ) -> Vec<Progress> {
         let created = |alloc: &Allocation| alloc.job.as_ref().map(|job| job.create_index);
         let is_peer = |alloc: &&Arc<Allocation>| {
             (&alloc.namespace, &alloc.job_id, alloc.task_group.as_str())
@@ -57,16 +77,17 @@ impl Neighbours<'_> {
         });
         let newest = peers.values().map(|alloc| alloc.version()).max();
         let progress = |alloc: &Arc<Allocation>| match self.local.get(&alloc.id) {
-            Some(instance) => instance.tasks.get(task).copied().unwrap_or(Progress::Pending),
+            Some(instance) => instance.progress(task),
             None if project::has_completed(alloc) => Progress::Completed,
             None if alloc.client_status == ClientStatus::Failed => Progress::Failed,
             None => Progress::Pending,
         };
-        peers.into_values().filter(|alloc| Some(alloc.version()) == newest).map(progress).collect()
+        peers.retain(|_, alloc| has_run || Some(alloc.version()) == newest);
+        peers.into_values().map(progress).collect()
     }
 
-    /// Returns the reason why `task` of `alloc` must wait, if any. A task that `has_run` before does
-    /// not wait for a dependency that has failed for good.
+    /// Returns the reason why `task` of `alloc` must wait, if any. A task that `has_run` before
+    /// needs only one instance of any version, and does not wait for one that has failed for good.
     pub(super) fn obstacle(&self, alloc: &Allocation, task: &str, has_run: bool) -> Option<String> {
         let (job, group) = alloc.job.as_deref().zip(alloc.group())?;
         let owners = project::groups_by_task(job);
@@ -78,7 +99,7 @@ impl Neighbours<'_> {
                         self.local.get(&alloc.id).and_then(|own| own.tasks.get(task)).copied(),
                     )
                 } else {
-                    self.progress(alloc, &owner.name, task)
+                    self.progress(alloc, &owner.name, task, has_run)
                 };
                 let is_met = |progress: &Progress| match progress {
                     Progress::Pending => false,
@@ -87,6 +108,9 @@ impl Neighbours<'_> {
                     Progress::Completed => true,
                     Progress::Failed => has_run,
                 };
+                if has_run && states.iter().any(is_met) {
+                    return None;
+                }
                 let goal = match condition {
                     Condition::Started => "start",
                     Condition::Healthy => "become healthy",
@@ -151,5 +175,21 @@ mod tests {
         assert_eq!(obstacle(&[]), None);
         let waiting = obstacle(&[alloc("new", "db", 2, "")]);
         assert_eq!(waiting.as_deref(), Some("Waiting for `db` to complete"));
+    }
+
+    #[test]
+    fn a_first_start_waits_for_the_handover_of_a_dependency_but_a_restart_does_not() {
+        let starts = |phase, has_run| {
+            let handover = Some(stead_model::handover::Handover { from: "old".into(), phase });
+            let new = Arc::new(Allocation { handover, ..(*alloc("new", "db", 2, "")).clone() });
+            let mut local = local(Progress::Healthy);
+            let tasks = [("db".to_owned(), Progress::Healthy)].into();
+            local.insert("new".into(), Instance { alloc: new, tasks });
+            let neighbours = Neighbours { local: &local, assigned: &[] };
+            neighbours.obstacle(&alloc("web", "web", 2, "started"), "web", has_run).is_none()
+        };
+        assert!(!starts(HandoverPhase::Standby, false));
+        assert!(starts(HandoverPhase::Switching, false));
+        assert!(starts(HandoverPhase::Standby, true));
     }
 }

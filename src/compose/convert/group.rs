@@ -14,7 +14,7 @@ use super::services::{self, GroupShape};
 use super::task::{self, Task};
 use super::values::{Values, digest};
 use super::{Context, duration, mounts, routes, variable_prefix};
-use crate::project::Service;
+use crate::project::{Project, Service};
 
 /// Maximum number of replicas of a service.
 pub(super) const MAX_REPLICAS: u32 = 1000;
@@ -103,7 +103,12 @@ fn convert<'a>(cx: &mut Context<'_>, owner: &Service, members: &[&'a Service]) -
     let overlaps = shape.mode == Mode::Bridge && members.iter().all(|one| may_overlap(cx, one));
     let mut block = Block::labelled("group", &owner.name);
     block.set_some("count", (count != 1).then_some(u64::from(count)));
-    block.set_some("shutdown_delay", (overlaps || !registered.is_empty()).then_some("1s"));
+    if overlaps && is_followed(cx.project, members) {
+        block.comment("The old version keeps serving while its dependents are replaced.");
+        block.set("shutdown_delay", "10s");
+    } else {
+        block.set_some("shutdown_delay", (overlaps || !registered.is_empty()).then_some("1s"));
+    }
     block.comment(if overlaps {
         "An update starts the new version before it stops the old one."
     } else {
@@ -121,6 +126,13 @@ fn convert<'a>(cx: &mut Context<'_>, owner: &Service, members: &[&'a Service]) -
         block.push(service);
     }
     Group { block, tasks }
+}
+
+/// Whether an update of a group's `members` replaces another group.
+fn is_followed(project: &Project, members: &[&Service]) -> bool {
+    let is_member = |name: &str| members.iter().any(|member| member.name == name);
+    let others = project.services.iter().filter(|other| !is_member(&other.name));
+    others.flat_map(|other| &other.depends_on).any(|one| one.restart && is_member(&one.service))
 }
 
 fn replicas(cx: &mut Context<'_>, owner: &Service, members: &[&Service]) -> u32 {

@@ -6,7 +6,7 @@ use stead_model::fixed_address::{MAX_ALIASES, is_alias};
 use stead_model::project::{MAX_ENTRIES, default_network};
 
 use super::Context;
-use crate::project::{Project, Service, Text};
+use crate::project::{Condition, Project, Service, Text};
 
 /// The network of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,9 +92,28 @@ pub(super) fn aliases(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
     names
 }
 
-/// Reports the isolation that the project's networks do not get.
+/// Whether the image is a proxy that by default resolves its backends only at its start.
+fn resolves_once(service: &Service) -> bool {
+    let name = service.image.as_str().rsplit('/').next().unwrap_or_default();
+    let name = name.split([':', '@']).next().unwrap_or_default();
+    matches!(name, "nginx" | "nginx-unprivileged" | "openresty" | "haproxy")
+}
+
+/// Reports the isolation that the project's networks do not get, and names that may become stale.
 pub(super) fn report(cx: &mut Context<'_>) {
     let project = cx.project;
+    for proxy in project.services.iter().filter(|service| resolves_once(service)) {
+        let lasting = proxy.depends_on.iter();
+        let lasting = lasting.filter(|one| one.condition != Condition::CompletedSuccessfully);
+        for backend in lasting.filter(|one| !one.restart) {
+            let message = format!(
+                "`{}` may keep the old address of `{}` after an update",
+                proxy.name, backend.service
+            );
+            let hint = "set `restart: true` in this entry of `depends_on`";
+            cx.warn(&backend.location, message, hint);
+        }
+    }
     for (key, network) in project.networks.iter().filter(|(_, network)| network.internal) {
         let message = format!(
             "`internal` has no effect: network `{key}` hides the names of its services, but they \
