@@ -101,6 +101,11 @@ fn convert<'a>(cx: &mut Context<'_>, owner: &Service, members: &[&'a Service]) -
         tasks.push((*service, task));
     }
     let overlaps = shape.mode == Mode::Bridge && members.iter().all(|one| may_overlap(cx, one));
+    if !overlaps && order(owner) == Some("start-first") {
+        let message = "`start-first` is ignored: two versions of this service must not run at once";
+        let hint = "they overlap only on the bridge, without devices and writable mounts";
+        cx.warn(owner.location_of("deploy.update_config"), message, hint);
+    }
     let mut block = Block::labelled("group", &owner.name);
     block.set_some("count", (count != 1).then_some(u64::from(count)));
     if overlaps && is_followed(cx.project, members) {
@@ -155,9 +160,12 @@ fn replicas(cx: &mut Context<'_>, owner: &Service, members: &[&Service]) -> u32 
     count
 }
 
+fn order(service: &Service) -> Option<&str> {
+    service.deploy.update_config.as_ref()?.order.as_deref()
+}
+
 fn may_overlap(cx: &Context<'_>, service: &Service) -> bool {
-    let order = service.deploy.update_config.as_ref().and_then(|update| update.order.as_deref());
-    order != Some("stop-first")
+    order(service) != Some("stop-first")
         && !task::is_one_shot(cx.project, service)
         && !mounts::writes_data(service)
         && service.devices.is_empty()

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::hcl::Value;
 use super::network::Mode;
 use super::ports::Ports;
+use super::values::require_plain;
 use super::{Context, Domain};
 use crate::project::{Protocol, Service, Text};
 
@@ -231,6 +232,7 @@ fn tag(cx: &mut Context<'_>, label: &Label<'_>, all: &[Label<'_>]) -> Option<Str
         let name = label.key.split('.').nth(3).unwrap_or(name);
         return Some(format!("traefik.{protocol}.services.{name}.loadbalancer.{option}"));
     }
+    require_plain(cx, label.key, label.value);
     if label.value.has_variables() && kind == "middlewares" {
         let message = format!("the value of `{}` is visible in the job's tags", label.key);
         let hint = "if it is secret, define the middleware in the agent's `ingress` block";

@@ -10,7 +10,7 @@ use super::mounts::Mounts;
 use super::options::PUBLIC_META;
 use super::ports::Ports;
 use super::services::is_awaited;
-use super::values::{Field, SECRET_LABEL, Values};
+use super::values::{Field, SECRET_LABEL, Values, require_plain};
 use super::{Context, duration, files};
 use crate::project::{Condition, Project, RestartCondition, Service};
 
@@ -55,6 +55,9 @@ pub(super) fn convert(
     mut values: Values,
 ) -> Task {
     let mut block = Block::labelled("task", &service.name);
+    if let Some(user) = &service.user {
+        require_plain(cx, "user", user);
+    }
     block.set("driver", "docker").set_some("user", given(service.user.as_ref()));
     block.set_some("kill_signal", given(service.stop_signal.as_ref()).map(signal_name));
     let grace = duration(grace_period(service));

@@ -202,6 +202,8 @@ fn what_cannot_run_is_an_error_with_its_line() {
         ("ports: ['443:443']", options(&["a=a.example.com"], &[]), 5, "ingress needs port 443"),
         ("network_mode: container:other", options(&[], &[]), 5, "of this project"),
         ("sysctls: {vm.swappiness: 1}", options(&[], &[]), 5, "change the host"),
+        ("user: $${meta.owner}", options(&[], &[]), 5, "would substitute"),
+        ("labels: ['traefik.http.routers.b.rule=$${node.class}']", options(&[], &[]), 5, "would"),
         ("volumes: [./app.conf:/etc/app.conf]", pasted.clone(), 5, "there is none"),
         ("init: true", options(&["c=a.example.com"], &[]), 0, "not an enabled service"),
         ("init: true", options(&[], &["25"]), 0, "matches no published port"),
@@ -214,6 +216,23 @@ fn what_cannot_run_is_an_error_with_its_line() {
     let conversion =
         run("services: {a: {image: a, volumes: [./data:/data]}}", "", &pasted).unwrap();
     assert!(conversion.settings.is_empty() && conversion.volumes.len() == 1);
+}
+
+#[test]
+fn updates_that_interrupt_a_service_are_reported() {
+    let yaml = "
+services:
+  proxy:
+    image: docker.io/nginx:1.27
+    depends_on: {app: {condition: service_started, restart: true}, db: {condition: service_started}}
+  app: {image: app}
+  db: {image: db, volumes: [/data], deploy: {update_config: {order: start-first}}}
+";
+    let conversion = run(yaml, "", &options(&[], &[])).unwrap();
+    let [stale, ignored] = &conversion.diagnostics[..] else { panic!("{conversion:?}") };
+    assert!(stale.message.contains("old address of `db`"), "{stale}");
+    assert!(ignored.message.contains("`start-first` is ignored"), "{ignored}");
+    assert_eq!(conversion.text.matches("shutdown_delay = \"10s\"").count(), 1);
 }
 
 #[test]

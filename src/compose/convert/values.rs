@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use sha2::{Digest as _, Sha256};
 use stead_model::Items;
 
-use super::Options;
 use super::hcl::{Template, Value};
+use super::{Context, Options};
 use crate::Text;
 use crate::project::Part;
 
@@ -119,6 +119,14 @@ impl Values {
         items.insert(SALT_ITEM.to_owned(), salt);
         let revision = digest(items.iter().flat_map(|(key, value)| [key.as_str(), value]));
         (Items(items), Some(revision))
+    }
+}
+
+/// Reports `text` if the node would substitute a part of it in a field that has no escapes.
+pub(super) fn require_plain(cx: &mut Context<'_>, key: &str, text: &Text) {
+    if has_reference(text.as_str(), Field::Env) {
+        let message = format!("`{key}` contains a `${{…}}` that the node would substitute");
+        cx.error(&text.location, message, "remove it, or write a job file");
     }
 }
 
