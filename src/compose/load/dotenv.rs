@@ -79,11 +79,21 @@ impl EnvFile<'_> {
             let (value, rest) = quoted(&trimmed[1..], quote).ok_or_else(|| {
                 Diagnostic::error(at, format!("the value of `{key}` has no closing quote"))
             })?;
+            if rest.starts_with(|c: char| !c.is_whitespace() && c != '#') {
+                let message = format!("the value of `{key}` ends at its second quote");
+                let hint = "write `\\` before a quote that is part of the value";
+                cx.report(Diagnostic::warning(at, message).with_hint(hint));
+            }
             (
                 if quote == '"' { template.expand(cx, &value)? } else { Text::literal(value, at) },
                 rest,
             )
         } else {
+            if trimmed.starts_with('#') && rest.starts_with(is_blank) {
+                let message = format!("the comment is the value of `{key}`, as in Docker Compose");
+                let hint = "move the comment to a line of its own";
+                cx.report(Diagnostic::warning(at, message).with_hint(hint));
+            }
             let (value, rest) = split_line(trimmed);
             (template.expand(cx, value.split(" #").next().unwrap_or(value).trim_end())?, rest)
         };

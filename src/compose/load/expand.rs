@@ -34,6 +34,14 @@ pub(super) fn list(_: &mut Context<'_>, node: &mut Node) -> Outcome {
     Ok(())
 }
 
+/// Like [`list`], and drops the items that an unset variable left empty.
+pub(super) fn dns(cx: &mut Context<'_>, node: &mut Node) -> Outcome {
+    if let Value::List(items) = &mut node.value {
+        items.retain(|item| item.as_str() != Some(""));
+    }
+    list(cx, node)
+}
+
 pub(super) fn command(cx: &mut Context<'_>, node: &mut Node) -> Outcome {
     let Some(text) = node.scalar() else { return Ok(()) };
     let hint = "no shell runs the command; for one, write `[sh, -c, \"…\"]`";
@@ -67,6 +75,10 @@ pub(super) fn health_test(_: &mut Context<'_>, node: &mut Node) -> Outcome {
 /// Gives each name without a value the value of that variable.
 pub(super) fn environment(cx: &mut Context<'_>, node: &mut Node) -> Outcome {
     for (name, child) in node.map_mut().into_iter().flatten() {
+        if name.ends_with(char::is_whitespace) {
+            let error = Diagnostic::error(&child.key, "the name of a variable ends with a space");
+            cx.fail(error.with_hint("write `NAME=value` without spaces around `=`"));
+        }
         if child.is_null()
             && let Some(mut value) = cx.scope.variables.get(name).cloned()
         {
@@ -144,6 +156,7 @@ pub(super) fn device(_: &mut Context<'_>, node: &mut Node) -> Outcome {
     if let Some(text) = node.as_str() {
         let is_permissions = |text: &str| text.chars().all(|c| "rwm".contains(c));
         let (source, target, permissions) = match *text.splitn(4, ':').collect::<Vec<_>>() {
+            ["", ..] => return Err(node.invalid("device", "a path or a CDI name")),
             [source] => (source, source, "rwm"),
             [source, permissions] if is_permissions(permissions) => (source, source, permissions),
             [source, target] => (source, target, "rwm"),

@@ -29,6 +29,7 @@ mod ports;
 mod resolve;
 mod runtime;
 mod schema;
+mod source;
 mod support;
 #[cfg(test)]
 mod tests;

@@ -144,7 +144,7 @@ fn tmpfs(node: &Node) -> Result<Mount, Diagnostic> {
                 size = u64::try_from(number::bytes(text).ok_or_else(invalid)?).ok();
             }
             Some(("mode", text)) => {
-                mode = Some(u32::from_str_radix(text, 8).map_err(|_| invalid())?)
+                mode = Some(u32::from_str_radix(text, 8).map_err(|_| invalid())?);
             }
             None if option == "ro" || option == "rw" => read_only = option == "ro",
             _ => options.push(option.to_owned()),

@@ -56,7 +56,7 @@ fn apply(
         }
         _ => {
             node.value =
-                scalar(cx, node, shape).map_err(|expected| node.invalid(name, &expected))?
+                scalar(cx, node, shape).map_err(|expected| node.invalid(name, &expected))?;
         }
     }
     Ok(())
@@ -127,14 +127,11 @@ fn object(
     let Value::Map(map) = &mut node.value else { return Err(node.invalid(name, "a mapping")) };
     map.retain(|key, child| {
         let Some(field) = fields.iter().find(|field| field.name == key) else {
-            if !key.starts_with("x-") {
-                let shown = stead_sys::text::excerpt(key);
-                let error =
-                    Diagnostic::error(&child.key, format!("unknown key `{shown}` in {name}"));
-                let otherwise = "check its indentation, or start a key of your own with `x-`";
-                cx.fail(suggest(error, key, fields.iter().map(|field| field.name), otherwise));
+            let is_extension = key.starts_with("x-") && !key.starts_with("x-stead-");
+            if !is_extension {
+                cx.fail(unknown_key(key, child, name, fields));
             }
-            return key.starts_with("x-");
+            return is_extension;
         };
         normalize(cx, child, key, &field.shape);
         // `command: null` restores the image's command in an override file.
@@ -143,6 +140,20 @@ fn object(
             || ["command", "entrypoint"].contains(&field.name)
     });
     Ok(())
+}
+
+fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagnostic {
+    let shown = stead_sys::text::excerpt(key);
+    let error = Diagnostic::error(&node.key, format!("unknown key `{shown}` in {parent}"));
+    if node.str("image").is_some() {
+        return error.with_hint("put each service directly under the top-level key `services`");
+    }
+    let otherwise = if key.starts_with("x-") {
+        "stead's only extension is `x-stead-public`, in the long form of a port"
+    } else {
+        "check its indentation, or start a key of your own with `x-`"
+    };
+    suggest(error, key, fields.iter().map(|field| field.name), otherwise)
 }
 
 fn named(
@@ -188,6 +199,11 @@ fn pairs(cx: &mut Context<'_>, node: &mut Node, name: &str) -> Result<(), Diagno
             }
         }
         node.value = Value::Map(map);
+    } else {
+        for (_, child) in node.entries().filter(|(key, _)| key.contains("${")) {
+            let warning = Diagnostic::warning(&child.key, "variables in a key are not substituted");
+            cx.report(warning.with_hint(format!("write {name} as a list of `NAME=value`")));
+        }
     }
     let Value::Map(map) = &mut node.value else {
         return Err(node.invalid(name, "a mapping or a list of `NAME=value`"));

@@ -68,6 +68,10 @@ fn select_profiles(cx: &Context<'_>, services: &mut Map) -> Vec<String> {
     if active.is_empty() {
         active = discover::list(&cx.scope.variables, "COMPOSE_PROFILES", ",").collect();
     }
+    if active.is_empty() {
+        // A service with the profile `""` runs only while no other profile is enabled.
+        active.insert("");
+    }
     let mut disabled = Vec::new();
     services.retain(|name, service| {
         let profiles = service.list("profiles");

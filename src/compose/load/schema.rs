@@ -152,7 +152,7 @@ pub(super) const SERVICE: Shape = Object(&[
     ignored("develop", Any, "mount the source directory with `volumes`"),
     ignored("device_cgroup_rules", TEXTS, "list each device in `devices`"),
     key("devices", List(&Short(expand::device, &DEVICE))),
-    key("dns", TEXT_OR_LIST),
+    key("dns", Short(expand::dns, &TEXTS)),
     key("dns_opt", TEXTS),
     key("dns_search", TEXT_OR_LIST),
     key("domainname", Text),
@@ -275,6 +275,7 @@ const PORT: Shape = Object(&[
     key("published", Text),
     key("protocol", Text),
     key("app_protocol", Text),
+    key("x-stead-public", Bool),
 ]);
 
 const MOUNT: Shape = Object(&[

@@ -4,17 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput};
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use super::context::Context;
 use super::node::{MAP_BYTES, Map, NODE_BYTES, Node, Tag, Value};
 use super::number;
+use super::source::Source;
 use crate::{Diagnostic, Location, Text};
 
 /// Maximum nesting, with aliases expanded.
 const MAX_DEPTH: usize = 60;
-/// Spaces that are added to a continuation line that is not indented enough.
-const PADDING: usize = 128;
 
 /// Returns the documents that are not empty. `file` is the location of the whole file.
 pub(super) fn parse(
@@ -22,8 +21,7 @@ pub(super) fn parse(
     text: &str,
     file: &Location,
 ) -> Result<Vec<Node>, Diagnostic> {
-    let mut source = Source { text: text.to_owned(), file: file.clone(), padding: BTreeMap::new() };
-    source.repair(cx)?;
+    let source = Source::new(cx, text, file)?;
     let parser = Parser::new_from_str(&source.text);
     let mut reader = Reader { cx, source: &source, parser, anchors: BTreeMap::new() };
     let mut documents = Vec::new();
@@ -35,66 +33,6 @@ pub(super) fn parse(
                 documents.extend(Some(reader.node(event, &location, 0)?).filter(|n| !n.is_null()));
             }
             _ => {}
-        }
-    }
-}
-
-struct Source {
-    text: String,
-    file: Location,
-    /// Spaces added, by line.
-    padding: BTreeMap<usize, usize>,
-}
-
-impl Source {
-    fn locate(&self, marker: &Marker) -> Location {
-        let added = self.padding.get(&marker.line()).copied().unwrap_or(0);
-        let column = marker.col().saturating_sub(added) + 1;
-        Location { file: self.file.file.clone(), line: marker.line(), column }
-    }
-
-    fn error(&self, error: &ScanError) -> Diagnostic {
-        let location = self.locate(error.marker());
-        let diagnostic = Diagnostic::error(&location, format!("invalid YAML: {}", error.info()));
-        let line = self.text.lines().nth(location.line.saturating_sub(1)).unwrap_or_default();
-        match self.padding.keys().next() {
-            Some(line) => diagnostic.with_hint(format!(
-                "check that the quotes and brackets before line {line} are closed"
-            )),
-            None if line.trim_start_matches(' ').starts_with('\t') => {
-                diagnostic.with_hint("indent with spaces, not tabs")
-            }
-            None => diagnostic.with_hint(
-                "check the indentation, and quote values that contain `: ` or start with a symbol",
-            ),
-        }
-    }
-
-    /// Indents the continuation lines of brackets and quotes as far as YAML requires. Compose
-    /// accepts them at any indentation, which has no effect on the value.
-    fn repair(&mut self, cx: &mut Context<'_>) -> Result<(), Diagnostic> {
-        loop {
-            let Some(error) = Parser::new_from_str(&self.text).find_map(Result::err) else {
-                return Ok(());
-            };
-            let (line, column) = (error.marker().line(), error.marker().col());
-            let is_shallow = |text: &str| text.find(|c| c != ' ').is_some_and(|at| at <= column);
-            let line = match error.info() {
-                "invalid indentation" | "invalid indentation in flow construct" => Some(line),
-                "invalid indentation in quoted scalar" => {
-                    self.text.lines().skip(line).position(is_shallow).map(|n| line + n + 1)
-                }
-                _ => None,
-            };
-            // Each attempt parses the text again, so the limit on memory also bounds the time.
-            let Some(line) = line.filter(|_| cx.spend(self.text.len() * 4, &self.file).is_ok())
-            else {
-                return Err(self.error(&error));
-            };
-            let before = self.text.split_inclusive('\n').take(line.saturating_sub(1));
-            let start: usize = before.map(str::len).sum();
-            self.text.insert_str(start, &" ".repeat(PADDING));
-            *self.padding.entry(line).or_default() += PADDING;
         }
     }
 }

@@ -60,6 +60,15 @@ fn invalid_files_fail_with_the_location_and_the_fix() {
             ("hostname: a: b", "compose.yaml:4:…invalid YAML"),
             ("command: [a,\nuser: b", "invalid YAML"),
             ("user: !secret a", "unknown YAML tag"),
+            ("user: a\n\tinit: true", ":5:1: error: invalid YAML…not tabs"),
+            ("user: *admin", ":4:11: error: invalid YAML…define the anchor"),
+            ("\u{a0}user: a", ":4:1: warning: the line starts with a no-break space"),
+            ("healthcheck: {test: [CMD, -, -], retrys: 1}", ":4:38: error: unknown key"),
+            ("environment: [A = b]", ":4:19: error: the name of a variable ends with a space"),
+            ("devices: [$UNSET]", "invalid device"),
+            ("db: {image: a}", "unknown key `db`…under the top-level key `services`"),
+            ("x-stead-public: true", "unknown key `x-stead-public`…long form of a port"),
+            ("ports: [{target: 1, x-stead-pubic: true}]", "did you mean `x-stead-public`?"),
         ],
     );
 }
@@ -84,6 +93,7 @@ fn keys_that_stead_cannot_honour_are_reported() {
             ("restart: sometimes", "error: invalid restart policy"),
             ("command: a && b", "warning: the command ends at `&`"),
             ("environment: {VERSION: 1.10}", "warning: `VERSION` is `1.1`"),
+            ("labels:\n  a.${B}: c", ":5:7: warning: variables in a key are not substituted"),
             ("hostname: $UNSET", "warning: variable `UNSET` is not set"),
         ],
     );
@@ -97,6 +107,8 @@ fn env_file_diagnostics_quote_no_values() {
         ("A=1\nhidden words", ".env:2:1: error: invalid line"),
         ("A=\"x\ny\"\nB='hidden", ".env:3:1: error: the value of `B` has no closing quote"),
         ("A=x$hidden", ".env:1:1: warning: the value of `A` uses a variable that is not set"),
+        ("A=\"x\"hidden", ".env:1:1: warning: the value of `A` ends at its second quote"),
+        ("A= # hidden", ".env:1:1: warning: the comment is the value of `A`"),
         ("A=${hidden", ".env:1:1: error: invalid interpolation"),
     ] {
         let (_, text) = report(&[("compose.yaml", &web("")), (".env", dotenv)]);

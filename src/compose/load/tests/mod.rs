@@ -92,7 +92,7 @@ fn keys_become_typed_fields() {
         "restart: on-failure:3\ncpu_quota: 50000\nmem_limit: 1.5k\nulimits: {nofile: 7}\n\
          tmpfs: /run/:size=1m,mode=1777,ro,noexec\nvolumes: [./data:/data]\ngpus: all\n\
          healthcheck: {interval: 1d1m}\ndeploy: {replicas: 2}\nexpose: [53/udp]\n\
-         ports: [{target: 1, x-public: true}]",
+         ports: [{target: 1, x-stead-public: 'true'}]",
         "",
     );
     let restart = web.restart.as_ref().unwrap();
@@ -118,7 +118,7 @@ fn keys_become_typed_fields() {
     assert_eq!(web.healthcheck.as_ref().unwrap().interval, Some(Duration::from_secs(86_460)));
     assert_eq!((web.deploy.replicas, web.expose[0].0.first), (Some(2), 53));
     assert_eq!(web.location_of("deploy.replicas").to_string(), "compose.yaml:12:14");
-    assert_eq!(web.ports[0].extensions["x-public"].value, true);
+    assert_eq!(web.ports[0].extensions["x-stead-public"].value, true);
 }
 
 #[test]
