@@ -1,5 +1,8 @@
 //! The `compose config` command.
 
+use stead_compose::convert::Options;
+use stead_compose::{Diagnostic, Loaded};
+
 use super::project::{self, ProjectArgs};
 use crate::cli::exit::Outcome;
 use crate::cli::output;
@@ -46,9 +49,22 @@ pub(super) fn run(args: Args, outer: ProjectArgs) -> Outcome {
         let text = if is_json { loaded.to_json() } else { loaded.to_yaml() };
         output::document(text.strip_suffix('\n').unwrap_or(&text));
     }
-    if loaded.has_errors() {
-        return Err(project::rejected(&loaded.diagnostics));
+    let diagnostics = check(loaded);
+    if diagnostics.iter().any(Diagnostic::is_error) {
+        return Err(project::rejected(&diagnostics));
     }
-    project::report(&loaded.diagnostics);
+    project::report(&diagnostics);
     Ok(0)
+}
+
+/// Returns the loader's diagnostics, and those that `compose up` adds when it converts the project.
+fn check(loaded: Loaded) -> Vec<Diagnostic> {
+    if loaded.has_errors() {
+        return loaded.diagnostics;
+    }
+    let directory = Some(loaded.project.directory.clone());
+    let options = Options { directory, ..Options::default() };
+    let converted = stead_compose::convert(&loaded.project, &options);
+    let more = converted.map_or_else(|errors| errors, |conversion| conversion.diagnostics);
+    [loaded.diagnostics, more].concat()
 }

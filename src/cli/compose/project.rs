@@ -46,7 +46,10 @@ impl Files for Disk {
         }
         match std::fs::File::open(path).and_then(read_bounded) {
             Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            // A Python environment is often a directory named `.env`.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => {
+                Ok(None)
+            }
             Err(error) => Err(error.to_string()),
         }
     }
