@@ -76,7 +76,8 @@ impl Source {
         } else if let Some(line) = self.first_padded {
             format!("check that the quotes and brackets before line {line} are closed")
         } else if error.info().contains("unknown anchor") {
-            "define the anchor earlier in the file, or quote a value that starts with `*`".to_owned()
+            "define the anchor earlier in the file, or quote a value that starts with `*`"
+                .to_owned()
         } else if lines.next().is_some_and(|line| line.starts_with("```")) {
             "remove the Markdown code fence".to_owned()
         } else {
@@ -93,7 +94,8 @@ impl Source {
             // A continuation line of brackets or quotes may have any indentation.
             "invalid indentation" | "invalid indentation in flow construct" => self.pad(line),
             "invalid indentation in quoted scalar" => {
-                let is_shallow = |text: &str| text.find(|c| c != ' ').is_some_and(|at| at <= column);
+                let is_shallow =
+                    |text: &str| text.find(|c| c != ' ').is_some_and(|at| at <= column);
                 let offset = self.text.lines().skip(line).position(is_shallow)?;
                 self.pad(line + offset + 1)
             }

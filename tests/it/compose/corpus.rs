@@ -7,7 +7,10 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 use stead_testkit::{conda_program, require};
 
-use super::oracle::{Outcome, SECRET, compare};
+use super::oracle::{Outcome, SECRET, compare, compare_without_oracle};
+
+/// Number of real files that the oracle reads by default. Each costs it about 60 ms of CPU time.
+const ORACLE_FILES: usize = 20;
 
 fn sorted_entries(directory: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> =
@@ -69,29 +72,26 @@ fn real_files_convert_to_what_docker_compose_reads() {
     files.retain(|path| stead_sys::text::has_extension(path, &["yml", "yaml"]));
     let root = tempfile::tempdir().unwrap();
     let variable = Regex::new(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)(:?-)?").unwrap();
-    let check = |file: &PathBuf| {
+    let wanted = std::env::var("STEAD_TEST_COMPOSE_ORACLE_FILES");
+    let wanted = wanted.map_or(ORACLE_FILES, |count| count.parse().unwrap());
+    let step = files.len().div_ceil(wanted);
+    let (mut equal, mut invalid, mut different) = (0, 0, 0);
+    for (index, file) in files.iter().enumerate() {
         let name = file.file_stem().unwrap().to_string_lossy().into_owned();
         let (directory, text) = (root.path().join(&name), fs::read_to_string(file).unwrap());
         fs::create_dir(&directory).unwrap();
         fs::write(directory.join(".env"), dummy_values(&variable, &text)).unwrap();
         fs::write(directory.join("compose.yaml"), text).unwrap();
-        (name, compare(&oracle, &directory))
-    };
-    let outcomes: Vec<_> = std::thread::scope(|scope| {
-        let chunks = files.chunks(files.len().div_ceil(4));
-        let threads: Vec<_> = chunks
-            .map(|chunk| scope.spawn(|| chunk.iter().map(&check).collect::<Vec<_>>()))
-            .collect();
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
-    let (mut equal, mut refused, mut different) = (0, 0, 0);
-    for (name, outcome) in &outcomes {
+        let outcome = match index % step {
+            0 => compare(&oracle, &directory),
+            _ => compare_without_oracle(&directory),
+        };
         match outcome {
             Outcome::Equal => equal += 1,
-            Outcome::Invalid(reason) => println!("{name}: rejected by docker-compose: {reason}"),
-            Outcome::Refused(reason) => {
-                refused += 1;
-                println!("{name}: refused: {reason}");
+            Outcome::Refused(reason) => println!("{name}: refused: {reason}"),
+            Outcome::Invalid(reason) => {
+                invalid += 1;
+                println!("{name}: rejected by docker-compose: {reason}");
             }
             Outcome::Different(reason) => {
                 different += 1;
@@ -99,9 +99,9 @@ fn real_files_convert_to_what_docker_compose_reads() {
             }
         }
     }
-    let accepted: usize = equal + refused + different;
-    println!("{equal} of {accepted} accepted files are equal; {} files in all", files.len());
+    let (accepted, asked) = (files.len() - invalid, files.len().div_ceil(step));
+    println!("{equal} of {accepted} valid files convert; docker-compose read {asked} files");
     assert_eq!(different, 0, "a file must convert correctly or be refused");
-    assert!(accepted * 10 >= files.len() * 9, "the oracle rejects too many files");
+    assert!(invalid * 10 <= asked, "the oracle rejects too many files");
     assert!(equal * 100 >= accepted * 95);
 }

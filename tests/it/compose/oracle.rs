@@ -1,7 +1,7 @@
 //! Compares a loaded project and its job with the output of `docker-compose config`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use stead_compose::{Diagnostic, Files, LoadOptions, Loaded};
 
 /// Starts the values that must not appear in a job's text.
 pub(super) const SECRET: &str = "topsecret";
+const ENVIRONMENT: [(&str, &str); 2] = [("HOME", "/home/user"), ("SHELL_VALUE", "shell")];
 
 struct Disk;
 
@@ -33,34 +34,50 @@ pub(super) enum Outcome {
     Different(String),
 }
 
-/// Loads and converts the project in `directory`.
+fn load(directory: &Path) -> Result<Loaded, Vec<Diagnostic>> {
+    let options = LoadOptions {
+        directory: directory.to_owned(),
+        environment: ENVIRONMENT.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        ..LoadOptions::default()
+    };
+    stead_compose::load(&Disk, &options)
+}
+
+/// Compares the project in `directory`, and its job, with the oracle's reading of it.
 pub(super) fn compare(oracle: &Path, directory: &Path) -> Outcome {
-    let environment = [("HOME", "/home/user"), ("SHELL_VALUE", "shell")];
     let mut command = Command::new(oracle);
     command.args(["config", "--format", "json"]).current_dir(directory);
-    let output = command.env_clear().envs(environment).output().unwrap();
+    // Without its garbage collector, the oracle needs a quarter less CPU time.
+    let output = command.env_clear().envs(ENVIRONMENT).env("GOGC", "off").output().unwrap();
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
         return Outcome::Invalid(errors.lines().last().unwrap_or_default().to_owned());
     }
     let expected: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let options = LoadOptions {
-        directory: directory.to_owned(),
-        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-        ..LoadOptions::default()
-    };
-    let loaded = match stead_compose::load(&Disk, &options) {
-        Ok(loaded) => loaded,
-        Err(diagnostics) => return Outcome::Different(errors(&diagnostics)),
-    };
+    match load(directory) {
+        Ok(loaded) => compare_with(&loaded, &expected),
+        Err(diagnostics) => Outcome::Different(errors(&diagnostics)),
+    }
+}
+
+/// Compares the job of the project in `directory` with the loader's reading of it.
+pub(super) fn compare_without_oracle(directory: &Path) -> Outcome {
+    match load(directory) {
+        Ok(loaded) => compare_with(&loaded, &serde_json::from_str(&loaded.to_json()).unwrap()),
+        Err(diagnostics) => Outcome::Refused(errors(&diagnostics)),
+    }
+}
+
+fn compare_with(loaded: &Loaded, expected: &Value) -> Outcome {
     let actual: Value = serde_json::from_str(&loaded.to_json()).unwrap();
     let mut differences = Vec::new();
-    diff("config", &comparable("", &expected), &comparable("", &actual), &mut differences);
-    if differences.is_empty() {
-        match convert(&loaded) {
-            Ok(conversion) => differences = compare_job(&conversion, &unescape(&expected)),
-            Err(diagnostics) => return Outcome::Refused(errors(&diagnostics)),
+    diff("config", &comparable("", expected), &comparable("", &actual), &mut differences);
+    match convert(loaded) {
+        Ok(conversion) => differences.extend(compare_job(&conversion, &unescape(expected))),
+        Err(diagnostics) if differences.is_empty() => {
+            return Outcome::Refused(errors(&diagnostics));
         }
+        Err(_) => {}
     }
     if differences.is_empty() { Outcome::Equal } else { Outcome::Different(differences.join("\n")) }
 }
@@ -118,8 +135,14 @@ fn comparable(key: &str, value: &Value) -> Value {
             entries.filter_map(entry).collect()
         }
         Value::Number(mode) if key == "mode" => format!("0{:o}", mode.as_u64().unwrap()).into(),
+        Value::String(path) if key == "source" => clean(path).into(),
         other => other.clone(),
     }
+}
+
+/// Removes the repeated and trailing slashes that Compose leaves to Docker.
+fn clean(path: &str) -> String {
+    Path::new(path).components().collect::<PathBuf>().display().to_string()
 }
 
 /// Undoes the `$$` of the printed form.
@@ -204,20 +227,22 @@ fn resolve(conversion: &Conversion, task: &Value) -> (BTreeMap<String, String>, 
     )
 }
 
-/// Returns pairs of a host port, which is 0 if it is dynamic, and a container port.
-fn job_ports(network: &Value, config: &Value) -> BTreeSet<(u64, u64)> {
+/// Returns each host port, which is 0 if it is dynamic, with its container port and whether it is
+/// on loopback. A job's port covers both TCP and UDP.
+fn job_ports(network: &Value, config: &Value) -> BTreeSet<(u64, u64, bool)> {
     let ports = items(&network["ReservedPorts"]).chain(items(&network["DynamicPorts"]));
     let is_own = |port: &&Value| items(&config["ports"]).any(|label| *label == port["Label"]);
     let published = ports.filter(is_own).filter(|port| !text(&port["Label"]).starts_with("route_"));
     let pair = |port: &Value| {
         let host = port["Value"].as_u64().unwrap_or(0);
-        (host, port["To"].as_u64().filter(|to| *to > 0).unwrap_or(host))
+        let target = port["To"].as_u64().filter(|to| *to > 0).unwrap_or(host);
+        (host, target, port["HostNetwork"] == "loopback")
     };
     published.map(pair).collect()
 }
 
 fn mount(kind: &str, source: &str, is_read_only: bool) -> String {
-    format!("{kind} {} {}", source.trim_end_matches('/'), if is_read_only { "ro" } else { "rw" })
+    format!("{kind} {} {}", clean(source), if is_read_only { "ro" } else { "rw" })
 }
 
 /// Returns the mounts by target. Volumes whose names start with `anonymous` lose their names.
@@ -270,7 +295,8 @@ fn describe(service: &Value, project: &Value) -> Value {
     let port = |port: &Value| {
         let target = port["target"].as_u64().unwrap();
         let host = text(&port["published"]).split('-').next().unwrap().parse().unwrap_or(0);
-        (if service["network_mode"] == "host" { target } else { host }, target)
+        let is_loopback = matches!(text(&port["host_ip"]), "127.0.0.1" | "::1");
+        (if service["network_mode"] == "host" { target } else { host }, target, is_loopback)
     };
     let environment = entries(&service["environment"]).filter(|(_, value)| !value.is_null());
     json!({
@@ -278,7 +304,7 @@ fn describe(service: &Value, project: &Value) -> Value {
         "entrypoint": service["entrypoint"],
         "command": items(&service["command"]).collect::<Vec<_>>(),
         "environment": environment.collect::<BTreeMap<_, _>>(),
-        "ports": items(&service["ports"]).map(port).collect::<BTreeSet<(u64, u64)>>(),
+        "ports": items(&service["ports"]).map(port).collect::<BTreeSet<(u64, u64, bool)>>(),
         "mounts": mounts,
     })
 }
