@@ -53,6 +53,10 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     deploy::remove_variables(&client, &job.namespace, &job.id).await.map_err(failure)?;
     if volumes.is_empty() {
+        if args.volumes && stored.is_none() && files.is_named_only() {
+            output::note("No volume was deleted, because the project's files were not found");
+            output::note("hint: pass them with -f, or use `stead volume delete`");
+        }
         return Ok(0);
     }
     let query = [("namespace", job.namespace.as_str()), ("type", "host")];

@@ -1,4 +1,5 @@
-//! Pulls a project's images before anything changes, with the progress display of `image pull`.
+//! Pulls a project's images before anything changes, with the progress display of `image pull`,
+//! and finds the services that run an outdated image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +8,14 @@ use http::Method;
 use serde_json::json;
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
-use stead_view::Image;
+use stead_view::{Allocation, Image};
 
 use crate::cli::client::{Client, ClientError, buffered};
 use crate::cli::exit::Failure;
 use crate::cli::image::{self, progress::Display};
 use crate::cli::output;
 use crate::cli::request::{failed, try_get};
+use crate::cli::resolve::JobRef;
 
 /// Values of `-pull`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -43,10 +45,7 @@ pub(super) async fn images(
             continue;
         };
         let name = reference.to_string();
-        let is_named = |image: &&Image| {
-            image.references.iter().any(|it| it.parse().is_ok_and(|it: Reference| it == reference))
-        };
-        let before: Vec<&Image> = stored.iter().filter(is_named).collect();
+        let before = named(&stored, &reference);
         let own_policy = service.pull_policy.as_ref().map_or("", Text::as_str);
         // No registry serves `localhost/…`, the usual name of a loaded image.
         let is_refreshed =

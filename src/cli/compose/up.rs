@@ -1,11 +1,12 @@
 //! The `compose up` command.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stead_compose::Project;
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::deploy::{self, Change, Exposure, Plan, Request};
-use stead_compose::project::MountKind;
+use stead_compose::project::{MountKind, Service};
 use stead_sys::{clock, ids};
 use stead_view::{AgentSelf, NodeStub};
 
@@ -17,6 +18,7 @@ use crate::cli::connection::{self, Connection};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output::{self, row, table};
 use crate::cli::request::{try_get, watch};
+use crate::cli::resolve::JobRef;
 use crate::cli::{monitor, resolve};
 
 /// Time for the first node to register, which it does just after `stead setup`.
@@ -24,9 +26,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Create or update the project's services
 ///
-/// Changes only the services whose definition or values have changed, waits until they are healthy,
-/// and prints their URLs. The domains, the public ports and the node are kept from the last `up`.
-/// Exits with 1 if a service fails or a route cannot be served.
+/// Changes only the services whose definition, values or image have changed, waits until they are
+/// healthy, and prints their URLs. The domains, the public ports and the node are kept from the
+/// last `up`. Exits with 1 if a service fails or a route cannot be served.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
@@ -93,45 +95,31 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let mut plan = deploy::plan(&client, &loaded, &request).await.map_err(failure)?;
     project::report(&plan.conversion.diagnostics);
     warn_about_remote_binds(&loaded.project, &plan, &request, &client);
-    if args.dry_run {
-        print_changes(&plan);
-        if !plan.dry_run.warnings.is_empty() {
-            output::note(format!("Job Warnings:\n{}\n", plan.dry_run.warnings));
+    if !args.dry_run {
+        check_placement(&plan)?;
+        confirm_removal(&args, &plan)?;
+    }
+    let renewed = prepare_images(&args, &client, &job, &loaded.project, &plan).await?;
+    if !renewed.is_empty() {
+        let index = plan.dry_run.job_modify_index;
+        request.recreate.extend(renewed);
+        plan = deploy::plan(&client, &loaded, &request).await.map_err(failure)?;
+        if !args.dry_run && plan.dry_run.job_modify_index != index {
+            confirm_removal(&args, &plan)?;
         }
+    }
+    print_changes(&plan);
+    if args.dry_run {
+        print_warnings(&plan.dry_run.warnings);
         check_placement(&plan)?;
         output::line("Nothing was changed, because of -dry-run");
         return Ok(0);
     }
-    check_placement(&plan)?;
-    confirm_removal(&args, &plan)?;
-    if let Some(node) = &plan.options.node {
-        let is_wanted = |name: &str| {
-            plan.changes.get(name).is_some_and(|change| {
-                *change != Change::Unchanged
-                    || args.services.is_empty()
-                    || args.services.iter().any(|named| named == name)
-            })
-        };
-        let services: Vec<_> =
-            loaded.project.services.iter().filter(|it| is_wanted(&it.name)).collect();
-        let renewed = pull::images(&client, node, &services, args.pull, args.quiet_pull).await?;
-        if !renewed.is_empty() {
-            let index = plan.dry_run.job_modify_index;
-            request.recreate.extend(renewed);
-            plan = deploy::plan(&client, &loaded, &request).await.map_err(failure)?;
-            if plan.dry_run.job_modify_index != index {
-                confirm_removal(&args, &plan)?;
-            }
-        }
-    }
-    print_changes(&plan);
     if plan.changes_variables() {
         connection.warn_if_unencrypted("the project's configuration");
     }
     let result = plan.apply(&client).await.map_err(failure)?;
-    if !result.warnings.is_empty() {
-        output::note(format!("Job Warnings:\n{}\n", result.warnings));
-    }
+    print_warnings(&result.warnings);
     if args.no_wait {
         output::line(format!("Evaluation ID: {}", result.eval_id));
         return Ok(0);
@@ -143,6 +131,31 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
             .hint("they keep starting; `stead compose ps` shows their status")
     })??;
     summary::print(&client, &job, &plan).await
+}
+
+/// Pulls the images, except in a dry run. Returns the services to replace because of a new image.
+async fn prepare_images(
+    args: &Args,
+    client: &Client,
+    job: &JobRef,
+    project: &Project,
+    plan: &Plan,
+) -> Result<BTreeSet<String>, Failure> {
+    let Some(node) = &plan.options.node else { return Ok(BTreeSet::new()) };
+    let is_wanted = |service: &&Service| {
+        plan.changes.get(&service.name).is_some_and(|change| {
+            *change != Change::Unchanged
+                || args.services.is_empty()
+                || args.services.contains(&service.name)
+        })
+    };
+    let services: Vec<&Service> = project.services.iter().filter(is_wanted).collect();
+    let mut renewed = BTreeSet::new();
+    if !args.dry_run {
+        renewed = pull::images(client, node, &services, args.pull, args.quiet_pull).await?;
+    }
+    renewed.extend(pull::outdated(client, node, job, &services).await);
+    Ok(renewed)
 }
 
 async fn request(
@@ -227,6 +240,12 @@ fn print_changes(plan: &Plan) {
     let rows = plan.changes.iter().map(|(name, change)| row(["", name, change.as_str()]));
     let rows = table(&rows.collect::<Vec<_>>());
     output::line(format!("Project \"{}\"{node}\n{rows}", plan.conversion.job_id));
+}
+
+fn print_warnings(warnings: &str) {
+    if !warnings.is_empty() {
+        output::note(format!("Job Warnings:\n{warnings}\n"));
+    }
 }
 
 fn check_placement(plan: &Plan) -> Result<(), Failure> {

@@ -3,10 +3,12 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::e2e::isolated::{LAN, PUBLIC, await_page, page, with_agent};
+use crate::e2e::handover::busybox_archive;
+use crate::e2e::isolated::{Isolated, LAN, PUBLIC, await_page, page, with_agent};
 use crate::e2e::{Agent, eventually};
+use crate::image::registry::Registry;
 
 const FILE: &str = r#"
 name: shop
@@ -116,6 +118,47 @@ fn check_external_volumes(agent: &Agent) {
     succeeds(agent, "compose down -p data -volumes", &parts);
 }
 
+/// Images are pulled before anything changes, and a new image under the same name is an update.
+fn check_images(lab: &mut Isolated) {
+    let Some(registry) = Registry::start(None) else { return };
+    let allowed = format!("client {{\ninsecure_registries = [{:?}]\n}}\nacl {{", registry.host);
+    lab.reconfigure("acl {", &allowed);
+    let agent = &lab.agent;
+    let (name, archive) = (format!("{}/app:1", registry.host), agent.dir().join("app.tar"));
+    let build = |version: &str| {
+        let settings = json!({"Env": [format!("VERSION={version}")], "StopSignal": "SIGKILL"});
+        std::fs::write(&archive, busybox_archive(&settings)).unwrap();
+    };
+    let push = |version: &str| {
+        build(version);
+        let mut skopeo = Command::new("skopeo");
+        skopeo.args(["--insecure-policy", "copy", "--dest-tls-verify=false"]);
+        skopeo.arg(format!("docker-archive:{}", archive.display()));
+        crate::docs::lab::succeed(skopeo.arg(format!("docker://{name}")));
+    };
+    let file = format!(
+        "name: pulled\nservices:\n  app:\n    image: {name}\n    \
+         command: [/bin/busybox, sh, -c, 'echo $$VERSION; exec /bin/busybox sleep 999']\n    \
+         deploy: {{update_config: {{monitor: 100ms}}}}\n"
+    );
+    agent.job("pulled.yaml", &file);
+    let up = "compose -f pulled.yaml up";
+    fails(agent, up, &["Error pulling the image of \"app\"", "nothing was changed"]);
+    succeeds(agent, "compose -p pulled ps", &["not running"]);
+    push("first");
+    succeeds(agent, up, &[&format!("Pulling {name}"), "layer ", "app create"]);
+    push("second");
+    assert!(!succeeds(agent, up, &["app unchanged"]).contains("Pulling"));
+    succeeds(agent, &format!("{up} -pull always"), &["app update"]);
+    succeeds(agent, "compose -p pulled logs", &["app-1 | second"]);
+    build("third");
+    succeeds(agent, &format!("image load -name {name} app.tar"), &[]);
+    succeeds(agent, &format!("{up} -dry-run"), &["app update"]);
+    succeeds(agent, up, &["app update"]);
+    succeeds(agent, "compose -p pulled logs", &["app-1 | third"]);
+    succeeds(agent, up, &["app unchanged"]);
+}
+
 fn check_conversion(agent: &Agent) {
     let text = succeeds(agent, "compose convert", &["stead job run shop.nomad.hcl"]);
     assert!(
@@ -152,7 +195,7 @@ fn a_project_is_created_changed_inspected_and_removed() {
         let mut follow = Command::new(env!("CARGO_BIN_EXE_stead"));
         follow.args(["compose", "-p", "shop", "logs", "-f", "web", "-address"]);
         follow.arg(format!("unix://{}/data/api.sock", agent.dir().display())).stdin(Stdio::null());
-        let _follower = crate::ingress::pebble::Process::start(&lab.host, follow, &log);
+        let follower = crate::ingress::pebble::Process::start(&lab.host, follow, &log);
         let await_lines = |count| {
             eventually("the lines are followed", || {
                 let text = std::fs::read_to_string(&log).unwrap();
@@ -164,6 +207,7 @@ fn a_project_is_created_changed_inspected_and_removed() {
         succeeds(agent, "compose up web -public 8080", &["init unchanged web update", "internet"]);
         await_page(&lab.internet, &public, "banana");
         await_lines(2);
+        drop(follower);
         succeeds(agent, "compose up", &["web unchanged", "internet"]);
         succeeds(agent, "compose up -dry-run -no-public 8080", &["web update"]);
         succeeds(agent, "compose up -dry-run -force-recreate init", &["init update web unchanged"]);
@@ -174,5 +218,6 @@ fn a_project_is_created_changed_inspected_and_removed() {
         std::fs::remove_file(agent.dir().join("site/index.html")).unwrap();
         check_conversion(agent);
         await_page(&lab.neighbour, &private, "banana");
+        check_images(lab);
     });
 }

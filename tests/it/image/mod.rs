@@ -8,7 +8,7 @@ mod layers;
 mod local;
 mod overlay;
 mod pull;
-mod registry;
+pub(crate) mod registry;
 mod resilience;
 mod sources;
 mod store;

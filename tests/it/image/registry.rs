@@ -14,8 +14,8 @@ use super::fixture::{
 };
 
 /// A `docker-registry` process on its own port, killed on drop.
-pub(super) struct Registry {
-    pub(super) host: String,
+pub(crate) struct Registry {
+    pub(crate) host: String,
     child: Child,
     _dir: tempfile::TempDir,
 }
@@ -30,7 +30,7 @@ impl Drop for Registry {
 
 impl Registry {
     /// Starts a registry, or returns `None` if it is not installed or the test is not run as root.
-    pub(super) fn start(users: Option<&str>) -> Option<Self> {
+    pub(crate) fn start(users: Option<&str>) -> Option<Self> {
         if !require_root() {
             return None;
         }
