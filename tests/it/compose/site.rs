@@ -25,10 +25,12 @@ fn curl(lab: &Lab, pebble: &Pebble, options: &str) -> String {
     lab.sh(HOST, &format!("curl -sSf --cacert {root} {options} {target}"))
 }
 
-/// Installs stead and brings the example up, as docs/compose.md describes.
+/// Installs stead and brings the example up, with the commands of the README.
 fn install(lab: &Lab, pebble: &Pebble) {
-    let page = Page::read("docs/compose.md");
-    let commands: Vec<&str> = page.blocks().next().unwrap().text.lines().collect();
+    let (readme, guide) = (Page::read("README.md"), Page::read("docs/compose.md"));
+    let [typed, printed] = &readme.section("Example").blocks[..] else { panic!("two blocks") };
+    assert_eq!(guide.blocks().next().unwrap().text, typed.text);
+    let commands: Vec<&str> = typed.text.lines().collect();
     let [setup, up] = commands[..] else { panic!("{commands:?}") };
     // The only setting is the test's CA.
     lab.sh(
@@ -46,6 +48,9 @@ fn install(lab: &Lab, pebble: &Pebble) {
     as_user(lab, "bash images.sh");
     let output = as_user(lab, up);
     println!("{output}");
+    for line in printed.text.lines().filter(|line| *line != "…") {
+        assert!(output.lines().any(|it| it == line), "the README shows {line:?}");
+    }
     assert!(output.trim_end().trim_end_matches('/').ends_with(&format!("\nhttps://{NAME}")));
     let stranger = "setpriv --reuid 1501 --regid 1501 --clear-groups stead job status 2>&1 || true";
     assert!(lab.sh(HOST, stranger).contains("Permission denied"));

@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use stead_testkit::docs::Page;
 use stead_testkit::require_root;
 
 use super::lab::{Lab, succeed};
@@ -109,15 +108,11 @@ fn setup_changes_nothing_on_a_read_only_system() {
 }
 
 #[test]
-fn first_job_and_readme_example() {
+fn first_job() {
     let Some(lab) = installed(&SERVERS[..1]) else { return };
     preload(&lab, "redis:7", "redis-server");
     let output = lab.follow("getting-started", "Run your first job");
     assert!(output.contains("Ready to accept connections") && output.contains("PONG"), "{output}");
-
-    preload(&lab, "busybox:1", "busybox");
-    let output = lab.run_blocks("server1", &Page::read("README.md").section("Example").blocks);
-    assert!(output.contains("Hello from web.web[0]\n"), "{output}");
 }
 
 #[test]
