@@ -201,6 +201,7 @@ fn flatten(path: &str, value: &Value, options: &mut Options) {
                 flatten(&format!("{path}.{key}"), value, options);
             }
         }
+        Value::Array(items) if items.is_empty() => options.insert(path, ""),
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 let suffix = if item.is_object() { String::new() } else { format!("[{index}]") };
@@ -331,6 +332,7 @@ mod tests {
             ("entry_point \"a\" {\nprivate = true\n}", 3, "expected an address"),
             ("entry_point \"a\" {\naddress = \"10.0.0.1:443\"\n}", 3, "also listens"),
             ("entry_point \"web\" {\naliases = [\"websecure\"]\n}", 3, "already names"),
+            ("middleware \"a\" {\nip_allow_list { source_range = [] }\n}", 3, "at least one"),
             ("middleware \"a\" {\n}", 2, "unsupported type"),
             ("middleware \"a\" {\nchain { middlewares = [\"a\"] }\n}", 3, "contains itself"),
             ("middleware \"a\" {\nrate_limit {\naverage = 1\nbust = 2\n}\n}", 5, "unknown"),

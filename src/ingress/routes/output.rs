@@ -222,16 +222,23 @@ impl<'a> Output<'a> {
             urls,
             tls: !entry.secure.is_empty(),
             private: router.guard.private
+                || route.steps.iter().any(|step| self.admits_only_private(step))
                 || listeners.peek().is_some() && listeners.all(is_private),
             middlewares: login.into_iter().chain(router.middlewares.iter().cloned()).collect(),
             error: route.error.clone().filter(|error| !route.variant.is_unresolved(error)),
         }
     }
 
+    fn admits_only_private(&self, step: &Middleware) -> bool {
+        let Middleware::IpAllowList(ranges) = step else { return false };
+        ranges.iter().all(|range| self.settings.private_ranges.iter().any(|it| it.contains(range)))
+    }
+
     fn urls(&self, rule: &Rule, scheme: &str, entry_point: &str) -> Vec<String> {
         let port = self.port(entry_point, if scheme == "https" { 443 } else { 80 });
         let port = port.map_or_else(String::new, |port| format!(":{port}"));
         let path = path_of(rule).filter(|path| *path != "/").unwrap_or_default();
+        let path = path.replace(' ', "%20");
         let hosts = rule.named_hosts().into_iter();
         let hosts =
             hosts.filter(|host| !host.starts_with('*') && host.parse::<Ipv6Addr>().is_err());

@@ -121,6 +121,8 @@ fn our_tag_serves_https_and_redirects() {
     assert_eq!(certificates(&routes), ["*.example.com", "a.example.com", "xn--bcher-kva.example"]);
     let info = routes.info.iter().find(|info| info.job == "b").unwrap();
     assert_eq!(info.urls, ["https://a.example.com/api"]);
+    let private = routes.info.iter().filter(|info| info.private).map(|info| info.job.as_str());
+    assert_eq!(private.collect::<Vec<_>>(), ["c", "b"]);
     let names: Vec<&str> = routes.entry_points.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["web", "websecure"]);
 }
