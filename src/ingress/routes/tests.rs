@@ -157,6 +157,7 @@ fn a_faulty_route_answers_503_in_place_of_a_broader_one() {
         (format!("{rule};.r.service=api@internal"), "only in Traefik"),
         (format!("{rule} &&;.r.middlewares=lan"), "invalid rule"),
         (format!("{rule} &&;ingress.login"), "invalid rule"),
+        ("ingress=a.test/admin,b.test;ingress.login".to_owned(), "invalid path"),
         ("ingress=a.test/admin b.test".to_owned(), "with a comma"),
         ("ingress=a.test/admin middlewares=sso".to_owned(), "no service \"authelia\""),
         (with("digestauth.users=a:b:c"), "unsupported type"),
@@ -173,6 +174,11 @@ fn a_faulty_route_answers_503_in_place_of_a_broader_one() {
         let routes = build(&[others.as_slice(), &[instance("b", 2, &tags)]].concat());
         assert_eq!(served(&routes, "a.test/admin/x"), "503", "{tags}");
         assert!(messages(&routes).contains(expected), "{tags}: {}", messages(&routes));
+    }
+    for open in ["ingress=a.test/x,b.test", ".r.rule=Host(`a.test`) &&"] {
+        let routes = build(&[instance("a", 1, "ingress=a.test"), instance("b", 2, open)]);
+        check(&routes, &[("a.test", "1")]);
+        assert!(messages(&routes).contains("is not served: invalid"), "{open}");
     }
     let down = [instance("a", 1, "ingress=a.test"), block("b", 2, "ingress=a.test/admin login")];
     check(&build(&down), &[("a.test/admin", "Login"), ("a.test/", "1")]);

@@ -51,6 +51,8 @@ pub(crate) struct Router {
     pub target: Target,
     /// The reason why the route is not served.
     pub error: Option<String>,
+    /// Whether the only error is in the rule or path, so that `rule` stands for entire hosts.
+    is_guess: bool,
 }
 
 /// Traefik's priority, and a number that orders our wildcard routes among themselves.
@@ -118,6 +120,16 @@ impl Router {
     /// Records the first error.
     fn refuse(&mut self, reason: impl Into<String>) {
         self.error.get_or_insert_with(|| reason.into());
+        self.is_guess = false;
+    }
+
+    /// Records an error that leaves only the host names of the rule known.
+    fn refuse_rule(&mut self, reason: String) {
+        self.is_guess = self.error.replace(reason).is_none();
+    }
+
+    fn is_restricted(&self) -> bool {
+        !self.middlewares.is_empty() || self.guard.private || self.guard.login.is_some()
     }
 }
 
@@ -141,7 +153,10 @@ impl Tags {
             ));
         }
         own::guard_all(tags, &mut parsed);
-        parsed.routers.iter_mut().filter(|it| it.kind != Kind::Own).for_each(traefik::read_rule);
+        // A typing error closes other routes' hosts only if it could expose something.
+        for router in parsed.routers.iter_mut().filter(|it| it.is_guess && !it.is_restricted()) {
+            router.rule = None;
+        }
         parsed
     }
 

@@ -28,9 +28,6 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
             Err(reason) => shared.refuse(reason),
         }
     }
-    if path != written {
-        shared.refuse(format!("invalid path {written:?}: expected a prefix such as /app"));
-    }
     for word in words {
         if let Err(reason) = option(word, path, &mut shared, &mut upstream) {
             shared.refuse(reason);
@@ -43,6 +40,15 @@ pub(super) fn add_routes(value: &str, tags: &mut Tags) {
             value.escape_debug()
         ));
         return;
+    }
+    if path != written {
+        let reason =
+            format!("invalid path {written:?}: expected one prefix such as /app, after all names");
+        if path.is_empty() {
+            shared.refuse_rule(reason);
+        } else {
+            shared.refuse(reason);
+        }
     }
     shared.target = Target::Own(upstream);
     for host in hosts {

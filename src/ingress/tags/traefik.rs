@@ -74,6 +74,7 @@ pub(super) fn add(traefik: &Traefik, service: &str, all: &[String], tags: &mut T
                  services or middlewares, a name and an option"
             ));
         }
+        read_rule(&mut router);
         tags.routers.push(router);
     }
     true
@@ -198,19 +199,14 @@ fn read_tls(router: &mut Router, o: &mut Options) -> Result<()> {
     }
 }
 
-/// Parses the rule of a router whose restrictions are complete.
-pub(super) fn read_rule(router: &mut Router) {
+fn read_rule(router: &mut Router) {
     let parse = if router.kind == Kind::Tcp { rule::parse_tcp } else { rule::parse_http };
     match parse(&router.text) {
         Ok(rule) => router.rule = Some(rule),
         Err(reason) => {
             // The requests that it was meant to protect must not reach a broader route.
-            let is_guarded = !router.middlewares.is_empty()
-                || router.guard.private
-                || router.guard.login.is_some()
-                || router.error.is_some();
-            router.rule = hosts_in(&router.text).filter(|_| is_guarded);
-            router.error = Some(reason);
+            router.rule = hosts_in(&router.text);
+            router.refuse_rule(reason);
         }
     }
 }
