@@ -8,7 +8,7 @@ use stead_model::named_volume::check_name;
 use super::Context;
 use super::hcl::{Block, Template, Value};
 use super::values::{Field, Values, config_text, digest};
-use crate::project::{Mount, MountKind, Project, Service, Volume};
+use crate::project::{Mount, MountKind, Project, Service, Text, Volume};
 
 /// The mounts of one container.
 #[derive(Debug, Default)]
@@ -29,6 +29,15 @@ pub(super) fn writes_data(service: &Service) -> bool {
 pub(super) fn has_docker_socket(service: &Service) -> bool {
     let mut kinds = service.volumes.iter().map(|mount| &mount.kind);
     kinds.any(|kind| matches!(kind, MountKind::Bind { source, .. } if is_socket_path(source)))
+}
+
+/// Whether several services mount a volume.
+fn is_shared(project: &Project, volume: &Volume) -> bool {
+    let is_same = |mount: &Mount| {
+        matches!(&mount.kind, MountKind::Volume { source: Some(key), .. }
+            if project.volumes.get(key).is_some_and(|other| other.name == volume.name))
+    };
+    project.services.iter().filter(|service| service.volumes.iter().any(is_same)).count() > 1
 }
 
 /// Returns the mounts of a service and those of its `volumes_from`, each with its service.
@@ -69,6 +78,47 @@ fn mount_block(kind: &str, source: Option<Value>, mount: &Mount) -> Block {
     block
 }
 
+/// Returns a tmpfs mount. Its block has only a size and a mode, so one with other options is an
+/// anonymous volume in memory.
+fn tmpfs_block(
+    cx: &mut Context<'_>,
+    mount: &Mount,
+    size: Option<u64>,
+    mode: Option<u32>,
+    options: &[String],
+) -> Block {
+    let mut extra = Vec::new();
+    for option in options {
+        match option.split_once('=').unwrap_or((option, "")) {
+            ("rw" | "noexec" | "nosuid" | "nodev" | "relatime", "") => {}
+            ("exec" | "suid" | "dev" | "noatime", "") => extra.push(option.clone()),
+            ("uid" | "gid", id) if id.parse::<u32>().is_ok() => extra.push(option.clone()),
+            _ => {
+                let hint = "use `size`, `mode`, `uid`, `gid`, `exec`, `suid`, `dev` or `noatime`";
+                cx.warn(&mount.location, format!("tmpfs option `{option}` is ignored"), hint);
+            }
+        }
+    }
+    if extra.is_empty() {
+        let mut block = mount_block("tmpfs", None, mount);
+        block.nest("tmpfs_options", |tmpfs| {
+            tmpfs.set_some("size", size).set_some("mode", mode.map(u64::from));
+        });
+        return block;
+    }
+    let mut words = vec![format!("nosuid,nodev,noexec,mode={:o}", mode.unwrap_or(0o1777))];
+    words.extend(size.map(|size| format!("size={size}")).into_iter().chain(extra));
+    let mut block = mount_block("volume", None, mount);
+    block.nest("volume_options", |volume| {
+        volume.set("no_copy", true).nest("driver_config", |driver| {
+            driver.nest("options", |it| {
+                it.set("type", "tmpfs").set("device", "tmpfs").set("o", words.join(","));
+            });
+        });
+    });
+    block
+}
+
 impl Mounts {
     /// Converts the mounts of a service.
     pub(super) fn of(cx: &mut Context<'_>, service: &Service, values: &mut Values) -> Self {
@@ -96,21 +146,7 @@ impl Mounts {
                 MountKind::Volume { source: None, .. } => mounts.add_anonymous(cx, owner, &mount),
                 MountKind::Bind { .. } => mounts.add_bind(cx, service, &mount),
                 MountKind::Tmpfs { size, mode, options } => {
-                    let is_default =
-                        |it: &&String| matches!(&***it, "rw" | "noexec" | "nosuid" | "nodev");
-                    for option in options.iter().filter(|option| !is_default(option)) {
-                        let hint = "only `size` and `mode` apply";
-                        cx.warn(
-                            &mount.location,
-                            format!("tmpfs option `{option}` is ignored"),
-                            hint,
-                        );
-                    }
-                    let mut block = mount_block("tmpfs", None, &mount);
-                    block.nest("tmpfs_options", |tmpfs| {
-                        tmpfs.set_some("size", *size).set_some("mode", mode.map(u64::from));
-                    });
-                    mounts.blocks.push(block);
+                    mounts.blocks.push(tmpfs_block(cx, &mount, *size, *mode, options));
                 }
             }
         }
@@ -179,10 +215,10 @@ impl Mounts {
         for (key, text) in &volume.driver_opts {
             match key.as_str() {
                 "o" => {
-                    driver.push((key.clone(), values.text("mount_options", text, Field::Config)))
+                    driver.push((key.clone(), values.text("mount_options", text, Field::Config)));
                 }
                 "type" | "device" | "size" => {
-                    driver.push((key.clone(), config_text(text.as_str())))
+                    driver.push((key.clone(), config_text(text.as_str())));
                 }
                 _ => {
                     let hint = "use `type`, `device`, `o` or `size`";
@@ -190,8 +226,13 @@ impl Mounts {
                 }
             }
         }
-        if volume.driver_opts.get("type").is_some_and(|kind| kind.as_str() != "tmpfs") {
-            cx.need_of_driver(service, "volumes { enabled = true }");
+        match volume.driver_opts.get("type").map(Text::as_str) {
+            Some("tmpfs") if is_shared(cx.project, volume) => {
+                let message = "each service gets its own tmpfs, so they share no files";
+                cx.warn(&volume.location, message, "remove `driver_opts`");
+            }
+            Some("tmpfs") | None => {}
+            Some(_) => cx.need_of_driver(service, "volumes { enabled = true }"),
         }
         let labels = super::container::labels(cx, volume.labels.iter());
         let mut block = mount_block("volume", Some(volume.name.as_str().into()), mount);

@@ -199,7 +199,7 @@ services:
     secrets: [{source: key, uid: "7", mode: 0400}]
     configs: [{source: site, target: /etc/site.conf}]
     volumes: [/cache, "tools:/bin", "./files:/files"]
-    tmpfs: ["/run:size=1m"]
+    tmpfs: ["/run:size=1m", "/opt:exec,uid=7"]
     ulimits: {nofile: 777}
     sysctls: {net.core.somaxconn: 555}
     shm_size: 2m
@@ -256,6 +256,7 @@ fn containers_get_their_values_files_ports_and_limits() {
             ("stat -c '%u %a' /run/secrets/key", "7 400"),
             ("echo $(ulimit -n) $(cat /proc/sys/net/core/somaxconn)", "777 555"),
             ("echo $(df -k /run /dev/shm | awk 'NR>1 {print $2}')", "1024 2048"),
+            ("cp /bin/busybox /opt; /opt/busybox stat -c %u /opt", "7"),
             ("touch /cache/kept /files/made; chown 1 /cache/kept || echo denied", "denied"),
             ("dd if=/dev/zero of=/dev/null bs=350M count=1 && echo survived", "survived"),
         ] {
