@@ -120,7 +120,11 @@ impl Runner {
                 self.handover.reached = Some(HandoverPhase::Draining);
                 let drained = switch::drain(Arc::clone(&self.client), Arc::clone(&self.row.alloc));
                 self.handover.step = Some(Box::pin(drained.map(StepResult::Drained)));
-                let message = "Took over the static ports; draining the previous allocation";
+                let message = if self.row.alloc.static_ports().next().is_some() {
+                    "Took over the static ports; draining the previous allocation"
+                } else {
+                    "Draining the previous allocation"
+                };
                 self.event_for_all_tasks("Handover", message)
             }
             StepResult::Drained(Ok(plan)) => {
