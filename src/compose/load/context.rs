@@ -109,7 +109,8 @@ impl<'a> Context<'a> {
 
     /// Returns the location that stands for a whole file.
     pub(super) fn file(&self, path: &Path) -> Location {
-        let name = path.strip_prefix(&self.options.directory).unwrap_or(path);
+        let relative = path.strip_prefix(&self.options.directory).ok();
+        let name = relative.filter(|name| !name.as_os_str().is_empty()).unwrap_or(path);
         Location { file: name.to_string_lossy().as_ref().into(), line: 0, column: 0 }
     }
 

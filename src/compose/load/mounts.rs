@@ -16,6 +16,9 @@ pub(super) const PROPAGATIONS: &[&str] =
 pub(super) fn expand(cx: &mut Context<'_>, node: &mut Node) -> Result<(), Diagnostic> {
     let Some(text) = node.as_str() else { return Ok(()) };
     cx.spend(2 * MAP_BYTES, &node.location)?;
+    if text.get(1..3) == Some(":\\") {
+        return Err(node.invalid("volume", "a Linux path, without a drive letter"));
+    }
     let fields: Vec<_> = text.splitn(4, ':').collect();
     let (source, target, options) = match *fields {
         [target] if !target.is_empty() => (None, target, ""),
@@ -24,6 +27,10 @@ pub(super) fn expand(cx: &mut Context<'_>, node: &mut Node) -> Result<(), Diagno
         _ => return Err(node.invalid("volume", "`[source:]target[:options]` without empty parts")),
     };
     let is_bind = source.is_some_and(|source| source.starts_with(['.', '/', '~']));
+    if !is_bind && source.is_some_and(|source| source.contains('/')) {
+        let error = node.invalid("volume", "a volume's name or a path before the first `:`");
+        return Err(error.with_hint("start a relative path with `./`"));
+    }
     let kind = if is_bind { "bind" } else { "volume" };
     let mut mount = node.object([("type", node.literal(kind)), ("target", node.literal(target))]);
     if let Some(source) = source {

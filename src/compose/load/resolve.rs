@@ -193,7 +193,7 @@ fn check_dependencies(cx: &mut Context<'_>, services: &Map, disabled: &[String])
                 continue;
             }
             if !disabled.contains(other) {
-                let known = services.keys().map(String::as_str);
+                let known = services.keys().filter(|key| *key != name).map(String::as_str);
                 let error = suggest(
                     problem("undefined"),
                     other,

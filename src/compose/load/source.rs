@@ -23,6 +23,8 @@ pub(super) struct Source {
     insertions: BTreeMap<usize, Vec<(usize, usize)>>,
     /// The first line that was indented.
     first_padded: Option<usize>,
+    /// The line and column after the last line, if that has text and no line break.
+    unterminated_end: Option<(usize, usize)>,
 }
 
 impl Source {
@@ -31,10 +33,9 @@ impl Source {
         text: &str,
         file: &Location,
     ) -> Result<Self, Diagnostic> {
-        let is_misindented = |line: &str| line.trim_start_matches(' ').starts_with(NO_BREAK_SPACE);
-        if let Some(index) = text.lines().position(is_misindented) {
+        if let Some(index) = text.lines().position(has_no_break_separator) {
             let at = Location { line: index + 1, column: 1, ..file.clone() };
-            let message = "the line starts with a no-break space, which is not indentation";
+            let message = "the line has a no-break space, which YAML reads as text";
             let hint = "replace each U+00A0 in the file with a space";
             cx.report(Diagnostic::warning(&at, message).with_hint(hint));
         }
@@ -43,6 +44,9 @@ impl Source {
             file: file.clone(),
             insertions: BTreeMap::new(),
             first_padded: None,
+            unterminated_end: (text.split('\n').enumerate().last())
+                .filter(|(_, line)| !line.trim().is_empty())
+                .map(|(index, line)| (index + 1, line.chars().count())),
         };
         loop {
             let Some(error) = Parser::new_from_str(&source.text).find_map(Result::err) else {
@@ -63,6 +67,11 @@ impl Source {
         Location { file: self.file.file.clone(), line: marker.line(), column: column + 1 }
     }
 
+    /// Whether `marker` is at the end of a last line that has text and no line break.
+    pub(super) fn is_unterminated_end(&self, marker: &Marker) -> bool {
+        self.unterminated_end == Some((marker.line(), marker.col()))
+    }
+
     pub(super) fn error(&self, error: &ScanError) -> Diagnostic {
         let mut location = self.locate(error.marker());
         let mut lines = self.text.lines().skip(location.line.saturating_sub(1));
@@ -78,6 +87,8 @@ impl Source {
         } else if error.info().contains("unknown anchor") {
             "define the anchor earlier in the file, or quote a value that starts with `*`"
                 .to_owned()
+        } else if error.info().contains("escape") {
+            "write `\\\\` for a backslash, or use single quotes".to_owned()
         } else if lines.next().is_some_and(|line| line.starts_with("```")) {
             "remove the Markdown code fence".to_owned()
         } else {
@@ -135,4 +146,12 @@ impl Source {
         let start: usize = lines.by_ref().take(line.checked_sub(1)?).map(str::len).sum();
         Some(start + lines.next()?.char_indices().nth(column)?.0)
     }
+}
+
+/// Whether a no-break space is in place of the indentation, or of the space after a dash or a key.
+fn has_no_break_separator(line: &str) -> bool {
+    let text = line.trim_start_matches([' ', '-']);
+    let value = text.split_once(':').filter(|(key, _)| !key.contains(['#', '=', '"', '\'']));
+    text.starts_with(NO_BREAK_SPACE)
+        || value.is_some_and(|(_, rest)| rest.starts_with(NO_BREAK_SPACE))
 }

@@ -72,9 +72,6 @@ pub(super) fn split(source: &Text) -> Option<Words> {
                 closer = Some(if c == '`' { c } else { ')' });
             }
             (None, '(' | ')') => return None,
-            (None, '#') if word.text.is_none() => {
-                chars.find(|(_, c)| *c == '\n');
-            }
             (None, ';' | '&' | '|' | '<' | '>') => {
                 let is_descriptor = |word: &Text| c == '>' && word.as_str().parse::<u32>().is_ok();
                 words.extend(word.finish().filter(|word| !is_descriptor(word)));

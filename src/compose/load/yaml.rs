@@ -47,7 +47,17 @@ struct Reader<'a, 'b> {
 impl<'a> Reader<'a, '_> {
     fn next(&mut self) -> Result<(Event<'a>, Location), Diagnostic> {
         match self.parser.next_event() {
-            Some(Ok((event, span))) => Ok((event, self.source.locate(&span.start))),
+            Some(Ok((mut event, span))) => {
+                // The parser ends a block with a line break that the file lacks. Compose does not.
+                if let Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..) =
+                    &mut event
+                    && self.source.is_unterminated_end(&span.end)
+                    && text.ends_with('\n')
+                {
+                    text.to_mut().pop();
+                }
+                Ok((event, self.source.locate(&span.start)))
+            }
             Some(Err(error)) => Err(self.source.error(&error)),
             None => Ok((Event::StreamEnd, self.source.file.clone())),
         }

@@ -134,6 +134,8 @@ fn comparable(key: &str, value: &Value) -> Value {
             };
             entries.filter_map(entry).collect()
         }
+        // Compose's JSON omits a limit of zero.
+        Value::Number(_) if *value == 0 && ["soft", "hard", "core"].contains(&key) => Value::Null,
         Value::Number(mode) if key == "mode" => format!("0{:o}", mode.as_u64().unwrap()).into(),
         Value::String(path) if key == "source" => clean(path).into(),
         other => other.clone(),
