@@ -6,8 +6,10 @@ use maud::{Markup, html};
 use stead_view::{IngressCertificate, IngressNode, IngressRoute, IngressStatus};
 
 use super::cluster;
+use super::jobs::problem::{Problem, Remedy};
 use crate::context::Context;
 use crate::error::{Result, UiError};
+use crate::html::editor::with_code;
 use crate::html::{
     Icon, Page, Section, Tone, badge, card, command, empty, external_link, facts, format, notice,
     paginate, search_box, status, table,
@@ -90,15 +92,32 @@ fn title(route: &IngressRoute) -> String {
     cluster::name(route.name.split_once('/').map_or("Web UI", |(_, name)| name))
 }
 
-fn message(text: &str) -> String {
-    format::truncate(&format::capitalize(text), MAX_MESSAGE_CHARS)
+/// Splits a message into its cause and its hint.
+fn sentences(text: &str) -> impl Iterator<Item = String> {
+    let parts = text.splitn(2, "; hint: ").filter(|part| !part.is_empty());
+    parts.map(|part| format::truncate(&format::capitalize(part), MAX_MESSAGE_CHARS))
+}
+
+fn message(text: &str) -> Markup {
+    with_code(&sentences(text).collect::<Vec<_>>().join(". "))
 }
 
 fn explanation(route: &IngressRoute) -> Markup {
-    html! {
-        p { (message(&route.explanation)) }
-        @if !route.hint.is_empty() { p { (message(&route.hint)) } }
-    }
+    let parts = sentences(&route.explanation).chain(sentences(&route.hint));
+    html! { @for part in parts { p { (with_code(&part)) } } }
+}
+
+/// Returns the element ID, subject and problem of each route that needs a fix, for the overview.
+/// A route without a healthy instance is a problem of its job.
+pub(super) fn failures(all: &IngressStatus) -> Vec<(String, Markup, Problem)> {
+    let failure = |route: &IngressRoute| {
+        let parts: Vec<_> = sentences(&route.explanation).chain(sentences(&route.hint)).collect();
+        let problem = Problem::new(Tone::Bad, "Failed", "has failed", parts.join("\n"));
+        let problem = problem.remedy(Remedy::link(Icon::INGRESS, "Open route", url(route)));
+        let subject = html! { "Route " a href=(url(route)) { (title(route)) } };
+        (format!("problem-{}", url(route)), subject, problem)
+    };
+    all.routes.iter().filter(|route| route.status == IngressRoute::FAILED).map(failure).collect()
 }
 
 fn problems(all: &IngressStatus) -> Markup {

@@ -46,4 +46,5 @@ test("routes show their backends, certificates and failures", async ({ page, job
     await expect(link, path).toBeVisible();
     await expect(page.locator('main a[href*="refused.internal"][target]'), path).toHaveCount(0);
   }
+  await expect(page.locator("#verdict")).toContainText("Route refused.internal has failed");
 });

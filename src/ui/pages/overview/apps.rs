@@ -8,7 +8,6 @@ use crate::graph::{self, Recent, Trend};
 use crate::html::{Tone, external_link, format, table};
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
-use crate::pages::ingress;
 use crate::pages::jobs::report::Assessed;
 use crate::pages::jobs::{links, runs, schedule};
 
@@ -20,7 +19,7 @@ const MAX_ADDRESSES: usize = 2;
 const MAX_ROWS: usize = 10;
 
 /// Returns a card for each service and system job. Stopped jobs come last.
-pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> Markup {
+pub(super) async fn cards(cx: &Context, jobs: &[Assessed], routes: &IngressStatus, recent: &Recent) -> Markup {
     let mut apps: Vec<&Assessed> = jobs.iter().filter(|one| !one.job.is_batch()).collect();
     apps.sort_by_key(|one| one.health.tone == Tone::Neutral);
     let total = apps.len();
@@ -33,7 +32,6 @@ pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> M
         }
     }
     let nodes = Addresses::load(cx, &allocs).await;
-    let routes = ingress::routes(cx, "*", "").await;
     let ports = |one: &Assessed| -> Vec<Address> {
         let own = allocs.iter().filter(|alloc| one.job.sample_alloc_ids.contains(&alloc.id));
         own.flat_map(|alloc| nodes.of(alloc)).collect()
@@ -44,7 +42,7 @@ pub(super) async fn cards(cx: &Context, jobs: &[Assessed], recent: &Recent) -> M
                 h2 { "Apps" }
                 @if total > MAX_CARDS { a href="/ui/jobs" { "View all " (total) } }
             }
-            #apps.apps { @for one in &apps { (card(one, &ports(one), &routes, recent)) } }
+            #apps.apps { @for one in &apps { (card(one, &ports(one), routes, recent)) } }
         }
     }
 }

@@ -23,7 +23,7 @@ const MAX_PROBLEMS: usize = 8;
 /// Interval at which usage figures and countdowns are rendered again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most urgent problem of a job, or a problem of a node or of the servers.
+/// The most urgent problem of a job, or a problem of a node, a route or the servers.
 #[derive(Debug)]
 struct Item<'a> {
     id: String,
@@ -38,7 +38,9 @@ async fn overview(cx: &Context) -> Result<Page> {
     };
     let all = jobs.as_deref().unwrap_or_default();
     let cluster = Cluster::read(cx, all).await?;
-    let of_cluster = cluster.problems();
+    let routes = super::ingress::routes(cx, "*", "").await;
+    let mut of_cluster = cluster.problems();
+    of_cluster.extend(super::ingress::failures(&routes));
     let mut items: Vec<Item<'_>> = Vec::new();
     for (id, subject, problem) in &of_cluster {
         items.push(Item { id: id.clone(), subject: subject.clone(), problem });
@@ -56,7 +58,7 @@ async fn overview(cx: &Context) -> Result<Page> {
     let is_known = jobs.as_ref().is_some_and(|jobs| jobs.iter().all(|one| !one.is_partial));
     let has_verdict = !items.is_empty() || (is_known && !all.is_empty());
     let verdict = if has_verdict { verdict(cx, items, all).await } else { Markup::default() };
-    let cards = apps::cards(cx, all, &cluster.recent).await;
+    let cards = apps::cards(cx, all, &routes, &cluster.recent).await;
     let page = Page::new(Section::OVERVIEW, "Overview").refresh(REFRESH_INTERVAL);
     let page = if all.is_empty() { page } else { page.actions(run_button()) };
     Ok(page.body(html! {
