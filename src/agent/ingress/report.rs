@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use stead_http::Body;
 use stead_http::middleware::forward::Destination;
 use stead_model::{Index, Node, NodeStatus};
+use stead_proxy::FailedBackend;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Ingress;
@@ -18,6 +20,9 @@ use super::controller::Listener;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time that a node has to respond.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time that a backend has to accept a connection, and so clear the proxy's last failure.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const MAX_PROBES: usize = 64;
 const MAX_REPORT_BYTES: usize = 16 << 20;
 
 /// The response of `GET /v1/client/ingress`.
@@ -42,6 +47,18 @@ pub(super) struct NodeReport {
     pub report: Result<Report, String>,
 }
 
+/// Removes the backends that accept connections again. The proxy notices that only with the next
+/// request, which a route without traffic does not get.
+async fn still_failing(backends: Vec<FailedBackend>) -> Vec<FailedBackend> {
+    let probe = |(position, backend): (usize, FailedBackend)| async move {
+        let connect = timeout(PROBE_TIMEOUT, TcpStream::connect(backend.address));
+        let accepts = position < MAX_PROBES && matches!(connect.await, Ok(Ok(_)));
+        (!accepts).then_some(backend)
+    };
+    let probes: Vec<_> = backends.into_iter().enumerate().map(probe).collect();
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
 impl Ingress {
     /// Waits until the table reflects the state at `index`. Returns `false` after `limit`.
     pub(super) async fn wait_until_applied(&self, index: Index, limit: Duration) -> bool {
@@ -57,7 +74,8 @@ impl Ingress {
     /// Returns this node's report, after a short wait for the table of `index`.
     pub(super) async fn report(&self, index: Index) -> Report {
         let is_current = self.wait_until_applied(index, APPLY_TIMEOUT).await;
-        let proxy = self.proxy.status().await;
+        let mut proxy = self.proxy.status().await;
+        proxy.failed_backends = still_failing(proxy.failed_backends).await;
         let applied = self.applied.borrow();
         let (listeners, error) = (applied.listeners.clone(), applied.error.clone());
         Report { enabled: self.settings().enabled, is_current, listeners, error, proxy }

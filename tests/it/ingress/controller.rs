@@ -97,7 +97,27 @@ fn route_follows_health_updates_and_agent_restarts() {
         assert_eq!(slow.finish(), "v2");
         host.agent.ok(&["job", "stop", "-detach", "app"]);
         client.await_status("http://app.internal", "000");
+        refused_connections_are_reported(host);
     });
+}
+
+/// Runs an app without a check, which listens late. The status recovers without a request.
+fn refused_connections_are_reported(host: &Isolated) {
+    let server = web_server("late", "8080");
+    let script = format!("until [ -e $NOMAD_TASK_DIR/listen ]; do sleep 0.1; done; {server}");
+    let group = format!(
+        "network {{\nmode = \"bridge\"\nport \"http\" {{\nto = 8080\n}}\n}}\n\
+         service {{\nname = \"late\"\nport = \"http\"\ntags = {TAGS:?}\n}}\n{}",
+        task("t", "docker", "", "", &script)
+    );
+    let alloc = host.service("late", &group);
+    client(host).await_status(URL, "502");
+    let explanation = await_route(host, "unavailable")["Explanation"].to_string();
+    assert!(explanation.contains("cannot connect: connection refused"), "{explanation}");
+    let local = local_dir(&host.agent.dir().join("data"), &alloc);
+    std::fs::write(local.join("listen"), "").unwrap();
+    assert_eq!(await_route(host, "ready")["Warnings"], serde_json::json!([]));
+    assert_eq!(client(host).curl(URL), "late");
 }
 
 fn variables_are_hidden(host: &Isolated) {

@@ -142,24 +142,30 @@ impl Facts<'_> {
         let entry_points = &self.settings.entry_points;
         let reach = |node: &NodeId| Viewpoint { node, entry_points }.reach(backend, at);
         let local = reach(&at.node);
-        let problem = self.proxies().find_map(|(node, report)| match reach(&node.node.id) {
+        let problem_of = |node: &NodeReport, report: &Report| match reach(&node.node.id) {
             Err(reason) => Some(reason.to_string()),
             Ok(dialled) => {
                 let mut failed = report.proxy.failed_backends.iter();
                 let error = &failed.find(|failed| failed.address == dialled.address)?.error;
-                Some(format!(
-                    "the last connection from node {} failed: {error}; hint: make the task listen \
-                     on all addresses at the service's port",
-                    node.node.name
-                ))
+                let hint = if node.node.id == at.node {
+                    "make the task listen on all addresses at the service's port"
+                } else {
+                    "check that the task listens, and that no firewall is between the nodes"
+                };
+                Some(format!("node {} cannot connect: {error}; hint: {hint}", node.node.name))
             }
-        });
+        };
+        // A failure on the instance's own node is not caused by the network, so it affects all nodes.
+        let mut own = self.proxies().filter(|(node, _)| node.node.id == at.node);
+        let fault = local.err().map(|reason| reason.to_string());
+        let fault = fault.or_else(|| own.find_map(|(node, report)| problem_of(node, report)));
+        let elsewhere = || self.proxies().find_map(|(node, report)| problem_of(node, report));
         IngressBackend {
             alloc_id: backend.alloc.clone(),
             node_name: at.node_name.clone(),
             address: backend.address.to_string(),
-            healthy: local.is_ok(),
-            note: local.err().map(|reason| reason.to_string()).or(problem).unwrap_or_default(),
+            healthy: fault.is_none(),
+            note: fault.or_else(elsewhere).unwrap_or_default(),
         }
     }
 

@@ -19,7 +19,12 @@ const MAX_ADDRESSES: usize = 2;
 const MAX_ROWS: usize = 10;
 
 /// Returns a card for each service and system job. Stopped jobs come last.
-pub(super) async fn cards(cx: &Context, jobs: &[Assessed], routes: &IngressStatus, recent: &Recent) -> Markup {
+pub(super) async fn cards(
+    cx: &Context,
+    jobs: &[Assessed],
+    routes: &IngressStatus,
+    recent: &Recent,
+) -> Markup {
     let mut apps: Vec<&Assessed> = jobs.iter().filter(|one| !one.job.is_batch()).collect();
     apps.sort_by_key(|one| one.health.tone == Tone::Neutral);
     let total = apps.len();
