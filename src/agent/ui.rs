@@ -1,5 +1,7 @@
 //! Adds the web UI to the routes of the agent's TCP listeners.
 
+use std::sync::Arc;
+
 use stead_http::Router;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use stead_ui::Settings;
@@ -15,7 +17,7 @@ const SESSION_FILE: &str = "ui-sessions.json";
 pub(super) fn mount(
     api: Router,
     config: &Config,
-    ingress: &Ingress,
+    ingress: &Arc<Ingress>,
     tasks: &TaskSet,
     stop: &CancellationToken,
 ) -> Router {

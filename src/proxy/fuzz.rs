@@ -1,12 +1,16 @@
 //! Entry points of the fuzz targets.
 
 use http::{HeaderName, HeaderValue, Request, Uri};
+use stead_ingress::login_message::{Session, Signed as _};
 
+use crate::body::Body;
+use crate::middleware::take_credentials;
 use crate::protocol::headers::{Peer, prepare};
 
 /// Reads a request's target from the first line and a header from each other, and checks that
-/// the result has the true client address and a normalized path.
+/// the result has the true client address, a normalized path and no login.
 pub fn request(bytes: &[u8]) {
+    assert_eq!(Session::verify("key", &String::from_utf8_lossy(bytes), 0), None);
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let Some(Ok(uri)) = lines.next().map(Uri::try_from) else { return };
     let mut request = Request::new(());
@@ -35,6 +39,9 @@ pub fn request(bytes: &[u8]) {
     assert_eq!(request.headers().get_all("host").iter().count(), 1);
     let path = request.uri().path();
     assert!(path.starts_with('/') && !path.contains("//") && !path.contains("/../"));
+    let mut request = request.map(|()| Body::empty());
+    take_credentials(&mut request);
+    assert!(!request.headers().contains_key("x-stead-user"));
 }
 
 #[cfg(test)]

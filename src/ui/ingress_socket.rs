@@ -51,7 +51,11 @@ async fn handle(State(routes): State<Routes>, request: Request<Body>) -> Respons
 
 impl Routes {
     async fn has_acls(&self) -> Result<bool> {
-        Ok(self.anonymous.acl().await? != Acl::Everything)
+        // The cause may name the servers, and the caller has not logged in.
+        let acl = self.anonymous.acl().await.map_err(|_| {
+            UiError::new(StatusCode::SERVICE_UNAVAILABLE, "This agent cannot reach its servers.")
+        })?;
+        Ok(acl != Acl::Everything)
     }
 
     async fn serve_ui(&self, mut request: Request<Body>) -> Result<Response> {

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use stead_http::Router;
@@ -108,20 +109,28 @@ impl Ingress {
     /// Serves the proxy's calls from the first route that needs them until `stop` is cancelled.
     /// `ui` is the API with the web UI.
     pub(in crate::agent) fn serve_proxy_calls(
-        &self,
+        self: &Arc<Self>,
         api: Router,
         ui: Router,
         tasks: &TaskSet,
         stop: CancellationToken,
     ) {
-        let (needed, key, dir) =
-            (self.logins.needed.clone(), self.site_key(), self.proxy.log_dir());
+        let ingress = Arc::clone(self);
         tasks.spawn("ingress socket", async move {
-            if let Some(listener) = stop.run_until_cancelled(listen_when(needed, dir)).await {
-                let routes = stead_ui::ingress_routes(api, ui, key);
-                Box::pin(stead_http::serve(listener, routes, stop)).await;
-            }
+            let listening = listen_when(ingress.logins.needed.clone(), ingress.proxy.log_dir());
+            let Some(listener) = stop.run_until_cancelled(listening).await else { return };
+            let routes = stead_ui::ingress_routes(api, ui, ingress.site_key());
+            let serving = Box::pin(stead_http::serve(listener, routes, stop.clone()));
+            tokio::join!(serving, stop.run_until_cancelled(ingress.refresh_with_acls()));
         });
+    }
+
+    /// Rebuilds the table once another server has enabled ACLs, which changes no route.
+    async fn refresh_with_acls(&self) {
+        while !self.has_acl() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        self.refresh.notify_one();
     }
 }
 

@@ -61,3 +61,26 @@ fn take_cookies(headers: &mut HeaderMap) -> Credentials {
     };
     credentials
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn no_other_cookie_hides_the_session(before in r#"[a=;" é]{0,8}"#, after in r#"[a=;" é]{0,8}"#) {
+            let cookies = format!("{before}; {SESSION_COOKIE}=secret; {after}");
+            let mut request = Request::default();
+            request.headers_mut().insert(COOKIE, HeaderValue::try_from(cookies).unwrap());
+            take_credentials(&mut request);
+            let rest = format!("{:?}", request.headers());
+            prop_assert!(!rest.contains("secret"), "{rest}");
+            prop_assert_eq!(&request.extensions().get::<Credentials>().unwrap().session, "secret");
+        }
+    }
+}

@@ -295,7 +295,8 @@ impl Login {
 
     fn forbidden(&self, visit: &Visit<'_>, context: &Context<'_>) -> Response {
         context.failure.set(Some("the token does not allow this route"));
-        if !visit.is_navigation {
+        // Without the UI's address, the link would lead to a page of the app.
+        if !visit.is_navigation || self.config.ui_url.is_empty() {
             return pages::text(StatusCode::FORBIDDEN, "Your token does not allow this site.\n");
         }
         let ui = pages::link(&format!("{}/ui/login", self.config.ui_url), "Use another token");
