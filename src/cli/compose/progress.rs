@@ -216,7 +216,15 @@ impl Reporter<'_> {
             for check in checks.values().filter(|check| check.status == "failure") {
                 let task = if check.task.is_empty() { &alloc.task_group } else { &check.task };
                 let cause = check.output.lines().next().unwrap_or_default();
-                self.print(alloc, task, &format!("The health check does not pass: {cause}"));
+                let text = format!("The health check does not pass: {cause}");
+                // The conversion adds this check for a route, and may have guessed the port.
+                let port = check.check.strip_prefix("port ").filter(|it| it.parse::<u16>().is_ok());
+                if let (true, Some(port)) = (self.print(alloc, task, &text), port) {
+                    output::note(format!(
+                        "hint: still waiting for port {port}; if the service listens on another, \
+                         press Ctrl-C and run `stead compose up -domain {task}:PORT=HOST`"
+                    ));
+                }
             }
         }
     }

@@ -39,6 +39,12 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
         }
         output::note("hint: stead keeps trying; `stead ingress status` shows the progress");
     }
+    if routes.iter().flat_map(|route| &route.certificates).any(|it| it.source == "local") {
+        output::note(
+            "hint: a name that is not public has a certificate from the local CA; browsers need \
+             its root, which `stead ingress ca` prints",
+        );
+    }
     let urls = match &status {
         Some(status) => status.urls_of(&job.namespace, &job.id),
         None => plan.conversion.urls.iter().map(|(_, url)| url.as_str()).collect(),
