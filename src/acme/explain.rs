@@ -67,7 +67,7 @@ impl OrderError {
                 let Failure { message, hint } = invalid(name, kind, problem, findings);
                 Failure::new(format!("{message}; {}", quote(problem)), hint)
             }
-            Self::Rejected(problem) => rejected(problem),
+            Self::Rejected(problem) => rejected(name, problem),
             Self::Throttled { until, detail } => Failure::new(
                 format!("the CA's rate limit applies until {}: {detail}", format_time(*until)),
                 "wait; stead orders again at that time",
@@ -86,8 +86,11 @@ fn quote(problem: &Problem) -> String {
     format!("the CA reports: {}", problem.detail)
 }
 
-fn rejected(problem: &Problem) -> Failure {
+fn rejected(name: &str, problem: &Problem) -> Failure {
     let (cause, hint) = match problem.kind.as_str() {
+        "malformed" | "rejectedIdentifier" if name.contains('_') => {
+            ("the CA does not issue certificates for a name with `_`", "use `-` in the host name")
+        }
         "rejectedIdentifier" | "unsupportedIdentifier" => (
             "the CA does not issue certificates for this name",
             "use a name that you own, or list the domain in `ingress.acme.local_domains`",
@@ -170,6 +173,18 @@ fn invalid(name: &str, kind: ChallengeKind, problem: &Problem, findings: &Findin
 mod tests {
     use super::*;
     use crate::challenges::{Addresses, Listeners};
+
+    #[test]
+    fn a_rejected_order_blames_the_name_or_the_settings() {
+        for (name, kind, expected) in [
+            ("a_b.example.com", "malformed", "use `-`"),
+            ("example.com", "rejectedIdentifier", "local_domains"),
+            ("a_b.example.com", "externalAccountRequired", "eab_key_id"),
+        ] {
+            let problem = Problem { kind: kind.to_owned(), detail: String::new() };
+            assert!(rejected(name, &problem).hint.contains(expected), "{name} {kind}");
+        }
+    }
 
     #[test]
     fn failed_validations_name_their_cause() {

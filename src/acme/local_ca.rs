@@ -89,10 +89,12 @@ mod tests {
         assert_eq!(own.pair.chain, format!("{chain}{}", ca.pair.chain));
         assert_eq!(own.pair.names, ["nas.lan"]);
         assert_eq!(ca.issue("fd00::1", NOW).unwrap().pair.names, ["fd00::1"]);
+        let damaged = chain.replace("CERTIFICATE", "PRIVATE KEY");
         let encrypted = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
         for (chain, key, now, expected) in [
             (&key, &key, NOW, CertificateError::Chain),
-            (&chain, &chain, NOW, CertificateError::Key),
+            (&chain, &chain, NOW, CertificateError::NoKey),
+            (&chain, &damaged, NOW, CertificateError::Key),
             (&chain, &encrypted, NOW, CertificateError::EncryptedKey),
             (&chain, &ca.pair.key, NOW, CertificateError::Mismatch),
             (&ca.pair.chain, &ca.pair.key, NOW, CertificateError::NoNames),

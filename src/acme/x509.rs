@@ -33,7 +33,10 @@ pub enum CertificateError {
     /// The key has a passphrase.
     #[error("the key is encrypted; hint: decrypt it with `openssl pkey`")]
     EncryptedKey,
-    /// There is no readable key.
+    /// The text has no PEM block with a key.
+    #[error("found no `PRIVATE KEY` block; hint: name the key's PEM file after the certificate's")]
+    NoKey,
+    /// The key is damaged, or of an unsupported type.
     #[error("invalid key: expected RSA (2048 to 4096 bits), P-256, P-384 or Ed25519 in PEM form")]
     Key,
     /// No certificate in the chain has the key.
@@ -78,6 +81,9 @@ pub(crate) fn read(
     let mut chain = chain.map_err(|_| CertificateError::Chain)?;
     if chain.is_empty() || chain.iter().any(|der| parse_x509_certificate(der).is_err()) {
         return Err(CertificateError::Chain);
+    }
+    if !key.contains("PRIVATE KEY") {
+        return Err(CertificateError::NoKey);
     }
     if key.contains("ENCRYPTED") {
         return Err(CertificateError::EncryptedKey);
