@@ -17,12 +17,15 @@ import websockets
 
 
 class Echo(http.server.BaseHTTPRequestHandler):
-    """Responds with the request's head and body."""
+    """Responds with the request's head and body, or at `/events` with one event and silence."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
     def do_GET(self):
+        if self.path == "/events":
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: one\n\n")
+            return
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         body = f"{self.requestline}\n{self.headers}".encode() + body
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))

@@ -90,7 +90,8 @@ fn an_agent_restarts_its_proxy_and_ends_it_with_the_tasks() {
 }
 
 fn table(dir: &Path) -> Table {
-    let issued = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+    let names = vec!["a.test".to_owned(), "tcp.test".to_owned()];
+    let issued = rcgen::generate_simple_self_signed(names.clone()).unwrap();
     std::fs::write(dir.join("ca.pem"), issued.cert.pem()).unwrap();
     let (chain, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
     let entry_point = |name: &str, address: &str| EntryPoint {
@@ -115,7 +116,15 @@ fn table(dir: &Path) -> Table {
     Table {
         entry_points: vec![entry_point("web", "[::]:80"), entry_point("websecure", "[::]:443")],
         http: routes.map(route).into(),
-        certificates: vec![KeyPair { names: vec!["a.test".into()], chain, key }],
+        tcp: vec![TcpRoute {
+            name: "tcp".into(),
+            entry_points: vec!["websecure".into()],
+            tls: TcpTls::Terminate,
+            rule: Rule::Host("tcp.test".into()),
+            allow_lists: Vec::new(),
+            backends: route(("/", 9000, true)).service.backends,
+        }],
+        certificates: vec![KeyPair { names, chain, key }],
         ..Table::default()
     }
 }
@@ -137,7 +146,7 @@ fn binds_only_free_ports(runtime: &Runtime, proxy: &Proxy, table: &Table) {
 
 fn serves_real_clients(namespace: &Namespace, dir: &Path) {
     let dir = dir.display();
-    let curl = format!("curl -sS --cacert {dir}/ca.pem --resolve a.test:443:127.0.0.1");
+    let curl = format!("curl -sS --cacert {dir}/ca.pem --connect-to ::127.0.0.1:");
     for (options, version) in [("--http2", "2"), ("--http1.1 --tls-max 1.2", "1.1")] {
         let seen = namespace.sh(&format!(
             "head -c 3000000 /dev/zero | {curl} {options} -H 'Cookie: a=1' -H 'Cookie: b=2' \
@@ -149,7 +158,16 @@ fn serves_real_clients(namespace: &Namespace, dir: &Path) {
         for line in ["\nHost: a.test\n", "Cookie: a=1; b=2\n", "For: 127.0.0.1\n", "Port: 443\n"] {
             assert!(seen.contains(line), "{line} in {seen}");
         }
+        // The stream never ends, so the event arrives only if nothing buffers it.
+        let event = namespace.sh(&format!(
+            "rm -f {dir}/events; mkfifo {dir}/events
+             {curl} {options} -N -m 30 https://a.test/events >{dir}/events &
+             head -n 1 {dir}/events; kill $!"
+        ));
+        assert_eq!(event, "data: one\n");
     }
+    let seen = namespace.sh(&format!("{curl} https://tcp.test/raw"));
+    assert!(seen.starts_with("GET /raw HTTP/1.1") && !seen.contains("Forwarded"), "{seen}");
     let seen = namespace.sh("nghttp -H ':authority: b.test' http://127.0.0.1/");
     assert!(seen.contains("\nHost: b.test\n"), "{seen}");
     let load = namespace.sh("h2load -n 200 -c 2 -m 10 http://127.0.0.1/");
