@@ -1,5 +1,6 @@
 //! The end of the output of `up`: the published ports and the URLs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stead_compose::convert::{Access, PublishedPort};
@@ -46,12 +47,12 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
         );
     }
     let urls = match &status {
-        Some(status) => status.urls_of(&job.namespace, &job.id),
+        Some(status) => working_urls(status),
         None => plan.conversion.urls.iter().map(|(_, url)| url.as_str()).collect(),
     };
     if !urls.is_empty() {
         output::line(format!("\n{}", urls.join("\n")));
-    } else if plan.options.domains.is_empty() {
+    } else if plan.options.domains.is_empty() && routes.is_empty() {
         output::note("hint: `stead compose up -domain SERVICE=HOST` serves a service on HTTPS");
     } else if status.is_some_and(|status| !status.enabled) {
         output::note("The domains are not served, because the agent's ingress is off");
@@ -59,6 +60,13 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
         is_broken = true;
     }
     Ok(u8::from(is_broken))
+}
+
+/// Returns the URLs of the routes that have not failed, without duplicates.
+fn working_urls(status: &IngressStatus) -> Vec<&str> {
+    let routes = status.routes.iter().filter(|route| route.status != IngressRoute::FAILED);
+    let mut seen = BTreeSet::new();
+    routes.flat_map(|route| &route.urls).map(String::as_str).filter(|url| seen.insert(*url)).collect()
 }
 
 /// Reads the job's routes. Returns `None` if they cannot be read.

@@ -123,7 +123,7 @@ fn the_example_fails_no_request_through_updates_an_upgrade_and_a_renewal() {
     let output = as_user(&lab, &format!("stead compose up {domains} || echo exit $?"));
     println!("{output}");
     assert!(output.contains("blocked.example.com is not served yet: "), "{output}");
-    assert!(output.ends_with("exit 1\n"), "{output}");
+    assert!(output.ends_with(&format!("\n\nhttps://{NAME}\nexit 1\n")), "{output}");
     assert!(curl(&lab, &pebble, "").contains("<li>first-guest</li>"));
     assert_eq!(pebble.orders(), 2, "the certificate is reused");
     let data = || lab.sh(HOST, "find /var/lib/stead/host_volumes -maxdepth 2 -name PG_VERSION");
