@@ -247,6 +247,23 @@ fn options_are_parsed_strictly() {
 
 proptest! {
     #[test]
+    fn text_around_a_variable_arrives_unchanged(
+        before in "[$%{}\"\\\\ a\n]{0,4}",
+        after in "[$%{}\"\\\\ a\n]{0,4}",
+    ) {
+        let written = format!("{}${{TOKEN}}{}", before.replace('$', "$$"), after.replace('$', "$$"));
+        let yaml = json!({"services": {"a": {"image": "a", "environment": {"A": written}}}});
+        let conversion = run(&yaml.to_string(), ENV, &options(&[], &[])).unwrap();
+        let source = Source::new("job.hcl", conversion.text.as_str());
+        let job = stead_jobspec::parse(&source, &Inputs::default(), &NoFiles).unwrap();
+        let mut value = job["TaskGroups"][0]["Tasks"][0]["Env"]["A"].as_str().unwrap().to_owned();
+        for (key, stored) in &conversion.variables["nomad/jobs/photos/a"].0 {
+            value = value.replace(&format!("${{secret.env.{key}}}"), stored);
+        }
+        prop_assert_eq!(value, format!("{before}hunter2{after}"));
+    }
+
+    #[test]
     fn text_stays_text_in_hcl(text in "([$%{}\"\\\\~# a\n\r\té]|EOT){0,16}\n?") {
         let mut block = Block::new("b");
         block.comment(&text).set("quoted", text.as_str()).set("document", Value::document(&text));

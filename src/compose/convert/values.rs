@@ -92,7 +92,10 @@ impl Values {
         let is_ambiguous = |(at, part): (usize, &Part<'_>)| match part {
             Part::Variable(..) => false,
             Part::Literal(literal) => {
-                (literal.ends_with('$') && at + 1 < parts.len()) || has_reference(literal, field)
+                // Like Nomad's, the job parser doubles a closing brace that follows a reference.
+                (at > 0 && literal.trim_start().starts_with('}'))
+                    || (literal.ends_with('$') && at + 1 < parts.len())
+                    || has_reference(literal, field)
             }
         };
         if parts.iter().enumerate().any(is_ambiguous) {
