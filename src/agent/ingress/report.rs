@@ -1,5 +1,6 @@
 //! The state of each node's proxy, which servers read on demand.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 
 use super::Ingress;
 use super::controller::Listener;
+use crate::agent::local_peer::host_addresses;
 
 /// Maximum wait of a report for a table.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,6 +40,8 @@ pub(super) struct Report {
     /// The reason why the proxy does not have the latest table.
     pub error: Option<String>,
     pub proxy: stead_proxy::Status,
+    /// The addresses of the node's interfaces.
+    pub addresses: Vec<IpAddr>,
 }
 
 /// A node with its report, or with the reason why there is none.
@@ -78,7 +82,8 @@ impl Ingress {
         proxy.failed_backends = still_failing(proxy.failed_backends).await;
         let applied = self.applied.borrow();
         let (listeners, error) = (applied.listeners.clone(), applied.error.clone());
-        Report { enabled: self.settings().enabled, is_current, listeners, error, proxy }
+        let (enabled, addresses) = (self.settings().enabled, host_addresses());
+        Report { enabled, is_current, listeners, error, proxy, addresses }
     }
 
     /// Returns the reports of all nodes that are not down, sorted by name. Each node first waits

@@ -40,7 +40,7 @@ impl Listener {
         matches!(self.blocker, Some(Blocker::Program(_) | Blocker::Failure(_)))
     }
 
-    /// Describes the blocker. `can_see` tells whether the reader may see the jobs of a namespace,
+    /// Describes the blocker. `can_see` returns whether the reader may see the jobs of a namespace,
     /// or with `None` the host's processes.
     pub(crate) fn problem(&self, can_see: impl Fn(Option<&str>) -> bool) -> Option<String> {
         let owner = match self.blocker.as_ref()? {

@@ -39,6 +39,8 @@ pub(crate) enum Unreachable {
 pub(crate) struct Viewpoint<'a> {
     pub node: &'a NodeId,
     pub entry_points: &'a [EntryPoint],
+    /// The addresses of the node's interfaces.
+    pub addresses: &'a [IpAddr],
 }
 
 impl Viewpoint<'_> {
@@ -56,7 +58,10 @@ impl Viewpoint<'_> {
         if is_inside && is_local {
             return dial(ip, port);
         }
-        let Some(own) = own_port(at, ip, port) else {
+        // A published port also answers at the node's other addresses.
+        let is_alias = is_local && self.addresses.contains(&ip);
+        let published = at.ports.iter().find(|own| is_alias && own.port == port && own.to.is_some());
+        let Some(own) = own_port(at, ip, port).or(published) else {
             if is_inside {
                 return Err(Unreachable::NotPublished);
             }
@@ -77,16 +82,20 @@ impl Viewpoint<'_> {
     }
 
     /// Checks an address that is not allocated to the instance. A job must not publish what its
-    /// tasks cannot reach themselves, such as the agent's API on loopback.
+    /// tasks cannot reach themselves, such as the agent's API, or send the proxy to itself.
     fn check_foreign(&self, at: &Placement, ip: IpAddr, port: u16) -> Result<(), Unreachable> {
         let is_link_local = match ip {
             IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast() || ip.octets()[0] == 0,
             IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.is_unspecified(),
         };
         let is_entry_point = self.entry_points.iter().any(|entry| entry.address.port() == port);
-        if is_link_local || ip.is_multicast() || (ip.is_loopback() && !at.uses_host_network) {
+        let is_host = ip.is_loopback()
+            || at.node_address == Some(ip)
+            || self.addresses.contains(&ip)
+            || self.entry_points.iter().any(|entry| entry.address.ip() == ip);
+        if is_link_local || ip.is_multicast() || (is_host && !at.uses_host_network) {
             Err(Unreachable::Forbidden)
-        } else if is_entry_point && (ip.is_loopback() || at.node_address == Some(ip)) {
+        } else if is_entry_point && is_host {
             Err(Unreachable::Loop)
         } else if ip.is_loopback() && at.node != *self.node {
             Err(Unreachable::Loopback)
@@ -129,7 +138,8 @@ mod tests {
     fn reach(from: &str, address: &str, at: &Placement) -> Result<String, Unreachable> {
         let entry_points = &stead_ingress::Settings::default().entry_points;
         let backend = Backend { address: address.parse().unwrap(), alloc: "new".to_owned() };
-        let found = Viewpoint { node: &from.into(), entry_points }.reach(&backend, at)?;
+        let addresses: &[IpAddr] = &[[172, 26, 64, 1].into()];
+        let found = Viewpoint { node: &from.into(), entry_points, addresses }.reach(&backend, at)?;
         Ok(format!("{} {}", found.address, found.alloc))
     }
 
@@ -140,6 +150,7 @@ mod tests {
             assert_eq!(reach("a", registered, &at).unwrap(), "172.26.64.2:3000 new");
             assert_eq!(reach("b", registered, &at).unwrap(), "10.0.0.1:20001 new");
         }
+        assert_eq!(reach("a", "172.26.64.1:20001", &at).unwrap(), "172.26.64.2:3000 new");
         assert_eq!(reach("a", "172.26.64.2:9", &at).unwrap(), "172.26.64.2:9 new");
         assert_eq!(reach("b", "172.26.64.2:9", &at), Err(Unreachable::NotPublished));
         assert_eq!(reach("b", "192.168.1.5:443", &at).unwrap(), "192.168.1.5:443 new");
@@ -163,13 +174,17 @@ mod tests {
             "0.0.0.0:9",
             "[::]:9",
             "169.254.1.1:9",
+            "10.0.0.1:4646",
+            "172.26.64.1:4646",
         ];
         for address in addresses {
             assert_eq!(reach("a", address, &at), Err(Unreachable::Forbidden), "{address}");
         }
-        assert_eq!(reach("a", "10.0.0.1:443", &at), Err(Unreachable::Loop));
         assert_eq!(reach("a", "10.0.0.1:0", &at), Err(Unreachable::NoPort));
         let on_host = Placement { uses_host_network: true, ..at };
+        for address in ["10.0.0.1:443", "172.26.64.1:80", "127.0.0.1:80"] {
+            assert_eq!(reach("a", address, &on_host), Err(Unreachable::Loop), "{address}");
+        }
         assert_eq!(reach("a", "127.0.0.1:9", &on_host).unwrap(), "127.0.0.1:9 new");
         assert_eq!(reach("b", "127.0.0.1:9", &on_host), Err(Unreachable::Loopback));
     }

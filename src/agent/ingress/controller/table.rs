@@ -9,6 +9,7 @@ use stead_model::NodeId;
 
 use super::reach::Viewpoint;
 use crate::agent::ingress::{Ingress, now};
+use crate::agent::local_peer::host_addresses;
 use crate::cluster::ingress::Catalog;
 
 /// Returns the table with all entry points that routes need, and the next expiry of a certificate
@@ -29,7 +30,8 @@ pub(super) fn build(
         access_log: settings.access_log,
     };
     ingress.complete_logins(&mut table, catalog);
-    localize(&mut table, catalog, &Viewpoint { node, entry_points: &settings.entry_points });
+    let (entry_points, addresses) = (&settings.entry_points, &host_addresses());
+    localize(&mut table, catalog, &Viewpoint { node, entry_points, addresses });
     let expiries = stored.certificates().map(|certificate| certificate.not_after);
     (table, expiries.filter(|at| *at > now).min())
 }

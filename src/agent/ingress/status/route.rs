@@ -2,6 +2,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::net::IpAddr;
+
 use stead_acme::status::State;
 use stead_acme::stored::Stored;
 use stead_ingress::Settings;
@@ -140,9 +142,11 @@ impl Facts<'_> {
 
     fn serving_backend(&self, backend: &Backend, at: &Placement) -> IngressBackend {
         let entry_points = &self.settings.entry_points;
-        let reach = |node: &NodeId| Viewpoint { node, entry_points }.reach(backend, at);
-        let local = reach(&at.node);
-        let problem_of = |node: &NodeReport, report: &Report| match reach(&node.node.id) {
+        let reach = |node: &NodeId, addresses: &[IpAddr]| {
+            Viewpoint { node, entry_points, addresses }.reach(backend, at)
+        };
+        let local = reach(&at.node, &[]);
+        let problem_of = |node: &NodeReport, report: &Report| match reach(&node.node.id, &report.addresses) {
             Err(reason) => Some(reason.to_string()),
             Ok(dialled) => {
                 let mut failed = report.proxy.failed_backends.iter();
