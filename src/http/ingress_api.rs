@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::Value;
+use stead_model::Job;
 use stead_model::acl::Permission;
 use stead_model::gauge::Gauge;
 
@@ -69,6 +70,9 @@ pub trait IngressApi: Send + Sync {
         &'a self,
         request: IngressRequest<'a>,
     ) -> BoxFuture<'a, NodeApiResult<IngressResponse>>;
+
+    /// Returns the reason why only a management token may submit `job`, if there is one.
+    fn refusal(&self, job: &Job) -> Option<String>;
 
     /// Returns the metrics of this node's proxy.
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>>;

@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use serde_json::json;
 use stead_http::ingress_api::{IngressApi, IngressRequest, IngressResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::Job;
 use stead_model::gauge::Gauge;
 use stead_sys::error::ErrorKind;
 
@@ -16,6 +17,10 @@ impl IngressApi for Ingress {
         request: IngressRequest<'a>,
     ) -> BoxFuture<'a, NodeApiResult<IngressResponse>> {
         serve(self, request).boxed()
+    }
+
+    fn refusal(&self, job: &Job) -> Option<String> {
+        self.port_refusal(job)
     }
 
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>> {

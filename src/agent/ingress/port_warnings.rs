@@ -1,13 +1,14 @@
-//! Warns at submission when a job and the ingress need the same port.
+//! Checks at submission whether a job and the ingress need the same port.
 
 use std::collections::BTreeSet;
 
+use stead_ingress::routes::Routes;
 use stead_ingress::settings::WEBSECURE;
 use stead_model::{Job, NodeStatus, TaskGroup};
 use stead_state::State;
 
 use super::Ingress;
-use crate::cluster::ingress::{self, Query, may_route};
+use crate::cluster::ingress::{self, Catalog, Query, may_route};
 
 fn static_ports(job: &Job) -> BTreeSet<u16> {
     let networks = job.task_groups.iter().flat_map(|group| {
@@ -17,7 +18,38 @@ fn static_ports(job: &Job) -> BTreeSet<u16> {
     ports.filter_map(|port| u16::try_from(port.value).ok()).collect()
 }
 
+/// Returns the entry points' ports that `job` would take from `routes`. A job that has a port already
+/// takes nothing.
+fn taken_ports(job: &Job, catalog: &Catalog, routes: &Routes) -> BTreeSet<u16> {
+    let has = |port: u16| {
+        let mut uses = catalog.ports.iter().filter(|used| used.port == port);
+        uses.any(|used| used.namespace == job.namespace && used.job == job.id)
+    };
+    let is_served = |port: u16| routes.entry_points.iter().any(|it| it.address.port() == port);
+    static_ports(job).into_iter().filter(|port| is_served(*port) && !has(*port)).collect()
+}
+
 impl Ingress {
+    /// Returns the reason why `job` needs a management token: with the port of an entry point, it
+    /// would receive the requests and ACME challenges for the names of other namespaces.
+    pub(super) fn port_refusal(&self, job: &Job) -> Option<String> {
+        let settings = self.settings();
+        let query = Query::of(&settings);
+        if !settings.enabled || !static_ports(job).iter().any(|port| query.ports.contains(port)) {
+            return None;
+        }
+        let catalog = ingress::read(self.server.as_ref()?, None, &query).ok()??;
+        let routes = catalog.routes(&settings);
+        let port = taken_ports(job, &catalog, &routes).pop_first()?;
+        routes.info.iter().any(|route| route.namespace != job.namespace).then(|| {
+            format!(
+                "static port {port} is an entry point of the ingress, which has routes outside \
+                 this namespace, so the job needs a management token; hint: remove `static` and \
+                 add a tag such as `ingress=app.example.com`"
+            )
+        })
+    }
+
     /// Returns the warnings for a submitted job. They name no other job.
     pub(in crate::agent) fn port_warnings(&self, job: &Job, state: &State) -> Vec<String> {
         let settings = self.settings();
@@ -34,14 +66,7 @@ impl Ingress {
         let Some(catalog) = catalog else { return Vec::new() };
         let mut warnings = Vec::new();
         if !wanted.is_empty() {
-            let served = catalog.routes(&settings).entry_points;
-            // A job that has the port already takes nothing.
-            let has = |port: u16| {
-                let mut uses = catalog.ports.iter().filter(|used| used.port == port);
-                uses.any(|used| used.namespace == job.namespace && used.job == job.id)
-            };
-            let is_served = |port: u16| served.iter().any(|entry| entry.address.port() == port);
-            for port in wanted.into_iter().filter(|port| is_served(*port) && !has(*port)) {
+            for port in taken_ports(job, &catalog, &catalog.routes(&settings)) {
                 warnings.push(format!(
                     "static port {port} is an entry point of the ingress, which stops serving its \
                      routes there on the job's nodes; hint: remove `static` and add a tag such as \

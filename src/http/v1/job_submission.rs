@@ -113,7 +113,9 @@ fn validate(
         for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
             errors.push(problem);
         }
-        for forbidden in namespaces::forbidden(&state, &job) {
+        for forbidden in
+            namespaces::forbidden(&state, &job).into_iter().chain(ingress_refusal(cx, query, &job))
+        {
             errors.push(forbidden);
         }
         job_templates::check(cx, &job, &mut errors, &mut warnings.ours);
@@ -121,6 +123,11 @@ fn validate(
         job_vault::check(cx, query, &job, &mut errors, &mut warnings.ours);
         if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
     }))
+}
+
+/// Returns the reason why the caller may not take a port of the ingress for `job`.
+fn ingress_refusal(cx: &Context, query: &Query, job: &Job) -> Option<String> {
+    cx.facts.ingress().filter(|_| !query.allows(Permission::Management))?.refusal(job)
 }
 
 /// Validates a job and authorizes the caller to run it. Returns the job and its formatted warnings.
@@ -149,7 +156,9 @@ pub(crate) async fn admit(
 pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), HttpError> {
     check_volumes(query, job)?;
     let (state, mut errors) = (cx.state()?, MultiError::default());
-    for forbidden in namespaces::forbidden(&state, job) {
+    for forbidden in
+        namespaces::forbidden(&state, job).into_iter().chain(ingress_refusal(cx, query, job))
+    {
         errors.push(forbidden);
     }
     if errors.is_empty() {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::harness::{Client, app, local_dir, route_of};
 use crate::e2e::eventually;
-use crate::e2e::isolated::{Isolated, PUBLIC, task, web_server, with_agent};
+use crate::e2e::isolated::{GATEWAY, Isolated, PUBLIC, job, task, web_server, with_agent};
 
 const URL: &str = "https://app.internal";
 const TAGS: &[&str] = &["ingress=app.internal", "ingress=plain.internal entrypoints=web"];
@@ -102,6 +102,7 @@ fn route_follows_health_updates_and_agent_restarts() {
 }
 
 /// Runs an app without a check, which listens late. The status recovers without a request.
+/// Then points its service at the proxy.
 fn refused_connections_are_reported(host: &Isolated) {
     let server = web_server("late", "8080");
     let script = format!("until [ -e $NOMAD_TASK_DIR/listen ]; do sleep 0.1; done; {server}");
@@ -118,6 +119,15 @@ fn refused_connections_are_reported(host: &Isolated) {
     std::fs::write(local.join("listen"), "").unwrap();
     assert_eq!(await_route(host, "ready")["Warnings"], serde_json::json!([]));
     assert_eq!(client(host).curl(URL), "late");
+
+    // The bridge's address is not the one that the node advertises, and would lead to the proxy.
+    let service = format!("address = \"{GATEWAY}\"\nport = \"80\"\ntags");
+    host.submit("late", "service", &group.replace("port = \"http\"\ntags", &service));
+    eventually("the address is refused", || {
+        let explanation = route_of(&status(host), "app.internal")["Explanation"].to_string();
+        explanation.contains("does not dial this address").then_some(())
+    });
+    client(host).await_status(URL, "503");
 }
 
 fn variables_are_hidden(host: &Isolated) {
@@ -193,7 +203,7 @@ fn jobs_and_other_programs_keep_their_ports() {
 }
 
 #[test]
-fn status_shows_only_the_namespaces_of_the_token() {
+fn a_token_neither_sees_nor_displaces_the_routes_of_other_namespaces() {
     with_agent("acl {\nenabled = true\n}", |host| {
         let agent = &host.agent;
         let root = |args: &[&str]| {
@@ -204,7 +214,7 @@ fn status_shows_only_the_namespaces_of_the_token() {
         root(&["namespace", "apply", "team"]);
         let run = |namespace: &str, name: &str, tag: &str| {
             let group = format!("count = 0\n{}", app(name, &[tag], ""));
-            let file = agent.job("job.hcl", &crate::e2e::isolated::job(name, "service", &group));
+            let file = agent.job("job.hcl", &job(name, "service", &group));
             root(&["job", "run", "-detach", "-namespace", namespace, &file]);
         };
         run("team", "older", "ingress=team.internal");
@@ -213,7 +223,7 @@ fn status_shows_only_the_namespaces_of_the_token() {
         // The older job cannot take the name by an update.
         run("team", "older", "ingress=team.internal,app.internal");
 
-        let policy = agent.job("policy.hcl", "namespace \"team\" {\npolicy = \"read\"\n}");
+        let policy = agent.job("policy.hcl", "namespace \"team\" {\npolicy = \"write\"\n}");
         root(&["acl", "policy", "apply", "team", &policy]);
         let token = root(&["acl", "token", "create", "-policy", "team", "-t", "{{ .SecretID }}"]);
         let seen = agent.ok(&["ingress", "status", "-json", "-token", token.trim()]);
@@ -225,5 +235,14 @@ fn status_shows_only_the_namespaces_of_the_token() {
         assert!(refused["Status"] == "failed" && refused["Certificates"][0].is_null(), "{seen}");
         assert!(root(&["ingress", "status"]).contains("secret"));
         assert!(!agent.cli(&["ingress", "status"]).status.success());
+
+        // The token cannot take the ports on which another namespace is served.
+        let file = agent.job("edge.hcl", &job("edge", "service", &own_proxy()));
+        let args = ["job", "run", "-detach", "-namespace", "team", "-token", token.trim(), &file];
+        let output = agent.cli(&args);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("needs a management token"), "{error}");
+        root(&["job", "stop", "-detach", "-purge", "secret"]);
+        agent.ok(&args);
     });
 }

@@ -60,7 +60,8 @@ impl Viewpoint<'_> {
         }
         // A published port also answers at the node's other addresses.
         let is_alias = is_local && self.addresses.contains(&ip);
-        let published = at.ports.iter().find(|own| is_alias && own.port == port && own.to.is_some());
+        let published =
+            at.ports.iter().find(|own| is_alias && own.port == port && own.to.is_some());
         let Some(own) = own_port(at, ip, port).or(published) else {
             if is_inside {
                 return Err(Unreachable::NotPublished);
@@ -139,7 +140,8 @@ mod tests {
         let entry_points = &stead_ingress::Settings::default().entry_points;
         let backend = Backend { address: address.parse().unwrap(), alloc: "new".to_owned() };
         let addresses: &[IpAddr] = &[[172, 26, 64, 1].into()];
-        let found = Viewpoint { node: &from.into(), entry_points, addresses }.reach(&backend, at)?;
+        let found =
+            Viewpoint { node: &from.into(), entry_points, addresses }.reach(&backend, at)?;
         Ok(format!("{} {}", found.address, found.alloc))
     }
 

@@ -146,19 +146,20 @@ impl Facts<'_> {
             Viewpoint { node, entry_points, addresses }.reach(backend, at)
         };
         let local = reach(&at.node, &[]);
-        let problem_of = |node: &NodeReport, report: &Report| match reach(&node.node.id, &report.addresses) {
-            Err(reason) => Some(reason.to_string()),
-            Ok(dialled) => {
-                let mut failed = report.proxy.failed_backends.iter();
-                let error = &failed.find(|failed| failed.address == dialled.address)?.error;
-                let hint = if node.node.id == at.node {
-                    "make the task listen on all addresses at the service's port"
-                } else {
-                    "check that the task listens, and that no firewall is between the nodes"
-                };
-                Some(format!("node {} cannot connect: {error}; hint: {hint}", node.node.name))
-            }
-        };
+        let problem_of =
+            |node: &NodeReport, report: &Report| match reach(&node.node.id, &report.addresses) {
+                Err(reason) => Some(reason.to_string()),
+                Ok(dialled) => {
+                    let mut failed = report.proxy.failed_backends.iter();
+                    let error = &failed.find(|failed| failed.address == dialled.address)?.error;
+                    let hint = if node.node.id == at.node {
+                        "make the task listen on all addresses at the service's port"
+                    } else {
+                        "check that the task listens, and that no firewall is between the nodes"
+                    };
+                    Some(format!("node {} cannot connect: {error}; hint: {hint}", node.node.name))
+                }
+            };
         // A failure on the instance's own node is not caused by the network, so it affects all nodes.
         let mut own = self.proxies().filter(|(node, _)| node.node.id == at.node);
         let fault = local.err().map(|reason| reason.to_string());
