@@ -93,7 +93,7 @@ fn content<'a>(
             format!("failed to read `{}`, so it is mounted from the node", path.display());
         cx.warn(&object.location, message, "the service starts only if the path exists there");
     }
-    cx.need_of_driver(service, "volumes { enabled = true }");
+    mounts.need_host(cx, service);
     mounts.add_file(&path.to_string_lossy(), &reference.target);
     None
 }

@@ -17,6 +17,8 @@ pub(super) struct Mounts {
     short: Vec<Value>,
     blocks: Vec<Block>,
     has_names: bool,
+    /// Whether a mount needs the permission for host paths.
+    pub(super) reaches_host: bool,
 }
 
 /// Whether a service writes a volume or a path of the host.
@@ -153,6 +155,12 @@ impl Mounts {
         mounts
     }
 
+    /// Records that the service mounts something of the host.
+    pub(super) fn need_host(&mut self, cx: &mut Context<'_>, service: &Service) {
+        self.reaches_host = true;
+        cx.need_of_driver(service, "volumes { enabled = true }");
+    }
+
     /// Mounts a path read-only. A relative `source` is in the task's directory.
     pub(super) fn add_file(&mut self, source: &str, target: &str) {
         let mut block = Block::new("mount");
@@ -232,7 +240,7 @@ impl Mounts {
                 cx.warn(&volume.location, message, "remove `driver_opts`");
             }
             Some("tmpfs") | None => {}
-            Some(_) => cx.need_of_driver(service, "volumes { enabled = true }"),
+            Some(_) => self.need_host(cx, service),
         }
         let labels = super::container::labels(cx, volume.labels.iter());
         let mut block = mount_block("volume", Some(volume.name.as_str().into()), mount);
@@ -268,7 +276,7 @@ impl Mounts {
                            their logs, but not start or stop them";
             cx.warn(&mount.location, message, "see docs/docker-socket.md");
         } else {
-            cx.need_of_driver(service, "volumes { enabled = true }");
+            self.need_host(cx, service);
         }
         let text = source.to_string_lossy().into_owned();
         if *create_host_path && *is_relative {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stead_model::project::{self, COMPLETION_META, CPU_LIMIT_META, DEPENDS_ON_META, MAX_ENTRIES};
+use stead_model::project::{self, COMPLETION_META, CPU_LIMIT_META, DEPENDS_ON_META, HOST_PATHS_META, MAX_ENTRIES};
 
 use super::container::{self, given};
 use super::hcl::{Block, Value};
@@ -68,6 +68,7 @@ pub(super) fn convert(
     let env = environment(service, &mut values);
     let mut mounts = Mounts::of(cx, service, &mut values);
     let templates = files::convert(cx, service, &mut values, &mut mounts);
+    let reaches_host = mounts.reaches_host;
     block.push(container::config(cx, service, owner, ports, &mut values, mounts));
     if values.is_referenced {
         let mut secret = Block::labelled("secret", SECRET_LABEL);
@@ -87,6 +88,7 @@ pub(super) fn convert(
     put(DEPENDS_ON_META, Some(dependencies(cx, service)));
     put(COMPLETION_META, restart(cx, service, &mut block).map(str::to_owned));
     put(CPU_LIMIT_META, service.resources.cpu_limit.map(|cores| cores.to_string()));
+    put(HOST_PATHS_META, reaches_host.then(|| "true".to_owned()));
     put(PUBLIC_META, Some(ports.public_options(cx, service)));
     put("stead_values_digest", store(cx, service, &values));
     Task { block, meta, log_mib }

@@ -115,11 +115,13 @@ pub(crate) fn restrict(
 
 /// Lets a project that an operator submits mount the host paths that it names, as under Compose.
 /// An operator can already mount any directory by registering it as a volume.
+///
+/// The key is only kept, never added: an operator may resubmit tasks that another user has stored.
 fn authorize_host_paths(job: &mut Job, submitter: Submitter) {
     let is_trusted = submitter.is_operator && submitter.safe_defaults && project::is_project(job);
     for task in job.task_groups.iter_mut().flat_map(|group| &mut group.tasks) {
-        task.meta.remove(project::HOST_PATHS_META);
-        if is_trusted && names_host_paths(task) {
+        let is_requested = task.meta.remove(project::HOST_PATHS_META).is_some();
+        if is_requested && is_trusted && names_host_paths(task) {
             task.meta.insert(project::HOST_PATHS_META.to_owned(), "true".to_owned());
         }
     }

@@ -243,7 +243,7 @@ fn containers_get_their_values_files_ports_and_limits() {
         std::fs::write(&archive, busybox_archive(&json!({"Volumes": {"/cache": {}}}))).unwrap();
         assert!(node.agent.as_root(&["image", "load", archive.to_str().unwrap()]).status.success());
         let output = up(node, "app", APP, &env(1), &["-public", "8081"]);
-        let warns = |name: &str| output.contains(&format!("{name}: The image keeps data in"));
+        let warns = |name: &str| output.contains(&format!("{name}-1: The image keeps data in"));
         assert!(warns("side") && !warns("app"), "{output}");
         let run = |script: &str| exec(node, "app", "app", script);
         for (script, expected) in [
@@ -289,5 +289,31 @@ fn containers_get_their_values_files_ports_and_limits() {
         let done = allocs(node, "app", "done");
         assert_eq!((done.len(), &done[0]["ClientStatus"]), (1, &Value::from("complete")));
         assert_eq!(node.agent.ok(&["alloc", "logs", &id(&done[0])]), "7\n7\n");
+    });
+}
+
+#[test]
+fn an_operator_does_not_authorize_the_host_paths_that_another_user_has_stored() {
+    with_agent("acl {\nenabled = true\n}\n", |node| {
+        let agent = &node.agent;
+        let root = |args: &[&str]| {
+            let out = agent.as_root(args);
+            assert!(out.status.success(), "{args:?}: {out:?}");
+            String::from_utf8(out.stdout).unwrap()
+        };
+        let policy = agent.job("policy.hcl", "namespace \"default\" { policy = \"write\" }");
+        root(&["acl", "policy", "apply", "writer", &policy]);
+        let token = root(&["acl", "token", "create", "-policy", "writer", "-t", "{{.SecretID}}"]);
+        let yaml = "name: p\nservices: {a: {image: 'web:1', scale: 0, volumes: [./data:/data]}}";
+        let text = root(&["compose", "convert", "-f", &agent.job("p.yaml", yaml), "-o", "-"]);
+        let file = agent.job("p.hcl", &text);
+        let is_authorized = || root(&["job", "inspect", "p"]).contains("stead_host_paths");
+        root(&["job", "run", "-detach", "-token", token.trim(), &file]);
+        assert!(!is_authorized());
+        let stored = agent.job("p.json", &root(&["job", "inspect", "p"]));
+        root(&["job", "run", "-detach", "-json", &stored]);
+        assert!(!is_authorized());
+        root(&["job", "run", "-detach", &file]);
+        assert!(is_authorized());
     });
 }

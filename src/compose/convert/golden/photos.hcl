@@ -303,6 +303,7 @@ EOT
       }
 
       meta {
+        stead_host_paths    = "true"
         stead_values_digest = "c186566f3367c9c48b5fcfc8d24dadfc"
       }
     }
