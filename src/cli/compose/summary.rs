@@ -110,7 +110,7 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
     let (mut rows, mut private) = (vec![row(["Service", "Port", "Reachable From"])], None);
     for port in ports {
         let (reach, is_private) = reach(port, node.as_ref());
-        if is_private {
+        if is_private && !port.is_for_route {
             private.get_or_insert_with(|| (port.service.clone(), port.host.unwrap_or(port.target)));
         }
         let numbers =

@@ -20,7 +20,7 @@ pub struct Options {
     /// The project's directory on the node. With `None`, as for a pasted file, each relative bind
     /// mount becomes a named volume.
     pub directory: Option<PathBuf>,
-    /// `None` leaves the namespace to whoever submits the job.
+    /// `None` leaves the namespace to the submitter.
     pub namespace: Option<String>,
     /// ID of the node that runs the project.
     pub node: Option<String>,

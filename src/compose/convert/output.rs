@@ -24,7 +24,7 @@ pub struct Conversion {
     pub volumes: BTreeMap<String, bool>,
     /// The URLs of the `-domain` options, each with its service.
     pub urls: Vec<(String, String)>,
-    /// The published ports.
+    /// The published ports, including those of routes.
     pub ports: Vec<PublishedPort>,
     /// Agent settings that are off by default, each as one line of HCL, with the services that need
     /// it. The job's header lists them, and submission warns about those that the node lacks.
@@ -46,6 +46,8 @@ pub struct PublishedPort {
     pub target: u16,
     /// The clients that reach it.
     pub access: Access,
+    /// Whether it is not in `ports`, but lets the ingress of other nodes reach a route.
+    pub is_for_route: bool,
 }
 
 /// The clients that reach a published port.

@@ -63,7 +63,11 @@ impl Ports {
             if self.mode == Mode::None || port.protocol == Protocol::Sctp {
                 let message = "this port is not published";
                 cx.warn(&port.location, message, "a port needs a network, and TCP or UDP");
-            } else if !(has_domain && is_web && self.mode == Mode::Bridge) {
+            } else if has_domain && is_web && self.mode == Mode::Bridge {
+                let message =
+                    "this port is not published, because the ingress serves `-domain` on it";
+                cx.warn(&port.location, message, "use `expose`, or another host port");
+            } else {
                 self.add(cx, service, port, host);
             }
         }
@@ -170,9 +174,8 @@ impl Ports {
             };
             block.set_some("host_network", host_network);
             network.comment(&format!("Reachable from {}.", access.describe())).push(block);
-            if !label.starts_with("route_") {
-                cx.out.ports.push(PublishedPort { service, label, host, target, access });
-            }
+            let is_for_route = label.starts_with("route_");
+            cx.out.ports.push(PublishedPort { service, label, host, target, access, is_for_route });
         }
         network
     }
@@ -180,7 +183,8 @@ impl Ports {
 
 /// Reports the conflicts between the ports of all services, and the options that match none.
 pub(super) fn report(cx: &mut Context<'_>) {
-    let (project, options, ports) = (cx.project, cx.options, cx.out.ports.clone());
+    let (project, options, mut ports) = (cx.project, cx.options, cx.out.ports.clone());
+    ports.retain(|port| !port.is_for_route);
     let mut owners = BTreeMap::new();
     for port in &ports {
         let (Some(host), Some(service)) = (port.host, project.service(&port.service)) else {

@@ -53,7 +53,7 @@ fn catalog_name(project: &Project, service: &Service, suffix: &str) -> String {
     format!("{name:.54}-{:.8}", digest([&*full]))
 }
 
-/// Returns the script check of a service. `field` tells whether its block belongs to the task.
+/// Returns the script check of a service. `field` selects whether its block belongs to the task.
 fn script_check(
     cx: &mut Context<'_>,
     service: &Service,

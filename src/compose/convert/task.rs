@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use stead_model::project::{self, COMPLETION_META, CPU_LIMIT_META, DEPENDS_ON_META, HOST_PATHS_META, MAX_ENTRIES};
+use stead_model::project::{
+    self, COMPLETION_META, CPU_LIMIT_META, DEPENDS_ON_META, HOST_PATHS_META, MAX_ENTRIES,
+};
 
 use super::container::{self, given};
 use super::hcl::{Block, Value};
