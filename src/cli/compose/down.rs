@@ -16,9 +16,9 @@ use super::project::ProjectArgs;
 use crate::cli::client::{Client, escape};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::output;
 use crate::cli::request::{failed, get, send, watch};
 use crate::cli::resolve::JobRef;
+use crate::cli::{format, output};
 
 /// Time for all services to stop, after which the command leaves the rest to a later one.
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -43,7 +43,11 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let job = files.job(connection)?;
     let stored = deployed::find(&client, &job).await?;
     let volumes = volumes(&files, &job.id, stored.as_ref());
+    let mut nodes = BTreeSet::new();
     if let Some(stored) = &stored {
+        let context = "Error reading allocations";
+        let allocs: Vec<Allocation> = job.get(&client, "/allocations", context).await?;
+        nodes.extend(allocs.into_iter().map(|alloc| alloc.node_id));
         let names: Vec<&str> = deployed::services(stored).map(String::as_str).collect();
         output::line(format!("Stopping {}", names.join(", ")));
         stop(&client, &job).await?;
@@ -62,17 +66,33 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let query = [("namespace", job.namespace.as_str()), ("type", "host")];
     let listed =
         get::<Vec<HostVolumeStub>>(&client, "/v1/volumes", &query, "Error listing volumes");
-    let listed =
+    let mut listed =
         listed.await.or_else(|error| if args.volumes { Err(error) } else { Ok(Vec::new()) })?;
-    let mut code = 0;
-    for stub in listed.iter().filter(|stub| stub.plugin_id == "local") {
-        match volumes.get(&stub.name) {
-            None => {}
-            Some(true) if args.volumes => code = code.max(delete(&client, &job, stub).await),
-            Some(_) => output::line(format!("Kept volume {}", stub.name)),
+    listed.retain(|stub| stub.plugin_id == "local" && volumes.contains_key(&stub.name));
+    let (nodes, mut code) = (own_nodes(nodes, &listed), 0);
+    for stub in &listed {
+        let node = stub.node_id.to_string();
+        if !nodes.contains(&node) {
+            let node = format::id(&node, false);
+            output::line(format!("Kept volume {} on node {node}, with ID {}", stub.name, stub.id));
+        } else if args.volumes && volumes[&stub.name] {
+            code = code.max(delete(&client, &job, stub).await);
+        } else {
+            output::line(format!("Kept volume {}", stub.name));
         }
     }
+    if args.volumes && nodes.is_empty() && !listed.is_empty() {
+        return Err(Failure::new("No volume was deleted, because several nodes have such volumes")
+            .hint("delete them by ID with `stead volume delete`"));
+    }
     Ok(code)
+}
+
+/// Returns the nodes whose volumes are the project's, because a name is unique only on one node.
+/// `used` are the nodes of its allocations. Without any, the volumes must all be on one node.
+fn own_nodes(used: BTreeSet<String>, volumes: &[HostVolumeStub]) -> BTreeSet<String> {
+    let with_data: BTreeSet<String> = volumes.iter().map(|stub| stub.node_id.to_string()).collect();
+    if used.is_empty() && with_data.len() == 1 { with_data } else { used }
 }
 
 /// Returns the project's volumes, each with whether it is the project's to delete.
@@ -136,4 +156,25 @@ async fn delete(client: &Client, job: &JobRef, stub: &HostVolumeStub) -> u8 {
     };
     output::note(failed(&format!("Error deleting volume {}", stub.name))(error).text);
     1
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cli::request::decode;
+
+    #[test]
+    fn volumes_of_the_same_name_on_other_nodes_are_not_the_projects() {
+        let own = |used: &[&str], with_data: &[&str]| {
+            let stub = |node: &&str| decode(json!({ "Name": "data", "NodeID": node })).unwrap();
+            let volumes: Vec<HostVolumeStub> = with_data.iter().map(stub).collect();
+            Vec::from_iter(own_nodes(used.iter().map(ToString::to_string).collect(), &volumes))
+        };
+        assert_eq!(own(&["b"], &["a", "b"]), ["b"]);
+        assert_eq!(own(&["b"], &["a"]), ["b"]);
+        assert_eq!(own(&[], &["a", "a"]), ["a"]);
+        assert_eq!(own(&[], &["a", "b"]), [""; 0]);
+    }
 }

@@ -1,6 +1,6 @@
 //! Selects the node of a project, and checks its external volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::host_volume::HostVolumeStub;
 use stead_view::{Allocation, NodeStub};
@@ -49,16 +49,27 @@ impl Cluster {
         request: &Request,
         volumes: &BTreeMap<String, bool>,
     ) -> Result<Option<String>, Error> {
-        let existing = || self.volumes.iter().flatten();
-        let mut external = volumes.iter().filter(|(_, is_external)| **is_external);
-        let missing = external.find(|(name, _)| existing().all(|stub| stub.name != **name));
-        if let Some((name, _)) = missing.filter(|_| self.volumes.is_some()) {
-            return Err(Error::refused(
-                format!("the external volume `{name}` does not exist"),
-                "create it with `stead volume create` and `plugin_id = \"local\"`, or remove \
-                 `external: true`",
-            ));
-        }
+        let node = self.find(request, volumes)?;
+        let Some(existing) = &self.volumes else { return Ok(node) };
+        let is_there = |stub: &&HostVolumeStub| {
+            node.as_ref().is_none_or(|id| *id == stub.node_id.to_string())
+        };
+        let exists = |name: &str| existing.iter().filter(is_there).any(|stub| stub.name == name);
+        let missing = volumes.iter().find(|(name, is_external)| **is_external && !exists(name));
+        let Some((name, _)) = missing else { return Ok(node) };
+        let place = node.map(|id| format!(" on node {}", self.name_of(&id))).unwrap_or_default();
+        Err(Error::refused(
+            format!("the external volume `{name}` does not exist{place}"),
+            "create it with `stead volume create` and `plugin_id = \"local\"`, or remove \
+             `external: true`",
+        ))
+    }
+
+    fn find(
+        &self,
+        request: &Request,
+        volumes: &BTreeMap<String, bool>,
+    ) -> Result<Option<String>, Error> {
         if let (Some(wanted), Some(current)) = (&request.node, &self.current)
             && wanted != current
         {
@@ -70,9 +81,19 @@ impl Cluster {
                 "run `stead compose down`, move the data, and run this command again",
             ));
         }
-        let with_data = existing().find(|stub| volumes.contains_key(&stub.name));
-        let fixed = request.node.clone().or_else(|| self.current.clone());
-        if let Some(id) = fixed.or_else(|| with_data.map(|stub| stub.node_id.to_string())) {
+        if let Some(id) = request.node.as_ref().or(self.current.as_ref()) {
+            return Ok(Some(id.clone()));
+        }
+        let own = self.volumes.iter().flatten().filter(|stub| volumes.contains_key(&stub.name));
+        let with_data: BTreeSet<String> = own.map(|stub| stub.node_id.to_string()).collect();
+        if with_data.len() > 1 {
+            let names: Vec<String> = with_data.iter().map(|id| self.name_of(id)).collect();
+            return Err(Error::refused(
+                format!("several nodes have volumes of the project: {}", names.join(", ")),
+                "select the node with the current data: `stead compose up -node NAME`",
+            ));
+        }
+        if let Some(id) = with_data.into_iter().next() {
             return Ok(Some(id));
         }
         let Some(nodes) = &self.nodes else { return Ok(request.preferred_node.clone()) };
@@ -119,5 +140,11 @@ mod tests {
         assert_eq!(select(&cluster, &preferring("c"), "new", false).unwrap(), "b");
         let moving = Request { node: Some("c".into()), ..Request::default() };
         assert_eq!(select(&cluster, &moving, "new", false), None);
+        assert_eq!(select(&cluster, &preferring("b"), "data", true), None, "it is on node a");
+
+        let copies = json!([{ "Name": "data", "NodeID": "a" }, { "Name": "data", "NodeID": "c" }]);
+        (cluster.current, cluster.volumes) = (None, decode(copies).unwrap());
+        assert_eq!(select(&cluster, &preferring("c"), "data", false), None);
+        assert_eq!(select(&cluster, &moving, "data", false).unwrap(), "c");
     }
 }
