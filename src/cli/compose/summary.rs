@@ -113,6 +113,8 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
         if is_private && !port.is_for_route {
             private.get_or_insert_with(|| (port.service.clone(), port.host.unwrap_or(port.target)));
         }
+        let reach =
+            if port.is_for_route { format!("{reach}, bypassing the ingress") } else { reach };
         let numbers =
             port.host.map_or_else(|| assigned(port, &allocs), |number| number.to_string());
         rows.push(vec![port.service.clone(), format!("{numbers}->{}", port.target), reach]);

@@ -47,6 +47,9 @@ pub(in crate::cli) struct Args {
     /// Make a port private again; repeatable
     #[arg(long, value_name = "[SERVICE:]PORT")]
     no_public: Vec<PublicPort>,
+    /// Publish port 80 or 443 even if the ingress then stops serving other jobs
+    #[arg(long)]
+    take_ingress_ports: bool,
     /// Name or ID of the node for a new project [default: the node with its volumes, else the
     /// agent's]
     #[arg(long)]
@@ -185,6 +188,7 @@ async fn request(
         },
         services: args.services.clone(),
         recreate: names.filter(|name| args.force_recreate && is_named(name)).collect(),
+        takes_ingress_ports: args.take_ingress_ports,
         salt: ids::uuid() + &ids::uuid(),
         now: clock::unix_nanos(),
     })

@@ -41,6 +41,8 @@ pub struct Request {
     pub services: Vec<String>,
     /// Services to replace even if they are unchanged.
     pub recreate: BTreeSet<String>,
+    /// Whether the project may take a port on which the ingress serves other jobs.
+    pub takes_ingress_ports: bool,
     /// A new random secret. See [`crate::convert::Options::salt`].
     pub salt: String,
     /// The current time, in Unix nanoseconds.

@@ -51,9 +51,8 @@ impl Cluster {
     ) -> Result<Option<String>, Error> {
         let node = self.find(request, volumes)?;
         let Some(existing) = &self.volumes else { return Ok(node) };
-        let is_there = |stub: &&HostVolumeStub| {
-            node.as_ref().is_none_or(|id| *id == stub.node_id.to_string())
-        };
+        let is_there =
+            |stub: &&HostVolumeStub| node.as_ref().is_none_or(|id| *id == stub.node_id.to_string());
         let exists = |name: &str| existing.iter().filter(is_there).any(|stub| stub.name == name);
         let missing = volumes.iter().find(|(name, is_external)| **is_external && !exists(name));
         let Some((name, _)) = missing else { return Ok(node) };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use stead_model::project::PROJECT_META;
-use stead_view::{JobPlan, WriteResult};
+use stead_view::{IngressStatus, JobPlan, WriteResult};
 
 use super::api::{Namespace, decode, failed_to, unexpected};
 use super::node::Cluster;
@@ -17,6 +17,8 @@ use crate::{Diagnostic, Loaded, Location, Project, convert};
 const INDEX_CONFLICT: &str = "Enforcing job modify index";
 /// Part of every warning about a task that cannot work.
 const FATAL_WARNING: &str = "will not start";
+/// Part of the warning about a job that takes a port from the ingress.
+const ENTRY_POINT_WARNING: &str = " is an entry point of the ingress";
 
 /// The changes that bring a project up. Nothing is changed until [`Plan::apply`].
 #[derive(Debug)]
@@ -70,6 +72,9 @@ pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result
     // The plan is only valid for the job that it was derived from.
     dry_run.job_modify_index = stored["JobModifyIndex"].as_u64().unwrap_or(0);
     check_warnings(&dry_run, &conversion)?;
+    if !request.takes_ingress_ports {
+        check_entry_points(&api, &dry_run, &project.name).await?;
+    }
 
     let found = std::mem::take(&mut conversion.diagnostics);
     conversion.diagnostics =
@@ -170,6 +175,37 @@ fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Erro
         )
     };
     Err(Error::refused(fatal.join("\n"), hint))
+}
+
+/// Fails if a published port would stop the routes of other jobs.
+async fn check_entry_points<A: Api>(
+    api: &Namespace<'_, A>,
+    dry_run: &JobPlan,
+    project: &str,
+) -> Result<(), Error> {
+    let taken = dry_run.warnings.lines().filter_map(|line| line.split_once(ENTRY_POINT_WARNING));
+    let ports: Vec<&str> = taken.filter_map(|(start, _)| start.rsplit(' ').next()).collect();
+    if ports.is_empty() {
+        return Ok(());
+    }
+    let everywhere = Namespace { api: api.api, name: "*" };
+    let status =
+        everywhere.get::<IngressStatus>("/v1/ingress/status", &[("brief", "true")], &[403]);
+    let status = status.await.map_err(failed_to("read the routes"))?;
+    let is_alone = status.is_some_and(|status| {
+        status.routes.iter().all(|route| route.namespace == api.name && route.job_id == project)
+    });
+    if is_alone {
+        return Ok(());
+    }
+    Err(Error::refused(
+        format!(
+            "the project publishes port {}, on which the ingress serves other sites",
+            ports.join(" and ")
+        ),
+        "nothing was changed. Give the service a domain (`-domain SERVICE=HOST`), publish another \
+         port, or stop those sites with `stead compose up -take-ingress-ports`",
+    ))
 }
 
 fn warnings(job: &Value, stored: &Value, options: &Options) -> Vec<Diagnostic> {

@@ -51,10 +51,22 @@ fn install(lab: &Lab, pebble: &Pebble) {
     for line in printed.text.lines().filter(|line| *line != "…") {
         assert!(output.lines().any(|it| it == line), "the README shows {line:?}");
     }
+    assert!(output.contains("->8000  this host and private networks, bypassing"), "{output}");
     assert!(output.trim_end().trim_end_matches('/').ends_with(&format!("\nhttps://{NAME}")));
     let stranger = "setpriv --reuid 1501 --regid 1501 --clear-groups stead job status 2>&1 || true";
     assert!(lab.sh(HOST, stranger).contains("Permission denied"));
     assert!(!lab.sh(HOST, "stead job inspect guestbook").contains("tiger-lily"));
+}
+
+/// Another project takes the site's ports only if that is asked for.
+fn check_port_conflict(lab: &Lab) {
+    let file = "services: {app: {image: 'localhost/guestbook-redis:1', ports: ['443:443']}}";
+    let up = format!("echo \"{file}\" | stead compose -p other -f - up");
+    let output = as_user(lab, &format!("{up} || echo exit $?"));
+    assert!(output.contains("port 443, on which the ingress serves other sites"), "{output}");
+    assert!(output.ends_with("exit 1\n"), "{output}");
+    let output = as_user(lab, &format!("{up} -take-ingress-ports -dry-run"));
+    assert!(output.contains("app  create"), "{output}");
 }
 
 /// Upgrades to a binary that differs by a trailing byte, and waits for the old proxy to exit.
@@ -77,6 +89,7 @@ fn the_example_fails_no_request_through_updates_an_upgrade_and_a_renewal() {
     install(&lab, &pebble);
     curl(&lab, &pebble, "-d text=first-guest");
     assert!(curl(&lab, &pebble, "").contains("<li>first-guest</li>"));
+    check_port_conflict(&lab);
     let stores = || lab.sh(HOST, "pgrep -ox postgres; pgrep -x redis-server");
     let (first_stores, traffic) =
         (stores(), Traffic::start(&network, ADDRESS, NAME, &pebble.root_file()));

@@ -236,7 +236,7 @@ fn describe(cx: &Context, plan: &Plan) -> Markup {
                     tr {
                         td { (port.service) }
                         td { @if let Some(host) = port.host { "port " (host) } @else { "a dynamic port" } }
-                        td { (port.access.describe()) }
+                        td { (port.access.describe()) @if port.is_for_route { ", bypassing the ingress" } }
                     }
                 }
             })))
