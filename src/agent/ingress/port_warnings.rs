@@ -31,7 +31,7 @@ fn taken_ports(job: &Job, catalog: &Catalog, routes: &Routes) -> BTreeSet<u16> {
 
 impl Ingress {
     /// Returns the reason why `job` needs a management token: with the port of an entry point, it
-    /// would receive the requests and ACME challenges for the names of other namespaces.
+    /// would receive the requests and ACME challenges for all names.
     pub(super) fn port_refusal(&self, job: &Job) -> Option<String> {
         let settings = self.settings();
         let query = Query::of(&settings);
@@ -39,15 +39,11 @@ impl Ingress {
             return None;
         }
         let catalog = ingress::read(self.server.as_ref()?, None, &query).ok()??;
-        let routes = catalog.routes(&settings);
-        let port = taken_ports(job, &catalog, &routes).pop_first()?;
-        routes.info.iter().any(|route| route.namespace != job.namespace).then(|| {
-            format!(
-                "static port {port} is an entry point of the ingress, which has routes outside \
-                 this namespace, so the job needs a management token; hint: remove `static` and \
-                 add a tag such as `ingress=app.example.com`"
-            )
-        })
+        let port = taken_ports(job, &catalog, &catalog.routes(&settings)).pop_first()?;
+        Some(format!(
+            "static port {port} would be taken from the routes of the ingress, so the job needs a \
+             management token; hint: remove `static` and add a tag such as `ingress=app.example.com`"
+        ))
     }
 
     /// Returns the warnings for a submitted job. They name no other job.

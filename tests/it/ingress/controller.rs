@@ -236,13 +236,15 @@ fn a_token_neither_sees_nor_displaces_the_routes_of_other_namespaces() {
         assert!(root(&["ingress", "status"]).contains("secret"));
         assert!(!agent.cli(&["ingress", "status"]).status.success());
 
-        // The token cannot take the ports on which another namespace is served.
+        // The token cannot take the ports from the routes.
         let file = agent.job("edge.hcl", &job("edge", "service", &own_proxy()));
         let args = ["job", "run", "-detach", "-namespace", "team", "-token", token.trim(), &file];
         let output = agent.cli(&args);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains("needs a management token"), "{error}");
-        root(&["job", "stop", "-detach", "-purge", "secret"]);
+        // It can resubmit a job that has them.
+        root(&["job", "run", "-detach", "-namespace", "team", &file]);
+        client(host).await_page("http://app.internal", "own proxy");
         agent.ok(&args);
     });
 }
