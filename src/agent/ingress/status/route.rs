@@ -120,18 +120,18 @@ impl Facts<'_> {
         let idle = idle.filter_map(|instance| {
             let at = self.catalog.allocs.get(&instance.alloc)?;
             let note = match instance {
-                _ if at.is_standby => "it waits to replace the previous allocation",
-                Instance { healthy: false, .. } => "its checks do not pass",
-                Instance { address, .. } if address.port() == 0 => "the service has no port",
-                _ if info.error.is_some() => "the route is not served",
-                _ => "its tags do not define this route",
+                _ if at.is_standby => "it waits to replace the previous allocation".to_owned(),
+                Instance { address, .. } if address.port() == 0 => "the service has no port".to_owned(),
+                Instance { healthy: false, .. } => failing_checks(instance, at),
+                _ if info.error.is_some() => "the route is not served".to_owned(),
+                _ => "its tags do not define this route".to_owned(),
             };
             Some(IngressBackend {
                 alloc_id: instance.alloc.clone(),
                 node_name: at.node_name.clone(),
                 address: instance.address.to_string(),
                 healthy: false,
-                note: note.to_owned(),
+                note,
             })
         });
         let serving = served.iter().filter_map(|backend| {
@@ -261,6 +261,18 @@ impl Facts<'_> {
         found.dedup();
         found
     }
+}
+
+/// Names the port inside the container, since a wrong one is the usual cause.
+fn failing_checks(instance: &Instance, at: &Placement) -> String {
+    let registered = instance.address.port();
+    let published = at.ports.iter().find(|own| own.port == registered);
+    let port = published.and_then(|own| own.to).unwrap_or(registered);
+    let id = instance.alloc.get(..8).unwrap_or(&instance.alloc);
+    format!(
+        "its checks do not pass; hint: check that the task listens on port {port}, and run `stead \
+         alloc checks {id}` for their output"
+    )
 }
 
 fn certificate_problem(certificate: &IngressCertificate) -> String {
