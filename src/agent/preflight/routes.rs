@@ -38,6 +38,15 @@ pub(in crate::agent) fn warnings(
                     with the built-in ingress";
         warn(&service.name, text);
     }
+    for service in services().filter(|_| settings.enabled) {
+        for tag in service.tags.iter().chain(&service.canary_tags).filter(|tag| is_mistyped(tag)) {
+            let text = format!(
+                "the tag {tag:?} creates no route; hint: write `ingress=` and a host name with a \
+                 dot, such as `ingress=app.example.com`"
+            );
+            warn(&service.name, &text);
+        }
+    }
     let is_routed = |tags: &[String]| may_route(tags, settings.traefik.is_some());
     if settings.enabled && with(&is_routed).is_some() {
         for service in services().filter(|it| settings.reads(&it.tags) && lacks_port(it)) {
@@ -53,6 +62,17 @@ pub(in crate::agent) fn warnings(
     found.dedup();
     found.truncate(super::MAX_WARNINGS);
     found
+}
+
+/// Returns whether a tag resembles `ingress=HOST` and creates no route. A switch such as
+/// `ingress=true` is meant for another program.
+fn is_mistyped(tag: &str) -> bool {
+    let lower = tag.trim().to_ascii_lowercase();
+    let Some((key, value)) = lower.split_once(['=', ':', ' ']) else { return false };
+    let is_switch = ["true", "false", "yes", "no", "on", "off", "enabled", "disabled", "0", "1"]
+        .contains(&value.trim_start_matches(['=', ' ']));
+    let is_similar = stead_jobspec::similar_name(key, ["ingress", "egress", "progress", "ignore"]);
+    is_similar == Some("ingress") && !is_switch && !may_route(&[tag.to_owned()], false)
 }
 
 fn runs_traefik(job: &Job) -> bool {
