@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::Value;
-use stead_model::Job;
 use stead_model::acl::Permission;
 use stead_model::gauge::Gauge;
+use stead_model::{Job, TaskGroup};
 
 use crate::node_api::NodeApiResult;
 use crate::query::Query;
@@ -73,6 +73,9 @@ pub trait IngressApi: Send + Sync {
 
     /// Returns the reason why only a management token may submit `job`, if there is one.
     fn refusal(&self, job: &Job) -> Option<String>;
+
+    /// Returns whether all services of `group` have a route, so that the ingress drains them.
+    fn drains(&self, group: &TaskGroup) -> bool;
 
     /// Returns the metrics of this node's proxy.
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>>;

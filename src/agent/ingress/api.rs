@@ -5,11 +5,12 @@ use futures::future::BoxFuture;
 use serde_json::json;
 use stead_http::ingress_api::{IngressApi, IngressRequest, IngressResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::Job;
 use stead_model::gauge::Gauge;
+use stead_model::{Job, TaskGroup};
 use stead_sys::error::ErrorKind;
 
 use super::{Ingress, status};
+use crate::cluster::ingress::may_route;
 
 impl IngressApi for Ingress {
     fn call<'a>(
@@ -21,6 +22,12 @@ impl IngressApi for Ingress {
 
     fn refusal(&self, job: &Job) -> Option<String> {
         self.port_refusal(job)
+    }
+
+    fn drains(&self, group: &TaskGroup) -> bool {
+        let settings = self.settings();
+        let traefik = settings.traefik.is_some();
+        settings.enabled && group.all_services().all(|service| may_route(&service.tags, traefik))
     }
 
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>> {

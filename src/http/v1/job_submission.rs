@@ -109,6 +109,7 @@ fn validate(
         if let Some(ignored) = ignored {
             warnings.ours.push(ignored);
         }
+        omit_shutdown_delay_warnings(cx, &job, &mut warnings.nomad);
         let mut errors = MultiError::default();
         for problem in job_ownership::restrict(&state, &mut job, submitter, &mut warnings.ours) {
             errors.push(problem);
@@ -123,6 +124,20 @@ fn validate(
         job_vault::check(cx, query, &job, &mut errors, &mut warnings.ours);
         if errors.is_empty() { Ok((job, warnings)) } else { Err(AdmissionError::Rules(errors)) }
     }))
+}
+
+/// Removes Nomad's warnings about `shutdown_delay` for the groups that the ingress drains.
+fn omit_shutdown_delay_warnings(cx: &Context, job: &Job, warnings: &mut MultiError) {
+    let Some(ingress) = cx.facts.ingress() else { return };
+    let is_needless = |text: &str| {
+        text.ends_with("shutdown_delay set")
+            && job.task_groups.iter().any(|group| {
+                text.contains(&format!("group \"{}\" ", group.name)) && ingress.drains(group)
+            })
+    };
+    for text in std::mem::take(warnings).list().iter().filter(|text| !is_needless(text)) {
+        warnings.push(text.as_str());
+    }
 }
 
 /// Returns the reason why the caller may not take a port of the ingress for `job`.

@@ -47,7 +47,8 @@ fn route_follows_health_updates_and_agent_restarts() {
 
         let output = host.submit("app", "service", &draining_app("v1", TAGS, ""));
         let is_listed = |line: &str| line.contains(URL) && line.ends_with("everyone");
-        assert!(output.lines().any(is_listed), "{output}");
+        assert!(output.lines().any(is_listed) && !output.contains("Warnings"), "{output}");
+        mistyped_tags_get_a_warning(host);
         let first = host.started("app");
         let route = await_route(host, "ready");
         assert_eq!(client.curl(URL), "v1");
@@ -63,6 +64,7 @@ fn route_follows_health_updates_and_agent_restarts() {
         client.await_status(URL, "503");
         let list = host.agent.ok(&["ingress", "status"]);
         assert!(list.contains("unavailable") && list.contains("its checks do not pass"), "{list}");
+        assert!(list.contains("listens on port 8080"), "{list}");
         std::fs::write(&health, "").unwrap();
         client.await_page(URL, "v1");
 
@@ -130,6 +132,18 @@ fn refused_connections_are_reported(host: &Isolated) {
     client(host).await_status(URL, "503");
 }
 
+fn mistyped_tags_get_a_warning(host: &Isolated) {
+    let mistyped = ["ingres=a.internal", "ingress:a.internal", "ingress = a", "ingress=a"];
+    let others = ["ingress=true", "egress=a.internal", "ingress", "ingress.class=nginx"];
+    let group = app("typo", &[mistyped, others].concat(), "");
+    let file = host.agent.job("typo.hcl", &job("typo", "service", &group));
+    let output = host.agent.cli(&["job", "plan", &file]);
+    let output = String::from_utf8_lossy(&output.stdout);
+    let is_reported = |tag: &str| output.contains(&format!("the tag {tag:?} creates no route"));
+    assert!(mistyped.into_iter().all(is_reported), "{output}");
+    assert!(!others.into_iter().any(is_reported) && output.contains("shutdown_delay"), "{output}");
+}
+
 fn variables_are_hidden(host: &Isolated) {
     let agent = &host.agent;
     assert_eq!(agent.api("/v1/vars?namespace=*"), serde_json::json!([]));
@@ -138,9 +152,7 @@ fn variables_are_hidden(host: &Isolated) {
         let found = agent.ok(&["operator", "api", "-X", "POST", path, search]);
         assert!(found.contains("Matches") && !found.contains("login"), "{found}");
     }
-    for command in
-        [&["get", "login"][..], &["put", "login", "key=x"], &["purge", "-force", "login"]]
-    {
+    for command in [&["get", "login"][..], &["put", "login", "key=x"], &["purge", "login"]] {
         let args = [&["var", command[0], "-namespace", "_ingress"], &command[1..]].concat();
         let output = agent.cli(&args);
         assert!(

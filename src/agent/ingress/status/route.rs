@@ -121,7 +121,9 @@ impl Facts<'_> {
             let at = self.catalog.allocs.get(&instance.alloc)?;
             let note = match instance {
                 _ if at.is_standby => "it waits to replace the previous allocation".to_owned(),
-                Instance { address, .. } if address.port() == 0 => "the service has no port".to_owned(),
+                Instance { address, .. } if address.port() == 0 => {
+                    "the service has no port".to_owned()
+                }
                 Instance { healthy: false, .. } => failing_checks(instance, at),
                 _ if info.error.is_some() => "the route is not served".to_owned(),
                 _ => "its tags do not define this route".to_owned(),
