@@ -4,21 +4,29 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::json;
-use stead_compose::convert::{Conversion, Domain, Options, PublicPort};
+use stead_compose::convert::{Conversion, Domain, PublicPort};
+use stead_compose::deploy::{self, Exposure};
 
+use super::api::failure;
+use super::deployed;
 use super::project::{self, ProjectArgs};
 use crate::cli::connection::Connection;
 use crate::cli::desktop::quote;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::{format, output};
 
+/// Time for an agent to return the running project. The command also works without an agent.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Write the project as a job file
 ///
 /// Needs no agent, and overwrites no file unless -force is given. Values from .env, env files and
 /// secrets are not in the job. They are written to files that only you can read, with the commands
-/// that store them as variables.
+/// that store them as variables. If the project runs, the job keeps its domains, public ports and
+/// node.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
     /// Job file to write, or `-` to print only the job [default: PROJECT.nomad.hcl]
@@ -47,20 +55,29 @@ struct File {
     is_secret: bool,
 }
 
-pub(super) fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
+pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let loaded = args.project.after(outer).load()?;
     if loaded.has_errors() {
         return Err(project::rejected(&loaded.diagnostics));
     }
     project::report(&loaded.diagnostics);
-    let options = Options {
-        directory: Some(loaded.project.directory.clone()),
-        namespace: connection.namespace().filter(|name| name != "*"),
-        node: args.node.map(|id| id.to_string()),
-        domains: args.domain,
-        public: args.public,
-        ..Options::default()
-    };
+    let (client, job) = (connection.client(), project::job_of(&loaded.project.name, connection));
+    let last = deploy::remembered(&client, &job.namespace, &job.id);
+    let last = tokio::time::timeout(AGENT_TIMEOUT, last).await.ok().and_then(Result::ok).flatten();
+    let is_running = last.is_some();
+    let mut options = last.unwrap_or_default();
+    let exposure = Exposure { domains: args.domain, public: args.public, ..Exposure::default() };
+    exposure.apply(&loaded.project, &mut options).map_err(failure)?;
+    options.directory = Some(loaded.project.directory.clone());
+    options.namespace = connection.namespace().filter(|name| name != "*");
+    options.node = args.node.map(|id| id.to_string()).or(options.node);
+    match deployed::exposure_flags(&options) {
+        Some(flags) if is_running => {
+            output::note(format!("Converting the running project with {flags}"));
+        }
+        Some(_) => {}
+        None => output::note("hint: the job has no domain; `-domain SERVICE=HOST` adds one"),
+    }
     let converted = stead_compose::convert(&loaded.project, &options);
     let conversion = converted.map_err(|diagnostics| project::rejected(&diagnostics))?;
     project::report(&conversion.diagnostics);

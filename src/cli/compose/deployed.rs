@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use stead_compose::convert::Options;
 use stead_model::project::PROJECT_META;
 use stead_view::{Allocation, Job};
 
@@ -47,6 +48,13 @@ pub(super) fn check_services(stored: &Job, wanted: &[String]) -> Result<(), Fail
         }
         None => Ok(()),
     }
+}
+
+/// Returns the flags that select the domains and public ports of `options`, if it has any.
+pub(super) fn exposure_flags(options: &Options) -> Option<String> {
+    let domains = options.domains.iter().map(|domain| format!("-domain {domain}"));
+    let public = options.public.iter().map(|ports| format!("-public {ports}"));
+    Some(domains.chain(public).collect::<Vec<_>>().join(" ")).filter(|flags| !flags.is_empty())
 }
 
 /// Returns the names of the services.

@@ -45,6 +45,10 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let volumes = volumes(&files, &job.id, stored.as_ref());
     let mut nodes = BTreeSet::new();
     if let Some(stored) = &stored {
+        let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;
+        if let Some(loaded) = files.load_quietly() {
+            files.confirm_directory(&job, &loaded.project.directory, last.as_ref())?;
+        }
         let context = "Error reading allocations";
         let allocs: Vec<Allocation> = job.get(&client, "/allocations", context).await?;
         nodes.extend(allocs.into_iter().map(|alloc| alloc.node_id));
@@ -52,6 +56,12 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         output::line(format!("Stopping {}", names.join(", ")));
         stop(&client, &job).await?;
         output::line(format!("Removed project \"{}\"", job.id));
+        if let Some(flags) = last.as_ref().and_then(deployed::exposure_flags) {
+            output::note(format!(
+                "hint: its domains and public ports are forgotten; `stead compose up {flags}` \
+                 restores them"
+            ));
+        }
     } else {
         output::line(format!("Project \"{}\" is not running", job.id));
     }

@@ -8,6 +8,7 @@ mod config;
 mod convert;
 mod deployed;
 mod down;
+pub(super) mod equivalents;
 mod logs;
 mod progress;
 mod project;
@@ -48,6 +49,6 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         Command::Ps(args) => ps::run(args, project, connection).await,
         Command::Logs(args) => logs::run(args, project, connection).await,
         Command::Config(args) => config::run(args, project),
-        Command::Convert(args) => convert::run(args, project, connection),
+        Command::Convert(args) => convert::run(args, project, connection).await,
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use stead_view::{Allocation, Deployment, Evaluation, Job, TaskEvent, TaskState};
+use serde_json::Value;
+use stead_view::{Allocation, Deployment, Evaluation, TaskEvent, TaskState};
 use tokio::time::Instant;
 
 use super::deployed::instance_name;
@@ -37,13 +38,14 @@ const ROUTINE_EVENTS: [&str; 7] = [
 
 /// Waits until the job's deployment has succeeded and no instance is pending.
 pub(super) async fn follow(client: &Client, job: &JobRef, eval_id: &str) -> Result<(), Failure> {
-    let version = job.get::<Job>(client, "", CONTEXT).await?.version;
+    let stored: Value = job.get(client, "", CONTEXT).await?;
+    let version = stored["Version"].as_i64().unwrap_or(0);
     let eval = placed(client, job, eval_id).await?;
     let (allocs_path, query) = (job.path("/allocations"), job.query());
     let deployment_path = format!("/v1/deployment/{}", escape(&eval.deployment_id));
     let mut is_deploying = !eval.deployment_id.is_empty();
     let mut reporter =
-        Reporter { client, eval, printed: BTreeSet::new(), failing: BTreeMap::new() };
+        Reporter { client, stored, eval, printed: BTreeSet::new(), failing: BTreeMap::new() };
     let (mut allocs_index, mut deployment_index) = (0, 0);
     let mut allocs: Vec<Allocation> = Vec::new();
     loop {
@@ -66,11 +68,25 @@ pub(super) async fn follow(client: &Client, job: &JobRef, eval_id: &str) -> Resu
         if let Some(failure) = failed.or(failure) {
             reporter.report_checks(&allocs).await;
             reporter.report_unhealthy(&allocs).await;
+            report_old_instances(client, job, version).await;
             return Err(failure);
         }
         if !is_deploying && allocs.iter().all(|alloc| alloc.client_status != "pending") {
             return Ok(());
         }
+    }
+}
+
+/// Names the services that a failed update has left running.
+async fn report_old_instances(client: &Client, job: &JobRef, version: i64) {
+    let allocs: Vec<Allocation> =
+        job.get(client, "/allocations", CONTEXT).await.unwrap_or_default();
+    let is_serving = |alloc: &&Allocation| {
+        alloc.is_active() && alloc.is_running() && alloc.deployment_status.healthy == Some(true)
+    };
+    let old = allocs.iter().filter(is_serving).filter(|alloc| alloc.version() < version);
+    for name in old.map(|alloc| &alloc.task_group).collect::<BTreeSet<_>>() {
+        output::note(format!("The previous version of \"{name}\" keeps running"));
     }
 }
 
@@ -117,6 +133,8 @@ fn deployment_failure(deployment: &Deployment) -> Option<Failure> {
 /// Prints each line about an instance once.
 struct Reporter<'a> {
     client: &'a Client,
+    /// The submitted job.
+    stored: Value,
     eval: Evaluation,
     /// Allocation IDs with their lines.
     printed: BTreeSet<(String, String)>,
@@ -217,15 +235,29 @@ impl Reporter<'_> {
                 let task = if check.task.is_empty() { &alloc.task_group } else { &check.task };
                 let cause = check.output.lines().next().unwrap_or_default();
                 let text = format!("The health check does not pass: {cause}");
+                if !self.print(alloc, task, &text) {
+                    continue;
+                }
+                self.print_deadline(alloc, task);
                 // The conversion adds this check for a route, and may have guessed the port.
                 let port = check.check.strip_prefix("port ").filter(|it| it.parse::<u16>().is_ok());
-                if let (true, Some(port)) = (self.print(alloc, task, &text), port) {
+                if let Some(port) = port {
                     output::note(format!(
-                        "hint: still waiting for port {port}; if the service listens on another, \
-                         press Ctrl-C and run `stead compose up -domain {task}:PORT=HOST`"
+                        "hint: if the service listens on another port than {port}, press Ctrl-C \
+                         and run `stead compose up -domain {task}:PORT=HOST`"
                     ));
                 }
             }
+        }
+    }
+
+    fn print_deadline(&mut self, alloc: &Allocation, task: &str) {
+        let mut groups = self.stored["TaskGroups"].as_array().into_iter().flatten();
+        let group = groups.find(|group| group["Name"] == alloc.task_group.as_str());
+        if let Some(nanos) = group.and_then(|group| group["Update"]["HealthyDeadline"].as_i64()) {
+            let time = format::span(nanos / 1_000_000_000);
+            let text = format!("Waiting up to {time} from its start; Ctrl-C ends only the wait");
+            self.print(alloc, task, &text);
         }
     }
 

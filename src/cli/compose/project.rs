@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use stead_compose::convert::Options;
 use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
 
 use crate::cli::connection::Connection;
@@ -105,6 +106,28 @@ impl ProjectArgs {
     /// Whether the project is selected by its name alone.
     pub(super) fn is_named_only(&self) -> bool {
         self.project_name.is_some() && self.file.is_empty()
+    }
+
+    /// Asks before a command changes the project of another directory, which has the same name by
+    /// default if the last components of the paths are equal. `-p` confirms the name.
+    pub(super) fn confirm_directory(
+        &self,
+        job: &JobRef,
+        own: &Path,
+        remembered: Option<&Options>,
+    ) -> Result<(), Failure> {
+        let other = remembered.and_then(|options| options.directory.as_ref());
+        let other = other.filter(|it| it.to_string_lossy() != own.to_string_lossy());
+        let Some(other) = other.filter(|_| self.project_name.is_none()) else { return Ok(()) };
+        let name = &job.id;
+        let problem = format!("Project \"{name}\" was started in {}", other.display());
+        if output::confirm(&format!("{problem}. Is this the same project? [y/N]")).unwrap_or(false)
+        {
+            return Ok(());
+        }
+        Err(Failure::new(format!("{problem}\nNothing was changed")).hint(format!(
+            "pass `-p NAME` with a new name for a separate project, or `-p {name}` if it is the same"
+        )))
     }
 
     /// Returns the project's job. With `-p`, no file is read.

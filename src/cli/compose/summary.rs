@@ -29,16 +29,22 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
     print_ports(client, job, plan).await;
     let routes = status.as_ref().map(|status| status.routes.as_slice()).unwrap_or_default();
     let mut is_broken = false;
+    let has_problems = status.as_ref().is_some_and(|status| !status.problems.is_empty());
     for problem in status.iter().flat_map(|status| &status.problems) {
         output::note(format!("warning: service \"{}\": {}", problem.service, problem.message));
     }
     for route in routes.iter().filter(|route| !route.is_ready()) {
         is_broken |= route.status == IngressRoute::FAILED;
-        output::note(format!("\n{} is not served yet: {}", route.address(), route.explanation));
+        let is_retried = route.status != IngressRoute::FAILED
+            || route.certificates.iter().any(|certificate| certificate.retry_at > 0);
+        let yet = if is_retried { " yet" } else { "" };
+        output::note(format!("\n{} is not served{yet}: {}", route.address(), route.explanation));
         if !route.hint.is_empty() {
             output::note(format!("hint: {}", route.hint));
         }
-        output::note("hint: stead keeps trying; `stead ingress status` shows the progress");
+        if is_retried {
+            output::note("hint: stead keeps trying; `stead ingress status` shows the progress");
+        }
     }
     if routes.iter().flat_map(|route| &route.certificates).any(|it| it.source == "local") {
         output::note(
@@ -52,7 +58,7 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
     };
     if !urls.is_empty() {
         output::line(format!("\n{}", urls.join("\n")));
-    } else if plan.options.domains.is_empty() && routes.is_empty() {
+    } else if plan.options.domains.is_empty() && routes.is_empty() && !has_problems {
         output::note("hint: `stead compose up -domain SERVICE=HOST` serves a service on HTTPS");
     } else if status.is_some_and(|status| !status.enabled) {
         output::note("The domains are not served, because the agent's ingress is off");
@@ -66,7 +72,11 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
 fn working_urls(status: &IngressStatus) -> Vec<&str> {
     let routes = status.routes.iter().filter(|route| route.status != IngressRoute::FAILED);
     let mut seen = BTreeSet::new();
-    routes.flat_map(|route| &route.urls).map(String::as_str).filter(|url| seen.insert(*url)).collect()
+    routes
+        .flat_map(|route| &route.urls)
+        .map(String::as_str)
+        .filter(|url| seen.insert(*url))
+        .collect()
 }
 
 /// Reads the job's routes. Returns `None` if they cannot be read.

@@ -87,13 +87,16 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let mut loaded = files.load()?;
     // As in Compose, naming a service enables its profile.
     if args.services.iter().any(|name| loaded.project.disabled_services.contains(name)) {
-        loaded = files.with_all_profiles().load()?;
+        loaded = files.clone().with_all_profiles().load()?;
     }
     if loaded.has_errors() {
         return Err(project::rejected(&loaded.diagnostics));
     }
     let client = connection.client();
     let job = project::job_of(&loaded.project.name, connection);
+    tokio::time::timeout(NODE_TIMEOUT, first_node(&client)).await.unwrap_or_default();
+    let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;
+    files.confirm_directory(&job, &loaded.project.directory, last.as_ref())?;
     let mut request = request(&args, &loaded.project, &job.namespace, &client).await?;
     let mut plan = deploy::plan(&client, &loaded, &request).await.map_err(failure)?;
     project::report(&plan.conversion.diagnostics);
@@ -167,7 +170,6 @@ async fn request(
     namespace: &str,
     client: &Client,
 ) -> Result<Request, Failure> {
-    tokio::time::timeout(NODE_TIMEOUT, first_node(client)).await.unwrap_or_default();
     let agent: AgentSelf = try_get(client, "/v1/agent/self", &[]).await.unwrap_or_default();
     let node = match &args.node {
         Some(name) => Some(node_id(client, name).await?),

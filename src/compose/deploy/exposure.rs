@@ -24,21 +24,21 @@ pub struct Exposure {
 
 impl Exposure {
     /// Applies the changes to the options of the last `up`. Returns the services that they name.
-    pub(super) fn apply(
+    pub fn apply(
         &self,
         project: &Project,
         options: &mut Options,
     ) -> Result<BTreeSet<String>, Error> {
         options.domains.retain(|domain| project.service(&domain.service).is_some());
         options.public.retain(|ports| owners(project, ports).next().is_some());
+        self.domains.iter().try_for_each(|domain| check_port(project, domain))?;
         let mut named = BTreeSet::new();
         for name in &self.removed_domains {
             let is_named = |domain: &mut Domain| {
                 domain.service == *name || domain.host.eq_ignore_ascii_case(name)
             };
             let removed: Vec<Domain> = options.domains.extract_if(.., is_named).collect();
-            let is_known = name.contains('.') || project.service(name).is_some();
-            if removed.is_empty() && !is_known {
+            if removed.is_empty() && project.service(name).is_none() {
                 let message = format!("the project has no service or domain `{name}`");
                 return Err(Error::refused(
                     message,
@@ -67,6 +67,26 @@ impl Exposure {
         options.public.dedup();
         Ok(named)
     }
+}
+
+/// Fails if the domain names the host's side of a published port.
+fn check_port(project: &Project, domain: &Domain) -> Result<(), Error> {
+    let (Some(number), Some(service)) = (domain.port, project.service(&domain.service)) else {
+        return Ok(());
+    };
+    let is_inside = service.ports.iter().any(|port| port.target == number)
+        || service.expose.iter().any(|(range, _)| (range.first..=range.last).contains(&number));
+    let mut ports = service.ports.iter().filter(|_| !is_inside);
+    let Some(port) = ports.find(|port| port.published.is_some_and(|it| it.first == number)) else {
+        return Ok(());
+    };
+    let fixed = Domain { port: Some(port.target), ..domain.clone() };
+    Err(Error::refused(
+        format!("`-domain` takes the container's port, and {number} is a port of the host"),
+        format!(
+            "pass `-domain {fixed}`, or list {number} in `expose` if the service listens on it"
+        ),
+    ))
 }
 
 fn overlap(a: &PublicPort, b: &PublicPort) -> bool {
@@ -125,5 +145,6 @@ mod tests {
         let removed = Exposure { removed_domains, removed_public: parsed("82"), ..none() };
         assert_eq!(after(removed).unwrap(), "api:81");
         assert_eq!(after(Exposure { removed_domains: vec!["wbe".into()], ..none() }), None);
+        assert_eq!(after(Exposure { removed_domains: vec!["x.test".into()], ..none() }), None);
     }
 }

@@ -13,6 +13,8 @@ mod exposure;
 mod groups;
 mod node;
 mod plan;
+mod remembered;
+mod routes;
 mod variables;
 
 use std::collections::BTreeSet;
@@ -22,6 +24,7 @@ pub use api::{Api, ApiError, Error, Method};
 pub use exposure::Exposure;
 pub use groups::{Change, EXTERNAL_VOLUMES_META};
 pub use plan::{Plan, plan};
+pub use remembered::remembered;
 pub use variables::remove_variables;
 
 /// The choices of one `up`.

@@ -3,22 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use stead_model::project::PROJECT_META;
-use stead_view::{IngressStatus, JobPlan, WriteResult};
+use stead_view::{JobPlan, WriteResult};
 
-use super::api::{Namespace, decode, failed_to, unexpected};
+use super::api::{Namespace, decode, failed_to};
 use super::node::Cluster;
+use super::remembered::{options_of, record_directory};
 use super::variables::{self, Stored, Write};
-use super::{Api, ApiError, Change, Error, Method, Request, groups};
-use crate::convert::{Conversion, Options, variable_prefix};
+use super::{Api, ApiError, Change, Error, Method, Request, groups, routes};
+use crate::convert::{Conversion, Domain, Options, variable_prefix};
 use crate::{Diagnostic, Loaded, Location, Project, convert};
 
 /// The API's text for a failed check-and-set of a job.
 const INDEX_CONFLICT: &str = "Enforcing job modify index";
 /// Part of every warning about a task that cannot work.
 const FATAL_WARNING: &str = "will not start";
-/// Part of the warning about a job that takes a port from the ingress.
-const ENTRY_POINT_WARNING: &str = " is an entry point of the ingress";
 
 /// The changes that bring a project up. Nothing is changed until [`Plan::apply`].
 #[derive(Debug)]
@@ -49,7 +47,10 @@ pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result
     let path = format!("/v1/job/{}", project.name);
     let stored = api.get::<Value>(&path, &[], &[404]).await.map_err(failed_to("read the job"))?;
     let stored = stored.unwrap_or_default();
-    let mut options = options(&stored, project, request)?;
+    let last =
+        if stored.is_null() { Options::default() } else { options_of(&stored, &project.name)? };
+    let old_domains = last.domains.clone();
+    let mut options = options(last, project, request)?;
     let variables = variables::read(&api, &project.name).await?;
     options.stored = variables.iter().map(|(path, it)| (path.clone(), it.items.clone())).collect();
     let converted = |options: &Options| {
@@ -65,6 +66,7 @@ pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result
     let parsed = api.call(Method::Put, "/v1/jobs/parse", &[], &source).await;
     let mut job = parsed.map_err(failed_to("parse the converted job"))?;
     let untouched = groups::merge(&mut job, &stored, project, request);
+    record_directory(&mut job, &stored, request.directory.as_deref());
     let writes = writes(&conversion, variables, &untouched)?;
     let body = json!({ "Job": job, "Diff": true });
     let dry_run = api.call(Method::Put, &format!("{path}/plan"), &[], &body).await;
@@ -72,18 +74,18 @@ pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result
     // The plan is only valid for the job that it was derived from.
     dry_run.job_modify_index = stored["JobModifyIndex"].as_u64().unwrap_or(0);
     check_warnings(&dry_run, &conversion)?;
-    if !request.takes_ingress_ports {
-        check_entry_points(&api, &dry_run, &project.name).await?;
-    }
+    routes::check(&api, &dry_run, &project.name, request).await?;
 
     let found = std::mem::take(&mut conversion.diagnostics);
     conversion.diagnostics =
         [loaded.diagnostics.clone(), found, warnings(&job, &stored, &options)].concat();
+    let changes = groups::changes(&job, &stored, &dry_run);
+    conversion.diagnostics.extend(lost_domains(&old_domains, &options, &changes));
     Ok(Plan {
         conversion,
         node_name: options.node.as_ref().map(|id| cluster.name_of(id)),
         options,
-        changes: groups::changes(&job, &stored, &dry_run),
+        changes,
         dry_run,
         namespace: request.namespace.clone(),
         job,
@@ -92,21 +94,8 @@ pub async fn plan<A: Api>(api: &A, loaded: &Loaded, request: &Request) -> Result
     })
 }
 
-/// Returns the options of the last `up` with the request's changes. `stored` may be null.
-fn options(stored: &Value, project: &Project, request: &Request) -> Result<Options, Error> {
-    let mut options = Options::default();
-    if !stored.is_null() {
-        if stored["Meta"].get(PROJECT_META).is_none() {
-            return Err(Error::refused(
-                format!("the job `{}` exists, and is not a Compose project", project.name),
-                "give the project another name, or delete that job",
-            ));
-        }
-        let decoded = stead_api::job::Job::decode(stored.clone());
-        let (job, _) = decoded.map_err(|error| Error::Failed(unexpected(&error)))?;
-        // The priority is not used.
-        options = Options::of_job(&job.canonical(50));
-    }
+/// Returns the options of the last `up` with the request's changes.
+fn options(mut options: Options, project: &Project, request: &Request) -> Result<Options, Error> {
     if let Some(name) = request.services.iter().find(|name| project.service(name).is_none()) {
         let names: Vec<&str> = project.services.iter().map(|it| it.name.as_str()).collect();
         let hint = format!("its services are {}", names.join(", "));
@@ -177,37 +166,6 @@ fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Erro
     Err(Error::refused(fatal.join("\n"), hint))
 }
 
-/// Fails if a published port would stop the routes of other jobs.
-async fn check_entry_points<A: Api>(
-    api: &Namespace<'_, A>,
-    dry_run: &JobPlan,
-    project: &str,
-) -> Result<(), Error> {
-    let taken = dry_run.warnings.lines().filter_map(|line| line.split_once(ENTRY_POINT_WARNING));
-    let ports: Vec<&str> = taken.filter_map(|(start, _)| start.rsplit(' ').next()).collect();
-    if ports.is_empty() {
-        return Ok(());
-    }
-    let everywhere = Namespace { api: api.api, name: "*" };
-    let status =
-        everywhere.get::<IngressStatus>("/v1/ingress/status", &[("brief", "true")], &[403]);
-    let status = status.await.map_err(failed_to("read the routes"))?;
-    let is_alone = status.is_some_and(|status| {
-        status.routes.iter().all(|route| route.namespace == api.name && route.job_id == project)
-    });
-    if is_alone {
-        return Ok(());
-    }
-    Err(Error::refused(
-        format!(
-            "the project publishes port {}, on which the ingress serves other sites",
-            ports.join(" and ")
-        ),
-        "nothing was changed. Give the service a domain (`-domain SERVICE=HOST`), publish another \
-         port, or stop those sites with `stead compose up -take-ingress-ports`",
-    ))
-}
-
 fn warnings(job: &Value, stored: &Value, options: &Options) -> Vec<Diagnostic> {
     let warning = |message: String| Diagnostic::warning(&Location::default(), message);
     let (old, new) = (groups::host_paths(stored), groups::host_paths(job));
@@ -220,6 +178,24 @@ fn warnings(job: &Value, stored: &Value, options: &Options) -> Vec<Diagnostic> {
         found.push(warning(message.to_owned()).with_hint("pass a full node ID with -node"));
     }
     found
+}
+
+/// Returns a warning for each domain that goes away with its service.
+fn lost_domains(
+    old: &[Domain],
+    options: &Options,
+    changes: &BTreeMap<String, Change>,
+) -> Vec<Diagnostic> {
+    let is_lost = |domain: &&Domain| {
+        changes.get(&domain.service) == Some(&Change::Remove)
+            && options.domains.iter().all(|kept| kept.host != domain.host)
+    };
+    let warning = |Domain { service, host, .. }: &Domain| {
+        let message = format!("{host} is no longer served once `{service}` is removed");
+        let hint = format!("if the service was renamed, pass `-domain NEW_NAME={host}`");
+        Diagnostic::warning(&Location::default(), message).with_hint(hint)
+    };
+    old.iter().filter(is_lost).map(warning).collect()
 }
 
 impl Plan {

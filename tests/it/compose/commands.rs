@@ -104,6 +104,27 @@ fn check_refusals(agent: &Agent) {
     fails(agent, "compose up -f build.yaml -p build", &["build.yaml:3:"]);
 }
 
+/// A directory with the same project name neither replaces nor deletes the project.
+fn check_other_directory(agent: &Agent) {
+    std::fs::create_dir(agent.dir().join("copy")).unwrap();
+    agent.job("copy/compose.yaml", FILE);
+    for command in ["up", "down -v"] {
+        let line = format!("compose -f copy/compose.yaml {command}");
+        fails(agent, &line, &["was started in", "Nothing was changed", "`-p shop`"]);
+    }
+    succeeds(agent, "compose -f copy/compose.yaml -p shop up -dry-run", &["init unchanged"]);
+}
+
+/// Mistakes in commands and flags get their fix.
+fn check_hints(agent: &Agent) {
+    fails(agent, "compose exec web sh", &["alloc exec -group SERVICE -job PROJECT"]);
+    fails(agent, "compose up --build", &["no `--build`", "image load"]);
+    fails(agent, "compose logs --since 1h", &["-tail"]);
+    fails(agent, "compose up -domain web:8080=a.lan", &["`-domain web:80=a.lan`"]);
+    fails(agent, "compose up -no-domain a.lan", &["no service or domain `a.lan`"]);
+    succeeds(agent, "alloc exec -group web -job shop /bin/busybox ls /site", &["index.html"]);
+}
+
 /// An external volume must exist, and is kept even if it has the project's prefix.
 fn check_external_volumes(agent: &Agent) {
     let file = "services:\n  app:\n    image: web:1\n    command: [/bin/busybox, 'true']\n    \
@@ -157,6 +178,8 @@ fn check_images(lab: &mut Isolated) {
     succeeds(agent, up, &["app update"]);
     succeeds(agent, "compose -p pulled logs", &["app-1 | third"]);
     succeeds(agent, up, &["app unchanged"]);
+    agent.job("pulled.yaml", &file.replace("/bin/busybox, sh", "/bin/missing, sh"));
+    fails(agent, up, &["The previous version of \"app\" keeps running"]);
 }
 
 fn check_conversion(agent: &Agent) {
@@ -189,6 +212,8 @@ fn a_project_is_created_changed_inspected_and_removed() {
         succeeds(agent, "compose up", &["debug unchanged init unchanged web unchanged"]);
         check_inspection(agent);
         check_refusals(agent);
+        check_other_directory(agent);
+        check_hints(agent);
         check_external_volumes(agent);
 
         let log = agent.dir().join("followed");
@@ -213,7 +238,8 @@ fn a_project_is_created_changed_inspected_and_removed() {
         succeeds(agent, "compose up -dry-run -force-recreate init", &["init update web unchanged"]);
 
         succeeds(agent, "var put nomad/jobs/shop/own a=b", &[]);
-        succeeds(agent, "compose down", &["Removed project"]);
+        succeeds(agent, "compose convert -o -", &["host_network = \"public\""]);
+        succeeds(agent, "compose down", &["Removed project", "up -public web:8080` restores"]);
         assert!(!succeeds(agent, "var list", &["shop/own"]).contains("shop/web"));
         std::fs::remove_file(agent.dir().join("site/index.html")).unwrap();
         check_conversion(agent);

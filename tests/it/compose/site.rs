@@ -58,15 +58,20 @@ fn install(lab: &Lab, pebble: &Pebble) {
     assert!(!lab.sh(HOST, "stead job inspect guestbook").contains("tiger-lily"));
 }
 
-/// Another project takes the site's ports only if that is asked for.
-fn check_port_conflict(lab: &Lab) {
+/// The site does not lose its ports or its name by accident.
+fn check_conflicts(lab: &Lab) {
     let file = "services: {app: {image: 'localhost/guestbook-redis:1', ports: ['443:443']}}";
     let up = format!("echo \"{file}\" | stead compose -p other -f - up");
     let output = as_user(lab, &format!("{up} || echo exit $?"));
-    assert!(output.contains("port 443, on which the ingress serves other sites"), "{output}");
+    assert!(output.contains(&format!("serves other sites: https://{NAME}")), "{output}");
     assert!(output.ends_with("exit 1\n"), "{output}");
     let output = as_user(lab, &format!("{up} -take-ingress-ports -dry-run"));
     assert!(output.contains("app  create"), "{output}");
+    let output = as_user(lab, &format!("{up} -domain app={NAME} || true"));
+    assert!(output.contains(&format!("the job `guestbook` already serves {NAME}")), "{output}");
+    let renamed = "sed 's/^  web:/  site:/' compose.yaml | stead compose -f - up -dry-run";
+    let output = as_user(lab, renamed);
+    assert!(output.contains(&format!("{NAME} is no longer served once `web`")), "{output}");
 }
 
 /// Upgrades to a binary that differs by a trailing byte, and waits for the old proxy to exit.
@@ -89,7 +94,7 @@ fn the_example_fails_no_request_through_updates_an_upgrade_and_a_renewal() {
     install(&lab, &pebble);
     curl(&lab, &pebble, "-d text=first-guest");
     assert!(curl(&lab, &pebble, "").contains("<li>first-guest</li>"));
-    check_port_conflict(&lab);
+    check_conflicts(&lab);
     let stores = || lab.sh(HOST, "pgrep -ox postgres; pgrep -x redis-server");
     let (first_stores, traffic) =
         (stores(), Traffic::start(&network, ADDRESS, NAME, &pebble.root_file()));
