@@ -21,7 +21,7 @@ mod load;
 #[expect(dead_code, reason = "other benchmarks remove cgroups")]
 mod proc;
 #[path = "../ingress/proxies.rs"]
-#[expect(dead_code, reason = "no other proxy is started")]
+#[expect(dead_code, clippy::print_stdout, reason = "no other proxy is started")]
 mod proxies;
 #[path = "../common/times.rs"]
 #[expect(dead_code, reason = "no time is measured")]

@@ -186,11 +186,7 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let public = super::ui::mount(routes.clone(), &config, &ingress, &tasks, &listener);
     let public = stead_http::with_headers(public, &config.process.response_headers);
     serve(&public, listeners, https.as_ref(), &tasks, &listener);
-    let socket = admin_listener(&config.data_dir)?;
-    let uid = super::admin_socket::share(&config);
-    let serving =
-        stead_http::serve_admin_socket_for(uid, routes, socket, server.clone(), listener.clone());
-    tasks.spawn("admin http", serving);
+    serve_admin_socket(&config, routes, server.clone(), &tasks, &listener)?;
     Ok(Agent {
         http_address: config.http_url(),
         listener,
@@ -433,6 +429,20 @@ fn serve(
             }
         }
     }
+}
+
+fn serve_admin_socket(
+    config: &Config,
+    routes: Router,
+    server: Option<Server>,
+    tasks: &TaskSet,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    let socket = admin_listener(&config.data_dir)?;
+    let uid = super::admin_socket::share(config);
+    let serving = stead_http::serve_admin_socket_for(uid, routes, socket, server, stop.clone());
+    tasks.spawn("admin http", serving);
+    Ok(())
 }
 
 fn admin_listener(data_dir: &Path) -> anyhow::Result<UnixListener> {

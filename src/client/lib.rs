@@ -306,9 +306,7 @@ impl ClientEndpoint {
         });
         let updates = Arc::new(PendingUpdates::default());
         let (desired_out, desired) = watch::channel(None);
-        let gc = GcPolicy::of(&config);
-        let (context, pending) = (Arc::clone(&client), Arc::clone(&updates));
-        let mut supervisor = AllocSupervisor::new(context, pending, tasks.clone(), desired, gc);
+        let mut supervisor = alloc_supervisor(&client, &config, &updates, desired, &tasks);
         let (restored, ()) = tokio::join!(networks.take_over(plans), supervisor.recover(recovered));
         if let Err(error) = restored {
             tasks.shutdown(config.grace).await;
@@ -334,6 +332,17 @@ impl ClientEndpoint {
         };
         Ok((Self { client, handles: allocs, registered, node: node_out, meta, history }, running))
     }
+}
+
+fn alloc_supervisor(
+    client: &Arc<ClientContext>,
+    config: &ClientConfig,
+    updates: &Arc<PendingUpdates>,
+    desired: watch::Receiver<Option<Arc<DesiredAllocs>>>,
+    tasks: &TaskSet,
+) -> AllocSupervisor {
+    let gc = GcPolicy::of(config);
+    AllocSupervisor::new(Arc::clone(client), Arc::clone(updates), tasks.clone(), desired, gc)
 }
 
 fn artifacts(config: &ClientConfig, tasks: &TaskSet) -> Result<ArtifactFetcher, StartError> {

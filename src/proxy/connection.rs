@@ -25,7 +25,7 @@ const TLS_HANDSHAKE: u8 = 22;
 /// The fatal alert `unrecognized_name`.
 const UNKNOWN_NAME_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 const MAX_HELLO_BYTES: usize = 64 << 10;
-/// A PostgreSQL client sends this, and starts TLS after the reply `S`.
+/// A Postgres client sends this, and starts TLS after the reply `S`.
 const POSTGRES_SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 /// After this silence, a client of a shared port is assumed to wait for the server's greeting.
 const GREETING_DELAY: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ struct Tunnel {
     server_name: String,
     /// The bytes that were read to find the route.
     early: Vec<u8>,
-    /// Whether the instance expects PostgreSQL's request before the TLS handshake.
+    /// Whether the instance expects [`POSTGRES_SSL_REQUEST`] before the TLS handshake.
     needs_ssl_request: bool,
 }
 

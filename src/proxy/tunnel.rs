@@ -1,4 +1,4 @@
-//! Copies bytes between a client and an instance, for WebSockets and TCP routes.
+//! Copies bytes between a client and an instance, for WebSocket connections and TCP routes.
 //!
 //! A tunnel has no idle timeout. TCP keepalives find a peer that has vanished.
 

@@ -143,6 +143,7 @@ pub(crate) struct Step {
     pub(crate) wake_at: Option<i64>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a return value that is never stored")]
 enum Next {
     Act(Action),
     At(i64),

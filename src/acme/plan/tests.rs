@@ -36,7 +36,9 @@ impl World {
         world.inputs.settings.challenges = ChallengeKind::ALL.to_vec();
         world.findings.listeners = Listeners { http: true, tls: true, ..Listeners::default() };
         world.resolve("203.0.113.2");
-        names.iter().for_each(|name| world.want(name, "default", "web"));
+        for name in names {
+            world.want(name, "default", "web");
+        }
         world
     }
 

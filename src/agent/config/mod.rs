@@ -232,18 +232,7 @@ impl ConfigResolver<'_> {
         let (s, o) = (&self.settings, self.options);
         let configured_dir = o.data_dir.clone().or_else(|| s.text("data_dir").map(PathBuf::from));
         let ephemeral = o.dev && configured_dir.is_none();
-        let data_dir = match configured_dir {
-            Some(dir) => dir,
-            None if o.dev => self.host_facts.temporary.clone(),
-            None => PathBuf::from(DATA_DIR),
-        };
-        if let Some(dir) = o.data_dir.as_ref().filter(|dir| !dir.is_absolute()) {
-            let text = format!("invalid -data-dir {}: expected an absolute path", dir.display());
-            return Err(ConfigError::Settled(text));
-        }
-        if !data_dir.is_absolute() {
-            return Err(s.invalid("data_dir", "expected an absolute path"));
-        }
+        let data_dir = self.data_dir(configured_dir)?;
         let bind = self.address("bind_addr", o.bind.as_ref())?;
         let bind = bind.unwrap_or_else(|| "127.0.0.1".to_owned());
         let http_bind = self.addresses("addresses.http", &bind)?;
@@ -301,6 +290,23 @@ impl ConfigResolver<'_> {
         config.warnings.extend(consul::dns_warning(&self.settings, &config));
         lenient::resolve(&mut config, &self.settings, self.options);
         Ok(config)
+    }
+
+    /// Returns the configured data directory or its default. Fails if the path is relative.
+    fn data_dir(&self, configured: Option<PathBuf>) -> Result<PathBuf, ConfigError> {
+        let data_dir = match configured {
+            Some(dir) => dir,
+            None if self.options.dev => self.host_facts.temporary.clone(),
+            None => PathBuf::from(DATA_DIR),
+        };
+        if let Some(dir) = self.options.data_dir.as_ref().filter(|dir| !dir.is_absolute()) {
+            let text = format!("invalid -data-dir {}: expected an absolute path", dir.display());
+            return Err(ConfigError::Settled(text));
+        }
+        if !data_dir.is_absolute() {
+            return Err(self.settings.invalid("data_dir", "expected an absolute path"));
+        }
+        Ok(data_dir)
     }
 
     /// Resolves `safe_defaults`. Warns if it is off only because the data directory is upgraded.

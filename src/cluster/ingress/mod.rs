@@ -45,7 +45,7 @@ pub(crate) struct Query {
 impl Query {
     pub(crate) fn of(settings: &Settings) -> Self {
         let auth_address = |middleware: &Middleware| match middleware {
-            Middleware::ForwardAuth(auth) => Some(auth.address.to_string()),
+            Middleware::ForwardAuth(auth) => Some(auth.address.clone()),
             _ => None,
         };
         let middlewares = settings.middlewares.values().flatten();

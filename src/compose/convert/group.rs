@@ -19,12 +19,12 @@ use crate::project::{Project, Service};
 /// Maximum number of replicas of a service.
 pub(super) const MAX_REPLICAS: u32 = 1000;
 /// The shortest time that a started service gets to become healthy.
-const HEALTHY_DEADLINE: Duration = Duration::from_secs(5 * 60);
+const HEALTHY_DEADLINE: Duration = Duration::from_mins(5);
 /// The time that a one-shot service gets to finish.
-const ONE_SHOT_DEADLINE: Duration = Duration::from_secs(3600);
-const MAX_DEADLINE: Duration = Duration::from_secs(24 * 3600);
+const ONE_SHOT_DEADLINE: Duration = Duration::from_hours(1);
+const MAX_DEADLINE: Duration = Duration::from_hours(24);
 /// The time for pulling an image, in addition to the deadline of health.
-const PULL_TIME: Duration = Duration::from_secs(30 * 60);
+const PULL_TIME: Duration = Duration::from_mins(30);
 
 /// A group, whose tasks are still open.
 struct Group<'a> {

@@ -141,7 +141,7 @@ fn header(project: &Project, out: &Conversion) -> String {
 
 /// Formats a duration without the units that are zero, such as `5m`.
 fn duration(time: Duration) -> String {
-    const MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+    const MAX: Duration = Duration::from_hours(365 * 24);
     let nanos = i64::try_from(time.min(MAX).as_nanos()).unwrap_or_default();
     stead_model::duration::format(Nanos(nanos)).replace("m0s", "m").replace("h0m", "h")
 }

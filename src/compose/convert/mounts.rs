@@ -284,7 +284,8 @@ impl Mounts {
         }
         if *create_host_path && !text.contains(':') && !mount.target.contains(':') {
             let options = mount.read_only.then_some("ro").into_iter().chain(propagation.as_deref());
-            let entry = format!("{text}:{}:{}", mount.target, Vec::from_iter(options).join(","));
+            let options: Vec<&str> = options.collect();
+            let entry = format!("{text}:{}:{}", mount.target, options.join(","));
             self.short.push(config_text(entry.trim_end_matches(':')));
         } else {
             let mut block = mount_block("bind", Some(config_text(&text)), mount);

@@ -166,7 +166,7 @@ fn dependencies(cx: &mut Context<'_>, service: &Service) -> String {
 fn restart(cx: &Context<'_>, service: &Service, task: &mut Block) -> Option<&'static str> {
     const DELAY: Duration = Duration::from_secs(2);
     const MIN_WINDOW: Duration = Duration::from_secs(5);
-    const LONG_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
+    const LONG_WINDOW: Duration = Duration::from_hours(30 * 24);
     let policy = service.restart.clone().unwrap_or_default();
     let (attempts, is_endless) = match policy.condition {
         RestartCondition::No => (Some(0), false),

@@ -135,10 +135,11 @@ services:
 ";
     let job = admitted(&run(yaml, "", &options(&[], &[])).unwrap());
     let group = &job.task_groups[0];
-    let routes = Vec::from_iter(group.services.iter().map(|service| {
+    let routes = group.services.iter().map(|service| {
         let port = group.networks[0].ports().find(|port| port.label == service.port_label);
         (port.unwrap().to, service.tags.join(" "), service.checks[0].kind.as_str())
-    }));
+    });
+    let routes: Vec<_> = routes.collect();
     let tags = |router: &str, host: &str, name: &str| {
         format!(
             "traefik.enable=true traefik.http.routers.{router}.rule=Host(`{host}.example.com`) \
@@ -181,7 +182,7 @@ volumes:
     let job = admitted(&conversion);
     let groups = job.task_groups.iter().map(|it| (&*it.name, it.network_mode(), it.tasks.len()));
     assert_eq!(
-        Vec::from_iter(groups),
+        groups.collect::<Vec<_>>(),
         [("vpn", "bridge", 2), ("host", "host", 1), ("pool", "none", 1)]
     );
     let gpus = json!([{"host_path": "nvidia.com/gpu=0"}, {"host_path": "nvidia.com/gpu=1"}]);
@@ -189,7 +190,7 @@ volumes:
     assert_eq!(task(&job, "host").restart_policy.attempts, 3);
     assert_eq!(conversion.volumes.len(), 4, "each replica has its anonymous volume");
     assert!(!conversion.text.contains("hunter2"));
-    let settings = String::from_iter(conversion.settings.keys().cloned());
+    let settings: String = conversion.settings.keys().cloned().collect();
     for name in ["net_admin", "max_kill_timeout", "docker_api", "volumes {", "allow_privileged"] {
         assert!(settings.contains(name), "{name}: {settings}");
     }

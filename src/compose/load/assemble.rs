@@ -174,8 +174,7 @@ impl Extender {
             merge(&mut root, document, &PROJECT);
         }
         let services = root.get_mut("services").and_then(Node::map_mut).map(std::mem::take);
-        Ok(Rc::clone(
-            self.files.entry(path.to_owned()).or_insert(Rc::new(services.unwrap_or_default())),
-        ))
+        let services = Rc::new(services.unwrap_or_default());
+        Ok(Rc::clone(self.files.entry(path.to_owned()).or_insert(services)))
     }
 }

@@ -33,7 +33,6 @@ pub(super) struct Context<'a> {
     /// Whether the files are not valid Compose files.
     pub is_invalid: bool,
     diagnostics: BTreeSet<Diagnostic>,
-    has_error: bool,
     is_truncated: bool,
     bytes: usize,
     reads: usize,
@@ -49,7 +48,6 @@ impl<'a> Context<'a> {
             unset: BTreeSet::new(),
             is_invalid: false,
             diagnostics: BTreeSet::new(),
-            has_error: false,
             is_truncated: false,
             bytes: 0,
             reads: 0,
@@ -59,8 +57,8 @@ impl<'a> Context<'a> {
 
     /// Records a warning, or an error about a valid file that stead cannot run.
     pub(super) fn report(&mut self, diagnostic: Diagnostic) {
-        let is_first_error = diagnostic.is_error() && !self.has_error;
-        self.has_error |= diagnostic.is_error();
+        let is_first_error =
+            diagnostic.is_error() && !self.diagnostics.iter().any(Diagnostic::is_error);
         if self.diagnostics.len() < MAX_DIAGNOSTICS || is_first_error {
             self.diagnostics.insert(diagnostic);
         } else {

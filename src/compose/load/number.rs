@@ -68,7 +68,7 @@ pub(super) fn bytes(text: &str) -> Option<i64> {
     }
     let text = text.to_ascii_lowercase();
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let power = match text[number.len()..].as_bytes() {
+    let power = match &text.as_bytes()[number.len()..] {
         [] | [b'b'] => 0,
         [unit] | [unit, b'b'] | [unit, b'i', b'b'] => b"kmgtp".iter().position(|u| u == unit)? + 1,
         _ => return None,

@@ -10,6 +10,7 @@ use crate::project::{Port, PortRange, Protocol};
 const SYNTAX: &str = "`[[address:]host port:]container port[/protocol]`, with ports up to 65535";
 
 /// Replaces each short form with one mapping for each container port.
+#[expect(clippy::unnecessary_wraps, reason = "the schema's function type")]
 pub(super) fn expand(cx: &mut Context<'_>, node: &mut Node) -> Result<(), Diagnostic> {
     let Value::List(items) = &mut node.value else { return Ok(()) };
     for mut item in std::mem::take(items) {

@@ -4,6 +4,7 @@
 //! quotes here, which changes no value. Locations refer to the original text.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use saphyr_parser::{Marker, Parser, ScanError};
 
@@ -64,7 +65,7 @@ impl Source {
         let column = insertions.rev().fold(marker.col(), |column, (at, length)| {
             column.saturating_sub(*length).max(column.min(*at))
         });
-        Location { file: self.file.file.clone(), line: marker.line(), column: column + 1 }
+        Location { file: Arc::clone(&self.file.file), line: marker.line(), column: column + 1 }
     }
 
     /// Whether `marker` is at the end of a last line that has text and no line break.

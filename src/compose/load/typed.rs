@@ -216,16 +216,12 @@ fn check_service(cx: &mut Context<'_>, name: &str, node: &Node) {
 
 fn volumes_from(cx: &mut Context<'_>, node: &Node) -> Option<(String, bool)> {
     let text = node.as_str()?;
-    match text.split_once(':').unwrap_or((text, "rw")) {
-        (name, mode @ ("ro" | "rw")) => Some((name.to_owned(), mode == "ro")),
-        _ => {
-            let error = node.invalid("volumes_from", "`service[:ro]`");
-            cx.report(
-                error.with_hint("share data with another project through an `external` volume"),
-            );
-            None
-        }
+    if let (name, mode @ ("ro" | "rw")) = text.split_once(':').unwrap_or((text, "rw")) {
+        return Some((name.to_owned(), mode == "ro"));
     }
+    let error = node.invalid("volumes_from", "`service[:ro]`");
+    cx.report(error.with_hint("share data with another project through an `external` volume"));
+    None
 }
 
 fn reference(cx: &mut Context<'_>, node: &Node, directory: &str) -> FileReference {

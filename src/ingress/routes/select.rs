@@ -62,7 +62,7 @@ fn of_job<'a>(
             let rival = format!("service {:?}", best.variant.source.name);
             problems.push(conflict(&other, &rival));
         } else if other.service.protocol == best.service.protocol
-            && other.steps.iter().filter(changes_path).eq(best.steps.iter().filter(changes_path))
+            && path_changes(&other.steps).eq(path_changes(&best.steps))
         {
             best.service.backends.extend(other.service.backends);
         }
@@ -83,15 +83,17 @@ fn conflict(loser: &Candidate<'_>, rival: &str) -> Problem {
     loser.variant.problem(&loser.name(), message)
 }
 
-fn changes_path(step: &&Middleware) -> bool {
-    matches!(
-        step,
-        Middleware::StripPrefix(_)
-            | Middleware::StripPrefixRegex(_)
-            | Middleware::AddPrefix(_)
-            | Middleware::ReplacePath(_)
-            | Middleware::ReplacePathRegex { .. }
-    )
+fn path_changes(steps: &[Middleware]) -> impl Iterator<Item = &Middleware> {
+    steps.iter().filter(|step| {
+        matches!(
+            step,
+            Middleware::StripPrefix(_)
+                | Middleware::StripPrefixRegex(_)
+                | Middleware::AddPrefix(_)
+                | Middleware::ReplacePath(_)
+                | Middleware::ReplacePathRegex { .. }
+        )
+    })
 }
 
 /// Several jobs share a route only if they define it alike. Otherwise the name's first job has it.

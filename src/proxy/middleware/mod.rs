@@ -47,7 +47,7 @@ struct Step {
 enum State {
     None,
     Headers(Box<headers::Headers>),
-    BasicAuth(basic_auth::BasicAuth),
+    BasicAuth(Box<basic_auth::BasicAuth>),
     ForwardAuth(Box<forward_auth::ForwardAuth>),
     RateLimit(rate_limit::RateLimit),
     Login(Box<login::Login>),
@@ -131,7 +131,9 @@ impl Step {
     fn new(config: &Middleware) -> Result<Self, String> {
         let state = match config {
             Middleware::Headers(it) => State::Headers(Box::new(headers::Headers::new(it)?)),
-            Middleware::BasicAuth(it) => State::BasicAuth(basic_auth::BasicAuth::new(it)?),
+            Middleware::BasicAuth(it) => {
+                State::BasicAuth(Box::new(basic_auth::BasicAuth::new(it)?))
+            }
             Middleware::ForwardAuth(it) => {
                 State::ForwardAuth(Box::new(forward_auth::ForwardAuth::new(it)?))
             }

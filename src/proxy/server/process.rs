@@ -67,15 +67,12 @@ pub(crate) fn open_socket_file(path: &Path) -> io::Result<File> {
 fn drop_privileges() -> io::Result<()> {
     if geteuid().is_root() {
         let (user, group) = (Uid::from_raw(USER_ID), Gid::from_raw(USER_ID));
-        match chown(".", Some(user), Some(group)) {
-            // Root of a user namespace without this ID has no other user to become.
-            Err(Errno::EINVAL) => {}
-            // A file system without owners only affects the access log.
-            Ok(()) | Err(_) => {
-                setgroups(&[])?;
-                setgid(group)?;
-                setuid(user)?;
-            }
+        // `EINVAL` means a user namespace without this ID, whose root has no other user to become.
+        // Other errors, as on a file system without owners, only affect the access log.
+        if chown(".", Some(user), Some(group)) != Err(Errno::EINVAL) {
+            setgroups(&[])?;
+            setgid(group)?;
+            setuid(user)?;
         }
     }
     // Keeps private keys out of core dumps.

@@ -50,11 +50,13 @@ pub(crate) fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread().enable_all().build_local(LocalOptions::default())
 }
 
+type Thread = JoinHandle<io::Result<()>>;
+
 /// Starts a worker. The channel closes if it fails.
 pub(super) fn spawn(
     router: Arc<Router>,
     limits: Limits,
-) -> io::Result<(mpsc::Sender<Message>, JoinHandle<io::Result<()>>)> {
+) -> io::Result<(mpsc::Sender<Message>, Thread)> {
     let (sender, messages) = mpsc::channel(QUEUE_LENGTH);
     let thread = std::thread::Builder::new().name("stead-ingress".to_owned()).spawn(move || {
         let worker = Rc::new(Worker {

@@ -53,7 +53,7 @@ fn get(tls: &mut Tls, host: &str) -> String {
     message(tls)
 }
 
-/// An instance that has a certificate of its own. It may first expect PostgreSQL's request.
+/// An instance that has a certificate of its own. It may first expect a Postgres SSL request.
 fn tls_instance(pair: &KeyPair) -> Backend {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();

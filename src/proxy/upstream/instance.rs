@@ -90,9 +90,9 @@ impl Service {
         tried: &[SocketAddr],
     ) -> Option<usize> {
         let untried = |member: &usize| !tried.contains(&instances[*member].address);
-        let members = self.members.iter().copied().filter(untried);
+        let mut members = self.members.iter().copied().filter(untried);
         if self.members.len() == 1 {
-            return members.last();
+            return members.next();
         }
         let healthy = members.clone().filter(|member| !instances[*member].is_ejected());
         let is_pinned = |member: &usize| token == Some(instances[*member].token.as_bytes());

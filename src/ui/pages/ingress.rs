@@ -213,7 +213,7 @@ fn detail(cx: &Context, route: &IngressRoute) -> Page {
         ("In progress", text(&route.open.to_string())),
     ]);
     let warnings = html! { @for warning in route.warnings.iter().take(MAX_PROBLEMS) { p { (message(warning)) } } };
-    Page::new(Section::INGRESS, &title(route))
+    Page::new(Section::INGRESS, title(route))
         .badges(html! { (status(&route.status)) (cluster::namespace_tag(&route.namespace)) })
         .body(html! {
             @if !route.is_ready() { (notice(Tone::of(&route.status), "The route is not ready", &explanation(route))) }

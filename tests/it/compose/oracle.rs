@@ -289,8 +289,8 @@ fn describe(service: &Value, project: &Value) -> Value {
     }
     for (key, directory) in [("secrets", "/run/secrets"), ("configs", "/")] {
         for file in items(&service[key]) {
-            let target =
-                Path::new(directory).join(text(file.get("target").unwrap_or(&file["source"])));
+            let target = Path::new(directory)
+                .join(text(file.get("target").unwrap_or_else(|| &file["source"])));
             mounts.insert(target.display().to_string(), "file".to_owned());
         }
     }

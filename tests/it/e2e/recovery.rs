@@ -89,13 +89,7 @@ fn tasks_outlive_a_killed_agent_and_are_adopted() {
     assert!(Path::new(&proc).exists(), "the same process is still running");
 }
 
-/// Every task is started exactly once, however often the agent is killed.
-#[test]
-fn fifty_tasks_outlive_fifty_restarts() {
-    if !require_root() {
-        return;
-    }
-    let job = r#"
+const FIFTY_TASKS: &str = r#"
 job "many" {
   group "app" {
     count = 50
@@ -120,8 +114,15 @@ job "many" {
   }
 }
 "#;
+
+/// Every task is started exactly once, however often the agent is killed.
+#[test]
+fn fifty_tasks_outlive_fifty_restarts() {
+    if !require_root() {
+        return;
+    }
     let mut agent = Agent::start();
-    let file = agent.job("many.hcl", job);
+    let file = agent.job("many.hcl", FIFTY_TASKS);
     agent.ok(&["job", "run", "-detach", &file]);
     let running = |agent: &Agent| {
         eventually("all fifty allocations are running", || {

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use stead_acme::stored::{Certificate, NODE_PREFIX, Own, Record, Request, Stored};
+use stead_acme::stored::{Certificate, NODE_PREFIX, Own, Record as _, Request, Stored};
 use stead_acme::{names, x509};
 use stead_http::ingress_api::IngressRequest;
 use stead_http::node_api::{NodeApiError, NodeApiResult};

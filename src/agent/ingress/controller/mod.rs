@@ -19,8 +19,8 @@ use stead_model::{Index, NodeId};
 use stead_sys::clock;
 
 pub(super) use self::applied::Applied;
-use self::ports::Ports;
 pub(super) use self::ports::Listener;
+use self::ports::Ports;
 use super::{Ingress, now};
 use crate::cluster::ingress::{Catalog, Query};
 
@@ -170,11 +170,10 @@ impl Controller<'_> {
         let before = self.ingress.applied.borrow().listeners.clone();
         for listener in listeners.iter().filter(|listener| !before.contains(listener)) {
             let (entry_point, address) = (listener.name.as_str(), listener.address);
-            match listener.problem(|_| true) {
-                Some(reason) => {
-                    tracing::warn!(entry_point, %address, %reason, "ingress: not listening");
-                }
-                None => tracing::info!(entry_point, %address, "ingress: listening"),
+            if let Some(reason) = listener.problem(|_| true) {
+                tracing::warn!(entry_point, %address, %reason, "ingress: not listening");
+            } else {
+                tracing::info!(entry_point, %address, "ingress: listening");
             }
         }
         self.ingress.applied.send_modify(|applied| {

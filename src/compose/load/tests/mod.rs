@@ -115,7 +115,7 @@ fn keys_become_typed_fields() {
         (web.device_requests[0].count, &*web.device_requests[0].capabilities[0]),
         (None, "gpu")
     );
-    assert_eq!(web.healthcheck.as_ref().unwrap().interval, Some(Duration::from_secs(86_460)));
+    assert_eq!(web.healthcheck.as_ref().unwrap().interval, Some(Duration::from_mins(24 * 60 + 1)));
     assert_eq!((web.deploy.replicas, web.expose[0].0.first), (Some(2), 53));
     assert_eq!(web.location_of("deploy.replicas").to_string(), "compose.yaml:12:14");
     assert_eq!(web.ports[0].extensions["x-stead-public"].value, true);
@@ -195,9 +195,10 @@ fn options_override_the_settings_in_dotenv() {
 
 #[test]
 fn encodings_and_line_endings_do_not_matter() {
+    type Encode = fn(&str) -> Vec<u8>;
     let (compose, dotenv) = (web("command: |\n  a\n  é $A\nhostname: $B"), "A=1\nB=\"x\ny\"\n");
     let expected = load_files(&[("compose.yaml", &compose), (".env", dotenv)]).unwrap().to_json();
-    let encodings: [fn(&str) -> Vec<u8>; 4] = [
+    let encodings: [Encode; 4] = [
         |text| format!("\u{feff}{text}").into_bytes(),
         |text| text.replace('\n', "\r\n").into_bytes(),
         |text| text.replace('\n', "\r").into_bytes(),
