@@ -204,7 +204,7 @@ pub struct Progress {
     pub first_issued_at: Option<i64>,
     /// The CA's suggestion for the current certificate.
     pub renewal: Option<Renewal>,
-    /// Whether the operator asked for a new certificate.
+    /// Whether the operator requested a new certificate.
     pub is_forced: bool,
     /// The time since which no route has needed the name.
     pub unused_since: Option<i64>,

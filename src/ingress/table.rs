@@ -54,7 +54,7 @@ pub struct EntryPoint {
     pub trusted_proxies: Vec<IpNet>,
 }
 
-/// A rule for HTTP requests, and what happens to those that match.
+/// A rule for HTTP requests, and the handling of those that match.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HttpRoute {
     /// Unique in the table and stable across tables. It labels logs, metrics and rate limits.
@@ -130,7 +130,7 @@ pub enum Protocol {
 /// One instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
-    /// Where it listens.
+    /// The listening address.
     pub address: SocketAddr,
     /// ID of its allocation, or empty.
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! DNS queries that see what a CA sees.
+//! DNS queries that return the same records as those of a CA.
 //!
 //! The resolver only finds the zone's name servers, which are then queried directly. That avoids
 //! cached absences and local overrides. If none responds, the resolver's answer is used.

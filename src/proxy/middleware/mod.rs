@@ -56,9 +56,9 @@ enum State {
 
 /// The result of a step.
 enum Flow<'a> {
-    /// The request goes on.
+    /// The request continues.
     Next,
-    /// The request goes on, and the step changes the response.
+    /// The request continues, and the step changes the response.
     Then(Edit<'a>),
     /// The step answers the request.
     Respond(Response),

@@ -1,10 +1,10 @@
-//! Asks the agent whether a token may use a route, and caches the verdicts.
+//! Checks with the agent whether a token may use a route, and caches the verdicts.
 //!
 //! | age of the last verdict | request |
 //! |---|---|
 //! | below `FRESH_SECS` | uses it |
-//! | below `GRACE_SECS` | asks the agent, and uses it if the agent cannot decide |
-//! | older, or none | asks the agent until `WAIT_TIMEOUT`, which outlasts a restart |
+//! | below `GRACE_SECS` | queries the agent, and uses it if the agent cannot decide |
+//! | older, or none | queries the agent until `WAIT_TIMEOUT`, which outlasts a restart |
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -130,7 +130,7 @@ impl Verdicts {
         let queue = if self.is_guess(check) { &self.guesses } else { &self.checks };
         let _permit = queue.acquire().await?;
         let now = now_secs();
-        // A parallel request may have asked meanwhile.
+        // A parallel request may have queried the agent meanwhile.
         let cached = self.entries().get(&key).cloned();
         if let Some(entry) = cached.as_ref().filter(|entry| entry.is_fresh(now)) {
             return Ok(entry.verdict.clone());
