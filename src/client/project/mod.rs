@@ -1,4 +1,4 @@
-//! Runs the groups of a job as a [project](stead_model::project): makes tasks wait for their
+//! Runs the groups of a job as a [project]: makes tasks wait for their
 //! dependencies, and gives the DNS server the names of the groups.
 //!
 //! Allocation runners publish their progress here. A node decides from its own allocations, so the

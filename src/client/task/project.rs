@@ -1,4 +1,4 @@
-//! Applies the settings of a [project](stead_model::project) to a container.
+//! Applies the settings of a [project] to a container.
 
 use std::path::Path;
 
