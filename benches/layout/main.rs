@@ -53,10 +53,12 @@ fn main() {
     let binary = PathBuf::from(agent::binary()).canonicalize().unwrap();
     let symbols = symbols(&binary);
     assert!(!symbols.is_empty(), "no symbols; hint: set CARGO_PROFILE_RELEASE_STRIP=none");
+    let mut workload = command(std::env::current_exe().unwrap());
     #[expect(clippy::zombie_processes, reason = "the tracer waits for it")]
-    let child = command(std::env::current_exe().unwrap()).arg(WORKLOAD).spawn().unwrap();
+    let child = workload.arg(WORKLOAD).env("STEAD_BINARY", &binary).spawn().unwrap();
     let addresses = symbols.iter().map(|(address, _)| *address).collect();
     let executed = tracer::trace(pid(&child), &binary, &addresses);
+    assert!(!executed.agent.is_empty() && !executed.proxy.is_empty(), "nothing was traced");
     let patterns = |executed: &BTreeSet<u64>| -> BTreeSet<String> {
         let hot = symbols.iter().filter(|(address, _)| executed.contains(address));
         hot.map(|(_, name)| pattern(name)).collect()
