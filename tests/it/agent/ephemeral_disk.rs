@@ -37,6 +37,8 @@ fn a_drain_copies_the_disk() {
     assert!(lines[0].ends_with(" 2000000 640"), "{lines:?}");
     let status = server.ok(&["alloc", "status", second["ID"].as_str().unwrap()]);
     assert!(status.contains("Copied the data of allocation"), "{status}");
-    let old = server.cli(&["alloc", "fs", first["ID"].as_str().unwrap(), "alloc/data/blob"]);
-    assert!(!old.status.success(), "the old copy is deleted");
+    let read_old = ["alloc", "fs", first["ID"].as_str().unwrap(), "alloc/data/blob"];
+    eventually("the old copy is deleted", || {
+        (!server.cli(&read_old).status.success()).then_some(())
+    });
 }

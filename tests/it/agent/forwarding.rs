@@ -112,12 +112,16 @@ fn assert_serves_api(agent: &Agent, name: &str) {
     );
     agent.ok(&["var", "put", &format!("nomad/jobs/{name}"), "k=v"]);
 
-    let index = agent.api(&format!("/v1/job/{name}"))["JobModifyIndex"].as_u64().unwrap();
+    let mut job = agent.api(&format!("/v1/job/{name}"));
     std::thread::scope(|scope| {
-        let path = format!("/v1/job/{name}?index={index}&wait=60s");
-        let waits = scope.spawn(move || agent.api(&path));
+        // The end of the deployment also modifies the job.
+        scope.spawn(move || {
+            eventually("a blocking query returns the stopped job", || {
+                job = agent.api(&format!("/v1/job/{name}?index={}&wait=60s", job["ModifyIndex"]));
+                (job["Stop"] == true).then_some(())
+            });
+        });
         agent.ok(&["job", "stop", "-detach", name]);
-        assert_eq!(waits.join().unwrap()["Stop"], true, "the blocking query returns the change");
     });
     agent.alloc_with(name, "complete");
 }
