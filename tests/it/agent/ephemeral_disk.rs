@@ -1,6 +1,6 @@
 //! An ephemeral disk with `migrate` follows its allocation to another node.
 
-use super::harness::{Cluster, Lan, SLEEPER};
+use super::harness::{Cluster, Lan, SLEEPER, client_of};
 use crate::e2e::eventually;
 
 /// Writes a file of several chunks on the first run, and logs its checksum and mode on every run.
@@ -12,7 +12,9 @@ fn a_drain_copies_the_disk() {
     let Some(lan) = Lan::new() else { return };
     let server = lan.server();
     let _other = lan.client_of(&server);
-    let cluster = Cluster { client: lan.client_of(&server), server };
+    let mut client = lan.agent("client", &client_of(&server.address));
+    client.launch();
+    let cluster = Cluster { server, client };
     let server = &cluster.server;
     server.wait_for_nodes("ready", 2);
     let disk = "ephemeral_disk {\n      migrate = true\n    }\n    task";
