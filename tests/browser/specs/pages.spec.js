@@ -4,7 +4,7 @@ import { registerCsiVolume } from "../support/csi.js";
 import { PAGES, routeOf } from "../support/routes.js";
 
 /** Jobs whose pages differ in more than their text. */
-const JOBS = ["wiki", "feed-reader", "photo-index", "offsite-sync", "checksum"];
+const JOBS = ["wiki", "redis", "feed-reader", "photo-index", "offsite-sync", "checksum"];
 
 test("every page is accessible in both themes, and fits a phone", async ({ page, jobs, cleanup }) => {
   test.slow();
