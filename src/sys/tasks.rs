@@ -79,9 +79,13 @@ static SECONDARY_RUNTIME: OnceLock<Mutex<Option<Runtime>>> = OnceLock::new();
 
 fn secondary() -> Option<Runtime> {
     std::thread::available_parallelism().ok().filter(|processors| processors.get() > 1)?;
-    // Tokio panics if it cannot spawn a thread, which would kill the calling task.
-    let built = std::panic::catch_unwind(runtime)
-        .unwrap_or_else(|_| Err(io::Error::other("failed to spawn a worker thread")));
+    // Tokio panics if it cannot spawn a thread, which would kill the calling task. The probe keeps
+    // that panic out of the log while the host is out of PIDs.
+    let built = std::thread::Builder::new().spawn(|| ()).and_then(|probe| {
+        drop(probe.join());
+        std::panic::catch_unwind(runtime)
+            .unwrap_or_else(|_| Err(io::Error::other("failed to spawn a worker thread")))
+    });
     built.inspect_err(|error| tracing::warn!(%error, "failed to start the secondary runtime; continuing with the main runtime only")).ok()
 }
 
