@@ -11,6 +11,7 @@ use http::{HeaderValue, StatusCode};
 use hyper::body::{Frame, Incoming, SizeHint};
 
 use crate::activity::{Activity, Upload};
+use crate::linger::Lingering;
 use crate::upstream::pool::Lease;
 
 /// Error of a body.
@@ -30,7 +31,7 @@ enum Kind {
     Empty,
     Full(Bytes),
     Upload {
-        incoming: Incoming,
+        incoming: Lingering,
         activity: Rc<Activity>,
         may_pause: bool,
     },
@@ -54,7 +55,7 @@ impl Body {
     }
 
     /// Returns a client's body. Unless it `may_pause`, a silent client times out.
-    pub(crate) fn upload(incoming: Incoming, activity: &Rc<Activity>, may_pause: bool) -> Self {
+    pub(crate) fn upload(incoming: Lingering, activity: &Rc<Activity>, may_pause: bool) -> Self {
         if hyper::body::Body::is_end_stream(&incoming) {
             return Self::empty();
         }
@@ -117,9 +118,8 @@ impl hyper::body::Body for Body {
         match &self.0 {
             Kind::Empty => true,
             Kind::Full(_) => false,
-            Kind::Upload { incoming, .. } | Kind::Download { incoming, .. } => {
-                incoming.is_end_stream()
-            }
+            Kind::Upload { incoming, .. } => incoming.is_end_stream(),
+            Kind::Download { incoming, .. } => incoming.is_end_stream(),
             Kind::Boxed(body) => body.is_end_stream(),
         }
     }
@@ -128,7 +128,8 @@ impl hyper::body::Body for Body {
         match &self.0 {
             Kind::Empty => SizeHint::with_exact(0),
             Kind::Full(data) => SizeHint::with_exact(data.len() as u64),
-            Kind::Upload { incoming, .. } | Kind::Download { incoming, .. } => incoming.size_hint(),
+            Kind::Upload { incoming, .. } => incoming.size_hint(),
+            Kind::Download { incoming, .. } => incoming.size_hint(),
             Kind::Boxed(body) => body.size_hint(),
         }
     }

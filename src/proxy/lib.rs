@@ -17,6 +17,7 @@ mod control;
 #[doc(hidden)]
 pub mod fuzz;
 mod limits;
+mod linger;
 pub mod middleware;
 pub mod observe;
 mod protocol;

@@ -14,6 +14,10 @@ pub(crate) const MAX_STREAMS: u32 = 128;
 pub(crate) const MAX_CONNS_PER_CLIENT: u32 = 512;
 /// Requests and tunnels in progress per instance.
 pub(crate) const MAX_IN_FLIGHT: u64 = 16_384;
+/// Closing a connection or an HTTP/2 stream with unread data resets it, which can destroy the last
+/// response. So the proxy discards input for this long, or up to this size.
+pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const MAX_LINGER_BYTES: u64 = 16 << 20;
 
 /// The bounds that tests or the host reduce. No timeout limits the total time of a body.
 #[derive(Debug, Clone, Copy)]

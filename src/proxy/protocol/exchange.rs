@@ -18,6 +18,7 @@ use super::headers::{self, INVALID_PATH, Peer, Prepared, Rejection};
 use crate::activity::{Activity, Phase, Upload};
 use crate::body::{self, Body, BoxError, Request, Response};
 use crate::context::Context;
+use crate::linger::Lingering;
 use crate::observe::Exchange;
 use crate::routing::{Entry, Route, Router};
 use crate::server::worker::Worker;
@@ -119,7 +120,8 @@ pub(super) fn receive(request: http::Request<Incoming>, activity: &Rc<Activity>)
     activity.set_upload(Upload::Ready);
     // A streaming call may be silent for long.
     let may_pause = headers::is_grpc(&request);
-    request.map(|incoming| Body::upload(incoming, activity, may_pause))
+    let lingers = request.version() == Version::HTTP_2 && !may_pause;
+    request.map(|incoming| Body::upload(Lingering::new(incoming, lingers), activity, may_pause))
 }
 
 /// A response that involves no route.

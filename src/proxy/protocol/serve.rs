@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::time::Duration;
 
 use http::StatusCode;
 use http_body_util::BodyExt as _;
@@ -18,15 +17,13 @@ use super::exchange::{Connection, Upgrade, handle, receive};
 use super::headers::Peer;
 use crate::activity::{Activity, Phase, Upload};
 use crate::connection::Origin;
-use crate::limits::{MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_STREAMS};
+use crate::limits::{
+    LINGER_TIMEOUT, MAX_BUFFER_BYTES, MAX_HEAD_BYTES, MAX_LINGER_BYTES, MAX_STREAMS,
+};
 use crate::server::worker::Worker;
 use crate::stream::{Stream, Watched};
 use crate::tunnel;
 
-/// Closing with unread data resets the connection, which can destroy the last response. So the
-/// proxy discards input for this long, or up to this size.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_LINGER_BYTES: u64 = 16 << 20;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 

@@ -194,3 +194,27 @@ fn http2_floods_end_the_connection() {
     }
     assert_eq!(code(&proxy.call("GET /", "")), "200");
 }
+
+#[test]
+fn an_early_http2_response_does_not_reset_the_stream() {
+    const DATA: u8 = 0;
+    const RST_STREAM: u8 = 3;
+    const PING: u8 = 6;
+    // `POST http://a/` in HPACK.
+    const POST: &[u8] = &[0x83, 0x86, 0x84, 1, 1, b'a'];
+    let proxy = Harness::new(Vec::new());
+    let mut stream = proxy.send([preface(), frame(1, 4, 1, POST)].concat());
+    let mut send_then_read_until = |frames: &[u8], wanted: u8| {
+        stream.write_all(frames).unwrap();
+        let mut head = [0xff; 9];
+        while head[3] != wanted {
+            stream.read_exact(&mut head).unwrap();
+            assert_ne!(head[3], RST_STREAM);
+            let length = usize::from(u16::from_be_bytes([head[1], head[2]]));
+            stream.read_exact(&mut vec![0; length]).unwrap();
+        }
+    };
+    send_then_read_until(&[], DATA);
+    send_then_read_until(&frame(PING, 0, 0, &[0; 8]), PING);
+    send_then_read_until(&[frame(DATA, 1, 1, b"late"), frame(PING, 0, 0, &[1; 8])].concat(), PING);
+}
