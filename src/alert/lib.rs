@@ -1,0 +1,1 @@
+//! Alerts: conditions, grouping and delivery.
