@@ -31,6 +31,7 @@ use super::consul_api::AgentBackend;
 use super::data_check;
 use super::https::TlsListener;
 use super::ingress::{ClientLink, Ingress};
+use super::maintenance::Maintenance;
 use super::node_api::LocalNodeApi;
 use super::reload::Reloader;
 use super::safe_defaults;
@@ -158,14 +159,23 @@ pub async fn build(mut config: Config, stop: &CancellationToken) -> anyhow::Resu
     let others = cluster.as_ref().map(|it| it.forwarder(server.as_ref(), membership.clone()));
     let ingress = Ingress::start(&config, server.as_ref(), &reloader, others.clone(), &tasks);
     link.connect(&ingress);
+    let maintenance = Maintenance::new(&config, server.as_ref(), &reloader, others.clone(), &tasks);
+    let facts = AgentInfo::new(
+        config.clone(),
+        server.as_ref(),
+        &reloader,
+        &ingress,
+        Arc::clone(&maintenance),
+    );
     let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
         local: node.clone().map(|node| node_api(node, &config, &tasks)),
         others: others.clone(),
-        facts: Arc::new(AgentInfo::new(config.clone(), server.as_ref(), &reloader, &ingress)),
+        facts: Arc::new(facts),
         acl: config.acl,
     });
+    maintenance.start(routes.clone());
     if let Some(cluster) = &cluster {
         cluster.spawn_cert_renewer(&config, membership.as_ref());
         if let Some((server, membership)) = server.as_ref().zip(membership) {

@@ -19,6 +19,7 @@
 //! - `consul_api` serves the Consul-compatible API on a `private_socket`, and `consul_advertise`
 //!   registers the agent in a real Consul.
 //! - `ingress` drives the built-in reverse proxy from the state of the cluster.
+//! - `maintenance` takes backups, updates images and sends alerts.
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
@@ -40,6 +41,7 @@ mod last_config;
 mod late_address;
 mod local_peer;
 mod logging;
+mod maintenance;
 mod node_api;
 mod notify;
 pub(crate) mod preflight;

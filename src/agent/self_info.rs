@@ -18,6 +18,7 @@ use stead_server::Server;
 
 use super::config::Config;
 use super::ingress::Ingress;
+use super::maintenance::{self, Maintenance};
 use super::reload::Reloader;
 use super::{logging, preflight};
 
@@ -32,6 +33,7 @@ pub(crate) struct AgentInfo {
     node: Option<NodeId>,
     reloader: Arc<Reloader>,
     ingress: Arc<Ingress>,
+    maintenance: maintenance::Api,
     /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
     self_response: Mutex<CachedSelf>,
 }
@@ -50,11 +52,13 @@ impl AgentInfo {
         server: Option<&Server>,
         reloader: &Arc<Reloader>,
         ingress: &Arc<Ingress>,
+        maintenance: Arc<Maintenance>,
     ) -> Self {
         let raft = server.map(|server| server.raft().clone());
         let node = reloader.node.as_ref().map(|node| node.node().id.clone());
         let (reloader, ingress) = (Arc::clone(reloader), Arc::clone(ingress));
-        Self { config, raft, node, reloader, ingress, self_response: Mutex::default() }
+        let maintenance = maintenance::Api(maintenance);
+        Self { config, raft, node, reloader, ingress, maintenance, self_response: Mutex::default() }
     }
 
     fn host_port(address: &str) -> (String, u64) {
@@ -328,8 +332,12 @@ impl AgentInfoSource for AgentInfo {
         Some(Box::pin(super::doctor::findings(self.config.data_dir.clone())))
     }
 
-    fn ingress(&self) -> Option<&dyn stead_http::ingress_api::IngressApi> {
+    fn ingress(&self) -> Option<&dyn stead_http::feature_api::IngressApi> {
         Some(&*self.ingress)
+    }
+
+    fn maintenance(&self) -> Option<&dyn stead_http::feature_api::MaintenanceApi> {
+        Some(&self.maintenance)
     }
 
     fn region(&self) -> String {

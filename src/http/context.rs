@@ -117,7 +117,11 @@ pub trait AgentInfoSource: Send + Sync {
         None
     }
     /// Returns the built-in ingress, if the agent has one.
-    fn ingress(&self) -> Option<&dyn crate::ingress_api::IngressApi> {
+    fn ingress(&self) -> Option<&dyn crate::feature_api::IngressApi> {
+        None
+    }
+    /// Returns the backups, image updates and alerts, if the agent has them.
+    fn maintenance(&self) -> Option<&dyn crate::feature_api::MaintenanceApi> {
         None
     }
     /// Streams new log lines at the given level or more severe. Empty if the agent has no log.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
-use stead_http::ingress_api::{IngressRequest, IngressResponse};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_ingress::access_log::Entry;
 use stead_proxy::observe::LOG_FILES;
@@ -107,8 +107,8 @@ impl Reader {
 
 pub(super) async fn read(
     ingress: &Ingress,
-    request: &IngressRequest<'_>,
-) -> NodeApiResult<IngressResponse> {
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
     let invalid = |text: String| NodeApiError { kind: ErrorKind::Invalid, text };
     let count = match request.param("lines") {
         "" => Some(DEFAULT_LINES),
@@ -137,7 +137,7 @@ pub(super) async fn read(
     let new = new.take(if follows { usize::MAX } else { 0 });
     let lines =
         stream::iter([Ok(past)]).chain(new.take_until(ingress.stop.clone().cancelled_owned()));
-    Ok(IngressResponse::Stream("application/x-ndjson", lines.boxed()))
+    Ok(FeatureResponse::Stream("application/x-ndjson", lines.boxed()))
 }
 
 #[cfg(test)]

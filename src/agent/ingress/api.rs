@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::json;
-use stead_http::ingress_api::{IngressApi, IngressRequest, IngressResponse};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse, IngressApi};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::gauge::Gauge;
 use stead_model::{Job, TaskGroup};
@@ -15,8 +15,8 @@ use crate::cluster::ingress::may_route;
 impl IngressApi for Ingress {
     fn call<'a>(
         &'a self,
-        request: IngressRequest<'a>,
-    ) -> BoxFuture<'a, NodeApiResult<IngressResponse>> {
+        request: FeatureRequest<'a>,
+    ) -> BoxFuture<'a, NodeApiResult<FeatureResponse>> {
         serve(self, request).boxed()
     }
 
@@ -35,7 +35,7 @@ impl IngressApi for Ingress {
     }
 }
 
-async fn serve(ingress: &Ingress, request: IngressRequest<'_>) -> NodeApiResult<IngressResponse> {
+async fn serve(ingress: &Ingress, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
     let value = match (request.method.as_str(), request.path) {
         ("GET", "ingress/status") => json!(status::read(ingress, &request).await?),
         ("GET", "client/ingress") => {
@@ -54,7 +54,7 @@ async fn serve(ingress: &Ingress, request: IngressRequest<'_>) -> NodeApiResult<
             return Err(NodeApiError { kind: ErrorKind::NotFound, text });
         }
     };
-    Ok(IngressResponse::Json(value))
+    Ok(FeatureResponse::Json(value))
 }
 
 pub(super) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {

@@ -19,7 +19,7 @@ impl Store {
 
     /// Writes a variable. Its items may have 64 KiB in total.
     pub(super) async fn put(&self, path: &str, items: ingress::Items) -> Result<(), ServerError> {
-        self.0.put_ingress_variable(path, &Items(items), None).await
+        self.0.put_reserved_variable(key(path), &Items(items), None).await
     }
 
     /// Writes a variable unless it exists.
@@ -28,7 +28,7 @@ impl Store {
         path: &str,
         items: ingress::Items,
     ) -> Result<(), ServerError> {
-        match self.0.put_ingress_variable(path, &Items(items), Some(0)).await {
+        match self.0.put_reserved_variable(key(path), &Items(items), Some(0)).await {
             Err(ServerError::Conflict(_)) => Ok(()),
             result => result,
         }
@@ -36,6 +36,10 @@ impl Store {
 
     /// Deletes a variable. Succeeds if it does not exist.
     pub(super) async fn delete(&self, path: &str) -> Result<(), ServerError> {
-        self.0.delete_variable(&VariableKey::new(INGRESS_NAMESPACE, path), None).await.map(drop)
+        self.0.delete_variable(&key(path), None).await.map(drop)
     }
+}
+
+fn key(path: &str) -> VariableKey {
+    VariableKey::new(INGRESS_NAMESPACE, path)
 }

@@ -15,7 +15,7 @@ use crate::middleware::permissions::Requirement::{
 use crate::v1::{
     acl, acl_auth_methods, acl_login, acl_tokens, agent, agent_debug, allocations, autopilot,
     client, client_fs, consul, csi_plugins, csi_snapshots, csi_volumes, deployments, evaluations,
-    events, exec, fuzzy_search, host_volumes, images, ingress, job_actions, job_dispatch,
+    events, exec, features, fuzzy_search, host_volumes, images, job_actions, job_dispatch,
     job_health, job_scale, job_statuses, job_versions, job_write, jobs, keyring, metrics,
     namespaces, node_pools, nodes, not_applicable, operator, raft, schedulers, search, services,
     snapshot, unimplemented, usage_history, variables, vault, volume_claims,
@@ -154,21 +154,73 @@ pub(super) static ROUTES: &[Route] = routes! { |r|
         => job_scale::policy(r.cx, r.query, r.id()).await;
 
     // The built-in ingress.
-    Get "ingress/status", Services, To::State => ingress::call(r.cx, r.query, r.request).await;
+    Get "ingress/status", Services, To::State => features::ingress(r.cx, r.query, r.request).await;
     Get "ingress/ca", Operator(Read), To::Leader
-        => ingress::call(r.cx, r.query, r.request).await;
+        => features::ingress(r.cx, r.query, r.request).await;
     Get "ingress/certificates", Operator(Read), To::State
-        => ingress::call(r.cx, r.query, r.request).await;
+        => features::ingress(r.cx, r.query, r.request).await;
     Put "ingress/certificates", Management, To::State
-        => ingress::call(r.cx, r.query, r.request).await;
+        => features::ingress(r.cx, r.query, r.request).await;
     Delete "ingress/certificates", Management, To::State
-        => ingress::call(r.cx, r.query, r.request).await;
+        => features::ingress(r.cx, r.query, r.request).await;
     Put "ingress/certificates/renew", Operator(Write), To::State
-        => ingress::call(r.cx, r.query, r.request).await;
-    Put "ingress/drain", Management, To::Agent => ingress::call(r.cx, r.query, r.request).await;
-    Get "client/ingress", Management, To::Node => ingress::call(r.cx, r.query, r.request).await;
+        => features::ingress(r.cx, r.query, r.request).await;
+    Put "ingress/drain", Management, To::Agent => features::ingress(r.cx, r.query, r.request).await;
+    Get "client/ingress", Management, To::Node => features::ingress(r.cx, r.query, r.request).await;
     Get "client/ingress/logs", Agent(Read), To::Node
-        => ingress::call(r.cx, r.query, r.request).await;
+        => features::ingress(r.cx, r.query, r.request).await;
+
+    // Backups.
+    Get "backup/status", Operator(Read), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Get "backup/list", Operator(Read), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Get "backup/operation", Operator(Read), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Get "backup/config", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "backup/config", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Delete "backup/config", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Get "backup/key", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "backup/run", Operator(Write), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "backup/check", Operator(Write), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "backup/prune", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "backup/cancel", Operator(Write), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "backup/restore", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "client/backup/*", Management, To::Node
+        => features::maintenance(r.cx, r.query, r.request).await;
+
+    // Image updates.
+    Get "updates", Any(Request, &[ReadJob]), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "updates/check", Any(Request, &[SubmitJob]), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "updates/apply", Any(Request, &[SubmitJob]), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "client/updates/*", Management, To::Node
+        => features::maintenance(r.cx, r.query, r.request).await;
+
+    // Alerts.
+    Get "alerts", Operator(Read), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "alerts/channels", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Delete "alerts/channels", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "alerts/heartbeat", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Delete "alerts/heartbeat", Management, To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
+    Put "alerts/test", Operator(Write), To::Leader
+        => features::maintenance(r.cx, r.query, r.request).await;
 
     // Variables.
     Get "vars", Filtered, To::State => variables::list(r.cx, r.query).await;

@@ -33,10 +33,19 @@ pub const ANONYMOUS: &str = "anonymous";
 /// The reserved namespace of the variables in which the ingress stores its keys and certificates.
 pub const INGRESS_NAMESPACE: &str = "_ingress";
 
+/// The reserved namespace of the variables that hold the settings and records of backups, image
+/// updates and alerts.
+pub const MAINTENANCE_NAMESPACE: &str = "_maintenance";
+
 /// Whether the variables of `namespace` are the servers' own secrets, which no caller can access.
 pub fn is_reserved_namespace(namespace: &str) -> bool {
-    [crate::csi::SECRETS_NAMESPACE, login::SECRETS_NAMESPACE, INGRESS_NAMESPACE]
-        .contains(&namespace)
+    [
+        crate::csi::SECRETS_NAMESPACE,
+        login::SECRETS_NAMESPACE,
+        INGRESS_NAMESPACE,
+        MAINTENANCE_NAMESPACE,
+    ]
+    .contains(&namespace)
 }
 
 /// A token's secret. Hidden from `Debug` output and compared in constant time.

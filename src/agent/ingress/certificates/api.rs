@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_acme::stored::{Certificate, NODE_PREFIX, Own, Record as _, Request, Stored};
 use stead_acme::{names, x509};
-use stead_http::ingress_api::IngressRequest;
+use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
@@ -25,7 +25,7 @@ struct Upload {
 /// Serves any of the routes.
 pub(in crate::agent::ingress) async fn serve(
     ingress: &Ingress,
-    request: &IngressRequest<'_>,
+    request: &FeatureRequest<'_>,
 ) -> NodeApiResult<Value> {
     let store = Store(ingress.server()?.clone());
     if request.path == "ingress/ca" {

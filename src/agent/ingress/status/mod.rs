@@ -3,7 +3,7 @@
 
 mod route;
 
-use stead_http::ingress_api::IngressRequest;
+use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_ingress::routes::{Problem, RouteInfo};
 use stead_model::acl::{Level, Permission};
@@ -18,7 +18,7 @@ use crate::cluster::ingress::{self, Query};
 /// Returns the status. With `brief=true`, the nodes are not queried.
 pub(super) async fn read(
     ingress: &Ingress,
-    request: &IngressRequest<'_>,
+    request: &FeatureRequest<'_>,
 ) -> NodeApiResult<IngressStatus> {
     let (server, settings) = (ingress.server()?, ingress.settings());
     let mut status = IngressStatus { enabled: settings.enabled, ..IngressStatus::default() };

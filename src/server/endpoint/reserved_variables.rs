@@ -1,6 +1,5 @@
-//! Writes the variables of the built-in ingress, which are in a reserved namespace.
+//! Writes the variables of built-in features, which are in reserved namespaces.
 
-use stead_model::acl::INGRESS_NAMESPACE;
 use stead_model::{Index, Items, VariableKey};
 use stead_state::Operation;
 
@@ -8,15 +7,14 @@ use crate::secrets::validate;
 use crate::{Server, ServerError};
 
 impl Server {
-    /// Writes a variable of the ingress. With `check_index`, fails with a conflict unless the
-    /// variable has that modify index; 0 requires that it does not exist.
-    pub async fn put_ingress_variable(
+    /// Writes a variable in a reserved namespace. With `check_index`, fails with a conflict unless
+    /// the variable has that modify index; 0 requires that it does not exist.
+    pub async fn put_reserved_variable(
         &self,
-        path: &str,
+        key: VariableKey,
         items: &Items,
         check_index: Option<Index>,
     ) -> Result<(), ServerError> {
-        let key = VariableKey::new(INGRESS_NAMESPACE, path);
         validate::check_content(&key, items).map_err(ServerError::Invalid)?;
         let intent = |sealed| Operation::PutVariable {
             key: key.clone(),

@@ -1,5 +1,5 @@
-//! The interface behind the routes of the built-in ingress. `agent` implements it, so that this
-//! crate does not depend on the ingress.
+//! The interfaces behind the routes of the ingress, backups, image updates and alerts. `agent`
+//! implements them, so that this crate does not depend on those features.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ use crate::query::Query;
 
 /// A request that meets its route's requirement, on the agent that the route table selects.
 #[derive(Debug, Clone, Copy)]
-pub struct IngressRequest<'a> {
+pub struct FeatureRequest<'a> {
     /// The method. POST is given as PUT.
     pub method: &'a Method,
     /// The path after `/v1/`, not percent-decoded.
@@ -27,7 +27,7 @@ pub struct IngressRequest<'a> {
     pub(crate) query: &'a Query,
 }
 
-impl<'a> IngressRequest<'a> {
+impl<'a> FeatureRequest<'a> {
     /// Returns a query parameter, or an empty string if it is absent.
     pub fn param(&self, key: &str) -> &'a str {
         self.query.text(key)
@@ -50,16 +50,16 @@ impl<'a> IngressRequest<'a> {
 }
 
 /// The body of a successful response.
-pub enum IngressResponse {
+pub enum FeatureResponse {
     /// A JSON document.
     Json(Value),
     /// A streamed body with its content type.
     Stream(&'static str, BoxStream<'static, NodeApiResult<Bytes>>),
 }
 
-impl fmt::Debug for IngressResponse {
+impl fmt::Debug for FeatureResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("IngressResponse").finish_non_exhaustive()
+        f.debug_struct("FeatureResponse").finish_non_exhaustive()
     }
 }
 
@@ -68,8 +68,8 @@ pub trait IngressApi: Send + Sync {
     /// Serves a request. The kind of an error selects the conventional status.
     fn call<'a>(
         &'a self,
-        request: IngressRequest<'a>,
-    ) -> BoxFuture<'a, NodeApiResult<IngressResponse>>;
+        request: FeatureRequest<'a>,
+    ) -> BoxFuture<'a, NodeApiResult<FeatureResponse>>;
 
     /// Returns the reason why only a management token may submit `job`, if there is one.
     fn refusal(&self, job: &Job) -> Option<String>;
@@ -79,4 +79,13 @@ pub trait IngressApi: Send + Sync {
 
     /// Returns the metrics of this node's proxy.
     fn gauges(&self) -> BoxFuture<'_, Vec<Gauge>>;
+}
+
+/// The backups, image updates and alerts of an agent.
+pub trait MaintenanceApi: Send + Sync {
+    /// Serves a request. The kind of an error selects the conventional status.
+    fn call<'a>(
+        &'a self,
+        request: FeatureRequest<'a>,
+    ) -> BoxFuture<'a, NodeApiResult<FeatureResponse>>;
 }

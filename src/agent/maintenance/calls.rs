@@ -1,0 +1,93 @@
+//! Requests of the leader to its own API and to nodes, with all permissions. The caller sets the
+//! timeout; dropping the future or the body cancels a request.
+
+use std::sync::{Arc, PoisonError};
+
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stead_http::middleware::forward::Destination;
+use stead_http::node_api::NodeApiResult;
+use stead_http::{Body, Hop};
+use stead_model::Node;
+use stead_sys::error::ErrorKind;
+
+use super::{Maintenance, fail};
+
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+impl Maintenance {
+    /// Sends a request to this agent's API, and returns the body of a successful response. `path`
+    /// follows `/v1/` and is percent-encoded.
+    pub(super) async fn call_api(
+        &self,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> NodeApiResult<Body> {
+        let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let routes = routes.ok_or_else(|| fail(ErrorKind::Unavailable, "the agent is stopping"))?;
+        success(stead_http::answer(&routes, request(method, path, body)?, Hop::Node).await).await
+    }
+
+    /// Like [`Self::call_api`], for the API of a node, which may be this agent's.
+    pub(super) async fn call_node(
+        &self,
+        node: &Arc<Node>,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> NodeApiResult<Body> {
+        if self.node.as_ref().is_some_and(|own| own.node().id == node.id) {
+            return self.call_api(method, path, body).await;
+        }
+        let unreachable = |cause: &str| {
+            fail(ErrorKind::Unavailable, format!("failed to reach node {}: {cause}", node.name))
+        };
+        let others = self.others.as_ref().ok_or_else(|| unreachable("RPC is not enabled"))?;
+        let sent = others.ask(Destination::Node(Arc::clone(node)), request(method, path, body)?);
+        success(sent.await.map_err(|error| unreachable(&error.text))?).await
+    }
+}
+
+/// Encodes the body of a request.
+pub(super) fn json_body(value: &impl Serialize) -> Body {
+    Body::from(serde_json::json!(value).to_string())
+}
+
+/// Reads and decodes the body of a response.
+pub(super) async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
+    serde_json::from_slice(&read(body).await?)
+        .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
+}
+
+async fn read(body: Body) -> NodeApiResult<Bytes> {
+    match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
+        Ok(body) => Ok(body.to_bytes()),
+        Err(error) => {
+            Err(fail(ErrorKind::Unavailable, format!("failed to read a response: {error}")))
+        }
+    }
+}
+
+fn request(method: Method, path: &str, body: Body) -> NodeApiResult<Request<Body>> {
+    let request = Request::builder().method(method).uri(format!("/v1/{path}")).body(body);
+    request.map_err(|error| fail(ErrorKind::Invalid, format!("invalid path {path:?}: {error}")))
+}
+
+/// Turns a response that is not successful into an error with its text.
+async fn success(response: Response<Body>) -> NodeApiResult<Body> {
+    let kind = match response.status() {
+        status if status.is_success() => return Ok(response.into_body()),
+        StatusCode::BAD_REQUEST => ErrorKind::Invalid,
+        StatusCode::FORBIDDEN => ErrorKind::Denied,
+        StatusCode::NOT_FOUND => ErrorKind::NotFound,
+        StatusCode::CONFLICT => ErrorKind::Conflict,
+        StatusCode::TOO_MANY_REQUESTS => ErrorKind::Busy,
+        StatusCode::SERVICE_UNAVAILABLE => ErrorKind::Unavailable,
+        _ => ErrorKind::Internal,
+    };
+    Err(fail(kind, String::from_utf8_lossy(&read(response.into_body()).await?).trim()))
+}

@@ -1,0 +1,96 @@
+//! The settings and records of backups, updates and alerts, as JSON in encrypted variables. Only
+//! servers read them, and only the leader can write them.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::acl::MAINTENANCE_NAMESPACE;
+use stead_model::{Items, SealedVariable, VariableKey};
+use stead_server::{Server, ServerError};
+use stead_state::watch::WatchGuard;
+use stead_state::{State, Table, Topic};
+use stead_sys::error::{self, ErrorKind};
+
+use super::fail;
+
+/// The only item of each variable.
+const ITEM: &str = "json";
+
+/// Access to the variables. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct Store(pub Server);
+
+impl Store {
+    /// Returns whether a variable exists, without decrypting it.
+    pub(super) fn contains(&self, path: &str) -> bool {
+        self.0.state().variable(&key(path)).is_some()
+    }
+
+    /// Returns the value at `path`.
+    pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> NodeApiResult<Option<T>> {
+        let state = self.0.state();
+        state.variable(&key(path)).map(|sealed| self.decrypt(&state, sealed)).transpose()
+    }
+
+    /// Returns the values whose path starts with `prefix`, by path.
+    pub(super) fn list<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+    ) -> NodeApiResult<BTreeMap<String, T>> {
+        let state = self.0.state();
+        let mut values = BTreeMap::new();
+        for sealed in state.variables_by_prefix(MAINTENANCE_NAMESPACE, prefix) {
+            let path: &str = &sealed.metadata.key.path;
+            values.insert(path.to_owned(), self.decrypt(&state, sealed)?);
+        }
+        Ok(values)
+    }
+
+    /// Writes a value, whose JSON may have 64 KiB.
+    pub(super) async fn put(
+        &self,
+        path: &str,
+        value: &(impl Serialize + Sync),
+    ) -> NodeApiResult<()> {
+        let json = serde_json::to_string(value).map_err(|cause| invalid_record(path, &cause))?;
+        let items = Items(BTreeMap::from([(ITEM.to_owned(), json)]));
+        self.0.put_reserved_variable(key(path), &items, None).await.map_err(|it| server_error(&it))
+    }
+
+    /// Deletes a value. Succeeds if it does not exist.
+    pub(super) async fn delete(&self, path: &str) -> NodeApiResult<()> {
+        self.0.delete_variable(&key(path), None).await.map(drop).map_err(|it| server_error(&it))
+    }
+
+    /// Returns a guard that reports changes of any variable. Create it before reading.
+    pub(super) fn changes(&self) -> WatchGuard {
+        self.0.watch().wait_for(&[Topic::Table(Table::Variables)])
+    }
+
+    fn decrypt<T: DeserializeOwned>(
+        &self,
+        state: &State,
+        sealed: &SealedVariable,
+    ) -> NodeApiResult<T> {
+        let variable = self.0.open_variable(state, sealed).map_err(|it| server_error(&it))?;
+        let json = variable.items.0.get(ITEM).map_or("", String::as_str);
+        serde_json::from_str(json)
+            .map_err(|cause| invalid_record(&sealed.metadata.key.path, &cause))
+    }
+}
+
+fn key(path: &str) -> VariableKey {
+    VariableKey::new(MAINTENANCE_NAMESPACE, path)
+}
+
+/// Omits the parser's message, which can quote a secret.
+fn invalid_record(path: &str, cause: &serde_json::Error) -> NodeApiError {
+    fail(ErrorKind::Internal, format!("invalid record `{path}` at column {}", cause.column()))
+}
+
+/// Converts an error of the server for a response.
+pub(super) fn server_error(cause: &ServerError) -> NodeApiError {
+    fail(cause.kind(), error::chain(cause))
+}
