@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 declare -A packages=(
   [caddy]=caddy=2.11.2 [consul]=consul=1.7.3 [docker]=docker-cli [docker-compose]=docker-compose=5.5.1 [nomad]=nomad=1.11.3
   [pebble]=pebble=2.10.3 [pebble-challtestsrv]=pebble=2.10.3 [prometheus]=prometheus=2.34.0
-  [rclone]=rclone [traefik]=traefik=3.7.1 [vault]=vault=2.0.1
+  [rclone]=rclone [restic]=restic=0.18.1 [traefik]=traefik=3.7.1 [vault]=vault=2.0.1
 )
 root=$(realpath -m "${STEAD_TEST_PROGRAMS:-${CARGO_TARGET_DIR:-target}/programs}")
 mkdir -p "$root"
