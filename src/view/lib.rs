@@ -27,6 +27,7 @@ pub mod placement;
 mod port;
 mod scheduling;
 mod start;
+mod update;
 
 pub use alloc::*;
 pub use auth::*;
@@ -41,6 +42,7 @@ pub use job::*;
 pub use node::*;
 pub use port::*;
 pub use scheduling::*;
+pub use update::*;
 
 #[cfg(test)]
 mod tests {
