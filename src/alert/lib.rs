@@ -1,1 +1,5 @@
 //! Alerts: conditions, grouping and delivery.
+
+mod event;
+
+pub use event::{Alert, Event, Severity, job_subject};

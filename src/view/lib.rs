@@ -10,6 +10,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod alert;
 mod alloc;
 mod auth;
 mod capacity;
@@ -29,6 +30,7 @@ mod scheduling;
 mod start;
 mod update;
 
+pub use alert::*;
 pub use alloc::*;
 pub use auth::*;
 pub use capacity::*;

@@ -10,6 +10,7 @@
 )]
 
 mod agent;
+mod alerts;
 mod client;
 mod compose;
 mod consul;

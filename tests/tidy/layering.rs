@@ -27,6 +27,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
             "src/client/artifact/",
             "src/login/fetch.rs",
             "src/acme/",
+            "src/alert/",
             "src/consul/",
             "src/vault/",
             "src/migrate/",

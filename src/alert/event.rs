@@ -1,0 +1,187 @@
+//! The kinds of alerts, and the text of one alert.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use serde::{Deserialize, Serialize};
+
+const MAX_SUBJECT_BYTES: usize = 200;
+const MAX_TITLE_BYTES: usize = 200;
+const MAX_DETAIL_BYTES: usize = 600;
+
+/// A kind of alert. Channels filter by its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Event {
+    /// A backup, or a check of the backups, failed.
+    BackupFailed,
+    /// No backup has succeeded for longer than the schedule allows.
+    BackupMissing,
+    /// A job's tasks fail repeatedly.
+    CrashLoop,
+    /// The kernel killed a task that exceeded its memory limit.
+    OomKill,
+    /// A deployment failed.
+    DeploymentFailed,
+    /// The last run of a periodic job failed.
+    PeriodicFailed,
+    /// No node can run an allocation of a job.
+    PlacementFailed,
+    /// A node or a server is unreachable.
+    NodeLost,
+    /// The cluster has no leader.
+    QuorumLost,
+    /// A file system of a node is nearly full.
+    DiskFilling,
+    /// A certificate cannot be obtained or renewed.
+    CertificateFailed,
+    /// A newer image exists, and is not applied automatically.
+    UpdateAvailable,
+    /// A job runs a newer image.
+    UpdateApplied,
+    /// An update failed, and the previous image and data were restored.
+    UpdateRolledBack,
+    /// An update could not start, or could not be rolled back.
+    UpdateFailed,
+    /// The message of `stead alert test`.
+    Test,
+}
+
+/// The urgency of an alert, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// No action is needed.
+    Info,
+    /// One job or resource needs attention.
+    Warning,
+    /// Data or the cluster is at risk.
+    Critical,
+}
+
+impl Severity {
+    /// Returns the name in messages and in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+impl Event {
+    /// The events that a channel can select.
+    pub const ALL: [Self; 15] = [
+        Self::BackupFailed,
+        Self::BackupMissing,
+        Self::CrashLoop,
+        Self::OomKill,
+        Self::DeploymentFailed,
+        Self::PeriodicFailed,
+        Self::PlacementFailed,
+        Self::NodeLost,
+        Self::QuorumLost,
+        Self::DiskFilling,
+        Self::CertificateFailed,
+        Self::UpdateAvailable,
+        Self::UpdateApplied,
+        Self::UpdateRolledBack,
+        Self::UpdateFailed,
+    ];
+
+    /// Returns the name in filters, messages and the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::BackupFailed => "backup-failed",
+            Self::BackupMissing => "backup-missing",
+            Self::CrashLoop => "crash-loop",
+            Self::OomKill => "oom-kill",
+            Self::DeploymentFailed => "deployment-failed",
+            Self::PeriodicFailed => "periodic-failed",
+            Self::PlacementFailed => "placement-failed",
+            Self::NodeLost => "node-lost",
+            Self::QuorumLost => "quorum-lost",
+            Self::DiskFilling => "disk-filling",
+            Self::CertificateFailed => "certificate-failed",
+            Self::UpdateAvailable => "update-available",
+            Self::UpdateApplied => "update-applied",
+            Self::UpdateRolledBack => "update-rolled-back",
+            Self::UpdateFailed => "update-failed",
+            Self::Test => "test",
+        }
+    }
+
+    /// Returns the urgency of the event.
+    pub fn severity(self) -> Severity {
+        match self {
+            Self::BackupFailed
+            | Self::BackupMissing
+            | Self::NodeLost
+            | Self::QuorumLost
+            | Self::DiskFilling => Severity::Critical,
+            Self::CrashLoop
+            | Self::OomKill
+            | Self::DeploymentFailed
+            | Self::PeriodicFailed
+            | Self::PlacementFailed
+            | Self::CertificateFailed
+            | Self::UpdateRolledBack
+            | Self::UpdateFailed => Severity::Warning,
+            Self::UpdateAvailable | Self::UpdateApplied | Self::Test => Severity::Info,
+        }
+    }
+}
+
+/// A problem or a single event. Its text leaves the cluster, so it must not contain task output,
+/// an environment, a template, or an error that can quote a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alert {
+    /// The kind.
+    pub event: Event,
+    /// The affected object, such as `job web`. With the event, it identifies a problem.
+    pub subject: String,
+    /// A summary in one line.
+    pub title: String,
+    /// The details and the next step, in one or more lines.
+    pub detail: String,
+}
+
+impl Alert {
+    /// Returns an alert whose texts are shortened and have no control characters.
+    pub fn new(event: Event, subject: &str, title: &str, detail: &str) -> Self {
+        let lines: Vec<String> = detail.lines().map(|it| line(it, MAX_DETAIL_BYTES)).collect();
+        Self {
+            event,
+            subject: Self::subject(subject),
+            title: line(title, MAX_TITLE_BYTES),
+            detail: shorten(lines.join("\n"), MAX_DETAIL_BYTES),
+        }
+    }
+
+    /// Returns a subject as [`Self::new`] stores it.
+    pub fn subject(subject: &str) -> String {
+        line(subject, MAX_SUBJECT_BYTES)
+    }
+}
+
+/// Returns the subject of a job's alerts: `job web`, or `job team/web` in another namespace than
+/// `default`.
+pub fn job_subject(namespace: &str, id: &str) -> String {
+    Alert::subject(&match namespace {
+        "default" if !id.contains('/') => format!("job {id}"),
+        _ => format!("job {namespace}/{id}"),
+    })
+}
+
+/// Replaces control characters with spaces, and shortens the text.
+pub(crate) fn line(text: &str, max_bytes: usize) -> String {
+    shorten(text.replace(char::is_control, " "), max_bytes)
+}
+
+/// Shortens a text to `max_bytes`, including the ellipsis that marks the cut.
+pub(crate) fn shorten(mut text: String, max_bytes: usize) -> String {
+    if text.len() > max_bytes {
+        text.truncate(text.floor_char_boundary(max_bytes.saturating_sub('…'.len_utf8())));
+        text.push('…');
+    }
+    text
+}

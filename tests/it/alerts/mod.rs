@@ -1,0 +1,3 @@
+//! Alerts, from the events of a real agent to the servers that receive them.
+
+pub(crate) mod receiver;
