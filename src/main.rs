@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use stead::agent::recovery::scratch;
 use stead::setup::doctor;
 use stead_client::dns_standby;
 
@@ -16,6 +17,7 @@ fn main() -> ExitCode {
         Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
         Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),
         Some(word) if word == doctor::VERB => return doctor::main(),
+        Some(word) if word == scratch::VERB => return scratch::main(),
         Some(_) | None => {}
     }
     stead::cli::run(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))

@@ -252,6 +252,7 @@ pub(crate) fn certificate_expiry_warnings(config: &Config) -> Vec<String> {
 
 /// Creates the data directory if needed and locks it. Two servers would corrupt a shared Raft log.
 fn data_dir_lock(config: &Config) -> anyhow::Result<File> {
+    super::recovery::ensure_complete(&config.data_dir)?;
     create_data_dir(config)?;
     safe_defaults::mark_if_new(&config.data_dir)
         .with_context(|| format!("failed to write to {}", config.data_dir.display()))?;

@@ -47,6 +47,11 @@ pub(super) fn enable(options: &Options) {
     OPTIONS.get_or_init(|| options.clone());
 }
 
+/// Returns the flags of this process, unless another program embeds the agent.
+pub(super) fn options() -> Option<Options> {
+    OPTIONS.get().cloned()
+}
+
 /// Returns the findings. If the caller is cancelled, the child still completes and cleans up.
 pub(super) async fn findings(data_dir: PathBuf) -> NodeApiResult<Value> {
     let failed = |kind, cause: &dyn std::fmt::Display| NodeApiError {

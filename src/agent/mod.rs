@@ -20,6 +20,7 @@
 //!   registers the agent in a real Consul.
 //! - `ingress` drives the built-in reverse proxy from the state of the cluster.
 //! - `maintenance` takes backups, updates images and sends alerts.
+//! - `recovery` rebuilds an agent from a backup.
 //! - `doctor` runs the host checks in a child process.
 //! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
@@ -46,6 +47,8 @@ mod node_api;
 mod notify;
 pub(crate) mod preflight;
 mod private_socket;
+#[doc(hidden)]
+pub mod recovery;
 pub mod registry_auth;
 mod reload;
 pub mod run;

@@ -184,7 +184,7 @@ fn drop_unavailable_addresses(config: &mut Config) {
     }
 }
 
-fn is_unavailable(address: IpAddr) -> bool {
+pub(super) fn is_unavailable(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0))
         .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
@@ -358,7 +358,9 @@ async fn run_until_signal(
     let mut hangup = Hangup::listen(config.ephemeral)?;
     let stop = CancellationToken::new();
     let has_run = config.client.as_ref().is_some_and(|client| client.node.state_dir.exists());
-    if end_tasks && !has_run {
+    // A restore stops all tasks before it begins.
+    let is_restoring = super::recovery::ensure_complete(&config.data_dir).is_err();
+    if end_tasks && (!has_run || is_restoring) {
         tracing::info!("no tasks have run on this node");
         return Ok(());
     }

@@ -11,7 +11,7 @@ use stead_sys::fs::write_atomic;
 use super::admin_socket::LOCK;
 
 /// Name of the marker file in the data directory.
-const MARKER: &str = "safe-defaults";
+pub(super) const MARKER: &str = "safe-defaults";
 /// Files that show that an agent has used the data directory.
 const AGENT_FILES: [&str; 4] = [LOCK, "server/raft.db", "server/state.db", "client/client.db"];
 
