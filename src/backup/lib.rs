@@ -1,1 +1,3 @@
 //! Backups in restic's repository format.
+
+pub mod manifest;

@@ -13,6 +13,7 @@
 mod alert;
 mod alloc;
 mod auth;
+mod backup;
 mod capacity;
 mod catalog;
 mod cluster;
@@ -33,6 +34,7 @@ mod update;
 pub use alert::*;
 pub use alloc::*;
 pub use auth::*;
+pub use backup::*;
 pub use capacity::*;
 pub use catalog::*;
 pub use cluster::*;

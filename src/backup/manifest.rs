@@ -1,0 +1,218 @@
+//! The layout of backups in the repository.
+//!
+//! A backup is one restic snapshot for each [`Item`], and a last snapshot with the [`Manifest`].
+//! Snapshots without a manifest belong to an interrupted run. Each snapshot has the [`tags`] of its
+//! backup and kind.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use serde::{Deserialize, Serialize};
+
+/// Version of the manifest's format.
+pub const FORMAT: u32 = 1;
+/// The tag of every snapshot that stead writes.
+pub const TAG: &str = "stead";
+/// The tag of manifest snapshots.
+pub const MANIFEST_TAG: &str = "kind:manifest";
+/// The host name of the snapshots that belong to no node.
+pub const CLUSTER_HOST: &str = "cluster";
+/// Path of the manifest in its snapshot.
+pub const MANIFEST_PATH: &str = "/stead/manifest/manifest.json";
+/// Path of the cluster state in its snapshot. Its passphrase is the recovery key.
+pub const STATE_PATH: &str = "/stead/state/state.snap";
+/// Path of the job definitions in their snapshot.
+pub const JOBS_PATH: &str = "/stead/jobs/jobs.json";
+
+const BACKUP_TAG_PREFIX: &str = "backup:";
+
+/// Returns the tags of a snapshot. `kind` is [`Kind::as_str`], or `manifest`.
+pub fn tags(backup_id: &str, kind: &str) -> Vec<String> {
+    vec![TAG.to_owned(), format!("{BACKUP_TAG_PREFIX}{backup_id}"), format!("kind:{kind}")]
+}
+
+/// Returns the ID of the backup to which a snapshot belongs, or `None` if stead did not write it.
+pub fn backup_id(tags: &[String]) -> Option<&str> {
+    let id = tags.iter().find_map(|tag| tag.strip_prefix(BACKUP_TAG_PREFIX))?;
+    tags.iter().any(|tag| tag == TAG).then_some(id)
+}
+
+/// The contents of one backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Manifest {
+    /// [`FORMAT`] of the writer.
+    pub format: u32,
+    /// ID of the backup.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Version of the leader's binary.
+    pub version: String,
+    /// ID of the cluster.
+    #[serde(rename = "ClusterID")]
+    pub cluster_id: String,
+    /// Name of the leader's agent.
+    pub leader: String,
+    /// Number of Raft servers.
+    pub servers: usize,
+    /// Time of the start, in Unix seconds.
+    pub started: i64,
+    /// Time of the end, in Unix seconds.
+    pub finished: i64,
+    /// Raft index at the start. It orders the backups of one second.
+    pub index: u64,
+    /// The items, saved or not.
+    pub items: Vec<Item>,
+}
+
+impl Manifest {
+    /// Returns whether no item failed.
+    pub fn is_complete(&self) -> bool {
+        self.items.iter().all(|item| item.status != Status::Failed)
+    }
+
+    /// Returns the items that the backup holds.
+    pub fn saved(&self) -> impl Iterator<Item = &Item> {
+        self.items.iter().filter(|item| item.status == Status::Saved)
+    }
+
+    /// Returns the first saved item of a kind.
+    pub fn find(&self, kind: Kind) -> Option<&Item> {
+        self.saved().find(|item| item.kind == kind)
+    }
+
+    /// Returns the size of the saved items.
+    pub fn size_bytes(&self) -> u64 {
+        self.saved().fold(0, |sum, item| sum.saturating_add(item.size_bytes))
+    }
+
+    /// Returns the growth of the repository.
+    pub fn added_bytes(&self) -> u64 {
+        self.saved().fold(0, |sum, item| sum.saturating_add(item.added_bytes))
+    }
+}
+
+/// The kind of an item.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// The cluster state.
+    State,
+    /// The job definitions, which a running cluster can read without restoring the state.
+    Jobs,
+    /// An agent's configuration and identity. If it failed, the node's volumes may be missing too.
+    Node,
+    /// A host volume, a named volume or the source of a bind mount.
+    #[default]
+    Volume,
+    /// The output of a task's dump command.
+    Dump,
+}
+
+impl Kind {
+    /// Returns the name that tags and the API use.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::State => "state",
+            Self::Jobs => "jobs",
+            Self::Node => "node",
+            Self::Volume => "volume",
+            Self::Dump => "dump",
+        }
+    }
+}
+
+/// Whether a backup holds an item.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// The item was uploaded.
+    Saved,
+    /// The item is excluded, or of a kind that is not backed up.
+    Skipped,
+    /// The item should have been saved.
+    #[default]
+    Failed,
+}
+
+impl Status {
+    /// Returns the name that the API uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Saved => "saved",
+            Self::Skipped => "skipped",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// A job that uses an item.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct JobRef {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+/// A part of a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Item {
+    /// Its kind.
+    pub kind: Kind,
+    /// Name of the volume or dump, or the host path of a bind mount. Empty for other kinds.
+    pub name: String,
+    /// Namespace of a dynamic or named volume, or of a dump.
+    pub namespace: String,
+    /// ID of the node. Empty for the cluster's items, and for an agent without a client.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// Name of the node.
+    pub node_name: String,
+    /// The key in `Node::host_volumes`. Empty for a bind mount or a dump.
+    pub volume_key: String,
+    /// The absolute path of the data on the node.
+    pub host_path: String,
+    /// Whether `path` is one file instead of a directory.
+    pub is_file: bool,
+    /// The jobs that use it.
+    pub jobs: Vec<JobRef>,
+    /// Whether the backup holds it.
+    pub status: Status,
+    /// The reason why it was skipped or failed, or a warning.
+    pub reason: String,
+    /// The way in which a consistent copy was taken.
+    pub method: String,
+    /// The paths that the job excluded, relative to `host_path`.
+    pub excluded: Vec<String>,
+    /// ID of the restic snapshot.
+    pub snapshot: String,
+    /// The absolute path of the data in the snapshot.
+    pub path: String,
+    /// Size of the data.
+    pub size_bytes: u64,
+    /// Growth of the repository.
+    pub added_bytes: u64,
+}
+
+impl Item {
+    /// Returns whether both items are copies of the same data.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.kind, &self.node_name, &self.namespace, &self.name)
+            == (other.kind, &other.node_name, &other.namespace, &other.name)
+    }
+
+    /// Returns a description for messages, such as `volume data on node1`.
+    pub fn label(&self) -> String {
+        match self.kind {
+            Kind::State => "the cluster state".to_owned(),
+            Kind::Jobs => "the job definitions".to_owned(),
+            Kind::Node => format!("node {}", self.node_name),
+            Kind::Volume | Kind::Dump => {
+                format!("{} {} on {}", self.kind.as_str(), self.name, self.node_name)
+            }
+        }
+    }
+}
