@@ -155,6 +155,16 @@ impl HttpClientConfig {
         self.spawn_build(TlsVerify::Certified, redirects, trusted).await
     }
 
+    /// Builds a client for long uploads that also trusts the PEM text `certificates`, and follows
+    /// no redirects. The caller sets the timeouts, because the usual read timeout includes the time
+    /// to send the request. Blocks for about 100 ms.
+    pub fn upload_client(&self, certificates: &str) -> Result<Client, ClientBuildError> {
+        let trusted = CertificateDer::pem_slice_iter(certificates.as_bytes());
+        let trusted = trusted.collect::<Result<_, _>>();
+        let trusted = trusted.map_err(|error| ClientBuildError::Ended(error.to_string()))?;
+        self.finish(self.builder()?.redirect(Policy::none()), TlsVerify::Certified, trusted)
+    }
+
     async fn spawn_build(
         &self,
         verify: TlsVerify,
@@ -207,12 +217,20 @@ impl HttpClientConfig {
         &self,
         verify: TlsVerify,
         redirects: Policy,
+        trusted: Vec<CertificateDer<'static>>,
+    ) -> Result<Client, ClientBuildError> {
+        self.finish(self.builder()?.read_timeout(READ_TIMEOUT).redirect(redirects), verify, trusted)
+    }
+
+    fn finish(
+        &self,
+        builder: ClientBuilder,
+        verify: TlsVerify,
         mut trusted: Vec<CertificateDer<'static>>,
     ) -> Result<Client, ClientBuildError> {
         // An error means that a provider is already installed, which is fine.
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
         trusted.extend(self.trusted_certificates()?);
-        let builder = self.builder()?.read_timeout(READ_TIMEOUT).redirect(redirects);
         let builder = match verify {
             TlsVerify::Certified if trusted.is_empty() => builder,
             TlsVerify::Certified => builder.tls_backend_preconfigured(
