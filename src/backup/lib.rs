@@ -1,3 +1,4 @@
 //! Backups in restic's repository format.
 
 pub mod manifest;
+pub mod target;

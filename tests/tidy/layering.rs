@@ -24,6 +24,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
         &[
             "src/sys/http_client",
             "src/image/registry/",
+            "src/backup/target/s3/",
             "src/client/artifact/",
             "src/login/fetch.rs",
             "src/acme/",

@@ -1,0 +1,16 @@
+//! Entry point for the fuzzer and the property tests.
+
+use super::location::Location;
+
+/// Parses `text` as a target URL and as a credentials file. Panics if a URL changes its meaning
+/// when it is stored, or could pass an option to `ssh`.
+pub fn check(text: &str) {
+    drop(super::access::parse_credentials(text, "default"));
+    let Ok(location) = Location::parse(text, None) else { return };
+    assert_eq!(Location::parse(&location.to_string(), None).as_ref(), Ok(&location));
+    if let Location::Sftp(at) = location {
+        for argument in [at.user, at.host] {
+            assert!(!argument.starts_with('-') && !argument.contains([' ', '%', '$', '"', '=']));
+        }
+    }
+}
