@@ -11,6 +11,7 @@
 
 mod agent;
 mod alerts;
+mod backup;
 mod client;
 mod compose;
 mod consul;

@@ -1,0 +1,3 @@
+//! Backups, against real S3 and SFTP servers and the real restic.
+
+pub(crate) mod servers;
